@@ -14,6 +14,8 @@ use crate::declaration::KindDeclaration;
 use crate::failure_log::TroubleHook;
 use crate::message::{Message, Outcome, Output, Qos, Receipt};
 use crate::mqtt::NoticeHook;
+use crate::poll::PollSetup;
+use crate::request::RequestSetup;
 use crate::settings::{ConnectorSettings, NamedSettings};
 use crate::text::TextSource;
 use std::fmt::Debug;
@@ -71,6 +73,17 @@ pub trait ConnectorKind: Sync {
             settings.wrong(format_args!("this build cannot send to {}", self.declaration().name))
         };
         uses.first().map_or(Ok(Vec::new()), |settings| Err(refused(settings)))
+    }
+
+    /// What has to be opened for an `.enrich`.
+    fn requests(&self, settings: &ConnectorSettings) -> Result<Box<dyn RequestSetup>, String> {
+        let name = self.declaration().name;
+        Err(settings.wrong(format_args!("{name} cannot be asked for a key; http, database, postgres and redis can")))
+    }
+
+    /// What has to be opened for the `.from` of a table whose whole content is fetched; `None`: it is an ordinary source.
+    fn polled(&self, _settings: &ConnectorSettings) -> Option<Result<Box<dyn PollSetup>, String>> {
+        None
     }
 
     /// Removes a session that an earlier pipeline has left at the server of a connector; false: its pipeline is there still, by
@@ -264,6 +277,11 @@ pub trait MessageSource: Send + Sync {
     /// The state of its connection.
     fn state(&self) -> ConnectionState {
         ConnectionState::Connected
+    }
+
+    /// Is it connected, and has the server confirmed all subscriptions?
+    fn is_subscribed(&self) -> bool {
+        true
     }
 
     /// Where it listens, if others connect to it.

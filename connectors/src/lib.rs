@@ -32,7 +32,9 @@ mod io_threads;
 pub mod message;
 pub mod mqtt;
 mod name_lookup;
+pub mod poll;
 mod random;
+pub mod request;
 pub mod settings;
 #[cfg(test)]
 #[path = "../../tests/support/silent_port.rs"]

@@ -8,6 +8,9 @@ use crate::declaration::{KindDeclaration, SettingType};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The flag of a `.from` that feeds a table. No program can write a parameter of this name.
+pub const FOR_TABLE: &str = "for a table";
+
 /// The value of a parameter.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SettingValue {

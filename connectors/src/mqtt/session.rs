@@ -151,6 +151,10 @@ impl MessageSource for MqttSource {
         (&MqttSource::state(self)).into()
     }
 
+    fn is_subscribed(&self) -> bool {
+        matches!(MqttSource::state(self), LinkState::Connected { .. })
+    }
+
     fn counts(&self) -> MessageCounts {
         let counters = self.counters();
         MessageCounts {

@@ -1,0 +1,59 @@
+//! Polled sources: the whole content of a table, fetched again and again.
+//!
+//! ```text
+//!  ConnectorKind ── polled ──> PollSetup ── open ──> PolledSource ── take ──> PolledText
+//! ```
+//! Invariant: a text is one complete answer, never a part of one; only the newest one waits to be taken.
+
+use crate::access::Resource;
+use crate::connector::{ConnectionState, SourceError, SourceHooks};
+use crate::text::LineFormat;
+use bytes::Bytes;
+use std::fmt::Debug;
+use std::path::Path;
+use std::time::Duration;
+
+/// The largest text.
+pub const TEXT_LIMIT_BYTES: usize = 1024 * 1024 * 1024;
+
+/// How to open a polled source.
+pub trait PollSetup: Debug + Send {
+    /// What it reads, for people; without secrets.
+    fn describe(&self) -> String;
+
+    /// All that it uses of the machine and the network when it is open.
+    fn resources(&mut self) -> Vec<Resource<'_>>;
+
+    /// The file that it reads, and what that is said to be.
+    fn file(&self) -> Option<(&Path, Option<LineFormat>)> {
+        None
+    }
+
+    /// Opens it; does not wait for a server. `refresh` is the pause between two fetches: by default a minute, for a file a second.
+    fn open(
+        self: Box<Self>,
+        refresh: Option<Duration>,
+        hooks: SourceHooks,
+    ) -> Result<Box<dyn PolledSource>, SourceError>;
+}
+
+/// An open polled source. Dropping it closes it.
+pub trait PolledSource: Send + Sync {
+    /// The newest text, if one has come since the last call.
+    fn take(&self) -> Option<PolledText>;
+
+    /// Whether the last fetch has passed.
+    fn state(&self) -> ConnectionState;
+
+    /// Fetches no more.
+    fn close(&self);
+}
+
+/// All rows of a table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PolledText {
+    /// The text; it may be empty.
+    pub bytes: Bytes,
+    /// What it is said to be.
+    pub format: Option<LineFormat>,
+}
