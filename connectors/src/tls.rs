@@ -4,6 +4,8 @@
 //! system keeps them or from `SSL_CERT_FILE` and `SSL_CERT_DIR`. Files are read again for each configuration, so that renewed
 //! ones count from the next connection on. Invariant: there is no configuration that trusts without looking.
 
+use crate::access::Resource;
+use crate::settings::ConnectorSettings;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring};
@@ -67,6 +69,23 @@ pub enum TlsError {
 }
 
 impl TlsFiles {
+    /// Those that a connector names.
+    pub(crate) fn of_settings(settings: &ConnectorSettings) -> Result<TlsFiles, String> {
+        let file = |name: &str| settings.text(name).map(|path| path.map(PathBuf::from));
+        let identity = match (file("cert_file")?, file("key_file")?) {
+            (Some(certificates), Some(key)) => Some(TlsIdentity { certificates, key }),
+            (None, None) => None,
+            _ => return Err("cert_file and key_file go together".into()),
+        };
+        Ok(TlsFiles { ca: file("ca_file")?, identity })
+    }
+
+    /// All of them, for an access policy.
+    pub(crate) fn resources(&self) -> impl Iterator<Item = Resource<'_>> {
+        let identity = self.identity.iter().flat_map(|identity| [&identity.certificates, &identity.key]);
+        self.ca.iter().chain(identity).map(|path| Resource::File(path))
+    }
+
     /// The configuration of a client: it proves every server's certificate and name.
     pub fn client(&self) -> Result<ClientConfig, TlsError> {
         let roots = match &self.ca {

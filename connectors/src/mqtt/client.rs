@@ -190,6 +190,8 @@ pub(crate) struct ConnectionClosed;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Retained {
     Wanted,
+    /// Even if the session has had them.
+    Again,
     Unwanted,
 }
 
@@ -210,6 +212,7 @@ impl Requests {
                     let mut filter = wire5::Filter::new(topic.as_str(), qos5(*qos));
                     filter.retain_forward_rule = match wanted {
                         Retained::Wanted => wire5::RetainForwardRule::OnNewSubscribe,
+                        Retained::Again => wire5::RetainForwardRule::OnEverySubscribe,
                         Retained::Unwanted => wire5::RetainForwardRule::Never,
                     };
                     filter

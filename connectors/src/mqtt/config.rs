@@ -9,6 +9,7 @@ use super::takeover::SuccessorCheck;
 use crate::access::{AddressLimit, Resource};
 use crate::message::{Output, Qos};
 use crate::tls::TlsFiles;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -178,9 +179,7 @@ impl MqttConfig {
 
     /// All that connections to the broker use.
     pub(super) fn resources(&mut self) -> Vec<Resource<'_>> {
-        let identity = self.tls.identity.iter().flat_map(|identity| [&identity.certificates, &identity.key]);
-        let files = self.tls.ca.iter().chain(identity).map(|path| Resource::File(path));
-        self.addresses.iter_mut().map(Address::resource).chain(files).collect()
+        self.addresses.iter_mut().map(Address::resource).chain(self.tls.resources()).collect()
     }
 }
 
@@ -207,6 +206,8 @@ pub struct SourceConfig {
     pub mqtt: MqttConfig,
     /// Topic filters to subscribe, with the quality of service asked for.
     pub topics: Vec<(String, Qos)>,
+    /// Those of them that feed tables: they are subscribed first, and get retained messages even if the session had them.
+    pub table_filters: BTreeSet<String>,
     /// Topic filters that the session may have from an earlier connection and is to lose.
     pub unwanted: Vec<String>,
     /// How long the broker keeps the session while nobody is connected; with protocol 3.1.1 it decides that itself.
@@ -237,6 +238,7 @@ impl SourceConfig {
         Self {
             mqtt,
             topics: topics.into_iter().map(|topic| (topic, Qos::AtLeastOnce)).collect(),
+            table_filters: BTreeSet::new(),
             unwanted: Vec::new(),
             session_expiry: Duration::from_secs(3600),
             clean_start: false,

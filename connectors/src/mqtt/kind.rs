@@ -11,16 +11,15 @@
 use super::filter_tree::FilterTree;
 use super::marking::Marking;
 use super::session::{MqttSinkEnd, MqttSourceEnd};
-use super::{Address, EchoConfig, MqttConfig, Protocol, SinkConfig, SourceConfig, is_filter, topic};
+use super::{Address, EchoConfig, MqttConfig, Protocol, SinkConfig, SourceConfig, is_filter, tables, topic};
 use crate::client_id::ConnectionEnd;
 use crate::client_identity::{ClientIdentity, MarkerTopics, ReplicaShare};
 use crate::connector::{ConnectorKind, Destination, LeftSession, PlannedSink, PlannedSource, Route, Warnings};
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
 use crate::message::Qos;
-use crate::settings::{ConnectorSettings, NamedSettings, SettingValue};
-use crate::tls::{TlsFiles, TlsIdentity};
+use crate::settings::{ConnectorSettings, FOR_TABLE, NamedSettings, SettingValue};
+use crate::tls::TlsFiles;
 use std::collections::{HashMap, HashSet};
-use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Brokers.
@@ -313,6 +312,7 @@ fn subscribed_connections<'s>(
     let mut marking = marked.map(|topic| Marking::of_connections(topic, connections.len(), *marks));
     for SubscribedConnection { config, routes, .. } in &mut connections {
         leave_out_covered(config, routes, warnings);
+        mark_tables(config, routes, subscriptions, warnings);
         config.markers = begins_behind.iter().chain(ends_at).cloned().collect();
         // The old replicas end at a marker that this one would not get.
         config.are_markers_optional = !stands_by;
@@ -322,13 +322,32 @@ fn subscribed_connections<'s>(
     Ok(connections)
 }
 
+fn is_for_table(settings: &ConnectorSettings) -> bool {
+    settings.flag(FOR_TABLE) == Ok(true)
+}
+
+/// Notes which filters of a connection feed tables.
+fn mark_tables(config: &mut SourceConfig, routes: &[Route], uses: &[ConnectorSettings], warnings: &mut Warnings) {
+    let feeds_table = |route: &&Route| route.subscriptions.iter().any(|number| is_for_table(&uses[*number]));
+    config.table_filters = tables::feeding(config, routes.iter().filter(feeds_table).map(|route| &*route.filter));
+    if config.mqtt.protocol == Protocol::V311
+        && let Some(route) = routes.iter().find(feeds_table)
+    {
+        warnings.add(uses[route.subscriptions[0]].wrong(format_args!("with protocol 3.1.1 {}", tables::QUEUE_ADVICE)));
+    }
+}
+
 /// What a `.from` subscribes to.
 fn filter(client: &ClientIdentity, settings: &ConnectorSettings) -> Result<String, String> {
     let filter = settings.text("topic")?.unwrap_or_else(|| DEFAULT_TOPIC.into());
     if !is_filter(&filter) {
         return Err(settings.wrong(format_args!("`{filter}` is no filter for topics")));
     }
+    if is_for_table(settings) && filter.starts_with(topic::SHARED) {
+        return Err(settings.wrong("a table needs all rows, and a shared subscription gets a part: leave $share/… out"));
+    }
     Ok(match &client.share {
+        _ if is_for_table(settings) => filter,
         Some(ReplicaShare::Group(group)) if !filter.starts_with("$share/") => format!("$share/{group}/{filter}"),
         _ => filter,
     })
@@ -458,7 +477,7 @@ fn connection(client: &ClientIdentity, settings: &ConnectorSettings, end: Connec
     let mut config = MqttConfig::new(first, (client.client_id)(&prefix, &settings.connector, end));
     config.addresses = addresses;
     config.protocol = protocol(settings)?;
-    config.tls = files(settings).map_err(|why| settings.wrong(why))?.into();
+    config.tls = TlsFiles::of_settings(settings).map_err(|why| settings.wrong(why))?.into();
     config.username = settings.text("username")?;
     config.password = settings.text("password")?;
     config.keep_alive = settings.duration("keep_alive")?.unwrap_or(config.keep_alive);
@@ -485,17 +504,6 @@ fn addresses(settings: &ConnectorSettings) -> Result<Vec<Address>, String> {
     Ok(addresses)
 }
 
-/// The files of its certificates.
-fn files(settings: &ConnectorSettings) -> Result<TlsFiles, String> {
-    let file = |name: &str| settings.text(name).map(|path| path.map(PathBuf::from));
-    let identity = match (file("cert_file")?, file("key_file")?) {
-        (Some(certificates), Some(key)) => Some(TlsIdentity { certificates, key }),
-        (None, None) => None,
-        _ => return Err("cert_file and key_file go together".into()),
-    };
-    Ok(TlsFiles { ca: file("ca_file")?, identity })
-}
-
 /// The version of the protocol.
 fn protocol(settings: &ConnectorSettings) -> Result<Protocol, String> {
     match settings.text("protocol")?.as_deref() {
@@ -510,6 +518,7 @@ mod tests {
     use super::*;
     use crate::settings::SettingValue;
     use crate::settings::tests::{named, text};
+    use crate::tls::TlsIdentity;
     use std::time::Duration;
 
     fn settings(own: &[(&str, &str)], call: &[(&str, &str)]) -> ConnectorSettings {
@@ -551,6 +560,27 @@ mod tests {
         assert_eq!(shared.routes[0].position_name.as_deref(), Some("rarog-run-broker-src a"));
         assert_eq!(own.config.mqtt.client_id, "mine-rarog-run-broker-src");
         assert_eq!((own.config.topics[0].0.as_str(), warnings.len()), ("varpulis/events/#", 1));
+    }
+
+    #[test]
+    fn tables_are_never_shared() {
+        let table = |topic| settings(BROKER, &[("topic", topic), (FOR_TABLE, "true")]);
+        let subscribed = [("rarog-run-broker-src".into(), vec!["$share/g/rows/+".into()])].into();
+        let share = Some(ReplicaShare::Group("g".into()));
+        let client = ClientIdentity { share, subscribed, ..ClientIdentity::of_run("run") };
+        let uses = [settings(BROKER, &[("topic", "events")]), table("rows/+")];
+        let planned = subscribed_connections(&uses, &client, &mut Warnings::default()).expect("they can be planned");
+        assert_eq!(planned[0].config.unwanted, ["$share/g/rows/+"]);
+        let sources = MqttKind.sources(&uses, &client, &mut Warnings::default()).expect("they can be planned");
+        assert_eq!(sources[0].setup.session().expect("it has one").filters, ["$share/g/events", "rows/+"]);
+        assert!(filter(&client, &table("$share/g/rows")).is_err());
+    }
+
+    #[test]
+    fn a_filter_that_covers_that_of_a_table_feeds_it() {
+        let stream = |topic| settings(BROKER, &[("topic", topic)]);
+        let uses = [stream("b"), stream("a/#"), settings(BROKER, &[("topic", "a/rows/+"), (FOR_TABLE, "true")])];
+        assert_eq!(connections(&uses).0[0].config.table_filters, ["a/#".into()].into());
     }
 
     fn sinks(uses: &[ConnectorSettings]) -> Result<Vec<PlannedSink>, String> {

@@ -38,6 +38,7 @@ mod sink;
 mod source;
 mod status;
 mod subscriptions;
+mod tables;
 mod takeover;
 pub mod topic;
 mod window;

@@ -31,6 +31,7 @@ use super::options::ClientOptions;
 use super::permit::PermitCheck;
 use super::status::{LinkState, LinkWatch, MqttError, SourceCounters, StatusHook};
 use super::subscriptions::Subscriptions;
+use super::tables::{self, QUEUE_ADVICE};
 use crate::io_threads::{latest, may_block};
 use crate::message::Qos;
 use crate::message::Receipt;
@@ -102,6 +103,7 @@ impl MqttSource {
             stalled: false,
             subscribed: false,
             marker_losses: 0,
+            retained: 0,
         };
         let link = Link::start(mqtt, status, session)?;
         Ok(Self { shared, link, broker })
@@ -393,6 +395,8 @@ struct SourceSession {
     subscribed: bool,
     /// Connections that ended while markers were asked for.
     marker_losses: u32,
+    /// Retained messages that came over the present connection.
+    retained: u64,
 }
 
 impl Session for SourceSession {
@@ -438,9 +442,10 @@ impl Session for SourceSession {
             ));
         }
         let unwanted = if session_present { self.config.unwanted.clone() } else { Vec::new() };
-        let (topics, markers) =
-            if is_subscribed { (&[][..], &[][..]) } else { (&self.config.topics[..], &self.config.markers[..]) };
-        let wanted = Subscriptions::new(topics, Retained::Wanted).with_optional(markers);
+        let wanted = match is_subscribed {
+            true => Subscriptions::new(&[], Retained::Wanted),
+            false => tables::subscriptions(&self.config, self.subscribed),
+        };
         let (shared, asking) = (self.shared.clone(), wanted.ask(client.clone(), unwanted));
         let marking = self.config.marks.clone();
         let requests = async move {
@@ -518,7 +523,7 @@ impl SourceSession {
     ) -> SessionEnd {
         let mut disconnecting = false;
         self.ping_due = Instant::now() + connection.keep_alive();
-        self.stalled = false;
+        (self.stalled, self.retained) = (false, 0);
         loop {
             match connection.poll().await {
                 Ok(LinkEvent::Arrived(arrival)) => {
@@ -539,6 +544,10 @@ impl SourceSession {
                         .note(format!("replicas cannot take over from others without a message on {topic}: {refusal}"));
                 }
                 Ok(LinkEvent::Written(Outgoing::PingReq)) => {
+                    // mosquitto drops its answers, too, while the queue is full.
+                    if !wanted.are_complete() && !self.stalled {
+                        self.doubt_rows("the broker has not confirmed all subscriptions");
+                    }
                     self.ping_due = Instant::now() + connection.keep_alive();
                     self.stalled = false;
                 }
@@ -573,6 +582,13 @@ impl SourceSession {
         }
     }
 
+    /// There is a sign that the broker has dropped retained messages, which it never says.
+    fn doubt_rows(&self, sign: &str) {
+        if !self.config.table_filters.is_empty() {
+            self.status.note(format!("{sign}: {QUEUE_ADVICE}"));
+        }
+    }
+
     /// Lets TCP hold the broker back until there is room, or a ping is due; false then.
     async fn wait_for_room(&mut self) -> bool {
         let room = async {
@@ -586,6 +602,12 @@ impl SourceSession {
 
     fn take_in(&mut self, arrival: ReceivedMessage) -> bool {
         self.config.marks.iter().for_each(|marking| marking.arrived(&arrival.topic));
+        if arrival.retain {
+            self.retained += 1;
+            if self.retained == u64::from(self.receive_maximum) {
+                self.doubt_rows("there are more retained messages than the broker may send at once");
+            }
+        }
         let topic = self.topic(&arrival.topic);
         self.shared.take_in(arrival, topic)
     }

@@ -19,24 +19,30 @@ type WantedTopic = (String, Qos);
 
 /// What is still to be answered.
 pub(crate) struct Subscriptions {
-    unanswered: VecDeque<Vec<WantedTopic>>,
+    unanswered: VecDeque<(Vec<WantedTopic>, Retained)>,
     /// Is the last request one that may be refused?
     ends_with_optional: bool,
-    retained: Retained,
     room: Arc<Semaphore>,
 }
 
 impl Subscriptions {
     /// None is asked for so far.
     pub(crate) fn new(wanted: &[WantedTopic], retained: Retained) -> Subscriptions {
-        let unanswered = wanted.chunks(FILTERS).map(<[WantedTopic]>::to_vec).collect();
-        Subscriptions { unanswered, ends_with_optional: false, retained, room: Arc::new(Semaphore::new(REQUESTS)) }
+        let room = Arc::new(Semaphore::new(REQUESTS));
+        Subscriptions { unanswered: VecDeque::new(), ends_with_optional: false, room }.then(wanted, retained)
+    }
+
+    /// The same and, in later requests, more.
+    pub(crate) fn then(mut self, wanted: &[WantedTopic], retained: Retained) -> Subscriptions {
+        self.unanswered.extend(wanted.chunks(FILTERS).map(|filters| (filters.to_vec(), retained)));
+        self
     }
 
     /// The same and, behind all others, a few that the connection does without if the broker refuses them.
     pub(crate) fn with_optional(mut self, topics: &[String]) -> Subscriptions {
         if !topics.is_empty() {
-            self.unanswered.push_back(topics.iter().map(|topic| (topic.clone(), Qos::AtLeastOnce)).collect());
+            let filters = topics.iter().map(|topic| (topic.clone(), Qos::AtLeastOnce)).collect();
+            self.unanswered.push_back((filters, Retained::Wanted));
             self.ends_with_optional = true;
         }
         self
@@ -49,17 +55,17 @@ impl Subscriptions {
 
     /// Asks for all of them, and for the end of the unwanted ones. The connection is to be polled meanwhile.
     pub(crate) fn ask(&self, client: Requests, unwanted: Vec<String>) -> impl Future<Output = ()> + Send + use<> {
-        let (wanted, retained, room) = (self.unanswered.clone(), self.retained, self.room.clone());
+        let (wanted, room) = (self.unanswered.clone(), self.room.clone());
         async move {
             // Fails only if the connection is gone, which ends it as well.
-            drop(ask_all(&client, &unwanted, (&wanted, retained), &room).await);
+            drop(ask_all(&client, &unwanted, &wanted, &room).await);
         }
     }
 
     /// A request was answered; gives the filters that are granted less than was asked for.
     pub(crate) fn granted(&mut self, granted: &[Qos]) -> Vec<String> {
         self.answered();
-        let asked = self.unanswered.pop_front().unwrap_or_default();
+        let asked = self.unanswered.pop_front().map(|(filters, _)| filters).unwrap_or_default();
         let is_less =
             |(wanted, granted): &(WantedTopic, &Qos)| (wanted.1, **granted) == (Qos::AtLeastOnce, Qos::AtMostOnce);
         asked.into_iter().zip(granted).filter(is_less).map(|((filter, _), _)| filter).collect()
@@ -79,7 +85,7 @@ impl Subscriptions {
 async fn ask_all(
     client: &Requests,
     unwanted: &[String],
-    (wanted, retained): (&VecDeque<Vec<WantedTopic>>, Retained),
+    wanted: &VecDeque<(Vec<WantedTopic>, Retained)>,
     room: &Semaphore,
 ) -> Result<(), ConnectionClosed> {
     let under_way = || async { room.acquire().await.map(|permit| permit.forget()).map_err(|_| ConnectionClosed) };
@@ -87,9 +93,9 @@ async fn ask_all(
         under_way().await?;
         client.unsubscribe(filter).await?;
     }
-    for filters in wanted {
+    for (filters, retained) in wanted {
         under_way().await?;
-        client.subscribe(filters, retained).await?;
+        client.subscribe(filters, *retained).await?;
     }
     Ok(())
 }
