@@ -39,6 +39,13 @@ pub struct Parameter {
     pub description: &'static str,
 }
 
+impl Parameter {
+    /// One that takes a text.
+    pub(crate) const fn text(name: &'static str, default: &'static str, description: &'static str) -> Parameter {
+        Parameter { name, takes: SettingType::Text, default, description }
+    }
+}
+
 /// The values that a parameter takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SettingType {

@@ -11,6 +11,8 @@
 //!   seed        ──> generator ─────────┘               └──> console::ConsoleSink
 //! ```
 //!
+//! Beside these ends, servers are asked for keys ([`request`]), and the content of tables is fetched ([`poll`]).
+//!
 //! A kind of connector is an implementation of [`connector::ConnectorKind`] in a folder of its own, and a line in [`KINDS`].
 //!
 //! Invariants: no queue without a bound (the queue of an HTTP sink is bounded by callers who ask whether it has room), no input acknowledged before the caller says that its
@@ -33,8 +35,12 @@ pub mod message;
 pub mod mqtt;
 mod name_lookup;
 pub mod poll;
+pub mod postgres;
 mod random;
+pub mod redis;
 pub mod request;
+mod server_login;
+mod server_url;
 pub mod settings;
 #[cfg(test)]
 #[path = "../../tests/support/silent_port.rs"]
@@ -56,6 +62,9 @@ pub static KINDS: &[&dyn ConnectorKind] = &[
     &http::HttpKind,
     &generator::GeneratorKind,
     &tcp::TcpKind,
+    &postgres::PostgresKind(&postgres::POSTGRES),
+    &postgres::PostgresKind(&postgres::DATABASE),
+    &redis::RedisKind,
     &unopened::UnopenedKind(&unopened::KAFKA),
     &unopened::UnopenedKind(&unopened::NATS),
 ];

@@ -5,6 +5,8 @@
 //! ```
 //! Invariant: a text is one complete answer, never a part of one; only the newest one waits to be taken.
 
+pub(crate) mod repeat;
+
 use crate::access::Resource;
 use crate::connector::{ConnectionState, SourceError, SourceHooks};
 use crate::text::LineFormat;

@@ -5,8 +5,13 @@
 //! ```
 //! Invariant: every request gets exactly one reply, unless its client is dropped before. Replies come in any order.
 
+pub(crate) mod attempt;
+pub(crate) mod queue;
+
 use crate::access::Resource;
+use crate::declaration::{Parameter, SettingType};
 use crate::failure_log::TroubleHook;
+use crate::settings::ConnectorSettings;
 use bytes::Bytes;
 use std::fmt::Debug;
 use std::time::Duration;
@@ -54,4 +59,26 @@ pub enum RequestError {
     /// Something else, in words.
     #[error("{0}")]
     Failed(String),
+}
+
+/// The parameter `concurrency` of a kind.
+pub(crate) const fn concurrency_parameter(default: &'static str) -> Parameter {
+    Parameter {
+        name: "concurrency",
+        takes: SettingType::Integer { least: 1, most: 1024 },
+        default,
+        description: "`.enrich`: requests under way at a time, each over a connection of its own.",
+    }
+}
+
+/// Its value.
+pub(crate) fn concurrency(settings: &ConnectorSettings) -> Result<usize, String> {
+    let default = || settings.declaration.parameter("concurrency")?.default.parse().ok();
+    let given = settings.integer("concurrency")?.and_then(|count| usize::try_from(count).ok());
+    Ok(given.or_else(default).expect("kinds that can be asked declare a default"))
+}
+
+/// Says that an answer is beyond its limit.
+pub(crate) fn too_large(limit_bytes: usize) -> String {
+    format!("the answer has more than {} MiB", limit_bytes >> 20)
 }

@@ -54,6 +54,8 @@ fn with_tables(mut page: String) -> (String, Vec<&'static str>) {
 fn the_tables_of_the_manual_are_those_of_the_kinds() {
     // These have no more than a format, which the text names.
     let mut documented = vec!["stdin", "stdout", "console"];
+    // Another name of postgres.
+    documented.push("database");
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     for entry in std::fs::read_dir(folder).expect("the manual is there") {
         let path = entry.expect("it can be listed").path();

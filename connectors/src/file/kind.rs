@@ -1,5 +1,6 @@
 //! The kinds `file` and `stdin`.
 
+use super::polled::TableFile;
 use super::{FileSink, PieceReader};
 use crate::access::Resource;
 use crate::client_identity::ClientIdentity;
@@ -9,6 +10,7 @@ use crate::connector::{
 };
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
 use crate::message::{Outcome, Output, Qos, Ticket};
+use crate::poll::PollSetup;
 use crate::settings::{ConnectorSettings, NamedSettings, SettingValue, name_in_braces};
 use crate::text::{LineFormat, TextSource, TextUnit};
 use std::io;
@@ -97,6 +99,10 @@ impl ConnectorKind for FileKind {
         sources(subscriptions, path)
     }
 
+    fn polled(&self, settings: &ConnectorSettings) -> Option<Result<Box<dyn PollSetup>, String>> {
+        table_file(settings).transpose()
+    }
+
     fn sinks(
         &self,
         uses: &[ConnectorSettings],
@@ -143,6 +149,16 @@ fn path(settings: &ConnectorSettings) -> Result<PathBuf, String> {
     settings.text("path")?.map(PathBuf::from).ok_or_else(|| settings.wrong("the path is missing"))
 }
 
+/// `None` for standard input, which can be read only once.
+fn table_file(settings: &ConnectorSettings) -> Result<Option<Box<dyn PollSetup>>, String> {
+    let path = path(settings)?;
+    if matches!(path.to_str(), Some("-" | STANDARD_INPUT)) {
+        return Ok(None);
+    }
+    let format = line_format(settings)?.or_else(|| LineFormat::of_path(&path));
+    Ok(Some(Box::new(TableFile { path, format })))
+}
+
 fn sources(
     subscriptions: &[ConnectorSettings],
     path: impl Fn(&ConnectorSettings) -> Result<PathBuf, String>,
@@ -165,7 +181,7 @@ fn sources(
 }
 
 /// The form of lines that is asked for.
-fn line_format(settings: &ConnectorSettings) -> Result<Option<LineFormat>, String> {
+pub(crate) fn line_format(settings: &ConnectorSettings) -> Result<Option<LineFormat>, String> {
     match settings.text("format")?.as_deref() {
         None => Ok(None),
         Some("evt") => Ok(Some(LineFormat::Evt)),

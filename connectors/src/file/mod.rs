@@ -5,11 +5,12 @@
 
 mod durable;
 mod kind;
+mod polled;
 mod reader;
 mod sink;
 
 pub use durable::{create_folder, private_file, sync_name};
-pub(crate) use kind::{FORMAT, LineSink, LineWriter, WRITTEN, lines_destination};
+pub(crate) use kind::{FORMAT, LineSink, LineWriter, WRITTEN, line_format, lines_destination};
 pub use kind::{FileKind, StdinKind};
 pub use reader::{NextPiece, PieceReader, TextPiece};
 pub use sink::FileSink;

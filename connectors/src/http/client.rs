@@ -10,6 +10,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::Request;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, DATE, HOST, HeaderMap, HeaderName, RETRY_AFTER, USER_AGENT};
+use hyper::http::request::Builder;
 use hyper::rt::{Read, Write};
 use hyper_util::rt::TokioIo;
 use std::sync::Arc;
@@ -22,6 +23,9 @@ const ANSWER_LIMIT_BYTES: usize = 64 * 1024;
 const SHOWN_CHARS: usize = 200;
 /// The header that carries an output's id.
 pub(crate) const ID_HEADER: &str = crate::mqtt::ID_PROPERTY;
+
+/// Takes one request after the other.
+pub(super) type HttpConnection = SendRequest<Full<Bytes>>;
 
 /// What became of a request.
 #[derive(Debug)]
@@ -43,7 +47,7 @@ pub(crate) enum PostOutcome {
 /// A connection to one target, made when it is needed.
 pub(crate) struct TargetConnection {
     target: Arc<HttpTarget>,
-    connection: Option<SendRequest<Full<Bytes>>>,
+    connection: Option<HttpConnection>,
 }
 
 impl TargetConnection {
@@ -63,23 +67,14 @@ impl TargetConnection {
                 return reply.unwrap_or_else(late);
             }
         }
-        let connected = timeout_at(deadline, self.connect()).await;
+        let connected = timeout_at(deadline, connect(&self.target)).await;
         match connected.unwrap_or_else(|_| Err(format!("no connection {within}"))) {
             Ok(connection) => timeout_at(deadline, self.exchange(connection, body, id)).await.unwrap_or_else(late),
             Err(reason) => PostOutcome::Unreachable(reason),
         }
     }
 
-    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, String> {
-        let (host, port) = self.target.url.address();
-        let stream = dial(host, port, &self.target.limit).await?;
-        if !self.target.url.is_secure() {
-            return begin(TokioIo::new(stream)).await;
-        }
-        begin(TokioIo::new(tls::connect(host, stream).await?)).await
-    }
-
-    async fn exchange(&mut self, mut connection: SendRequest<Full<Bytes>>, body: &Bytes, id: &str) -> PostOutcome {
+    async fn exchange(&mut self, mut connection: HttpConnection, body: &Bytes, id: &str) -> PostOutcome {
         if let Err(error) = connection.ready().await {
             return PostOutcome::Broken(error.to_string());
         }
@@ -105,29 +100,46 @@ impl TargetConnection {
     }
 
     fn request(&self, body: &Bytes, id: &str) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
-        let target = &self.target;
-        let mut request = Request::builder()
-            .method(&*target.method)
-            .uri(target.url.target())
-            .header(HOST, target.url.authority())
-            .header(USER_AGENT, concat!("rarog/", env!("CARGO_PKG_VERSION")))
-            .header(CONTENT_TYPE, "application/json");
+        let mut request = Request::builder().uri(self.target.url.target()).header(CONTENT_TYPE, "application/json");
         if !id.is_empty() {
             request = request.header(ID_HEADER, id);
         }
-        if let Some(token) = &target.token {
-            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
-        }
-        let mut request = request.body(Full::new(body.clone()))?;
-        for (name, value) in &target.headers {
-            request.headers_mut().insert(name.clone(), value.clone());
-        }
-        Ok(request)
+        request_to(&self.target, request, body.clone())
     }
 }
 
+/// Completes a request with what all to a target carry.
+pub(super) fn request_to(
+    target: &HttpTarget,
+    request: Builder,
+    body: Bytes,
+) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
+    let mut request = request
+        .method(&*target.method)
+        .header(HOST, target.url.authority())
+        .header(USER_AGENT, concat!("rarog/", env!("CARGO_PKG_VERSION")));
+    if let Some(token) = &target.token {
+        request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+    }
+    let mut request = request.body(Full::new(body))?;
+    for (name, value) in &target.headers {
+        request.headers_mut().insert(name.clone(), value.clone());
+    }
+    Ok(request)
+}
+
+/// A new connection to a target.
+pub(super) async fn connect(target: &HttpTarget) -> Result<HttpConnection, String> {
+    let (host, port) = target.url.address();
+    let stream = dial(host, port, &target.limit).await?;
+    if !target.url.is_secure() {
+        return begin(TokioIo::new(stream)).await;
+    }
+    begin(TokioIo::new(tls::connect(host, stream).await?)).await
+}
+
 /// Speaks HTTP over a connection that stands.
-async fn begin(stream: impl Read + Write + Unpin + Send + 'static) -> Result<SendRequest<Full<Bytes>>, String> {
+async fn begin(stream: impl Read + Write + Unpin + Send + 'static) -> Result<HttpConnection, String> {
     let (sender, connection) = handshake(stream).await.map_err(|error| error.to_string())?;
     // Ends with the connection; what goes wrong is reported to the request as well.
     tokio::spawn(async move { _ = connection.await });
@@ -135,7 +147,7 @@ async fn begin(stream: impl Read + Write + Unpin + Send + 'static) -> Result<Sen
 }
 
 /// An error of the HTTP library with what is behind it, which its own text leaves out.
-fn with_cause(error: &hyper::Error) -> String {
+pub(super) fn with_cause(error: &hyper::Error) -> String {
     let cause = std::error::Error::source(error);
     cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
 }

@@ -1,7 +1,7 @@
 //! What an HTTP sink needs to know: where, how, how patiently. Plain data; nothing here opens a connection.
 
 use super::url::Url;
-use crate::access::AddressLimit;
+use crate::access::{AddressLimit, Resource};
 use hyper::Method;
 use hyper::header::{HeaderName, HeaderValue};
 use std::fmt;
@@ -13,7 +13,7 @@ use std::time::Duration;
 pub struct HttpTarget {
     /// Where.
     pub url: Url,
-    /// `POST`, `PUT`, `PATCH`.
+    /// `POST`, `PUT`, `PATCH`; `GET` where it fetches.
     pub method: String,
     /// Further headers; they replace those that are sent by default.
     pub headers: Vec<(HeaderName, HeaderValue)>,
@@ -39,6 +39,12 @@ impl HttpTarget {
             timeout: Self::DEFAULT_TIMEOUT,
             limit: AddressLimit::default(),
         }
+    }
+
+    /// All that requests to it use.
+    pub(super) fn resources(&mut self) -> Vec<Resource<'_>> {
+        let (host, port) = self.url.address();
+        vec![Resource::Server { host, port, limit: &mut self.limit }]
     }
 
     /// Takes a method that carries a body; the error says which do.

@@ -2,7 +2,8 @@
 //!
 //! `.to` and `.from` add a path; a parameter of theirs wins over the connector's.
 
-use super::{HttpSink, HttpSinkConfig, HttpSource, HttpSourceConfig, HttpTarget, Url};
+use super::fetch::{HttpKeys, HttpTable};
+use super::{HttpSink, HttpSinkConfig, HttpSource, HttpSourceConfig, HttpTarget, Url, UrlError};
 use crate::access::Resource;
 use crate::client_identity::ClientIdentity;
 use crate::connector::{
@@ -11,7 +12,11 @@ use crate::connector::{
 };
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
 use crate::failure_log::TroubleReport;
+use crate::file::line_format;
 use crate::message::{Message, Output, Qos, Receipt};
+use crate::poll::PollSetup;
+use crate::poll::repeat::FETCH_TIMEOUT;
+use crate::request::{RequestSetup, concurrency, concurrency_parameter};
 use crate::settings::{ConnectorSettings, NamedSettings, SettingValue, name_in_braces};
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -33,22 +38,22 @@ static DECLARATION: KindDeclaration = KindDeclaration {
     name: "http",
     summary: "Posts records to a server, also over TLS, and takes records that others post.",
     parameters: &[
-        text("url", "", "`.to`: the URL that outputs are posted to."),
+        text("url", "", "The URL that outputs are posted to, that `.enrich` asks, or that a table is fetched from."),
         text("base_url", "", "The same as `url`."),
-        text("method", "POST", "`.to`: `POST`, `PUT` or `PATCH`."),
+        text("method", "POST", "`.to`: `POST`, `PUT` or `PATCH`. `.enrich`: `GET` unless `POST` is given."),
         Parameter {
             name: "headers",
             takes: SettingType::Any,
             default: "",
-            description: "`.to`: further headers, as a map: `{ \"X-Team\": \"red\" }`; in registered connectors as lines of `Name: value`.",
+            description: "Further headers of requests, as a map: `{ \"X-Team\": \"red\" }`; in registered connectors as lines of `Name: value`.",
         },
-        text("token", "", "`.to`: sent as `Authorization: Bearer …`. `.from`: requests must carry it."),
+        text("token", "", "Sent as `Authorization: Bearer …`. Where rarog listens, requests must carry it."),
         text("token_file", "", "File with the token, in place of `token`."),
         Parameter {
             name: "timeout",
             takes: SettingType::Duration,
             default: "10s",
-            description: "`.to`: how long a request may take, including the time to connect.",
+            description: "`.to`: how long a request may take, including the time to connect. Tables: the same, by default 1m.",
         },
         text("host", DEFAULT_HOST, "`.from`: the address to listen on; `0.0.0.0` lets other machines in."),
         Parameter {
@@ -58,7 +63,12 @@ static DECLARATION: KindDeclaration = KindDeclaration {
             description: "`.from`: the port to listen on. Several `.from` of one port share a server.",
         },
         text("format", "json", "`.from`: what a request holds; see [formats](language.md#formats)."),
-        text("path", DEFAULT_PATH, "`.from`: the path that events are posted to. `.to`: appended to `url`."),
+        text(
+            "path",
+            DEFAULT_PATH,
+            "`.from`: the path that events are posted to. `.to` and fetched tables: appended to `url`.",
+        ),
+        concurrency_parameter("64"),
     ],
     one_of: &[],
     pair: None,
@@ -103,6 +113,16 @@ impl ConnectorKind for HttpKind {
         Ok(served_ports(subscriptions)?.into_iter().map(planned).collect())
     }
 
+    fn requests(&self, settings: &ConnectorSettings) -> Result<Box<dyn RequestSetup>, String> {
+        let target = fetched_target(settings, settings.text("method")?)?;
+        Ok(Box::new(HttpKeys { target, concurrency: concurrency(settings)? }))
+    }
+
+    fn polled(&self, settings: &ConnectorSettings) -> Option<Result<Box<dyn PollSetup>, String>> {
+        let has = |name| settings.get(name).is_some();
+        (!has("port") && (has("url") || has("base_url"))).then(|| table(settings))
+    }
+
     fn sinks(
         &self,
         uses: &[ConnectorSettings],
@@ -135,16 +155,7 @@ pub fn webhook(url: &str) -> Result<Box<dyn SinkSetup>, String> {
 
 /// Where records are posted to.
 fn target(settings: &ConnectorSettings) -> Result<HttpTarget, String> {
-    let url = match settings.text("url")? {
-        Some(url) => Some(url),
-        None => settings.text("base_url")?,
-    };
-    let url = url.ok_or_else(|| settings.wrong("give the server as url: \"http://host/path\""))?;
-    let mut url = Url::parse(&url).map_err(|error| settings.wrong(error))?;
-    // The connector's own path is where it listens, if it does.
-    if let Some(path) = settings.text_of_use("path")? {
-        url = url.join(&path).map_err(|error| settings.wrong(error))?;
-    }
+    let url = url(settings, |error| error.to_string())?;
     if let Some(name) = name_in_braces(url.target()) {
         return Err(settings.wrong(format_args!(
             "{{{name}}} is not filled in: all outputs go to one URL, and fields belong into them; text in braces is written %7B{name}%7D"
@@ -154,6 +165,45 @@ fn target(settings: &ConnectorSettings) -> Result<HttpTarget, String> {
     if let Some(method) = settings.text("method")? {
         target.set_method(&method).map_err(|why| settings.wrong(why))?;
     }
+    completed(settings, target)
+}
+
+/// Where keys are asked for, or rows are fetched.
+fn fetched_target(settings: &ConnectorSettings, method: Option<String>) -> Result<HttpTarget, String> {
+    let url = url(settings, |error| format!("the url cannot be used: {}", error.why))?;
+    if let Some(name) = name_in_braces(url.target()) {
+        return Err(settings.wrong(format_args!("{{{name}}} is not filled in; .enrich sends its key as ?key=…")));
+    }
+    let method = method.map_or("GET".into(), |method| method.to_ascii_uppercase());
+    if !matches!(&*method, "GET" | "POST") {
+        return Err(settings.wrong(format_args!("method {method} cannot fetch; use GET or POST")));
+    }
+    completed(settings, HttpTarget { method, timeout: FETCH_TIMEOUT, ..HttpTarget::new(url) })
+}
+
+fn table(settings: &ConnectorSettings) -> Result<Box<dyn PollSetup>, String> {
+    // The method of the connector is that of its outputs, or of `.enrich`.
+    let target = fetched_target(settings, settings.text_of_use("method")?)?;
+    Ok(Box::new(HttpTable { target, format: line_format(settings)?, etag: None }))
+}
+
+/// The URL of the connector with the path of the use. `shown`: what is said of one that cannot be used.
+fn url(settings: &ConnectorSettings, shown: fn(UrlError) -> String) -> Result<Url, String> {
+    let url = match settings.text("url")? {
+        Some(url) => Some(url),
+        None => settings.text("base_url")?,
+    };
+    let url = url.ok_or_else(|| settings.wrong("give the server as url: \"http://host/path\""))?;
+    let mut url = Url::parse(&url).map_err(|error| settings.wrong(shown(error)))?;
+    // The connector's own path is where it listens, if it does.
+    if let Some(path) = settings.text_of_use("path")? {
+        url = url.join(&path).map_err(|error| settings.wrong(shown(error)))?;
+    }
+    Ok(url)
+}
+
+/// A target with the token, the headers and the timeout that are given.
+fn completed(settings: &ConnectorSettings, mut target: HttpTarget) -> Result<HttpTarget, String> {
     if let Some(token) = settings.text("token")? {
         target.set_token(&token).map_err(|why| settings.wrong(why))?;
     }
@@ -286,9 +336,7 @@ impl SinkSetup for HttpRequests {
     }
 
     fn resources(&mut self) -> Vec<Resource<'_>> {
-        let HttpTarget { url, limit, .. } = &mut self.0.target;
-        let (host, port) = url.address();
-        vec![Resource::Server { host, port, limit }]
+        self.0.target.resources()
     }
 
     fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, String> {

@@ -8,6 +8,7 @@ mod body;
 mod client;
 mod cloud_event;
 mod config;
+mod fetch;
 mod kind;
 mod request;
 mod sink;

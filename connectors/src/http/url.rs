@@ -72,6 +72,11 @@ impl Url {
         if self.port == default_port(self.secure) { host } else { format!("{host}:{}", self.port) }
     }
 
+    /// The URL without path and query, which may hold secrets.
+    pub(crate) fn server(&self) -> String {
+        format!("{}://{}", if self.secure { "https" } else { "http" }, self.authority())
+    }
+
     /// Path and query.
     pub fn target(&self) -> &str {
         &self.target
@@ -89,8 +94,7 @@ impl Url {
 
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.secure { "https" } else { "http" };
-        write!(f, "{scheme}://{}{}", self.authority(), self.target)
+        write!(f, "{}{}", self.server(), self.target)
     }
 }
 
@@ -103,7 +107,7 @@ fn default_port(secure: bool) -> u16 {
 #[error("`{text}` cannot be used: {why}")]
 pub struct UrlError {
     text: String,
-    why: &'static str,
+    pub(super) why: &'static str,
 }
 
 #[cfg(test)]

@@ -1,0 +1,119 @@
+//! A file as the content of a table: read at once, and again when it has changed and then stood still.
+//!
+//! Invariant: a text is given only if the file was the same before and after it was read.
+
+use crate::access::Resource;
+use crate::connector::{SourceError, SourceHooks};
+use crate::poll::repeat::{self, FETCH_TIMEOUT, TableOrigin};
+use crate::poll::{PollSetup, PolledSource, PolledText, TEXT_LIMIT_BYTES};
+use crate::text::LineFormat;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+/// The pause between two looks if nothing else is said, and the longest time for which a file has to stand still.
+const LOOK_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct TableFile {
+    pub(super) path: PathBuf,
+    pub(super) format: Option<LineFormat>,
+}
+
+impl PollSetup for TableFile {
+    fn describe(&self) -> String {
+        self.path.display().to_string()
+    }
+
+    fn resources(&mut self) -> Vec<Resource<'_>> {
+        vec![Resource::File(&self.path)]
+    }
+
+    fn file(&self) -> Option<(&Path, Option<LineFormat>)> {
+        Some((&self.path, self.format))
+    }
+
+    fn open(
+        self: Box<Self>,
+        refresh: Option<Duration>,
+        hooks: SourceHooks,
+    ) -> Result<Box<dyn PolledSource>, SourceError> {
+        let seen = stamp(&self.path).and_then(|stamp| File::open(&self.path).map(|_| stamp));
+        let seen = seen.map_err(|error| SourceError::File { path: self.path.clone(), error })?;
+        let refresh = refresh.unwrap_or(LOOK_PAUSE);
+        let watched = WatchedFile { file: *self, rest: refresh.min(LOOK_PAUSE), seen, given: None };
+        repeat::start(watched, refresh, FETCH_TIMEOUT, hooks)
+    }
+}
+
+/// By what a change is noticed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct FileStamp {
+    modified: SystemTime,
+    bytes: u64,
+    #[cfg(unix)]
+    inode: u64,
+}
+
+struct WatchedFile {
+    file: TableFile,
+    /// For how long it has to stand still.
+    rest: Duration,
+    /// At the last look.
+    seen: FileStamp,
+    given: Option<FileStamp>,
+}
+
+impl TableOrigin for WatchedFile {
+    async fn fetch(&mut self) -> Result<Option<PolledText>, String> {
+        loop {
+            let now = self.on_disk(stamp).await?;
+            if self.given == Some(now) {
+                return Ok(None);
+            }
+            if std::mem::replace(&mut self.seen, now) == now
+                && let Some(bytes) = self.on_disk(move |path| read_unchanged(path, now)).await?
+            {
+                self.given = Some(now);
+                return Ok(Some(PolledText { bytes: bytes.into(), format: self.file.format }));
+            }
+            tokio::time::sleep(self.rest).await;
+        }
+    }
+}
+
+impl WatchedFile {
+    /// Does something with the file where a slow disk holds up no connection.
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, String> {
+        let path = self.file.path.clone();
+        let done = tokio::task::spawn_blocking(move || work(&path)).await.unwrap_or_else(|error| Err(error.into()));
+        done.map_err(|error| format!("cannot read {}: {error}", self.file.path.display()))
+    }
+}
+
+fn stamp(path: &Path) -> io::Result<FileStamp> {
+    let found = fs::metadata(path)?;
+    if !found.is_file() {
+        return Err(io::Error::other("a table needs a regular file"));
+    }
+    if found.len() > TEXT_LIMIT_BYTES as u64 {
+        return Err(io::Error::other(format!("the file of a table has at most {} MiB", TEXT_LIMIT_BYTES >> 20)));
+    }
+    Ok(FileStamp {
+        modified: found.modified()?,
+        bytes: found.len(),
+        #[cfg(unix)]
+        inode: std::os::unix::fs::MetadataExt::ino(&found),
+    })
+}
+
+/// The content, unless the file changes meanwhile.
+fn read_unchanged(path: &Path, before: FileStamp) -> io::Result<Option<Vec<u8>>> {
+    let mut bytes = Vec::with_capacity(before.bytes as usize);
+    File::open(path)?.take(TEXT_LIMIT_BYTES as u64).read_to_end(&mut bytes)?;
+    Ok((stamp(path)? == before).then_some(bytes))
+}

@@ -1,0 +1,111 @@
+//! Fetches again and again: after the refresh, or sooner after a failure.
+//!
+//! Invariant: when the state becomes `Connected`, the text of that fetch can be taken.
+
+use super::{PolledSource, PolledText};
+use crate::connector::{ConnectionState, SourceError, SourceHooks};
+use crate::io_threads::{ConnectionTask, may_block};
+use crate::random::SplitMix64;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// The pause between two fetches from a server, and the time for one, if nothing else is said.
+pub(crate) const SERVER_REFRESH: Duration = Duration::from_secs(60);
+pub(crate) const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
+/// The shortest pause between two fetches, whatever is asked for.
+const SHORTEST_REFRESH: Duration = Duration::from_millis(10);
+/// First and longest pause after a fetch that has failed.
+const FIRST_RETRY: Duration = Duration::from_millis(100);
+const LONGEST_RETRY: Duration = Duration::from_secs(10);
+
+/// Where the content of a table is.
+pub(crate) trait TableOrigin: Send + 'static {
+    /// All of it; `None`: there is nothing new.
+    fn fetch(&mut self) -> impl Future<Output = Result<Option<PolledText>, String>> + Send;
+}
+
+/// Starts to fetch.
+pub(crate) fn start(
+    origin: impl TableOrigin,
+    refresh: Duration,
+    time_limit: Duration,
+    hooks: SourceHooks,
+) -> Result<Box<dyn PolledSource>, SourceError> {
+    let latest = Arc::new(Mutex::new(LatestFetch { text: None, state: ConnectionState::Connecting }));
+    let refresh = refresh.max(SHORTEST_REFRESH);
+    let task = ConnectionTask::spawn(|_| repeat(origin, refresh, time_limit, latest.clone(), hooks));
+    let task = task.map_err(|error| format!("cannot start a thread: {error}"))?;
+    Ok(Box::new(RepeatedFetch { latest, task }))
+}
+
+struct LatestFetch {
+    text: Option<PolledText>,
+    state: ConnectionState,
+}
+
+fn lock(latest: &Mutex<LatestFetch>) -> MutexGuard<'_, LatestFetch> {
+    latest.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+struct RepeatedFetch {
+    latest: Arc<Mutex<LatestFetch>>,
+    task: ConnectionTask,
+}
+
+impl PolledSource for RepeatedFetch {
+    fn take(&self) -> Option<PolledText> {
+        lock(&self.latest).text.take()
+    }
+
+    fn state(&self) -> ConnectionState {
+        lock(&self.latest).state.clone()
+    }
+
+    fn close(&self) {
+        lock(&self.latest).state = ConnectionState::Closed;
+        self.task.cut();
+    }
+}
+
+async fn repeat(
+    mut origin: impl TableOrigin,
+    refresh: Duration,
+    time_limit: Duration,
+    latest: Arc<Mutex<LatestFetch>>,
+    hooks: SourceHooks,
+) {
+    let (mut retry, mut random) = (FIRST_RETRY, SplitMix64::from_process());
+    let late = |_| Err(format!("no complete answer within {} ms", time_limit.as_millis()));
+    loop {
+        match timeout(time_limit, origin.fetch()).await.unwrap_or_else(late) {
+            Ok(text) => {
+                publish(&latest, &hooks, text, ConnectionState::Connected);
+                retry = FIRST_RETRY;
+                sleep(refresh).await;
+            }
+            Err(why) => {
+                publish(&latest, &hooks, None, ConnectionState::Disconnected(why));
+                let percent = 50 + (random.next_u64() % 51) as u32;
+                sleep(refresh.min(retry * percent / 100)).await;
+                retry = LONGEST_RETRY.min(retry * 2);
+            }
+        }
+    }
+}
+
+fn publish(latest: &Mutex<LatestFetch>, hooks: &SourceHooks, text: Option<PolledText>, state: ConnectionState) {
+    let mut latest = lock(latest);
+    if latest.state.is_final() {
+        return;
+    }
+    let (has_text, has_changed) = (text.is_some(), latest.state != state);
+    *latest = LatestFetch { text: text.or(latest.text.take()), state: state.clone() };
+    drop(latest);
+    if has_changed {
+        may_block(|| (hooks.state)(&state));
+    }
+    if has_text {
+        (hooks.wake)();
+    }
+}

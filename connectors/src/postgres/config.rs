@@ -1,0 +1,95 @@
+//! What a connection needs to know. Plain data; nothing here connects.
+
+use crate::server_login::ServerLogin;
+use crate::server_url::ServerUrl;
+use crate::settings::ConnectorSettings;
+use std::fmt;
+
+const DEFAULT_PORT: u16 = 5432;
+const DEFAULT_USER: &str = "postgres";
+const ONLY_POSTGRES: &str = "PostgreSQL is the only database that can be opened: the url must begin with postgres://";
+const KNOWN_OPTIONS: &str = "behind its ? the url takes only sslmode, sslrootcert, application_name and options";
+
+/// Whether TLS is spoken. If it is, the certificate and its name are proven.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SslMode {
+    Disable,
+    /// If the server offers it with a certificate that is trusted.
+    Prefer,
+    Require,
+}
+
+#[derive(Debug)]
+pub(super) struct PostgresConfig {
+    pub(super) login: ServerLogin,
+    pub(super) ssl_mode: SslMode,
+    /// Empty: the one that is named as the user is.
+    database: String,
+    application_name: String,
+    /// Settings of the server for this connection, as `-c name=value`.
+    options: String,
+}
+
+impl PostgresConfig {
+    pub(super) fn new(settings: &ConnectorSettings) -> Result<PostgresConfig, String> {
+        let url = postgres_url(&settings.text("url")?.unwrap_or_default()).map_err(|why| settings.wrong(why))?;
+        let mut login = ServerLogin::new(settings, &url, DEFAULT_PORT)?;
+        let (mut mode, mut application_name, mut options) = (None, "rarog".to_owned(), String::new());
+        for (name, value) in url.options {
+            match &*name {
+                "sslmode" => mode = Some(value),
+                "sslrootcert" if value == "system" => _ = mode.get_or_insert("require".into()),
+                "sslrootcert" => _ = login.tls.ca.get_or_insert(value.into()),
+                "application_name" => application_name = value,
+                "options" => options = value,
+                _ => return Err(settings.wrong(KNOWN_OPTIONS)),
+            }
+        }
+        let ssl_mode = match mode.as_deref() {
+            None if login.names_certificates() => SslMode::Require,
+            None | Some("allow" | "prefer") => SslMode::Prefer,
+            Some("disable") => SslMode::Disable,
+            Some("require" | "verify-ca" | "verify-full") => SslMode::Require,
+            Some(_) => return Err(settings.wrong("sslmode must be disable, prefer, require, verify-ca or verify-full")),
+        };
+        Ok(PostgresConfig { login, ssl_mode, database: url.path, application_name, options })
+    }
+
+    /// Can the certificates be used, as far as they are needed?
+    pub(super) fn check(&self) -> Result<(), String> {
+        if self.ssl_mode == SslMode::Require { self.login.tls_client().map(drop) } else { Ok(()) }
+    }
+
+    pub(super) fn user(&self) -> &str {
+        self.login.username.as_deref().unwrap_or(DEFAULT_USER)
+    }
+
+    /// What the server is told first. The last three make it write values as [`super::json`] reads them.
+    pub(super) fn startup(&self) -> impl Iterator<Item = (&str, &str)> {
+        let all = [
+            ("user", self.user()),
+            ("database", &self.database),
+            ("application_name", &self.application_name),
+            ("options", &self.options),
+            ("client_encoding", "UTF8"),
+            ("DateStyle", "ISO"),
+            ("TimeZone", "UTC"),
+        ];
+        all.into_iter().filter(|(_, value)| !value.is_empty())
+    }
+}
+
+impl fmt::Display for PostgresConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "postgres://{}/{}", self.login, self.database)
+    }
+}
+
+fn postgres_url(text: &str) -> Result<ServerUrl, &'static str> {
+    // These have no host, which is not what is wrong with them.
+    if text.starts_with("sqlite:") {
+        return Err(ONLY_POSTGRES);
+    }
+    let url = ServerUrl::parse(text)?;
+    if matches!(&*url.scheme, "" | "postgres" | "postgresql") { Ok(url) } else { Err(ONLY_POSTGRES) }
+}

@@ -1,0 +1,153 @@
+//! Rows, whose values the server writes as text, as lines of JSON.
+//!
+//! Pure. Invariant: a row is one valid object on one line; a value that does not have the form of its type is a text.
+
+use super::connection::not_postgres;
+use fallible_iterator::FallibleIterator;
+use postgres_protocol::Oid;
+use postgres_protocol::message::backend::{DataRowBody, RowDescriptionBody};
+use serde_json::value::RawValue;
+use std::io;
+use std::str::Chars;
+
+/// What a value becomes.
+#[derive(Clone, Copy)]
+enum JsonForm {
+    Bool,
+    Number,
+    Timestamp,
+    Json,
+    Text,
+    Array(&'static JsonForm),
+}
+
+impl JsonForm {
+    /// By the numbers that built-in types have in `pg_type`. For a domain the server names the type below it.
+    fn of(oid: Oid) -> JsonForm {
+        match oid {
+            16 => JsonForm::Bool,
+            1000 => JsonForm::Array(&JsonForm::Bool),
+            // int8, int2, int4, oid, float4, float8, numeric
+            20 | 21 | 23 | 26 | 700 | 701 | 1700 => JsonForm::Number,
+            1016 | 1005 | 1007 | 1028 | 1021 | 1022 | 1231 => JsonForm::Array(&JsonForm::Number),
+            // Without and with a time zone.
+            1114 | 1184 => JsonForm::Timestamp,
+            1115 | 1185 => JsonForm::Array(&JsonForm::Timestamp),
+            // json, jsonb
+            114 | 3802 => JsonForm::Json,
+            199 | 3807 => JsonForm::Array(&JsonForm::Json),
+            // cidr, bytea, "char", name, text, char, varchar, macaddr, inet, date, time, interval, timetz, uuid
+            651 | 1001..=1003 | 1009 | 1014 | 1015 | 1040 | 1041 | 1182 | 1183 | 1187 | 1270 | 2951 => {
+                JsonForm::Array(&JsonForm::Text)
+            }
+            _ => JsonForm::Text,
+        }
+    }
+
+    fn write(self, text: &str, out: &mut Vec<u8>) {
+        match self {
+            JsonForm::Bool => out.extend(if text == "t" { "true" } else { "false" }.bytes()),
+            JsonForm::Number | JsonForm::Json if is_json(text.as_bytes()) => {
+                // Within its texts JSON has line breaks only as escapes.
+                out.extend(text.bytes().map(|byte| if matches!(byte, b'\n' | b'\r') { b' ' } else { byte }));
+            }
+            // NaN and the infinities.
+            JsonForm::Number => out.extend(b"null"),
+            JsonForm::Timestamp => match rfc3339(text) {
+                Some(time) => write_text(&time, out),
+                None => out.extend(b"null"),
+            },
+            JsonForm::Array(item) => match array(*item, text) {
+                Some(json) => out.extend(json),
+                None => write_text(text, out),
+            },
+            JsonForm::Json | JsonForm::Text => write_text(text, out),
+        }
+    }
+}
+
+/// Writes the rows of one answer.
+#[derive(Default)]
+pub(super) struct RowWriter {
+    /// By column, what stands before its value, and its form.
+    columns: Vec<(Vec<u8>, JsonForm)>,
+}
+
+impl RowWriter {
+    pub(super) fn new(description: &RowDescriptionBody) -> io::Result<RowWriter> {
+        let columns = description.fields().enumerate().map(|(number, field)| {
+            let mut head = if number == 0 { Vec::new() } else { vec![b','] };
+            write_text(field.name(), &mut head);
+            head.push(b':');
+            Ok((head, JsonForm::of(field.type_oid())))
+        });
+        Ok(RowWriter { columns: columns.collect()? })
+    }
+
+    pub(super) fn write(&self, row: &DataRowBody, out: &mut Vec<u8>) -> io::Result<()> {
+        let mut values = row.ranges();
+        out.push(b'{');
+        for (head, form) in &self.columns {
+            out.extend(head);
+            match values.next()?.ok_or_else(not_postgres)? {
+                Some(place) => form.write(&String::from_utf8_lossy(&row.buffer()[place]), out),
+                None => out.extend(b"null"),
+            }
+        }
+        out.extend(b"}\n");
+        Ok(())
+    }
+}
+
+fn is_json(text: &[u8]) -> bool {
+    serde_json::from_slice::<&RawValue>(text).is_ok()
+}
+
+fn write_text(text: &str, out: &mut Vec<u8>) {
+    serde_json::to_writer(out, text).expect("memory takes it");
+}
+
+/// Of `2026-01-02 03:04:05.6`, perhaps with `+00`; `None` for the infinities, and outside of the years 1 to 9999.
+fn rfc3339(text: &str) -> Option<String> {
+    let (date, time) = text.split_once(' ').filter(|(date, time)| date.len() == 10 && !time.ends_with("BC"))?;
+    Some(match time.split_at(time.find(['+', '-']).unwrap_or(time.len())) {
+        (time, "" | "+00") => format!("{date}T{time}Z"),
+        (time, hours) if !hours.contains(':') => format!("{date}T{time}{hours}:00"),
+        _ => format!("{date}T{time}"),
+    })
+}
+
+/// Of `{{1,NULL},{"a \"b\"",c}}`; bounds may stand before it, as in `[0:1]={1,2}`.
+fn array(item: JsonForm, text: &str) -> Option<Vec<u8>> {
+    let (mut rest, mut out) = (text[text.find('{')?..].chars(), Vec::new());
+    loop {
+        let ahead = rest.as_str();
+        match rest.next() {
+            None => return is_json(&out).then_some(out),
+            Some('{') => out.push(b'['),
+            Some('}') => out.push(b']'),
+            Some(',') => out.push(b','),
+            Some('"') => item.write(&unquoted(&mut rest)?, &mut out),
+            Some(_) => {
+                let (bare, behind) = ahead.split_at(ahead.find([',', '}'])?);
+                match bare {
+                    "NULL" => out.extend(b"null"),
+                    _ => item.write(bare, &mut out),
+                }
+                rest = behind.chars();
+            }
+        }
+    }
+}
+
+/// Reads up to the closing quote.
+fn unquoted(rest: &mut Chars<'_>) -> Option<String> {
+    let mut text = String::new();
+    loop {
+        match rest.next()? {
+            '"' => return Some(text),
+            '\\' => text.push(rest.next()?),
+            other => text.push(other),
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! From nothing to a connection that takes queries: TLS, then SCRAM, MD5 or a plain password.
+//!
+//! Invariant: a password is sent as it is only over TLS, or if the URL says `sslmode=disable`.
+
+use super::config::{PostgresConfig, SslMode};
+use super::connection::{PostgresConnection, not_postgres, refusal};
+use crate::io_threads::may_block;
+use crate::server_login::reason;
+use bytes::BytesMut;
+use postgres_protocol::authentication::md5_hash;
+use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
+use postgres_protocol::message::backend::Message;
+use postgres_protocol::message::frontend;
+use std::io;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+/// Connects and logs in. `limit_bytes`: the largest answer.
+pub(super) async fn connect(config: &PostgresConfig, limit_bytes: usize) -> Result<PostgresConnection, String> {
+    let mut stream = config.login.dial().await?;
+    let mut tls_failure = String::new();
+    if config.ssl_mode != SslMode::Disable && offers_tls(&mut stream).await.map_err(reason)? {
+        let address = stream.peer_addr().map_err(reason)?;
+        match config.login.encrypt(stream).await {
+            Ok(stream) => {
+                return log_in(config, PostgresConnection::new(stream, address, limit_bytes), true)
+                    .await
+                    .map_err(reason);
+            }
+            Err(why) if config.ssl_mode == SslMode::Require => return Err(why),
+            Err(why) => tls_failure = format!(" (tried unencrypted, after {why})"),
+        }
+        stream = config.login.dial().await?;
+    }
+    if config.ssl_mode == SslMode::Require {
+        return Err("the server does not offer TLS; sslmode=disable in the url does without".into());
+    }
+    let address = stream.peer_addr().map_err(reason)?;
+    let connection = PostgresConnection::new(Box::new(stream), address, limit_bytes);
+    log_in(config, connection, config.ssl_mode == SslMode::Disable).await.map_err(|error| reason(error) + &tls_failure)
+}
+
+async fn offers_tls(stream: &mut TcpStream) -> io::Result<bool> {
+    let mut request = BytesMut::new();
+    frontend::ssl_request(&mut request);
+    stream.write_all(&request).await?;
+    // One byte and no more: nothing that came before TLS may be taken for a part of it.
+    match stream.read_u8().await? {
+        b'S' => Ok(true),
+        b'N' => Ok(false),
+        _ => Err(not_postgres()),
+    }
+}
+
+async fn log_in(
+    config: &PostgresConfig,
+    mut connection: PostgresConnection,
+    may_show_password: bool,
+) -> io::Result<PostgresConnection> {
+    let missing = || io::Error::other("the server asks for a password; give it in the url or as password");
+    let password = || config.login.password.as_deref().map(str::as_bytes).ok_or_else(missing);
+    connection.send(|out| frontend::startup_message(config.startup(), out)).await?;
+    loop {
+        match next(&mut connection).await? {
+            Message::AuthenticationSasl(_) => scram(&mut connection, password()?).await?,
+            Message::AuthenticationMd5Password(body) => {
+                let hash = md5_hash(config.user().as_bytes(), password()?, body.salt());
+                connection.send(|out| frontend::password_message(hash.as_bytes(), out)).await?;
+            }
+            Message::AuthenticationCleartextPassword if may_show_password => {
+                connection.send(|out| frontend::password_message(password()?, out)).await?;
+            }
+            Message::AuthenticationCleartextPassword => {
+                return Err(io::Error::other(
+                    "the server asks for the password unencrypted; sslmode=disable allows that",
+                ));
+            }
+            Message::AuthenticationOk => {}
+            Message::BackendKeyData(key) => connection.cancel_key = Some((key.process_id(), key.secret_key())),
+            Message::ReadyForQuery(_) => return Ok(connection),
+            _ => return Err(io::Error::other("the server asks for another login than by password or certificate")),
+        }
+    }
+}
+
+/// Both sides prove that they know the password.
+async fn scram(connection: &mut PostgresConnection, password: &[u8]) -> io::Result<()> {
+    let mut scram = ScramSha256::new(password, ChannelBinding::unsupported());
+    connection.send(|out| frontend::sasl_initial_response(SCRAM_SHA_256, scram.message(), out)).await?;
+    let Message::AuthenticationSaslContinue(challenge) = next(connection).await? else { return Err(not_postgres()) };
+    // Thousands of hashes, on purpose.
+    may_block(|| scram.update(challenge.data()))?;
+    connection.send(|out| frontend::sasl_response(scram.message(), out)).await?;
+    let Message::AuthenticationSaslFinal(proof) = next(connection).await? else { return Err(not_postgres()) };
+    scram.finish(proof.data())
+}
+
+async fn next(connection: &mut PostgresConnection) -> io::Result<Message> {
+    match connection.receive().await? {
+        Message::ErrorResponse(error) => Err(io::Error::other(refusal(&error))),
+        message => Ok(message),
+    }
+}

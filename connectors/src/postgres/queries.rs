@@ -1,0 +1,90 @@
+//! The two uses of a database: a query for each key, over connections that are kept, and one for all rows, over a new one each time.
+
+use super::config::PostgresConfig;
+use super::connection::PostgresConnection;
+use super::login::connect;
+use crate::access::Resource;
+use crate::connector::{SourceError, SourceHooks};
+use crate::failure_log::TroubleHook;
+use crate::poll::repeat::{self, SERVER_REFRESH, TableOrigin};
+use crate::poll::{PollSetup, PolledSource, PolledText, TEXT_LIMIT_BYTES};
+use crate::request::attempt::{KeyAnswer, KeyServer, json_object};
+use crate::request::{ANSWER_LIMIT_BYTES, RequestClient, RequestError, RequestSetup, queue};
+use crate::server_login::reason;
+use crate::text::LineFormat;
+use std::time::Duration;
+
+#[derive(Debug)]
+pub(super) struct KeyQuery {
+    pub(super) config: PostgresConfig,
+    pub(super) sql: String,
+    pub(super) concurrency: usize,
+}
+
+impl RequestSetup for KeyQuery {
+    fn describe(&self) -> String {
+        self.config.to_string()
+    }
+
+    fn resources(&mut self) -> Vec<Resource<'_>> {
+        self.config.login.resources()
+    }
+
+    fn open(self: Box<Self>, timeout: Duration, trouble: TroubleHook) -> Result<Box<dyn RequestClient>, String> {
+        self.config.check()?;
+        let concurrency = self.concurrency;
+        queue::start(*self, concurrency, timeout, trouble)
+    }
+}
+
+impl KeyServer for KeyQuery {
+    type Connection = PostgresConnection;
+
+    async fn connect(&self) -> Result<PostgresConnection, String> {
+        connect(&self.config, ANSWER_LIMIT_BYTES).await
+    }
+
+    async fn ask(&self, connection: &mut PostgresConnection, key: &str) -> Result<KeyAnswer, String> {
+        Ok(match connection.query(&self.sql, Some(key)).await.map_err(reason)? {
+            Ok(line) if line.is_empty() => Err(RequestError::NotFound),
+            Ok(line) => json_object(&line),
+            Err(why) => Err(RequestError::Failed(why)),
+        })
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct TableQuery {
+    pub(super) config: PostgresConfig,
+    pub(super) sql: String,
+    pub(super) time_limit: Duration,
+}
+
+impl PollSetup for TableQuery {
+    fn describe(&self) -> String {
+        self.config.to_string()
+    }
+
+    fn resources(&mut self) -> Vec<Resource<'_>> {
+        self.config.login.resources()
+    }
+
+    fn open(
+        self: Box<Self>,
+        refresh: Option<Duration>,
+        hooks: SourceHooks,
+    ) -> Result<Box<dyn PolledSource>, SourceError> {
+        self.config.check()?;
+        let time_limit = self.time_limit;
+        repeat::start(*self, refresh.unwrap_or(SERVER_REFRESH), time_limit, hooks)
+    }
+}
+
+impl TableOrigin for TableQuery {
+    async fn fetch(&mut self) -> Result<Option<PolledText>, String> {
+        let mut connection = connect(&self.config, TEXT_LIMIT_BYTES).await?;
+        let rows = connection.query(&self.sql, None).await.map_err(reason)?;
+        connection.close().await;
+        Ok(Some(PolledText { bytes: rows?, format: Some(LineFormat::Jsonl) }))
+    }
+}

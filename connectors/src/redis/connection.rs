@@ -1,0 +1,72 @@
+//! As much of the protocol (RESP 2) as `AUTH`, `SELECT`, `HGETALL` and `GET` need.
+//!
+//! Invariant: no more than [`ANSWER_LIMIT_BYTES`] are read for one answer, whatever lengths it announces.
+
+use crate::request::{ANSWER_LIMIT_BYTES, too_large};
+use crate::server_login::{ServerStream, reason};
+use std::io;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Take};
+
+pub(super) enum RedisAnswer {
+    /// Null, or an empty list.
+    Nothing,
+    Text(Vec<u8>),
+    Texts(Vec<Vec<u8>>),
+    Refusal(String),
+}
+
+pub(super) struct RedisConnection(Take<BufReader<Box<dyn ServerStream>>>);
+
+impl RedisConnection {
+    pub(super) fn new(stream: Box<dyn ServerStream>) -> RedisConnection {
+        RedisConnection(BufReader::new(stream).take(0))
+    }
+
+    /// Sends a command and reads its answer. After an error the connection is of no use.
+    pub(super) async fn call(&mut self, words: &[&str]) -> Result<RedisAnswer, String> {
+        let mut command = format!("*{}\r\n", words.len());
+        command.extend(words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())));
+        self.0.get_mut().write_all(command.as_bytes()).await.map_err(reason)?;
+        self.0.get_mut().flush().await.map_err(reason)?;
+        self.0.set_limit(ANSWER_LIMIT_BYTES as u64);
+        let answer = self.answer().await;
+        answer.map_err(|error| if self.0.limit() == 0 { too_large(ANSWER_LIMIT_BYTES) } else { reason(error) })
+    }
+
+    async fn answer(&mut self) -> io::Result<RedisAnswer> {
+        let line = self.line().await?;
+        Ok(match line.split_at_checked(1) {
+            Some(("+", text)) => RedisAnswer::Text(text.into()),
+            Some(("-", why)) => RedisAnswer::Refusal(why.into()),
+            Some(("$", "-1") | ("*", "-1" | "0")) => RedisAnswer::Nothing,
+            Some(("*", count)) => {
+                let mut texts = Vec::new();
+                for _ in 0..count.parse::<u32>().map_err(|_| not_redis())? {
+                    let head = self.line().await?;
+                    texts.push(self.text(&head).await?);
+                }
+                RedisAnswer::Texts(texts)
+            }
+            _ => RedisAnswer::Text(self.text(&line).await?),
+        })
+    }
+
+    /// The text that a line `$LENGTH` announces.
+    async fn text(&mut self, head: &str) -> io::Result<Vec<u8>> {
+        let length = head.strip_prefix('$').and_then(|length| length.parse().ok()).ok_or_else(not_redis)?;
+        let mut text = Vec::new();
+        (&mut self.0).take(length).read_to_end(&mut text).await?;
+        if self.line().await?.is_empty() { Ok(text) } else { Err(not_redis()) }
+    }
+
+    async fn line(&mut self) -> io::Result<String> {
+        let mut line = Vec::new();
+        self.0.read_until(b'\n', &mut line).await?;
+        let line = line.strip_suffix(b"\n").ok_or(io::ErrorKind::UnexpectedEof)?;
+        Ok(String::from_utf8_lossy(line.trim_ascii_end()).into())
+    }
+}
+
+fn not_redis() -> io::Error {
+    io::Error::other("the server does not answer as Redis does; check the port, and whether it needs rediss://")
+}

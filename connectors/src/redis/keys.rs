@@ -1,0 +1,86 @@
+//! What Redis has under a key, as a JSON object: the fields of a hash as texts, or a string that is such an object.
+
+use super::connection::{RedisAnswer, RedisConnection};
+use crate::access::Resource;
+use crate::failure_log::TroubleHook;
+use crate::request::attempt::{KeyAnswer, KeyServer, json_object};
+use crate::request::{RequestClient, RequestError, RequestSetup, queue};
+use crate::server_login::ServerLogin;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+#[derive(Debug)]
+pub(super) struct RedisKeys {
+    pub(super) login: ServerLogin,
+    pub(super) is_secure: bool,
+    pub(super) database: u32,
+    pub(super) prefix: String,
+    pub(super) concurrency: usize,
+}
+
+impl RequestSetup for RedisKeys {
+    fn describe(&self) -> String {
+        format!("{}://{}/{}", if self.is_secure { "rediss" } else { "redis" }, self.login, self.database)
+    }
+
+    fn resources(&mut self) -> Vec<Resource<'_>> {
+        self.login.resources()
+    }
+
+    fn open(self: Box<Self>, timeout: Duration, trouble: TroubleHook) -> Result<Box<dyn RequestClient>, String> {
+        if self.is_secure {
+            self.login.tls_client()?;
+        }
+        let concurrency = self.concurrency;
+        queue::start(*self, concurrency, timeout, trouble)
+    }
+}
+
+impl KeyServer for RedisKeys {
+    type Connection = RedisConnection;
+
+    async fn connect(&self) -> Result<RedisConnection, String> {
+        let stream = self.login.dial().await?;
+        let stream = if self.is_secure { self.login.encrypt(stream).await? } else { Box::new(stream) };
+        let mut connection = RedisConnection::new(stream);
+        let greeting = match (self.login.username.as_deref(), self.login.password.as_deref()) {
+            (Some(user), password) => vec!["AUTH", user, password.unwrap_or_default()],
+            (None, Some(password)) => vec!["AUTH", password],
+            (None, None) => Vec::new(),
+        };
+        if !greeting.is_empty()
+            && let RedisAnswer::Refusal(why) = connection.call(&greeting).await?
+        {
+            // A server that does not know a command repeats its arguments, in quotes.
+            return Err(format!("the server refuses the login: {}", why.split(['\'', '`']).next().unwrap_or_default()));
+        }
+        if self.database != 0
+            && let RedisAnswer::Refusal(why) = connection.call(&["SELECT", &self.database.to_string()]).await?
+        {
+            return Err(format!("the server refuses database {}: {why}", self.database));
+        }
+        Ok(connection)
+    }
+
+    async fn ask(&self, connection: &mut RedisConnection, key: &str) -> Result<KeyAnswer, String> {
+        let key = format!("{}{key}", self.prefix);
+        let answer = match connection.call(&["HGETALL", &key]).await? {
+            RedisAnswer::Refusal(why) if why.starts_with("WRONGTYPE") => connection.call(&["GET", &key]).await?,
+            answer => answer,
+        };
+        Ok(match answer {
+            RedisAnswer::Nothing => Err(RequestError::NotFound),
+            RedisAnswer::Text(text) => json_object(&text),
+            RedisAnswer::Texts(texts) => Ok(object_of_hash(&texts)),
+            RedisAnswer::Refusal(why) => Err(RequestError::Failed(format!("the server answered {why}"))),
+        })
+    }
+}
+
+/// Names and values come in turn.
+fn object_of_hash(texts: &[Vec<u8>]) -> Bytes {
+    let (pairs, _) = texts.as_chunks();
+    let fields = pairs.iter().map(|[name, value]| (String::from_utf8_lossy(name), String::from_utf8_lossy(value)));
+    serde_json::to_vec(&fields.collect::<BTreeMap<_, _>>()).expect("texts can be written as JSON").into()
+}

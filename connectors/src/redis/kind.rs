@@ -1,0 +1,75 @@
+//! The kind `redis`.
+
+use super::keys::RedisKeys;
+use crate::connector::ConnectorKind;
+use crate::declaration::{KindDeclaration, Parameter};
+use crate::request::{RequestSetup, concurrency, concurrency_parameter};
+use crate::server_login::{CA_FILE, CERT_FILE, KEY_FILE, PASSWORD, PASSWORD_FILE, ServerLogin};
+use crate::server_url::{ServerUrl, parameters_of_url};
+use crate::settings::{ConnectorSettings, NamedSettings};
+
+const DEFAULT_PORT: u16 = 6379;
+
+/// Redis.
+pub struct RedisKind;
+
+static DECLARATION: KindDeclaration = KindDeclaration {
+    name: "redis",
+    summary: "Asks Redis for the hash or the JSON under a key, also over TLS.",
+    parameters: &[
+        Parameter::text(
+            "url",
+            "",
+            "`redis://user:password@host:6379/0`, or `rediss://` for TLS; only the host is needed.",
+        ),
+        Parameter::text("key_prefix", "", "Put before each key, as it is: `\"user:\"`."),
+        concurrency_parameter("16"),
+        Parameter::text("username", "", "User; it wins over that of the URL."),
+        PASSWORD,
+        PASSWORD_FILE,
+        CA_FILE,
+        CERT_FILE,
+        KEY_FILE,
+    ],
+    one_of: &["url"],
+    pair: Some(["cert_file", "key_file"]),
+    shown: None,
+    topic: None,
+    has_wildcards: false,
+    source: &[],
+    sink: &[],
+};
+
+impl ConnectorKind for RedisKind {
+    fn declaration(&self) -> &'static KindDeclaration {
+        &DECLARATION
+    }
+
+    fn url_schemes(&self) -> &'static [&'static str] {
+        &["redis", "rediss"]
+    }
+
+    fn parameters_of_url(&self, scheme: &str, rest: &str) -> Result<NamedSettings, String> {
+        parameters_of_url(scheme, rest)
+    }
+
+    fn address_parameters(&self) -> &'static [&'static str] {
+        &["url"]
+    }
+
+    fn requests(&self, settings: &ConnectorSettings) -> Result<Box<dyn RequestSetup>, String> {
+        let url = ServerUrl::parse(&settings.text("url")?.unwrap_or_default()).map_err(|why| settings.wrong(why))?;
+        let database = if url.path.is_empty() { Ok(0) } else { url.path.parse() };
+        let ("" | "redis" | "rediss", Ok(database), []) = (&*url.scheme, database, &url.options[..]) else {
+            return Err(settings.wrong("write the url as redis://host:port/NUMBER, or with rediss:// for TLS"));
+        };
+        let login = ServerLogin::new(settings, &url, DEFAULT_PORT)?;
+        Ok(Box::new(RedisKeys {
+            is_secure: url.scheme == "rediss" || login.names_certificates(),
+            login,
+            database,
+            prefix: settings.text("key_prefix")?.unwrap_or_default(),
+            concurrency: concurrency(settings)?,
+        }))
+    }
+}

@@ -1,0 +1,174 @@
+//! The queue of a client, and the connections that work it off.
+//!
+//! ```text
+//!   ask ──> queue ──> at most `concurrency` attempts, a connection each ──> reply
+//! ```
+//! Connections are made when all that are kept are busy. Invariant: a connection is used again only after a complete answer.
+
+use super::attempt::{AttemptEnd, KeyServer, attempt};
+use super::{Reply, RequestClient, RequestError};
+use crate::failure_log::{FailureLog, TroubleHook};
+use crate::io_threads::ConnectionTask;
+use bytes::Bytes;
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::task::{Id, JoinSet};
+
+/// After a connection was refused no other is tried for so long: a wrong password must not cost a login for each key.
+const CONNECT_PAUSE: Duration = Duration::from_millis(100);
+/// A connection that was idle for so long is not used again: a router may have forgotten it without a word.
+const LONGEST_IDLE: Duration = Duration::from_secs(60);
+
+/// Starts a client of a server.
+pub(crate) fn start<S: KeyServer>(
+    server: S,
+    concurrency: usize,
+    timeout: Duration,
+    trouble: TroubleHook,
+) -> Result<Box<dyn RequestClient>, String> {
+    let (requests, arrivals) = unbounded_channel();
+    let queue = RequestQueue {
+        server: Arc::new(server),
+        concurrency,
+        timeout,
+        trouble: FailureLog::new(trouble),
+        waiting: VecDeque::new(),
+        attempts: JoinSet::new(),
+        under_way: HashMap::new(),
+        idle: Vec::new(),
+        last_answer: None,
+        refusal: None,
+    };
+    let task = ConnectionTask::spawn(|_| queue.run(arrivals));
+    let task = task.map_err(|error| format!("cannot start a thread: {error}"))?;
+    Ok(Box::new(QueueingClient { requests, _task: task }))
+}
+
+struct QueueingClient {
+    requests: UnboundedSender<OpenRequest>,
+    _task: ConnectionTask,
+}
+
+impl RequestClient for QueueingClient {
+    fn ask(&self, key: String, reply: Box<dyn FnOnce(Reply) + Send>) {
+        // The queue lives as long as this client.
+        _ = self.requests.send(OpenRequest { key, reply, since: Instant::now(), was_put_back: false });
+    }
+}
+
+struct OpenRequest {
+    key: String,
+    reply: Box<dyn FnOnce(Reply) + Send>,
+    /// When it entered the queue, or left it.
+    since: Instant,
+    /// It got no connection of its own, and waits for that of another request.
+    was_put_back: bool,
+}
+
+struct RequestQueue<S: KeyServer> {
+    server: Arc<S>,
+    concurrency: usize,
+    timeout: Duration,
+    trouble: FailureLog,
+    waiting: VecDeque<OpenRequest>,
+    attempts: JoinSet<AttemptEnd<S::Connection>>,
+    under_way: HashMap<Id, OpenRequest>,
+    /// With the time of their last answer, the newest last.
+    idle: Vec<(S::Connection, Instant)>,
+    last_answer: Option<Instant>,
+    /// When the last connection could not be made, and why.
+    refusal: Option<(Instant, String)>,
+}
+
+impl<S: KeyServer> RequestQueue<S> {
+    async fn run(mut self, mut arrivals: UnboundedReceiver<OpenRequest>) {
+        loop {
+            tokio::select! {
+                request = arrivals.recv() => match request {
+                    Some(request) => self.waiting.push_back(request),
+                    None => return,
+                },
+                Some(ended) = self.attempts.join_next_with_id() => match ended {
+                    Ok((id, end)) => self.ended(id, end),
+                    Err(error) => self.ended(error.id(), AttemptEnd::Broken(error.to_string())),
+                },
+            }
+            self.begin_attempts();
+        }
+    }
+
+    fn begin_attempts(&mut self) {
+        let stale = self.idle.partition_point(|(_, since)| since.elapsed() >= LONGEST_IDLE);
+        self.idle.drain(..stale);
+        self.refusal.take_if(|(at, _)| at.elapsed() >= CONNECT_PAUSE);
+        while self.attempts.len() < self.concurrency {
+            let refusal = self.refusal.as_ref().filter(|_| self.idle.is_empty());
+            if refusal.is_some() && !self.attempts.is_empty() {
+                return;
+            }
+            let Some(request) = self.waiting.pop_front() else { return };
+            let request = OpenRequest { since: Instant::now(), ..request };
+            if let Some((_, why)) = refusal {
+                self.reply(request, Err(RequestError::Failed(why.clone())));
+                continue;
+            }
+            let kept = self.idle.pop().map(|(connection, _)| connection);
+            let task = self.attempts.spawn(attempt(self.server.clone(), kept, request.key.clone(), self.timeout));
+            self.under_way.insert(task.id(), request);
+        }
+    }
+
+    fn ended(&mut self, id: Id, end: AttemptEnd<S::Connection>) {
+        let request = self.under_way.remove(&id).expect("every attempt has its request");
+        match end {
+            AttemptEnd::Answered(connection, result) => {
+                self.last_answer = Some(Instant::now());
+                self.idle.push((connection, Instant::now()));
+                self.reply(request, result);
+            }
+            AttemptEnd::Unconnected(why) => {
+                self.refusal = Some((Instant::now(), why.clone()));
+                if request.was_put_back {
+                    self.reply(request, Err(RequestError::Failed(why)));
+                } else {
+                    // A server that takes no further connection may well answer over those that it has.
+                    self.waiting.push_front(OpenRequest { was_put_back: true, ..request });
+                }
+            }
+            AttemptEnd::Broken(why) => self.reply(request, Err(RequestError::Failed(why))),
+            AttemptEnd::Late => {
+                let is_silent = self.last_answer.is_none_or(|at| at <= request.since);
+                self.reply(request, Err(RequestError::Timeout));
+                if is_silent {
+                    self.give_up_overdue();
+                }
+            }
+        }
+    }
+
+    /// The server is silent: those that have waited for the length of a timeout do not wait for another one.
+    fn give_up_overdue(&mut self) {
+        let now = Instant::now();
+        for request in std::mem::take(&mut self.waiting) {
+            if now.duration_since(request.since) >= self.timeout {
+                self.reply(request, Err(RequestError::Timeout));
+            } else {
+                self.waiting.push_back(request);
+            }
+        }
+    }
+
+    fn reply(&self, request: OpenRequest, result: Result<Bytes, RequestError>) {
+        let took = request.since.elapsed();
+        match &result {
+            Ok(_) | Err(RequestError::NotFound) => self.trouble.over(),
+            Err(RequestError::Timeout) => {
+                self.trouble.met(&format!("no answer within {} ms", self.timeout.as_millis()))
+            }
+            Err(RequestError::Failed(why)) => self.trouble.met(why),
+        }
+        (request.reply)(Reply { result, took });
+    }
+}

@@ -1,0 +1,101 @@
+//! Where a database is, and who we are there: what PostgreSQL and Redis have in common.
+//!
+//! Invariant: neither user nor password is shown.
+
+use crate::access::{AddressLimit, Resource};
+use crate::declaration::Parameter;
+use crate::dial::dial;
+use crate::server_url::ServerUrl;
+use crate::settings::ConnectorSettings;
+use crate::tls::{TlsFiles, TlsSettingNames, failure};
+use rustls::pki_types::ServerName;
+use std::sync::Arc;
+use std::{fmt, io};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+pub(crate) const PASSWORD: Parameter = Parameter::text("password", "", "Password; it wins over that of the URL.");
+pub(crate) const PASSWORD_FILE: Parameter =
+    Parameter::text("password_file", "", "File with the password, in place of `password`.");
+pub(crate) const CA_FILE: Parameter =
+    Parameter::text("ca_file", "the system's", "Authorities that may sign the server's certificate, as PEM.");
+pub(crate) const CERT_FILE: Parameter =
+    Parameter::text("cert_file", "", "Client certificate, as PEM; needs `key_file`.");
+pub(crate) const KEY_FILE: Parameter = Parameter::text("key_file", "", "Private key of `cert_file`, as PEM.");
+
+const NAMES: TlsSettingNames = TlsSettingNames { ca: "ca_file", identity: "cert_file and key_file" };
+
+/// A connection, with or without TLS.
+pub(crate) trait ServerStream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> ServerStream for S {}
+
+/// See the module's head.
+pub(crate) struct ServerLogin {
+    host: String,
+    port: u16,
+    limit: AddressLimit,
+    pub(crate) username: Option<String>,
+    pub(crate) password: Option<String>,
+    pub(crate) tls: TlsFiles,
+}
+
+impl ServerLogin {
+    /// Parameters win over the URL.
+    pub(crate) fn new(settings: &ConnectorSettings, url: &ServerUrl, default_port: u16) -> Result<ServerLogin, String> {
+        Ok(ServerLogin {
+            host: url.host.clone(),
+            port: url.port.unwrap_or(default_port),
+            limit: AddressLimit::default(),
+            username: settings.text("username")?.or_else(|| url.username.clone()),
+            password: settings.text("password")?.or_else(|| url.password.clone()),
+            tls: TlsFiles::of_settings(settings).map_err(|why| settings.wrong(why))?,
+        })
+    }
+
+    pub(crate) fn resources(&mut self) -> Vec<Resource<'_>> {
+        let server = Resource::Server { host: &self.host, port: self.port, limit: &mut self.limit };
+        [server].into_iter().chain(self.tls.resources()).collect()
+    }
+
+    pub(crate) fn names_certificates(&self) -> bool {
+        self.tls != TlsFiles::default()
+    }
+
+    /// The client of TLS; the error says what is wrong with the certificates.
+    pub(crate) fn tls_client(&self) -> Result<TlsConnector, String> {
+        Ok(Arc::new(self.tls.client().map_err(|error| error.to_string())?).into())
+    }
+
+    pub(crate) async fn dial(&self) -> Result<TcpStream, String> {
+        dial(&self.host, self.port, &self.limit).await
+    }
+
+    /// Speaks TLS over a connection to it.
+    pub(crate) async fn encrypt(&self, stream: TcpStream) -> Result<Box<dyn ServerStream>, String> {
+        let name = ServerName::try_from(self.host.clone()).map_err(|error| format!("host {}: {error}", self.host))?;
+        Ok(Box::new(self.tls_client()?.connect(name, stream).await.map_err(reason)?))
+    }
+}
+
+impl fmt::Display for ServerLogin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ServerLogin { host, port, .. } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+    }
+}
+
+impl fmt::Debug for ServerLogin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// What has gone wrong with a connection, for people.
+pub(crate) fn reason(error: io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::UnexpectedEof => "the server has closed the connection".into(),
+        _ => failure(&error, NAMES).unwrap_or_else(|| error.to_string()),
+    }
+}

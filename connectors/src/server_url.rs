@@ -1,0 +1,95 @@
+//! The URL of a database, `scheme://user:password@host:port/path?option=value`, taken apart.
+//!
+//! Invariant: no error repeats any part of it, for one that is written wrongly may have its password anywhere.
+
+use crate::settings::{NamedSettings, SettingValue};
+use percent_encoding::percent_decode_str;
+
+/// The parts, decoded. Only the host is needed; texts that are left out are empty.
+pub(crate) struct ServerUrl {
+    pub(crate) scheme: String,
+    pub(crate) username: Option<String>,
+    pub(crate) password: Option<String>,
+    /// Name or IP address, IPv6 without brackets.
+    pub(crate) host: String,
+    pub(crate) port: Option<u16>,
+    /// Without its first slash.
+    pub(crate) path: String,
+    pub(crate) options: Vec<(String, String)>,
+}
+
+impl ServerUrl {
+    pub(crate) fn parse(text: &str) -> Result<ServerUrl, &'static str> {
+        let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
+        let ([username, password], rest) = split_user(rest)?;
+        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (address, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let (host, port) = match address.strip_prefix('[').and_then(|address| address.split_once(']')) {
+            Some((host, port)) => (host, port.trim_start_matches(':')),
+            None => address.split_once(':').unwrap_or((address, "")),
+        };
+        if host.is_empty() || address.contains([',', '%', ' ']) {
+            return Err("the url needs the name or IP address of one host");
+        }
+        let port = match port.parse() {
+            _ if port.is_empty() => None,
+            Ok(port @ 1..) => Some(port),
+            _ => return Err("the port of the url is not a number from 1 to 65535"),
+        };
+        let option = |text: &str| {
+            let (name, value) = text.split_once('=').unwrap_or((text, ""));
+            decoded(value).map(|value| (name.to_owned(), value))
+        };
+        let options = query.split('&').filter(|text| !text.is_empty()).map(option).collect::<Result<_, _>>()?;
+        let (scheme, host) = (scheme.to_ascii_lowercase(), host.to_owned());
+        Ok(ServerUrl { scheme, username, password, host, port, path: decoded(path)?, options })
+    }
+}
+
+/// The parameters that a URL stands for. The password is one of its own, so that it is hidden wherever passwords are.
+pub(crate) fn parameters_of_url(scheme: &str, rest: &str) -> Result<NamedSettings, String> {
+    let ([username, password], rest) = split_user(rest.strip_prefix("//").unwrap_or(rest))?;
+    let all = [("url", Some(format!("{scheme}://{rest}"))), ("username", username), ("password", password)];
+    Ok(all.into_iter().filter_map(|(name, text)| Some((name.into(), SettingValue::Text(text?)))).collect())
+}
+
+/// User and password, and what follows them.
+fn split_user(text: &str) -> Result<([Option<String>; 2], &str), &'static str> {
+    let (user, rest) = text.rsplit_once('@').unwrap_or(("", text));
+    if user.contains(['/', '?']) {
+        return Err("within a part of the url write / as %2F, ? as %3F and @ as %40, or give the parameter password");
+    }
+    let (name, password) = user.split_once(':').unwrap_or((user, ""));
+    Ok(([decoded(name)?, decoded(password)?].map(|text| Some(text).filter(|text| !text.is_empty())), rest))
+}
+
+fn decoded(text: &str) -> Result<String, &'static str> {
+    percent_decode_str(text).decode_utf8().map(String::from).map_err(|_| "%XX in the url is not UTF-8; write % as %25")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_are_decoded() {
+        let url = ServerUrl::parse("Postgres://a%20b:p@:%2F@[::1]:7/d%62?x=%26").expect("it is a URL");
+        assert_eq!((url.username.as_deref(), url.password.as_deref()), (Some("a b"), Some("p@:/")));
+        assert_eq!((&*url.scheme, &*url.host, url.port, &*url.path), ("postgres", "::1", Some(7), "db"));
+        assert_eq!(url.options, [("x".into(), "&".into())]);
+    }
+
+    #[test]
+    fn what_has_no_clear_server_is_refused() {
+        for text in ["", "x:///db", "x://h:0", "x://u:word", "x://u:1/2@h", "x://a,b", "x://%2Frun", "x://u:%FF@h"] {
+            assert!(ServerUrl::parse(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_password_becomes_a_parameter() {
+        let text = |name: &str, text: &str| (name.into(), SettingValue::Text(text.into()));
+        let expected = vec![text("url", "redis://h/2"), text("password", "${WORD}")];
+        assert_eq!(parameters_of_url("redis", "//:${WORD}@h/2"), Ok(expected));
+    }
+}
