@@ -10,12 +10,14 @@ export PATH="$PATH:/usr/sbin:/sbin"
 TEST_FEATURES=rarog-mqtt-tests/bundled
 
 # mosquitto is the broker of the MQTT tests; cmake and make build the C client that judges ours there; tmux is the terminal on
-# which screens are looked at.
+# which screens are looked at; redis-server and postgresql are asked for keys and rows.
 install_what_is_missing() {
     local missing=() program
-    for program in mosquitto cmake make tmux; do
+    for program in mosquitto cmake make tmux redis-server; do
         command -v "$program" > /dev/null || missing+=("$program")
     done
+    # Debian keeps the server outside of the PATH.
+    command -v initdb > /dev/null || compgen -G '/usr/lib/postgresql/*/bin/initdb' > /dev/null || missing+=(postgresql)
     [ ${#missing[@]} -eq 0 ] || install_with_apt "${missing[@]}"
 }
 

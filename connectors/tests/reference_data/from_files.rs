@@ -1,0 +1,26 @@
+//! Files of tables.
+
+use crate::uses::{Table, hooks, polled};
+use rarog_connectors::connector::{ConnectionState, SourceError};
+use std::fs;
+
+#[test]
+fn a_file_is_given_again_when_it_has_changed() {
+    let path = format!("{}/table-{}.csv", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    let missing = polled("file", &[("path", &path)]).expect("it is polled").open(None, hooks());
+    assert!(matches!(missing, Err(SourceError::File { .. })));
+    fs::write(&path, "a\n1\n").expect("it can be written");
+    let table = Table::new("file", &[("path", &path)]);
+    table.wait_for_text("a\n1\n");
+    fs::remove_file(&path).expect("it is there");
+    table.wait_for_failure("cannot read");
+    assert_eq!(table.source.take(), None);
+    for text in ["a\n22\n", ""] {
+        fs::write(&path, text).expect("it can be written");
+        table.wait_for_text(text);
+    }
+    assert_eq!(table.source.state(), ConnectionState::Connected);
+    table.source.close();
+    assert_eq!(table.source.state(), ConnectionState::Closed);
+    fs::remove_file(&path).expect("it is there");
+}

@@ -1,0 +1,118 @@
+//! Web servers, and with them the queue that all kinds share.
+
+use crate::uses::{Client, LIMIT, Table, wait_for};
+use rarog_connectors::request::RequestError;
+use rarog_connectors::text::LineFormat;
+use std::collections::HashSet;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::mpsc::RecvTimeoutError;
+use std::sync::{Arc, Barrier};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// The URL of a server with a thread for each connection, which answers the heads of requests.
+fn serve(answer: impl Fn(&str) -> String + Send + Sync + 'static) -> String {
+    let (listener, answer) = (TcpListener::bind("127.0.0.1:0").expect("there is a port"), Arc::new(answer));
+    let url = format!("http://{}", listener.local_addr().expect("it has one"));
+    thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let answer = answer.clone();
+            thread::spawn(move || {
+                let (mut reader, mut head) = (BufReader::new(&stream), String::new());
+                while reader.read_line(&mut head).is_ok_and(|bytes| bytes > 0) {
+                    if head.ends_with("\r\n\r\n") {
+                        _ = (&stream).write_all(answer(&std::mem::take(&mut head)).as_bytes());
+                    }
+                }
+            });
+        }
+    });
+    url
+}
+
+fn response(status: &str, body: &str) -> String {
+    format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+}
+
+#[test]
+fn a_key_is_a_parameter_of_the_url() {
+    let url = serve(|head| response("200 OK", &format!("{{\"head\":{head:?}}}")));
+    let head =
+        Client::new("http", &[("url", &format!("{url}/a?v=1")), ("token", "t")]).ask("ä &b").expect("it answers");
+    assert!(head.contains("GET /a?v=1&key=%C3%A4%20%26b ") && head.contains("Bearer t"), "{head}");
+    let head = Client::new("http", &[("url", &url), ("method", "post")]).ask("k").expect("it answers");
+    assert!(head.contains("POST /?key=k "), "{head}");
+}
+
+#[test]
+fn only_an_object_is_an_answer() {
+    let client = |answer: String| Client::new("http", &[("url", &serve(move |_| answer.clone()))]);
+    assert_eq!(client(response("404 No", "{}")).ask("k"), Err(RequestError::NotFound));
+    client(response("500 No", "hush")).assert_fails("k", "500");
+    client(response("200 OK", "[]")).assert_fails("k", "no object");
+    client(response("200 OK", "{")).assert_fails("k", "not JSON");
+    client(response("200 OK", &" ".repeat(2 << 20))).assert_fails("k", "more than 1 MiB");
+}
+
+#[test]
+fn requests_are_under_way_together_over_connections_that_are_kept() {
+    let together = Barrier::new(4);
+    let url = serve(move |_| {
+        together.wait();
+        response("200 OK", &format!("{{\"on\":\"{:?}\"}}", thread::current().id()))
+    });
+    let answers = Client::new("http", &[("url", &url), ("concurrency", "4")]).ask_all(200);
+    assert_eq!(answers.into_iter().map(|answer| answer.expect("it answers")).collect::<HashSet<_>>().len(), 4);
+}
+
+#[test]
+fn a_silent_server_does_not_cost_a_timeout_for_each_key() {
+    let (url, began) = (serve(|_| String::new()), Instant::now());
+    let answers = Client::within(Duration::from_millis(200), "http", &[("url", &url)]).ask_all(8000);
+    assert!(answers.iter().all(|answer| *answer == Err(RequestError::Timeout)));
+    assert!(began.elapsed() < Duration::from_secs(10), "one after the other they take 25 s");
+}
+
+#[test]
+fn time_in_the_queue_does_not_count_while_the_server_answers() {
+    let url = serve(|head| {
+        // So slow that the queue outlasts the timeout.
+        thread::sleep(Duration::from_millis(25));
+        if head.contains("key=0 ") { String::new() } else { response("200 OK", "{}") }
+    });
+    let answers = Client::within(Duration::from_secs(1), "http", &[("url", &url), ("concurrency", "2")]).ask_all(60);
+    assert_eq!(answers[0], Err(RequestError::Timeout));
+    assert!(answers[1..].iter().all(Result::is_ok), "{answers:?}");
+}
+
+#[test]
+fn dropping_a_client_cancels_its_requests() {
+    let answer = Client::new("http", &[("url", &serve(|_| String::new()))]).begin("k");
+    assert_eq!(answer.recv_timeout(LIMIT), Err(RecvTimeoutError::Disconnected));
+}
+
+#[test]
+fn a_table_gets_complete_answers_that_are_new() {
+    let unchanged = Arc::new(AtomicUsize::new(0));
+    let counted = unchanged.clone();
+    let url = serve(move |head| {
+        assert!(head.starts_with("GET /v1/rows "), "{head}");
+        if !head.contains("if-none-match: \"1\"") {
+            return response("200 OK\r\netag: \"1\"\r\ncontent-type: text/csv; charset=utf-8", "a\n1\n");
+        }
+        match counted.fetch_add(1, SeqCst) {
+            0 => response("503 Busy", "a\n"),
+            1 => "HTTP/1.1 200 OK\r\netag: \"2\"\r\ncontent-length: 9\r\n\r\na\n".into(),
+            _ => response("304 Same", ""),
+        }
+    });
+    let table = Table::new("http", &[("url", &format!("{url}/v1")), ("path", "rows"), ("timeout", "1s")]);
+    table.wait_for_failure("503");
+    let text = table.source.take().expect("a failure leaves it there");
+    assert_eq!((&*text.bytes, text.format), (&b"a\n1\n"[..], Some(LineFormat::Csv)));
+    table.wait_for_failure("no complete answer");
+    wait_for("further fetches", || unchanged.load(SeqCst) > 3);
+    assert_eq!(table.source.take(), None);
+}

@@ -1,0 +1,95 @@
+//! Retained messages of mosquitto as rows.
+
+use crate::ports::free_port;
+use crate::uses::{LIMIT, hooks, settings, wait_for};
+use rarog_connectors::client_identity::ClientIdentity;
+use rarog_connectors::connector::{ConnectorKind, MessageSource, OpenConnectorSource, Warnings};
+use rarog_connectors::message::{Message, Output, Qos};
+use rarog_connectors::mqtt::{Address, MqttConfig, MqttKind, MqttSink, SinkConfig, forget};
+use rarog_connectors::settings::FOR_TABLE;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+
+/// mosquitto with its defaults.
+struct Broker {
+    port: u16,
+    process: Child,
+}
+
+impl Broker {
+    fn start() -> Broker {
+        let port = free_port();
+        let start = |program| Command::new(program).args(["-p", &port.to_string()]).stderr(Stdio::null()).spawn();
+        Broker { port, process: start("mosquitto").or_else(|_| start("/usr/sbin/mosquitto")).expect("it is installed") }
+    }
+
+    fn client(&self, id: &str) -> MqttConfig {
+        MqttConfig::new(Address::new("127.0.0.1", self.port), id)
+    }
+
+    fn retain(&self, topics: impl IntoIterator<Item = impl Into<Arc<str>>>, payload: &'static str) {
+        let sink = MqttSink::start(SinkConfig::new(self.client("rows")), |_| {}, None).expect("it starts");
+        for topic in topics {
+            let (topic, payload, qos) = (topic.into(), payload.into(), Qos::AtLeastOnce);
+            assert!(
+                sink.send_over(&[Output { topic, payload, rarog_id: "".into(), qos, retain: true, tag: 0 }]).is_empty()
+            );
+        }
+        assert!(sink.flush(LIMIT));
+    }
+
+    /// Of these streams, and of a table of `rows/+` behind them.
+    fn source(&self, streams: &[&str]) -> Arc<dyn MessageSource> {
+        let url = format!("127.0.0.1:{}", self.port);
+        let mut uses: Vec<_> =
+            streams.iter().map(|topic| settings("mqtt", &[("url", &url), ("topic", topic)])).collect();
+        uses.push(settings("mqtt", &[("url", &url), ("topic", "rows/+"), (FOR_TABLE, "true")]));
+        let planned = MqttKind.sources(&uses, &ClientIdentity::of_run("run"), &mut Warnings::default());
+        let opened = planned.expect("they can be planned").remove(0).setup.open(0, hooks());
+        let Ok(OpenConnectorSource::Messages(source)) = opened else { panic!("it gives no messages") };
+        wait_for("the subscriptions", || source.is_subscribed());
+        source
+    }
+}
+
+impl Drop for Broker {
+    fn drop(&mut self) {
+        _ = self.process.kill();
+        _ = self.process.wait();
+    }
+}
+
+#[track_caller]
+fn assert_receives(source: &dyn MessageSource, expected: &[&str]) {
+    let mut all = Vec::new();
+    wait_for("messages", || {
+        all.extend(source.receive(100));
+        all.len() >= expected.len()
+    });
+    source.acknowledge(&mut all.iter().map(|message| message.receipt));
+    let shown = |message: &Message| format!("{}={}", message.topic, String::from_utf8_lossy(&message.payload));
+    assert_eq!(all.iter().map(shown).collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn rows_come_first_and_again_for_each_source_and_session() {
+    let broker = Broker::start();
+    broker.retain(["events", "rows/a"], "1");
+    let source = broker.source(&["events"]);
+    assert_receives(&*source, &["rows/a=1", "events=1"]);
+    source.close(LIMIT);
+    assert!(!source.is_subscribed());
+    let source = broker.source(&["events"]);
+    broker.retain(["rows/b"], "");
+    assert_receives(&*source, &["rows/a=1", "rows/b="]);
+    source.close(LIMIT);
+    forget(&broker.client("rarog-run-c-src"), LIMIT).expect("the broker is there");
+    assert_receives(&*broker.source(&["events"]), &["rows/a=1", "events=1"]);
+}
+
+#[test]
+fn more_rows_than_the_queue_of_the_broker_holds_are_there_when_it_is_subscribed() {
+    let broker = Broker::start();
+    broker.retain((0..2000).map(|row| format!("rows/{row}")), "1");
+    assert_eq!(broker.source(&[]).receive(usize::MAX).len(), 2000);
+}

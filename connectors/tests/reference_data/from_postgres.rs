@@ -1,0 +1,127 @@
+//! PostgreSQL. A new database takes a second, so each test has several parts.
+
+use crate::postgres::Postgres;
+use crate::uses::{Client, TLS, Table, wait_for};
+use rarog_connectors::request::RequestError;
+
+/// Expressions, and what they become.
+const VALUES: &[(&str, &str)] = &[
+    ("9223372036854775807", "9223372036854775807"),
+    ("-0.50::numeric", "-0.50"),
+    ("1e100::float8", "1e+100"),
+    ("'NaN'::float4", "null"),
+    ("NULL::int", "null"),
+    ("false", "false"),
+    ("E'ä\"\\n'", r#""ä\"\n""#),
+    ("'2026-01-02 03:04:05.25'::timestamp", r#""2026-01-02T03:04:05.25Z""#),
+    ("'2026-01-02 03:04:05+02'::timestamptz", r#""2026-01-02T01:04:05Z""#),
+    ("'infinity'::timestamp", "null"),
+    ("'2026-01-02'::date", r#""2026-01-02""#),
+    ("E'{\"a\":\\n[1]}'::json", r#"{"a": [1]}"#),
+    ("ARRAY[[1,NULL],[3,4]]", "[[1,null],[3,4]]"),
+    ("'[0:1]={t,f}'::bool[]", "[true,false]"),
+    ("'{}'::uuid[]", "[]"),
+    (r#"ARRAY['ä', 'NULL', '', '{"\,']"#, r#"["ä","NULL","","{\"\\,"]"#),
+    (r#"ARRAY['{"a":1}'::jsonb]"#, r#"[{"a": 1}]"#),
+    ("ARRAY['2026-01-02'::timestamptz]", r#"["2026-01-02T00:00:00Z"]"#),
+];
+
+fn client(url: &str, query: &str) -> Client {
+    Client::new("database", &[("url", url), ("query", query), ("concurrency", "4")])
+}
+
+#[test]
+fn keys_give_rows() {
+    let server = Postgres::start();
+    values_have_their_types(&server);
+    keys_are_values_and_never_sql(&server);
+    few_connections_are_enough(&server);
+    a_query_that_nobody_waits_for_is_cancelled(&server);
+}
+
+fn values_have_their_types(server: &Postgres) {
+    server.sql("ALTER USER postgres SET DateStyle = German; ALTER USER postgres SET TimeZone = 5");
+    let columns: Vec<_> = VALUES.iter().map(|(sql, _)| format!("{sql} AS v")).collect();
+    let fields: Vec<_> = VALUES.iter().map(|(_, json)| format!("\"v\":{json}")).collect();
+    let answer = client(&server.url(), &format!("SELECT {} WHERE $1;", columns.join(", "))).ask("true");
+    assert_eq!(answer, Ok(format!("{{{}}}", fields.join(","))));
+}
+
+fn keys_are_values_and_never_sql(server: &Postgres) {
+    server.sql("CREATE TABLE t AS SELECT generate_series(0, 199) AS id");
+    let rows = client(&server.url(), "SELECT * FROM t WHERE id >= $1 ORDER BY id");
+    rows.assert_fails("1 OR true", "invalid input syntax");
+    assert_eq!(rows.ask_all(200), (0..200).map(|id| Ok(format!("{{\"id\":{id}}}"))).collect::<Vec<_>>());
+    assert_eq!(rows.ask("200"), Err(RequestError::NotFound));
+    server.sql("ALTER TABLE t ADD b bool");
+    assert_eq!(rows.ask("1").as_deref(), Ok(r#"{"id":1,"b":null}"#));
+    client(&server.url(), "SELECT repeat('a', $1)").assert_fails("2000000", "more than 1 MiB");
+}
+
+fn few_connections_are_enough(server: &Postgres) {
+    server.sql("CREATE USER few PASSWORD 'p' CONNECTION LIMIT 1");
+    let few = client(&format!("postgres://few:p@127.0.0.1:{}/postgres", server.port), "SELECT $1::int");
+    assert!(few.ask("0").is_ok());
+    assert_eq!(few.ask_all(2000).into_iter().find(Result::is_err), None);
+}
+
+fn a_query_that_nobody_waits_for_is_cancelled(server: &Postgres) {
+    let sleepers = || server.sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'");
+    let slow = client(&server.url(), "SELECT pg_sleep($1)");
+    slow.begin("600");
+    wait_for("the query", || sleepers() == "1");
+    drop(slow);
+    wait_for("its end", || sleepers() == "0");
+}
+
+#[test]
+fn tables_and_requests_outlast_a_restart() {
+    let mut server = Postgres::start();
+    server.sql("CREATE TABLE \"Rows\" AS SELECT generate_series(1, 2) AS id");
+    let broken = Table::new("postgres", &[("url", &server.url()), ("query", "SELECT 1 / (2 - id) FROM \"Rows\"")]);
+    broken.wait_for_failure("division by zero");
+    assert_eq!(broken.source.take(), None, "its first row is no table");
+    drop(broken);
+    let table = Table::new("postgres", &[("url", &server.url()), ("table", "public.Rows")]);
+    table.wait_for_text("{\"id\":1}\n{\"id\":2}\n");
+    let keys = client(&server.url(), "SELECT $1");
+    assert!(keys.ask("k").is_ok());
+    server.stop();
+    table.wait_for_failure("refused");
+    server.start_again();
+    assert!(keys.ask("k").is_ok());
+    server.sql("DELETE FROM \"Rows\"");
+    table.wait_for_text("");
+}
+
+#[test]
+fn logins_follow_sslmode() {
+    let mut server = Postgres::start();
+    let port = server.port;
+    let login = |user: &str, options: &str, ca: &str| {
+        let (url, ca) = (format!("postgres://{user}@127.0.0.1:{port}/postgres?{options}"), format!("{TLS}/{ca}.pem"));
+        let query = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid() AND $1";
+        Client::new("postgres", &[("url", &url), ("query", query), ("ca_file", &ca)])
+    };
+    login("postgres", "", "ca").assert_fails("t", "does not offer TLS");
+    for (name, file) in [("server.crt", "server.pem"), ("server.key", "server.key")] {
+        server.write(name, &std::fs::read(format!("{TLS}/{file}")).expect("it is there"));
+    }
+    server.write("pg_hba.conf", b"host all plain all password\nhost all all all md5\n");
+    server.sql("SET password_encryption = md5; CREATE USER hashed PASSWORD 'p'; CREATE USER plain PASSWORD 'p'");
+    server.sql("ALTER SYSTEM SET ssl = on");
+    server.stop();
+    server.start_again();
+    for (user, options, ca, is_encrypted) in [
+        ("postgres:hush-hush", "sslmode=verify-full", "ca", true),
+        ("plain:p", "sslmode=prefer", "ca", true),
+        ("plain:p", "sslmode=disable", "ca", false),
+        ("hashed:p", "sslmode=prefer", "stranger", false),
+    ] {
+        assert_eq!(login(user, options, ca).ask("t"), Ok(format!("{{\"ssl\":{is_encrypted}}}")), "{user} {options}");
+    }
+    login("hashed:p", "sslmode=require", "stranger").assert_fails("t", "TLS");
+    login("plain:p", "sslmode=prefer", "stranger").assert_fails("t", "password unencrypted");
+    login("postgres:hush", "", "ca").assert_fails("t", "authentication failed");
+    login("postgres", "", "ca").assert_fails("t", "asks for a password");
+}

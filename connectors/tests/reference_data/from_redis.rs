@@ -1,0 +1,48 @@
+//! Redis.
+
+use crate::ports::free_port;
+use crate::redis::Redis;
+use crate::uses::{Client, TLS, wait_for};
+use rarog_connectors::request::RequestError;
+
+#[test]
+fn hashes_and_json_are_answers_also_after_a_restart() {
+    let mut server = Redis::start();
+    server.command(&["HSET", "u:a\r\nb", "age", "007", "name", "\"Ä\"\r\n"]);
+    server.command(&["MSET", "u:json", " {\"age\": 7}\n", "u:empty", ""]);
+    server.command(&["LPUSH", "u:list", "a"]);
+    server.command(&["SETRANGE", "u:large", "2000000", "a"]);
+    let client = Client::new("redis", &[("url", &server.url()), ("key_prefix", "u:")]);
+    assert_eq!(client.ask("a\r\nb").as_deref(), Ok(r#"{"age":"007","name":"\"Ä\"\r\n"}"#));
+    client.assert_fails("empty", "not JSON");
+    client.assert_fails("list", "WRONGTYPE");
+    client.assert_fails("large", "more than 1 MiB");
+    assert!(client.ask_all(1000).iter().all(|answer| *answer == Err(RequestError::NotFound)));
+    server.stop();
+    server.start_again();
+    assert_eq!(client.ask("json").as_deref(), Ok("{\"age\": 7}"));
+    server.stop();
+    assert!(client.ask_all(8000).iter().all(|answer| matches!(answer, Err(RequestError::Failed(_)))));
+    server.start_again();
+    wait_for("an answer", || client.ask("json").is_ok());
+}
+
+#[test]
+fn the_url_says_user_database_and_tls() {
+    let port = free_port();
+    let files = format!("tls-cert-file '{TLS}/server.pem'\ntls-key-file '{TLS}/server.key'");
+    let server =
+        Redis::with_settings(&format!("tls-port {port}\n{files}\ntls-auth-clients no\nuser ann on >a/b ~* +@all"));
+    server.command(&["-n", "3", "SET", "k", "{}"]);
+    let (url, ca) = (format!("rediss://ann:a%2Fb@127.0.0.1:{port}/3"), format!("{TLS}/ca.pem"));
+    assert_eq!(Client::new("redis", &[("url", &url), ("ca_file", &ca)]).ask("k").as_deref(), Ok("{}"));
+    Client::new("redis", &[("url", &url), ("ca_file", &format!("{TLS}/stranger.pem"))]).assert_fails("k", "TLS");
+    Client::new("redis", &[("url", &server.url()), ("password", "hush")]).assert_fails("k", "WRONGPASS");
+    Client::new("redis", &[("url", &format!("{}/99", server.url()))]).assert_fails("k", "database 99");
+}
+
+#[test]
+fn a_password_that_the_server_repeats_is_not_shown() {
+    let server = Redis::with_settings("requirepass ''\nrename-command AUTH ''");
+    Client::new("redis", &[("url", &server.url())]).assert_fails("k", "unknown command");
+}

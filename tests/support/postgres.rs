@@ -1,0 +1,100 @@
+//! A PostgreSQL server of a test's own, in a temporary folder. It needs `ports.rs` as a module `ports` beside it.
+//!
+//! Logins over TCP use SCRAM. Invariant: server and folder are gone when it is dropped.
+#![allow(dead_code, reason = "each test uses a part")]
+
+use super::ports::free_port;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
+
+/// Of the user `postgres`.
+pub const PASSWORD: &str = "hush-hush";
+/// Who runs the server in place of root, whom it refuses.
+const NOBODY: u32 = 65534;
+
+/// A server.
+pub struct Postgres {
+    /// Its port on 127.0.0.1.
+    pub port: u16,
+    folder: PathBuf,
+    user: Option<u32>,
+}
+
+impl Postgres {
+    /// Makes a database and waits until it takes connections.
+    pub fn start() -> Postgres {
+        let port = free_port();
+        let folder = env::temp_dir().join(format!("rarog-postgres-{}-{port}", std::process::id()));
+        fs::create_dir(&folder).expect("a temporary folder can be made");
+        let user = (fs::metadata(&folder).expect("it is there").uid() == 0).then_some(NOBODY);
+        chown(&folder, user, user).expect("it is ours");
+        let mut server = Postgres { port, folder, user };
+        let options = "-D . -U postgres -E UTF8 --no-locale --no-sync --auth-local=trust --auth-host=scram-sha-256";
+        run(server.program("initdb").args(options.split(' ')));
+        let sockets = format!("unix_socket_directories='{}'", server.folder.display());
+        let settings = format!("port={port}\nlisten_addresses='127.0.0.1'\n{sockets}\nfsync=off\nshared_buffers=8MB\n");
+        server.write("postgresql.conf", settings.as_bytes());
+        server.start_again();
+        server.sql(&format!("ALTER USER postgres PASSWORD '{PASSWORD}'"));
+        server
+    }
+
+    /// With user, password and database.
+    pub fn url(&self) -> String {
+        format!("postgres://postgres:{PASSWORD}@127.0.0.1:{}/postgres", self.port)
+    }
+
+    /// Runs statements; gives rows as lines, with `|` between their values.
+    pub fn sql(&self, sql: &str) -> String {
+        let port = self.port.to_string();
+        run(self.program("psql").arg("-h").arg(&self.folder).args(["-XAtq", "-p", &port, "-U", "postgres", "-c", sql]))
+    }
+
+    /// Writes a file of its folder, such as `pg_hba.conf` or `server.key`.
+    pub fn write(&self, name: &str, content: &[u8]) {
+        let path = self.folder.join(name);
+        fs::write(&path, content).expect("the folder can be written");
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("it is ours");
+        chown(&path, self.user, self.user).expect("it is ours");
+    }
+
+    /// Ends it and its connections; the data stay.
+    pub fn stop(&mut self) {
+        run(self.program("pg_ctl").args(["stop", "-D", ".", "-m", "fast"]));
+    }
+
+    /// Starts it at the same port, and waits until it takes connections.
+    pub fn start_again(&mut self) {
+        run(self.program("pg_ctl").args(["start", "-D", ".", "-l", "log"]));
+    }
+
+    fn program(&self, name: &str) -> Command {
+        // Debian keeps them outside of the PATH.
+        let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+        let folders = versions.map(|version| version.path().join("bin")).filter(|bin| bin.join("initdb").exists());
+        let mut command = Command::new(folders.max().as_deref().unwrap_or(Path::new("")).join(name));
+        // Variables such as PGHOSTADDR would lead to another server.
+        command.current_dir(&self.folder).env_clear().env("PATH", env::var_os("PATH").unwrap_or_default());
+        if let Some(user) = self.user {
+            command.uid(user).gid(user);
+        }
+        command
+    }
+}
+
+impl Drop for Postgres {
+    fn drop(&mut self) {
+        // It may be stopped already.
+        _ = self.program("pg_ctl").args(["stop", "-D", ".", "-m", "immediate"]).output();
+        _ = fs::remove_dir_all(&self.folder);
+    }
+}
+
+fn run(command: &mut Command) -> String {
+    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}; install postgresql"));
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
+}

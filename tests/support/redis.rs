@@ -1,0 +1,92 @@
+//! A Redis server of a test's own, in a temporary folder. It needs `ports.rs` as a module `ports` beside it.
+//!
+//! Invariant: server and folder are gone when it is dropped.
+#![allow(dead_code, reason = "each test uses a part")]
+
+use super::ports::free_port;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+use std::{env, fs, thread};
+
+/// Of the default user.
+pub const PASSWORD: &str = "hush-hush";
+const START_LIMIT: Duration = Duration::from_secs(30);
+
+/// A server.
+pub struct Redis {
+    /// Its port on 127.0.0.1.
+    pub port: u16,
+    folder: PathBuf,
+    process: Option<Child>,
+}
+
+impl Redis {
+    /// Starts an empty one and waits until it answers.
+    pub fn start() -> Redis {
+        Redis::with_settings("")
+    }
+
+    /// The same with further lines of `redis.conf`.
+    pub fn with_settings(settings: &str) -> Redis {
+        let port = free_port();
+        let folder = env::temp_dir().join(format!("rarog-redis-{}-{port}", std::process::id()));
+        fs::create_dir(&folder).expect("a temporary folder can be made");
+        let settings = format!("bind 127.0.0.1\nport {port}\nrequirepass {PASSWORD}\nsave ''\n{settings}");
+        fs::write(folder.join("redis.conf"), settings).expect("the folder can be written");
+        let mut server = Redis { port, folder, process: None };
+        server.start_again();
+        server
+    }
+
+    /// With the password.
+    pub fn url(&self) -> String {
+        format!("redis://:{PASSWORD}@127.0.0.1:{}", self.port)
+    }
+
+    /// Runs a command; gives its answer as `redis-cli` prints it.
+    pub fn command(&self, words: &[&str]) -> String {
+        self.try_command(words).unwrap_or_else(|why| panic!("{words:?}: {why}"))
+    }
+
+    /// Ends it; the data stay.
+    pub fn stop(&mut self) {
+        self.command(&["SAVE"]);
+        self.kill();
+    }
+
+    /// Starts it at the same port, and waits until it answers.
+    pub fn start_again(&mut self) {
+        assert!(self.process.is_none(), "it runs");
+        let process =
+            Command::new("redis-server").arg("redis.conf").current_dir(&self.folder).stdout(Stdio::null()).spawn();
+        self.process = Some(process.expect("redis-server is installed"));
+        let began = Instant::now();
+        while let Err(why) = self.try_command(&["DBSIZE"]) {
+            assert!(began.elapsed() < START_LIMIT, "redis-server does not start: {why}");
+            thread::sleep(Duration::from_millis(10));
+        }
+    }
+
+    fn try_command(&self, words: &[&str]) -> Result<String, String> {
+        let mut client = Command::new("redis-cli");
+        client.env("REDISCLI_AUTH", PASSWORD).args(["-e", "-h", "127.0.0.1", "-p", &self.port.to_string()]);
+        let output = client.args(words).output().expect("redis-cli is installed");
+        let text = |bytes| String::from_utf8_lossy(bytes).trim_end().to_owned();
+        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+    }
+
+    fn kill(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            _ = process.kill();
+            _ = process.wait();
+        }
+    }
+}
+
+impl Drop for Redis {
+    fn drop(&mut self) {
+        self.kill();
+        _ = fs::remove_dir_all(&self.folder);
+    }
+}
