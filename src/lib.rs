@@ -71,6 +71,7 @@ pub fn main() -> ExitCode {
         Command::Get(args) => client::judged("get", client::get(&args)),
         Command::Logs(args) => exit_code("logs", client::logs(&args)),
         Command::Tap(args) => exit_code("tap", client::tap(&args)),
+        Command::Query(args) => client::judged("query", client::query(&args)),
         Command::Record(args) => client::judged("record", client::record(&args)),
         Command::Dlq(args) => client::judged("dlq", client::dlq(&args.action)),
         Command::Top(args) => exit_code("top", client::top(&args)),

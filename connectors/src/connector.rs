@@ -14,7 +14,7 @@ use crate::declaration::KindDeclaration;
 use crate::failure_log::TroubleHook;
 use crate::message::{Message, Outcome, Output, Qos, Receipt};
 use crate::mqtt::NoticeHook;
-use crate::poll::PollSetup;
+use crate::poll::{PollSetup, PolledSource};
 use crate::request::RequestSetup;
 use crate::settings::{ConnectorSettings, NamedSettings};
 use crate::text::TextSource;
@@ -175,6 +175,9 @@ pub trait SourceSetup: Debug + Send {
     /// Tells it of the topic of the marker behind which the pipeline begins. A session that is made anew has lost it.
     fn begin_behind(&mut self, _marker: &str) {}
 
+    /// Tells it that the table of a route goes on with its rows: what a broker has retained may be older than these.
+    fn skip_retained(&mut self, _filter: &str) {}
+
     /// Can a run that begins again read what came before?
     fn is_repeatable(&self) -> bool {
         true
@@ -243,6 +246,8 @@ pub enum OpenConnectorSource {
     Messages(Arc<dyn MessageSource>),
     /// A text in which everything has a position.
     Text(TextSource),
+    /// All rows of a table, again and again.
+    Polled(Box<dyn PolledSource>),
 }
 
 /// A source of messages. Nothing here waits but [`MessageSource::close`].

@@ -8,7 +8,7 @@
 pub(crate) mod repeat;
 
 use crate::access::Resource;
-use crate::connector::{ConnectionState, SourceError, SourceHooks};
+use crate::connector::{ConnectionState, OpenConnectorSource, SourceError, SourceHooks, SourceSetup};
 use crate::text::LineFormat;
 use bytes::Bytes;
 use std::fmt::Debug;
@@ -58,4 +58,32 @@ pub struct PolledText {
     pub bytes: Bytes,
     /// What it is said to be.
     pub format: Option<LineFormat>,
+}
+
+/// A polled source among the others of a pipeline.
+#[derive(Debug)]
+pub struct Polling {
+    /// What is fetched.
+    pub setup: Box<dyn PollSetup>,
+    /// See [`PollSetup::open`].
+    pub refresh: Option<Duration>,
+}
+
+impl SourceSetup for Polling {
+    fn describe(&self) -> String {
+        self.setup.describe()
+    }
+
+    fn resources(&mut self) -> Vec<Resource<'_>> {
+        self.setup.resources()
+    }
+
+    /// Each replica fetches all of it.
+    fn is_divisible(&self) -> bool {
+        true
+    }
+
+    fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, SourceError> {
+        self.setup.open(self.refresh, hooks).map(OpenConnectorSource::Polled)
+    }
 }

@@ -49,7 +49,9 @@ fn source(port: u16) -> (Arc<dyn MessageSource>, Receiver<()>) {
     };
     match planned.setup.open(0, hooks).expect("it listens") {
         OpenConnectorSource::Messages(source) => (source, wakes),
-        OpenConnectorSource::Text(_) => panic!("what comes over a socket has no position"),
+        OpenConnectorSource::Text(_) | OpenConnectorSource::Polled(_) => {
+            panic!("what comes over a socket has no position")
+        }
     }
 }
 

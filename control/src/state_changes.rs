@@ -95,7 +95,7 @@ fn compare(old: &Plan, plan: &Plan, divisions: Option<[ReplicaDivision<'_>; 2]>)
     };
     let is_split = |node: NodeId| {
         divisions.is_some_and(|[before, now]| match plan.state_division(node, before, now) {
-            StateDivision::Keys | StateDivision::All => false,
+            StateDivision::Keys | StateDivision::All | StateDivision::Copy => false,
             StateDivision::Replica { has_keys } => has_keys || before.replicas > now.replicas,
         })
     };

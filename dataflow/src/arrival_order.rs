@@ -275,13 +275,14 @@ fn sources<'p>(plan: &'p Plan, node: &'p Node) -> &'p [NodeId] {
     match &node.op {
         Op::Late { .. } => node.inputs.first().map_or(&[], |operator| &plan.nodes[*operator as usize].inputs),
         op if op.properties().order == ResultOrder::Fired => &[],
+        Op::Lookup(_) => &node.inputs[..1],
         _ => &node.inputs,
     }
 }
 
 /// Do several ports of a node get records of one cause?
 fn has_ties(plan: &Plan, node: &Node) -> bool {
-    if node.inputs.len() < 2 {
+    if node.inputs.len() < 2 || matches!(node.op, Op::Lookup(_) | Op::View(_)) {
         return false;
     }
     // Which port has led to a node; timers count as one.

@@ -45,6 +45,10 @@ pub struct Chunk {
     pub ticks: Option<i64>,
     /// Nothing follows: w = ∞ behind this chunk.
     pub end: bool,
+    /// Are tables still being loaded? Then lookups wait, and watermarks with them.
+    pub loading: bool,
+    /// Are its records what tables had before a recording began? Those are no changes.
+    pub restores: bool,
     /// Does a checkpoint stand behind this chunk? Then whoever has state writes it down once the chunk is applied.
     pub barrier: Barrier,
     /// Every record as it came, when a late one may be needed whole though only some of its fields are read.

@@ -68,10 +68,7 @@ impl Watermark {
         let terms = terms
             .iter()
             .map(|term| {
-                let named = match term.input {
-                    Some(input) if !replay => plan.inputs[input as usize].subscriptions.clone(),
-                    _ => Vec::new(),
-                };
+                let named = if replay { Vec::new() } else { plan.sources_of(term.input, sources) };
                 Term { all: named.is_empty(), sources: named, delay: term.delay }
             })
             .collect();
@@ -159,7 +156,7 @@ impl Watermark {
             base: self.clocks[own as usize],
             run_on,
             delay,
-            bound,
+            bound: if chunk.loading { NEVER } else { bound },
             floor: self.floor,
             end: chunk.end,
         }

@@ -10,8 +10,14 @@ const HASHER: foldhash::fast::FixedState = foldhash::fast::FixedState::with_seed
 /// The hash of a text in a key.
 #[inline]
 pub fn hash_text(text: &str) -> u64 {
+    hash_bytes(text.as_bytes())
+}
+
+/// The hash of a packed key.
+#[inline]
+pub fn hash_bytes(bytes: &[u8]) -> u64 {
     let mut hasher = HASHER.build_hasher();
-    hasher.write(text.as_bytes());
+    hasher.write(bytes);
     hasher.finish()
 }
 
@@ -43,6 +49,13 @@ const CHECK: foldhash::fast::FixedState = foldhash::fast::FixedState::with_seed(
 pub fn check_values(key: &[Value]) -> u64 {
     let mut hasher = CHECK.build_hasher();
     key.iter().for_each(|value| hash_key(value, &mut hasher));
+    hasher.finish()
+}
+
+/// The same for a packed key.
+pub fn check_bytes(key: &[u8]) -> u64 {
+    let mut hasher = CHECK.build_hasher();
+    hasher.write(key);
     hasher.finish()
 }
 

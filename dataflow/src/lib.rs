@@ -17,5 +17,6 @@ pub mod rows;
 pub mod rt;
 mod run_state;
 pub mod snapshot;
+pub mod table;
 pub mod text;
 pub mod whole;

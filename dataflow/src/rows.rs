@@ -26,6 +26,20 @@ impl EventTypes {
 }
 
 impl Rows {
+    /// Rows that have nothing beside their columns.
+    pub fn new(pos: Vec<u64>, time: Vec<i64>, event: EventTypes, columns: Vec<Column>) -> Rows {
+        Rows {
+            pos: Arc::new(pos),
+            time: Arc::new(time),
+            event,
+            columns,
+            whole: None,
+            released: None,
+            rank: None,
+            numbers: None,
+        }
+    }
+
     /// The rows with these indices, in this order.
     pub fn take(&self, rows: &[u32]) -> Rows {
         Rows {

@@ -4,8 +4,10 @@ use crate::arrival_order::ArrivalOrders;
 use crate::batch::{Chunk, Rows};
 use crate::emission_pace::EmissionPace;
 use crate::gauge::Gauges;
+use crate::operators::EnrichRequest;
 use crate::rt::{PreparedOperators, RunError};
 use crate::snapshot::{OperatorState, OperatorStates, SnapshotWriter};
+use crate::table::Tables;
 use rarog_lang::plan::{NodeId, Plan};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -81,6 +83,10 @@ pub trait Host: Send + Sync {
     fn print(&self, line: String);
     /// A log entry (`log`): level and text.
     fn log(&self, level: &str, line: String);
+    /// Asks the server of an `.enrich`, in the order of chunks and without waiting.
+    fn enrich(&self, request: EnrichRequest) {
+        request.fail("nobody can be asked here");
+    }
 }
 
 /// Rows in and out of one stream.
@@ -101,6 +107,8 @@ pub struct Counters {
     pub no_reader: AtomicU64,
     /// In a replay: what the first of them was, and what would read it.
     pub unread: OnceLock<String>,
+    /// Records that a lookup has left out, because its table had no row for them.
+    pub no_row: AtomicU64,
     /// Late records.
     pub late: AtomicU64,
     /// Windows, sessions and incomplete count windows that were open when the run was stopped.
@@ -113,6 +121,8 @@ pub struct Counters {
     pub gauges: Gauges,
     /// How fast records come in where functions emit many.
     pub pace: Arc<EmissionPace>,
+    /// The rows of its tables and views.
+    pub tables: Arc<Tables>,
 }
 
 /// Shared by all peers of a run.
@@ -175,6 +185,13 @@ pub struct StartPoint {
     pub sources: Option<Arc<Vec<Option<u32>>>>,
     /// Does it run only until others go on with what it holds? Then it may hold any number of keys.
     pub hands_over: bool,
+}
+
+impl StartPoint {
+    /// Does an operator go on with a state?
+    pub fn has_state(&self, node: NodeId) -> bool {
+        self.states.contains_key(&node) || self.operators.as_ref().is_some_and(|prepared| prepared.has_state(node))
+    }
 }
 
 impl RunState {
@@ -251,7 +268,8 @@ impl RunState {
         self.wake_sources();
     }
 
-    fn wake_sources(&self) {
+    /// Wakes those that wait for credits or answers.
+    pub(crate) fn wake_sources(&self) {
         for wake in self.wakers.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).iter() {
             wake();
         }

@@ -28,7 +28,7 @@ pub enum Item {
     Event(EventDecl),
     /// `type T …`
     Type(TypeDecl),
-    /// `stream S = …`
+    /// `stream S = …`, `table T = …`, `view V = …`
     Stream(StreamDecl),
     /// `pattern P = …`
     Pattern(PatternDecl),
@@ -221,9 +221,33 @@ pub enum StmtKind {
     Expr(AstExpr),
 }
 
-/// `stream ID [: T] = source ops`
+/// The word with which a chain of operators is declared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChainKind {
+    /// `stream`
+    Stream,
+    /// `table`
+    Table,
+    /// `view`
+    View,
+}
+
+impl ChainKind {
+    /// As it is written.
+    pub fn word(self) -> &'static str {
+        match self {
+            ChainKind::Stream => "stream",
+            ChainKind::Table => "table",
+            ChainKind::View => "view",
+        }
+    }
+}
+
+/// `stream ID [: T] = source ops`, and the same with `table` or `view`
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamDecl {
+    /// Word.
+    pub kind: ChainKind,
     /// Name.
     pub name: Ident,
     /// Annotation (W0102).
@@ -268,6 +292,13 @@ pub enum JoinKind {
     Full,
 }
 
+impl JoinKind {
+    /// Does it keep those of this input?
+    pub fn keeps(self, input: u32) -> bool {
+        matches!((self, input), (JoinKind::Full, _) | (JoinKind::Left, 0) | (JoinKind::Right, 1))
+    }
+}
+
 /// An input of `merge` or `join`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct InputClause {
@@ -299,7 +330,7 @@ pub enum AstOp {
     },
     /// `.not(step)`; the span is the word's.
     Not(Span, SequenceStep),
-    /// `.name(args)`
+    /// `.name(args)`. The `T as t` of `.lookup` is the first argument, `t: T`.
     Call(Ident, Vec<Arg>),
 }
 

@@ -2,6 +2,7 @@
 //! renamed is shown as it is in the plan.
 
 use crate::composed;
+use crate::describe_tables;
 use crate::eval::text::to_text;
 use crate::plan::{
     Aggregate, AggregateCall, AggregateMemory, AggregateProperties, AlertPart, Body, Calendar, Capture, Expr, Key,
@@ -256,6 +257,7 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
             let conditions = branches.iter().filter(|branch| branch.condition.is_some()).count();
             format!("merge of {} inputs, {conditions} with a condition", branches.len())
         }
+        Op::Filter(_) if plan.leaves_out_table_records(node) => "without what is for tables".into(),
         Op::Filter(condition) => match plan.kept_subscriptions(node) {
             Some(subscriptions) => {
                 let from = |of: &&Subscription| match &of.topic {
@@ -300,6 +302,11 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
         Op::Send { connector: index, params: all, .. } => format!(".to({}{})", connector(*index), params(all)),
         Op::Emit => ".emit".into(),
         Op::Join(join) => composed::join(plan, node, join),
+        Op::Table(table) => describe_tables::table(plan, node, table),
+        Op::View(view) => describe_tables::view(plan, node, view),
+        Op::Lookup(lookup) => describe_tables::lookup(plan, node, lookup),
+        Op::Changes(changes) => describe_tables::changes(plan, node, changes),
+        Op::Enrich(enrich) => describe_tables::enrich(plan, node, enrich),
         Op::Sequence(sequence) => composed::sequence(plan, node, sequence),
         Op::Late { of, .. } => format!("late({})", plan.streams.get(*of as usize).map_or("?", |stream| &stream.name)),
     }
@@ -366,6 +373,9 @@ pub fn state(plan: &Plan, node: &Node) -> Option<String> {
             )
         }
         Op::Sequence(sequence) => runs(plan, node, sequence),
+        Op::Table(_) | Op::View(_) | Op::Lookup(_) | Op::Changes(_) | Op::Enrich(_) => {
+            describe_tables::state(&node.op, delay(plan, node))?
+        }
         Op::Input(_) | Op::Merge(_) | Op::Filter(_) | Op::Project { .. } | Op::Retype(_) => return None,
         Op::AggregateReleased { .. } | Op::ReleasedFilter(_) | Op::Process { .. } => return None,
         Op::Print(_) | Op::Log { .. } => return None,

@@ -3,7 +3,7 @@
 
 use crate::connector_kind::ConnectorKindInfo;
 use crate::describe::{self, duration, operator};
-use crate::plan::{Connector, Input, Op, Plan, Subscription};
+use crate::plan::{CHANGE_MEMBER, Connector, Input, Op, Plan, Subscription, TABLE_MEMBER};
 use crate::value::Value;
 use std::fmt::Write;
 use std::sync::Arc;
@@ -46,7 +46,11 @@ fn section(text: &mut String, title: &str, lines: impl IntoIterator<Item = Strin
 
 fn read(plan: &Plan, input: &Input, kinds: &[ConnectorKindInfo]) -> Vec<String> {
     let columns = plan.layouts.get(input.layout as usize).map(|layout| layout.columns.as_slice()).unwrap_or_default();
-    let fields: Vec<&str> = columns.iter().map(|column| &*column.name).collect();
+    let fields: Vec<&str> = columns
+        .iter()
+        .map(|column| &*column.name)
+        .filter(|name| ![TABLE_MEMBER, CHANGE_MEMBER].contains(name))
+        .collect();
     let fields = match (input.whole, fields.as_slice()) {
         (true, _) => "the whole record".to_string(),
         (false, []) => "no field, only that the record is there".to_string(),

@@ -12,6 +12,7 @@ pub mod compile;
 mod composed;
 pub mod connector_kind;
 pub mod describe;
+mod describe_tables;
 pub mod diagnostic;
 pub mod eval;
 pub mod evt;

@@ -26,3 +26,12 @@ pub const AND_MEMBERS: usize = 64;
 
 /// Most turns of all `for` templates of a program together (E0112).
 pub const FOR_TURNS: u64 = 10_000;
+
+/// How far behind the watermark a table keeps all versions of its rows unless it says `.history`, ns.
+pub const HISTORY_NS: i64 = 60_000_000_000;
+
+/// So many versions that are past such a table keeps in any case.
+pub const PAST_VERSIONS: usize = 50_000;
+
+/// Answers that one `.enrich` keeps.
+pub const CACHED_ANSWERS: usize = 100_000;

@@ -16,6 +16,7 @@ mod join_key;
 mod key_clock;
 mod operator;
 mod subscription;
+mod table;
 mod window;
 
 pub use aggregate_function::{
@@ -29,6 +30,10 @@ pub use operator::{
     TimeDependence, TopicPart,
 };
 pub use subscription::{Input, MessageForm, MessageFormat, MessageProperty, Subscription, UntypedMessage};
+pub use table::{
+    CHANGE_MEMBER, Changes, ColumnSource, ColumnSources, ENRICH_FIELDS, Enrich, Lookup, LookupWait, TABLE_MEMBER,
+    Table, TableCommand, TableField, TableSubscription, View, ViewStep,
+};
 pub use window::{Calendar, DAY, Period, Window};
 
 pub use crate::ast::{BinOp, JoinKind, UnOp};
@@ -73,7 +78,7 @@ pub struct Plan {
     pub layouts: Vec<Layout>,
     /// Operators.
     pub nodes: Vec<Node>,
-    /// Streams in the order of the text.
+    /// Streams, tables and views in the order of the text.
     pub streams: Vec<Stream>,
     /// User functions that are called.
     pub functions: Vec<Function>,
@@ -83,6 +88,12 @@ pub struct Plan {
     /// Clocks for the values of keys; operators that none of them names go by the watermark of their stream.
     #[serde(default)]
     pub key_clocks: Vec<KeyClock>,
+    /// The group of the pipeline that runs it. Tables of one name and group share their memory within a process.
+    #[serde(skip)]
+    pub group: Option<Arc<str>>,
+    /// In a live run, the sources that only tables read. They do not move the clocks of events that have no `.from`.
+    #[serde(skip)]
+    pub table_sources: Vec<u32>,
 }
 
 impl Plan {

@@ -5,6 +5,18 @@ use crate::plan::{Body, Expr, Stmt};
 type Replace<'r> = &'r dyn Fn(&Expr) -> Option<Expr>;
 
 impl Expr {
+    /// The columns that it reads.
+    pub fn columns(&self) -> Vec<u32> {
+        let found = std::cell::RefCell::new(Vec::new());
+        self.map(&|part| {
+            if let Expr::Column(column) = part {
+                found.borrow_mut().push(*column);
+            }
+            None
+        });
+        found.into_inner()
+    }
+
     /// A copy in which every part for which `replace` has an answer is replaced by it. Captures of sequences are kept.
     pub fn map(&self, replace: Replace) -> Expr {
         if let Some(replaced) = replace(self) {

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Dead letters for these reasons were made of records that came in and were counted as such.
-const AFTER_INTAKE: [&str; 3] = ["late", "eval_limit", "undeliverable"];
+const AFTER_INTAKE: [&str; 5] = ["late", "no_key", "no_answer", "eval_limit", "undeliverable"];
 
 /// What the pipelines of one run share.
 #[derive(Clone)]
@@ -136,6 +136,14 @@ impl RunReport {
             line(format!("{unread} of types that no stream reads"));
             let explanation = counters.unread.get().filter(|_| unread == count(&counters.records));
             explanation.into_iter().for_each(|explanation| line(explanation.clone()));
+        }
+        for (node, name, table) in self.plan.tables() {
+            let (kind, rows) =
+                (if table.is_view { "view" } else { "table" }, counters.tables.count(node).unwrap_or_default());
+            line(format!("{kind} {name}: {rows} {}", if rows == 1 { "row" } else { "rows" }));
+        }
+        if count(&counters.no_row) > 0 {
+            line(format!("{} left out by a lookup that found no row; outer: true keeps them", count(&counters.no_row)));
         }
         if count(&counters.run_dropped) > 0 {
             line(format!("{} runs dropped (max_runs)", count(&counters.run_dropped)));

@@ -215,6 +215,8 @@ fn stand_in(name: &str, (kind, parameter, is_first): (&str, &str, bool)) -> Stri
     let number = FIRST_STAND_IN + hash128(name.as_bytes()).0 % STAND_INS;
     match (parameter, kind) {
         ("url" | "base_url", "http") if is_first => format!("http://{number}"),
+        ("url", "database" | "postgres") if is_first => format!("postgres://{number}"),
+        ("url", "redis") if is_first => format!("redis://{number}"),
         ("method", _) => "POST".into(),
         ("format", _) => "jsonl".into(),
         _ => number.to_string(),

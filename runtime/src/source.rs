@@ -5,17 +5,20 @@
 
 mod markers;
 mod open_text;
+mod polled_table;
 
 pub use markers::SessionMarkers;
 pub use open_text::{OpenText, TextRecords, TextStart};
+pub use polled_table::{PolledTable, RefreshPart};
 
 use crate::files;
+use crate::intake::wall_clock;
 use crate::wiring::{SourceEndpoint, SourceRoute};
 use markers::MessageUse;
 use rarog_connectors::client_identity::PayloadFilter;
 use rarog_connectors::connector::{MessageSource, OpenConnectorSource, SourceError, SourceHooks};
 use rarog_connectors::message::Message;
-use rarog_dataflow::decode::{TopicReading, TopicReadings};
+use rarog_dataflow::decode::{Decoder, TopicReading, TopicReadings};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,6 +52,8 @@ pub enum ChunkBody {
     },
     /// Records of a text.
     Text(TextRecords),
+    /// A part of all rows of a table, and the source that they belong to.
+    Refresh(RefreshPart, u32),
 }
 
 /// An open source of a pipeline.
@@ -57,6 +62,8 @@ pub enum OpenSource {
     Messages(RoutedMessages),
     /// A text.
     Text(OpenText),
+    /// All rows of a table, again and again.
+    Polled(Box<PolledTable>),
 }
 
 impl OpenSource {
@@ -65,8 +72,9 @@ impl OpenSource {
         end: SourceEndpoint,
         start: TextStart,
         hooks: SourceHooks,
-        readings: &Arc<TopicReadings>,
+        decoder: &Arc<Decoder>,
     ) -> Result<OpenSource, String> {
+        let readings = decoder.readings();
         let SourceEndpoint { setup, routes, payloads, markers, .. } = end;
         let what = setup.describe();
         let source = setup.open(start.position, hooks).map_err(|error| match error {
@@ -76,6 +84,16 @@ impl OpenSource {
         Ok(match source {
             OpenConnectorSource::Messages(source) => {
                 OpenSource::Messages(RoutedMessages::new(source, routes, (payloads, markers), readings.clone()))
+            }
+            OpenConnectorSource::Polled(polled) => {
+                let (route, say) =
+                    (&routes[0], Box::new(move |line: &str| (start.say)(&format!("{what} (in): {line}"))));
+                OpenSource::Polled(Box::new(PolledTable::new(
+                    polled,
+                    (route.source, route.tables[0].clone()),
+                    decoder,
+                    say,
+                )))
             }
             OpenConnectorSource::Text(text) => {
                 let subscriptions: Vec<u32> = routes.iter().flat_map(|route| route.subscriptions.clone()).collect();
@@ -91,13 +109,16 @@ impl OpenSource {
         match self {
             OpenSource::Messages(messages) => messages.take(rows.min(most.unwrap_or(rows))),
             OpenSource::Text(text) => text.take(most).into_iter().map(ChunkBody::Text).collect(),
+            OpenSource::Polled(table) => {
+                table.take(wall_clock()).map(|part| ChunkBody::Refresh(part, table.source)).into_iter().collect()
+            }
         }
     }
 
     /// The source of the plan that has ended with this one, once nothing more will come.
     pub fn ended(&self) -> Option<u32> {
         match self {
-            OpenSource::Messages(_) => None,
+            OpenSource::Messages(_) | OpenSource::Polled(_) => None,
             OpenSource::Text(text) => text.has_ended().then_some(text.source()),
         }
     }
@@ -106,15 +127,20 @@ impl OpenSource {
     pub fn messages(&self) -> Option<Arc<dyn MessageSource>> {
         match self {
             OpenSource::Messages(messages) => Some(messages.source.clone()),
-            OpenSource::Text(_) => None,
+            OpenSource::Text(_) | OpenSource::Polled(_) => None,
         }
+    }
+
+    /// It, if it is polled.
+    pub fn polled(&self) -> Option<&PolledTable> {
+        if let OpenSource::Polled(table) = self { Some(table) } else { None }
     }
 
     /// Was all that was taken last for others, so that more may be there?
     pub fn has_passed_over(&self) -> bool {
         match self {
             OpenSource::Messages(messages) => messages.has_passed_over,
-            OpenSource::Text(_) => false,
+            OpenSource::Text(_) | OpenSource::Polled(_) => false,
         }
     }
 
@@ -122,6 +148,8 @@ impl OpenSource {
     pub fn is_at_marker(&self) -> bool {
         match self {
             OpenSource::Messages(messages) => messages.is_at_marker,
+            // Whoever follows fetches all of it anew.
+            OpenSource::Polled(_) => true,
             OpenSource::Text(_) => false,
         }
     }
@@ -131,12 +159,14 @@ impl OpenSource {
         match self {
             OpenSource::Messages(messages) => messages.routes.iter().map(|route| route.source).collect(),
             OpenSource::Text(text) => vec![text.source()],
+            OpenSource::Polled(table) => vec![table.source],
         }
     }
 
     /// Takes in no more.
     pub fn stop(&self) {
         self.messages().iter().for_each(|source| source.stop());
+        self.polled().iter().for_each(|table| table.polled.close());
     }
 
     /// Ends it at once.
@@ -290,7 +320,9 @@ impl RoutedMessages {
         let subscriptions: Vec<u32> = routes().flat_map(|route| route.subscriptions.iter().copied()).collect();
         let reading = self.readings.of_messages(&subscriptions, topic, retained);
         let key = |field: &str| self.readings.topic_field(&subscriptions, topic, field);
-        let is_own = self.payloads.as_ref().and_then(|payloads| payloads.takes_topic(key));
+        let has_rows = routes().any(|route| !route.tables.is_empty());
+        let is_own =
+            if has_rows { Some(true) } else { self.payloads.as_ref().and_then(|payloads| payloads.takes_topic(key)) };
         let route = TopicRoute { sources: sources.into(), reading: Arc::new(reading), is_own };
         let known = &mut self.known[usize::from(retained)];
         if known.len() >= TOPICS_REMEMBERED {

@@ -139,6 +139,8 @@ pub enum Command {
     Tap(TapArgs),
     /// Record what comes into a pipeline, as a case for `test` and `replay`
     Record(RecordArgs),
+    /// Show the rows of a table or view, as they are at one moment
+    Query(QueryArgs),
     /// Count, show, replay and delete the records that a pipeline could not use
     Dlq(DlqArgs),
     /// Show which pipelines do most, cost most, or are most behind

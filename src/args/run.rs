@@ -61,6 +61,7 @@ const EXAMPLES: &str = "\
 Examples:
   rarog run hot.vpl --input events.jsonl
   rarog run hot.vpl --input readings.csv     saved by a spreadsheet; fields between , ; | or tabs
+  rarog run hot.vpl --input readings.csv --table Devices=devices.csv
   cat events.evt | rarog run hot.vpl --input - --input-format evt
   rarog run totals.vpl --input big.jsonl --output none --workers 2
   rarog run hot.vpl --connector broker=mqtt://localhost:1883 --name hot
@@ -85,6 +86,9 @@ pub struct RunArgs {
     /// Format of the input; by default the file's extension decides, and without one its content
     #[arg(long, value_enum, requires = "input")]
     pub input_format: Option<InputFormat>,
+    /// Read the rows of a table from this file, before the input; by default a table reads its own file, if it has one
+    #[arg(long = "table", value_name = "NAME=FILE", requires = "input", value_parser = table_file)]
+    pub tables: Vec<(String, PathBuf)>,
     /// What an event is that does not say its type [default: the only event type that the program reads]
     #[arg(long, value_name = "TYPE")]
     pub event: Option<String>,
@@ -171,6 +175,7 @@ impl From<SimulateArgs> for RunArgs {
             file: None,
             input: Some(args.events),
             input_format: None,
+            tables: Vec::new(),
             event: None,
             output: args.quiet.then_some(OutputFormat::None),
             dead_letters: None,
@@ -206,6 +211,13 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         (Ok(number), Some(unit)) if number > 0 => Ok(unit * number),
         _ => Err("a positive duration, such as 5s, 500ms or 2m".into()),
     }
+}
+
+fn table_file(text: &str) -> Result<(String, PathBuf), String> {
+    let parts = text.split_once('=').filter(|(name, path)| !name.is_empty() && !path.is_empty());
+    parts
+        .map(|(name, path)| (name.into(), path.into()))
+        .ok_or_else(|| "a table and a file, such as Devices=devices.csv".into())
 }
 
 fn rows(text: &str) -> Result<usize, String> {

@@ -4,14 +4,19 @@ use super::style::width;
 
 /// Lines of a table with a head.
 pub fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
-    let head = head.map(String::from);
-    let widest = |column: usize| rows.iter().chain([&head]).map(|row| width(&row[column])).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..N).map(widest).collect();
-    let line = |row: &[String; N]| {
+    aligned(&head.map(String::from), rows)
+}
+
+/// The same for rows that are as long as the head.
+pub fn aligned(head: &[String], rows: &[impl AsRef<[String]>]) -> String {
+    let lines = || [head].into_iter().chain(rows.iter().map(AsRef::as_ref));
+    let widest = |column: usize| lines().map(|row| width(&row[column])).max().unwrap_or(0);
+    let widths: Vec<usize> = (0..head.len()).map(widest).collect();
+    let line = |row: &[String]| {
         let cells = row.iter().zip(&widths).map(|(cell, full)| format!("{cell}{:1$}", "", full - width(cell)));
         format!("{}\n", cells.collect::<Vec<_>>().join("  ").trim_end())
     };
-    [&head].into_iter().chain(rows).map(line).collect()
+    lines().map(line).collect()
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 //! ```
 
 mod notation;
-mod printable;
+pub mod printable;
 mod program;
 mod records;
 mod seen;

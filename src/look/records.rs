@@ -40,6 +40,7 @@ impl RecordReader {
     pub fn new(looked_at: &LookedAt, source: OpenConnectorSource) -> RecordReader {
         match source {
             OpenConnectorSource::Messages(messages) => RecordReader::Messages(messages, looked_at.filters.clone()),
+            OpenConnectorSource::Polled(_) => unreachable!("only tables have such sources"),
             OpenConnectorSource::Text(text) => {
                 let format = match text.unit {
                     TextUnit::Bytes(format) => format.map(text_format),

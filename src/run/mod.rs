@@ -78,7 +78,12 @@ fn checkpoints(args: &RunArgs, interval: Duration) -> Option<CheckpointSettings>
 fn spare(args: &RunArgs, programs: &[PathBuf]) -> Result<(), Failure> {
     let Some(dead) = args.dead_letters.as_deref().and_then(|dead| dead.canonicalize().ok()) else { return Ok(()) };
     let input = args.input.as_ref().map(PathBuf::from);
-    match programs.iter().chain(&input).find(|read| read.canonicalize().is_ok_and(|read| read == dead)) {
+    match programs
+        .iter()
+        .chain(&input)
+        .chain(args.tables.iter().map(|(_, path)| path))
+        .find(|read| read.canonicalize().is_ok_and(|read| read == dead))
+    {
         Some(read) if dead.is_file() => {
             let message =
                 format!("--dead-letters would overwrite {}, which is read; give another file", read.display());
@@ -129,6 +134,8 @@ fn compile(args: &RunArgs, programs: &[PathBuf], names: Vec<String>) -> Result<V
         if let Some(event) = &args.event {
             plan.untyped_event = Some(known_event(&plan, event)?);
         }
+        // The programs of a run are one group.
+        plan.group = Some("".into());
         Ok(Arc::new(plan))
     };
     let plans: Vec<Result<Arc<Plan>, ExitCode>> = programs.iter().map(|path| compile(path)).collect();

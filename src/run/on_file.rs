@@ -16,6 +16,7 @@ use rarog_runtime::checkpoint::{Checkpoints, InputPosition, ResumePoint, Standar
 use rarog_runtime::chunks::text_format;
 use rarog_runtime::dead_letters::DeadFile;
 use rarog_runtime::replay::host::ReplayHost;
+use rarog_runtime::replay::side_inputs::SideInputs;
 use rarog_runtime::replay::stoppable::StoppableIntake;
 use rarog_runtime::replay::{Replay, ReplayStart};
 use rarog_runtime::reporter::Reporter;
@@ -58,11 +59,12 @@ pub fn run(args: &RunArgs, input: &Path, pipelines: Vec<NamedPlan>) -> Result<()
             "--forget with --input is for checkpoints; say where they are with --checkpoint-dir",
         ));
     }
+    known_tables(args, &pipelines)?;
     let standard = StandardOutput::of_process();
     let begun = begin(args, input, pipelines, &standard, &reporter)?;
     let output = output.of_results(begun.iter().map(|begun| &*begun.pipeline.plan));
     let dead = open_dead(args, &begun, &reporter)?;
-    // No connector is opened, so nothing is read.
+
     let context = RunContext { output, dead, reporter, stop: Arc::default(), secrets: Secrets::of_run() };
     let checkpoints: Vec<Arc<Checkpoints>> = begun.iter().filter_map(|begun| begun.checkpoints.clone()).collect();
     for checkpoints in &checkpoints {
@@ -92,6 +94,15 @@ pub fn run(args: &RunArgs, input: &Path, pipelines: Vec<NamedPlan>) -> Result<()
     let mut whole = runs.iter().filter(|run| run.start.chunk == 0 && !args.accept_unusable);
     let unusable = whole.find_map(|run| run.host.unusable_input(&run.counters));
     unusable.map_or(Ok(()), |message| Err(Failure::failed(message)))
+}
+
+/// Each `--table` has to name one.
+fn known_tables(args: &RunArgs, pipelines: &[NamedPlan]) -> Result<(), Failure> {
+    let known: Vec<&str> = pipelines.iter().flat_map(|of| of.plan.tables()).map(|(_, name, _)| &**name).collect();
+    let unknown = args.tables.iter().find(|(name, _)| !known.contains(&name.as_str()));
+    unknown.map_or(Ok(()), |(name, _)| {
+        Err(Failure::usage(format!("--table: {}", crate::client::unknown("table", name, known).message)))
+    })
 }
 
 /// Opens the checkpoints of all programs, before anything is written, and leaves out those that have come to their end.
@@ -177,7 +188,19 @@ fn open(
         };
         let checkpoints_of_replay = checkpoints.clone();
         let counters = Arc::new(Counters::new(&pipeline.plan));
+        let programs = || args.file.iter().chain(&args.programs);
+        let program = programs().find(|path| path.file_stem().is_some_and(|name| *name == *pipeline.name));
+        let side_inputs = SideInputs {
+            plan: &pipeline.plan,
+            recording: (format(args, input) == Some(TextFormat::Evt) && input.is_file()).then_some(input),
+            given: &args.tables,
+            program_folder: program.and_then(|path| path.parent()).unwrap_or(Path::new("")),
+            start: &start,
+            context,
+        };
+        let (tables, enrichment) = side_inputs.open().map_err(Failure::usage)?;
         let from = ReplayStart {
+            tables,
             chunk: start.chunk,
             position,
             checkpoints: checkpoints_of_replay,
@@ -191,7 +214,9 @@ fn open(
         let output = (!several).then(|| standard.clone());
         let plan = pipeline.plan.clone();
         let run = FileRun {
-            host: Arc::new(ReplayHost::new(plan, label, origin, context.clone(), checkpoints, output)),
+            host: Arc::new(
+                ReplayHost::new(plan, label, origin, context.clone(), checkpoints, output).with_enrichment(enrichment),
+            ),
             counters,
             replay: Arc::new(replay.map_err(Failure::usage)?),
             start,

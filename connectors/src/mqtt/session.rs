@@ -93,6 +93,10 @@ impl SourceSetup for MqttSourceEnd {
         self.0.seen = messages;
     }
 
+    fn skip_retained(&mut self, filter: &str) {
+        self.0.table_filters.remove(filter);
+    }
+
     fn begin_behind(&mut self, marker: &str) {
         let config = &mut self.0;
         (config.begins_behind, config.marks) = (Some(marker.to_owned()), Some(Marking::of_begun(marker)));

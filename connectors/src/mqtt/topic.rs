@@ -50,9 +50,8 @@ pub(super) fn covers(wide: &str, narrow: &str) -> bool {
     }
 }
 
-/// Is there a topic that both filters match? [`super::filter_tree`] goes by this rule.
-#[cfg(test)]
-pub(super) fn overlap(a: &str, b: &str) -> bool {
+/// Is there a topic that both filters match? The tree of filters goes by this rule.
+pub fn overlap(a: &str, b: &str) -> bool {
     let (a, b) = (plain(a), plain(b));
     let reaches = |wild: &str, other: &str| !(other.starts_with('$') && wild.starts_with(['+', '#']));
     if !reaches(a, b) || !reaches(b, a) {

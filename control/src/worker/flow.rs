@@ -2,7 +2,7 @@
 //!
 //! All counts grow from the start of a placement: whoever wants rates reads twice and divides by what `at_ns` has grown.
 
-use super::{CallDurations, OutputWatch, WorkerApi, logs};
+use super::{CallDurations, FoundRows, OutputWatch, RowRequest, WorkerApi, logs};
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
 use crate::model::ids::PipelineKey;
@@ -44,6 +44,8 @@ pub struct PipelineFlow {
     pub operators: Vec<OperatorFlow>,
     /// The streams that wait for event time.
     pub event_times: Vec<StreamClock>,
+    /// How many rows its tables and views have.
+    pub table_rows: Vec<(Arc<str>, usize)>,
 }
 
 /// What has passed an operator.
@@ -92,6 +94,11 @@ pub trait FlowObserver: Send + Sync {
     fn counts(&self, pipeline: &PipelineKey) -> Option<PipelineFlow>;
     /// Begins to show records of one as they pass; `None`: it does not run here. Fails on a request that is wrong.
     fn look(&self, pipeline: &PipelineKey, glance: &RecordFilter) -> Option<Result<Box<dyn OutputWatch>, String>>;
+
+    /// Rows of one of its tables, which may take a while; `None`: that does not run here. Fails on a key that is wrong.
+    fn rows(&self, _pipeline: &PipelineKey, _request: &RowRequest) -> Option<Result<FoundRows, String>> {
+        None
+    }
 }
 
 /// Which records somebody wants to see.

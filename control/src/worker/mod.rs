@@ -19,6 +19,7 @@ pub mod standalone;
 mod standalone_checkpoints;
 mod standalone_files;
 mod states;
+pub(crate) mod tables;
 
 pub use exposition::CallDurations;
 pub use flow::{CheckpointPauses, FlowObserver, OperatorFlow, PipelineFlow, RecordFilter, StreamClock};
@@ -26,6 +27,7 @@ pub use letters::{Letter, Letters};
 pub use logs::{LogItem, OutputLogs, OutputWatch};
 pub use queues::Queues;
 pub use states::{PipelineStates, RestoredOperators, StateDocument};
+pub use tables::{FoundRows, RowRequest};
 
 use crate::agent::engine::Engine;
 use crate::api::auth::ApiKeys;

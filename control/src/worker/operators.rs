@@ -2,7 +2,7 @@
 //!
 //! Operators are named by their kind: their texts belong to the program, which only those with a key may read.
 
-use super::exposition::{CallDurations, counter, labels, summary, summary_with_quantiles};
+use super::exposition::{CallDurations, counter, gauge, labels, summary, summary_with_quantiles};
 use super::{CheckpointPauses, OperatorFlow, PipelineFlow};
 use rarog_lang::plan::{Node, Op, Plan, Stream};
 
@@ -33,6 +33,14 @@ pub fn text(pipelines: &[RunningPipeline]) -> String {
             "varpulis_pattern_matches_total",
             "Matches that the patterns of a stream have found.",
             pipelines.iter().flat_map(RunningPipeline::matches),
+        ),
+        gauge(
+            "rarog_table_rows",
+            "Rows of a table or view.",
+            usize::max,
+            pipelines
+                .iter()
+                .flat_map(|it| it.flow.table_rows.iter().map(|(table, rows)| (it.labels(&[("table", table)]), *rows))),
         ),
         summary_with_quantiles(
             "rarog_checkpoint_pause_seconds",

@@ -2,7 +2,7 @@
 
 use super::http::{deploy, event, events, health, list, pipeline_metrics, prometheus, ready, reload, remove, show};
 use super::http::{topology, usage};
-use super::{WorkerApi, flow, letters, logs, states};
+use super::{WorkerApi, flow, letters, logs, states, tables};
 use crate::api::auth::Access::{self, Open};
 use crate::api::auth::Role::{Operator, Viewer};
 use crate::api::cors;
@@ -65,6 +65,15 @@ pub fn routes() -> Vec<ApiRoute<Arc<WorkerApi>>> {
             .asks("Glance")
             .answers(200, ResponseBody::Events)
             .fails(&[404]),
+        get("/pipelines/{id}/tables", Viewer, tables::list)
+            .says("The tables and views of a pipeline")
+            .gives(200, "Tables")
+            .fails(&[404, 409]),
+        get("/pipelines/{id}/tables/{name}", Viewer, tables::rows)
+            .says("Rows of a table or view, as they are at one moment")
+            .asks("RowQuery")
+            .gives(200, "Rows")
+            .fails(&[404, 409]),
         get("/flows", Viewer, flow::flows).says("What each pipeline does at the moment").gives(200, "Flows"),
         get("/usage", Viewer, usage).says("What this worker has done, and what it may").gives(200, "Usage"),
         post("/pipelines/{id}/checkpoint", Operator, states::checkpoint)

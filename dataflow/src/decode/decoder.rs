@@ -270,10 +270,11 @@ impl Decoder {
         self.tables.input(event).is_some_and(|input| self.tables.inputs[input as usize].declares_data)
     }
 
-    /// The fields that the plan reads and a table does not have, in words.
-    pub fn missing_columns(&self, syntax: &TextSyntax) -> Option<String> {
+    /// The fields that the plan reads and the columns of a text lack, in words. `None`: it stands in the place of all sources.
+    pub fn missing_columns(&self, reading: Option<&TopicReading>, syntax: &TextSyntax) -> Option<String> {
         let TextSyntax::Csv(layout) = syntax else { return None };
-        CsvLayout::clone(layout).fitted(&self.tables).missing(&self.tables)
+        let input = reading.unwrap_or(&self.all_lines).0.first()?.untyped.input??;
+        CsvLayout::clone(layout).fitted(&self.tables).missing(&self.tables.inputs[input as usize])
     }
 
     /// The columns of a text as the inputs declare them.

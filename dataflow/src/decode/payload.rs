@@ -14,7 +14,7 @@ use super::tables::TIME_NAMES;
 use super::unpack::unpacked;
 use indexmap::IndexMap;
 use rarog_lang::eval::text::write_json_string;
-use rarog_lang::plan::MessageFormat;
+use rarog_lang::plan::{CHANGE_MEMBER, MessageFormat, TABLE_MEMBER, TableCommand};
 use serde_json::value::RawValue;
 use std::fmt::Write;
 use std::sync::Arc;
@@ -59,6 +59,14 @@ fn take_special<'m>(
 ) -> Result<(), Refusal> {
     if payload.len() > MESSAGE_BYTES {
         return Err((Reason::TooLarge, format!("{} bytes; the limit is {MESSAGE_BYTES}", payload.len())));
+    }
+    if reading.has_table
+        && (payload.is_empty()
+            || reading.form.format != MessageFormat::Hex && matches!(payload.trim_ascii(), b"" | b"null"))
+    {
+        let deletion = format!("{{\"{TABLE_MEMBER}\":\"\",\"{CHANGE_MEMBER}\":\"{}\"}}", TableCommand::Delete.name());
+        buffer.push(place, reading, MessagePart::Whole, |bytes| bytes.extend_from_slice(deletion.as_bytes()));
+        return Ok(());
     }
     if reading.form.format == MessageFormat::Hex && (reading.topic.is_some() || payload.first() != Some(&b'{')) {
         let digits = |text: &mut String| payload.iter().for_each(|byte| _ = write!(text, "{byte:02x}"));
@@ -200,6 +208,11 @@ fn object<'m>(
         as_it_is(buffer);
         return Ok(());
     };
+    if outer.contains_key(TABLE_MEMBER) && each.split('.').chain([&**each]).all(|name| !outer.contains_key(name)) {
+        // It is a row or a command already.
+        as_it_is(buffer);
+        return Ok(());
+    }
     let told = |key: &str| outer.get(key).and_then(|value| serde_json::from_str::<String>(value.get()).ok());
     let told_type = || told("type").filter(|_| !reading.untyped.type_is_field);
     let is_other = |event: String| !reading.stands_on(&event);

@@ -10,7 +10,7 @@
 use super::csv::WantedColumns;
 use super::tables::TIME_NAMES;
 use rarog_lang::eval::text::write_json_string;
-use rarog_lang::plan::{Input, MessageForm, Op, Plan, Subscription, UntypedMessage};
+use rarog_lang::plan::{Input, MessageForm, Op, Plan, Subscription, TABLE_MEMBER, UntypedMessage};
 use std::sync::Arc;
 
 /// Index of an input of the plan; `None`: a type that is neither read nor declared.
@@ -49,6 +49,8 @@ pub(super) struct FormReading {
     pub declared_times: Vec<Arc<str>>,
     /// The fields that the topic gives, as members of an object.
     pub fields: String,
+    /// Does a table read them, for which an empty one removes a row?
+    pub has_table: bool,
     /// Subscriptions that read them so.
     subscriptions: Vec<u32>,
     /// Event types that these stand on, or that the topic tells.
@@ -180,6 +182,23 @@ impl TopicReadings {
         reading
     }
 
+    /// The records of a text that has rows for a table, which reads this event type by these subscriptions.
+    pub fn of_table(&self, table: &str, event: &Arc<str>, subscriptions: &[u32]) -> TopicReading {
+        let form =
+            subscriptions.first().map(|number| self.subscriptions[*number as usize].form.clone()).unwrap_or_default();
+        let mut reading = self.form(&form, Some(event.clone()), None, false);
+        (reading.subscriptions, reading.fields) = (subscriptions.to_vec(), format!("\"{TABLE_MEMBER}\":"));
+        write_json_string(&mut reading.fields, table);
+        reading.fates = self
+            .known
+            .iter()
+            .map(|known| if known.event == *event { RecordFate::Taken } else { RecordFate::Unread })
+            .collect();
+        // Registries have a column of this name more often than not.
+        reading.untyped.type_is_field = true;
+        TopicReading(Box::new([reading]))
+    }
+
     fn reading(&self, numbered: Vec<Numbered<'_>>, topic: Option<&Arc<str>>, retained: bool) -> TopicReading {
         let takes_part = |(_, of): &&Numbered<'_>| !(retained && of.without_retained);
         let wanted: Vec<Numbered<'_>> = numbered.iter().filter(takes_part).copied().collect();
@@ -207,7 +226,8 @@ impl TopicReadings {
             forms[place].fate_of_unknown = if place == 0 { RecordFate::Taken } else { RecordFate::Elsewhere };
             let own: Vec<&KnownEvent> =
                 self.known.iter().filter(|known| forms[place].stands_on(&known.event)).collect();
-            forms[place].untyped.type_is_field = own.iter().any(|known| known.declares_type);
+            forms[place].untyped.type_is_field =
+                forms[place].has_table && topic.is_some() || own.iter().any(|known| known.declares_type);
             forms[place].declared_times = own.iter().flat_map(|known| known.declared_times.clone()).collect();
         }
         TopicReading(forms.into())
@@ -260,6 +280,7 @@ impl TopicReadings {
             untyped: UntypedRecord { input: self.untyped_record(event.as_ref()), type_is_field: false },
             declared_times: Vec::new(),
             fields: String::new(),
+            has_table: false,
             subscriptions: Vec::new(),
             events: event.iter().cloned().collect(),
             untyped_event: event,
@@ -281,6 +302,7 @@ impl TopicReadings {
 impl FormReading {
     fn add(&mut self, number: u32, subscription: &Subscription, topic: Option<&Arc<str>>) {
         self.subscriptions.push(number);
+        self.has_table |= subscription.table.is_some();
         if !self.events.contains(&subscription.event) {
             self.events.push(subscription.event.clone());
         }
@@ -315,9 +337,8 @@ fn fate(forms: &[FormReading], place: usize, known: &KnownEvent, wanted: &[Numbe
 fn wanted_columns(plan: &Plan) -> WantedColumns {
     let is_read = |id: u32| plan.nodes.iter().any(|node| node.op == Op::Input(id));
     let fields = |input: &Input| {
-        let is_property = |column: u32| input.properties.iter().any(|(of, _)| *of == column);
-        let columns = (0..).zip(&plan.layouts[input.layout as usize].columns);
-        columns.filter(|(column, _)| !is_property(*column)).map(|(_, column)| column.name.clone()).collect()
+        let columns = plan.layouts[input.layout as usize].columns.iter();
+        columns.filter(|column| !column.hidden).map(|column| column.name.clone()).collect()
     };
     (0..).zip(&plan.inputs).filter(|(id, _)| is_read(*id)).map(|(_, input)| fields(input)).collect()
 }

@@ -382,6 +382,14 @@ impl Accumulators {
     }
 }
 
+/// The value of a function other than `count_distinct` over these values, in this order.
+pub fn aggregate_of(function: AggregateFn, values: impl Iterator<Item = Value>) -> Value {
+    let mut state = Accumulators::new(AccumulatorKind::of(function));
+    state.grow(1);
+    values.zip(0..).for_each(|(value, place)| state.add_value(0, value, (0, place, 0)));
+    state.result(function, 0)
+}
+
 fn edge(last: bool, edge: &mut Option<(Rank, Value)>, value: Value, rank: Rank) {
     if edge.as_ref().is_none_or(|(at, _)| if last { rank >= *at } else { rank < *at }) {
         *edge = Some((rank, value));

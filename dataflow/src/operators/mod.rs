@@ -8,6 +8,7 @@ use crate::clock::WatermarkSpan;
 use crate::kernel::Kernel;
 use crate::run_state::{DeadRecord, RunState};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::table::SharedTable;
 use grid::Grid;
 use rarog_lang::eval::interpreter::{CALL_DEPTH, Evaluator, eval_steps};
 use rarog_lang::plan::{ClockTerm, Expr, Function, Layout, Node, NodeId, Op, Plan, Window};
@@ -20,17 +21,21 @@ mod aggregate_running;
 mod alert;
 mod calendar;
 mod changed_batches;
-mod changed_keys;
+pub(crate) mod changed_keys;
 mod changed_queue;
+mod changes;
 mod clock_mover;
 mod count_window;
 mod distinct;
+mod enrich;
+mod extended;
 mod filter;
 mod grid;
 mod join;
 mod key;
 mod late;
 mod limit;
+mod lookup;
 mod merge;
 mod numbers;
 mod panes;
@@ -45,14 +50,19 @@ mod sequence;
 mod session_window;
 mod sliding_window;
 mod sparse;
+mod table;
 mod time_release;
 mod time_window;
 mod timer;
+mod view;
+mod waiting_records;
 mod window_input;
 mod window_rows;
 
+pub use enrich::{Answer, AnswerStatus, EnrichRequest};
 pub use key::KeyEvaluator;
 pub use per_key::key_times;
+pub(crate) use view::View;
 
 /// Keys that one operator keeps whose state has no bound in time; beyond it the pipeline stops.
 pub const MAX_KEYS: usize = 1_000_000;
@@ -149,9 +159,24 @@ impl OperatorContext {
             let clock = ClockTerm { input: None, delay: 0 };
             return crate::clock::Watermark::new(self.plan(), &[clock], 1, true);
         }
-        let stream = &self.plan().streams[self.node().stream as usize];
+        self.watermark_of(&self.plan().streams[self.node().stream as usize].clock)
+    }
+
+    /// The table that is the input at a port.
+    fn table(&self, port: usize) -> SharedTable {
+        self.shared.counters.tables.get(self.node().inputs[port]).expect("a table begins before its readers")
+    }
+
+    /// The values of an expression over records of the first input; those that ran into a limit are reported.
+    fn eval(&self, kernel: &mut Kernel, chunk: &Chunk, rows: &Rows) -> crate::column::Column {
+        let column = kernel.eval(rows);
+        self.limit_hits(chunk, rows, &kernel.limit_hits());
+        column
+    }
+
+    fn watermark_of(&self, clock: &[ClockTerm]) -> crate::clock::Watermark {
         let start = &self.shared.start.sources;
-        crate::clock::Watermark::new(self.plan(), &stream.clock, self.clock_mode.sources, self.clock_mode.replay)
+        crate::clock::Watermark::new(self.plan(), clock, self.clock_mode.sources, self.clock_mode.replay)
             .restored_from(start.clone())
     }
 
@@ -186,22 +211,50 @@ impl OperatorContext {
 
     /// Reports records of input `port` whose evaluation ran into a limit.
     pub fn limit_hits_of(&self, port: usize, chunk: &Chunk, rows: &Rows, hits: &[u32]) {
+        self.limit_hits_over(self.input_layout(port), chunk, rows, hits);
+    }
+
+    /// Makes a dead letter of a record.
+    fn dead(
+        &self,
+        (reason, detail): (&'static str, String),
+        chunk: &Chunk,
+        (rows, layout): (&Rows, &Layout),
+        row: usize,
+    ) {
+        self.shared.dead(DeadRecord {
+            reason,
+            chunk: chunk.seq,
+            index: rows.pos[row] >> crate::batch::phase::BITS,
+            position: None,
+            stream: Some(self.stream()),
+            detail,
+            raw: crate::encode::record_json(rows, layout, row),
+        });
+    }
+
+    /// Reports records of a layout whose evaluation ran into a limit.
+    fn limit_hits_over(&self, layout: &Layout, chunk: &Chunk, rows: &Rows, hits: &[u32]) {
         for &row in hits {
-            self.shared.dead(DeadRecord {
-                reason: "eval_limit",
-                chunk: chunk.seq,
-                index: rows.pos[row as usize] >> crate::batch::phase::BITS,
-                position: None,
-                stream: Some(self.stream()),
-                detail: format!("an expression made {}; its value is null", limits()),
-                raw: crate::encode::record_json(rows, self.input_layout(port), row as usize),
-            });
+            let detail = format!("an expression made {}; its value is null", limits());
+            self.dead(("eval_limit", detail), chunk, (rows, layout), row as usize);
         }
     }
 }
 
 /// An operator with its state.
-pub trait Operator: Send {
+pub trait Operator {
+    /// At the first peer: it has its state. So have those that it reads, and they have taken no chunk.
+    fn begin(&mut self, _context: &OperatorContext) {}
+
+    /// A chunk is complete, and will be applied behind those before it: asks for what that needs.
+    fn request(&mut self, _chunk: &Chunk, _ports: &[Option<Rows>], _context: &OperatorContext) {}
+
+    /// Has it what the next chunk needs?
+    fn is_ready(&self) -> bool {
+        true
+    }
+
     /// Takes the rows of the next chunk, per input port, each in its stream's order.
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows>;
 
@@ -250,14 +303,37 @@ pub trait Operator: Send {
     fn step_back(&mut self, _span: WatermarkSpan) {}
 }
 
-/// An operator that keeps nothing between chunks. One that does is an [`Operator`] itself, so it cannot forget to write down its
-/// state.
-trait StatelessOperator: Send {
+/// An operator that keeps nothing which a checkpoint has to have. One that does is an [`Operator`] itself, so it cannot forget to
+/// write down its state.
+trait StatelessOperator {
+    /// See [`Operator::begin`].
+    fn begin(&mut self, _context: &OperatorContext) {}
+
+    /// See [`Operator::request`].
+    fn request(&mut self, _chunk: &Chunk, _ports: &[Option<Rows>], _context: &OperatorContext) {}
+
+    /// See [`Operator::is_ready`].
+    fn is_ready(&self) -> bool {
+        true
+    }
+
     /// See [`Operator::apply`].
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows>;
 }
 
 impl<O: StatelessOperator> Operator for O {
+    fn begin(&mut self, context: &OperatorContext) {
+        StatelessOperator::begin(self, context);
+    }
+
+    fn request(&mut self, chunk: &Chunk, ports: &[Option<Rows>], context: &OperatorContext) {
+        StatelessOperator::request(self, chunk, ports, context);
+    }
+
+    fn is_ready(&self) -> bool {
+        StatelessOperator::is_ready(self)
+    }
+
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         StatelessOperator::apply(self, chunk, ports, context)
     }
@@ -274,15 +350,15 @@ impl<O: StatelessOperator> Operator for O {
 }
 
 /// Makes the operator of a node, or that of each of its keys if these have clocks of their own.
-pub fn build(context: &OperatorContext) -> Result<Box<dyn Operator>, String> {
+pub fn build(context: &OperatorContext) -> Result<Box<dyn Operator + Send>, String> {
     match context.plan().key_clock(context.node) {
         Some((number, operator)) => Ok(Box::new(per_key::PerKey::new(number, operator, context)?)),
         None => build_operator(context),
     }
 }
 
-/// Makes the operator of a node. Inputs are made by the source.
-fn build_operator(context: &OperatorContext) -> Result<Box<dyn Operator>, String> {
+/// Makes the operator of a node. Inputs are made by the source, and views on the thread that runs them.
+fn build_operator(context: &OperatorContext) -> Result<Box<dyn Operator + Send>, String> {
     Ok(match &context.node().op {
         Op::Merge(branches) => Box::new(merge::Merge::new(branches, context)),
         Op::Timer { interval, initial_delay, event } => {
@@ -312,13 +388,17 @@ fn build_operator(context: &OperatorContext) -> Result<Box<dyn Operator>, String
         Op::Send { .. } | Op::Emit => Box::new(PassThrough),
         Op::Join(join) => Box::new(join::Join::new(join, context)),
         Op::Sequence(sequence) => Box::new(sequence::Sequence::new(sequence, context)?),
-        Op::Input(_) | Op::Late { .. } => {
+        Op::Table(table) => Box::new(table::Table::new(table, context)),
+        Op::Lookup(lookup) => Box::new(lookup::Lookup::new(lookup, context)),
+        Op::Changes(changes) => Box::new(changes::TableChanges::new(changes, context)),
+        Op::Enrich(enrich) => Box::new(enrich::Enrich::new(enrich, context)),
+        Op::View(_) | Op::Input(_) | Op::Late { .. } => {
             return Err(format!("operator {} of the plan cannot run in this build", context.node));
         }
     })
 }
 
-fn build_window(op: &Op, context: &OperatorContext) -> Result<Box<dyn Operator>, String> {
+fn build_window(op: &Op, context: &OperatorContext) -> Result<Box<dyn Operator + Send>, String> {
     let Op::Window { window, key, aggregate, allowed_lateness, releases_again } = op else {
         return Err(format!("operator {} of the plan is no window", context.node));
     };

@@ -31,6 +31,17 @@ impl WindowRecord {
             whole: rows.whole.as_ref().map(|whole| whole.get(row)),
         }
     }
+
+    /// Records with so many columns as a batch, at these positions and with the times of their ranks.
+    pub fn rows(mut records: Vec<WindowRecord>, pos: Vec<u64>, columns: usize) -> Rows {
+        let column =
+            |place: usize| from_values(records.iter_mut().map(|of| std::mem::take(&mut of.values[place])).collect());
+        let columns = (0..columns).map(column).collect();
+        let whole: Option<Vec<Value>> = records.iter_mut().map(|of| of.whole.take()).collect();
+        let time = records.iter().map(|of| of.rank.0).collect();
+        let event = EventTypes::Each(Arc::new(records.into_iter().map(|of| of.event).collect()));
+        Rows { whole: whole.map(|whole| Whole::Values(Arc::new(whole))), ..Rows::new(pos, time, event, columns) }
+    }
 }
 
 /// The columns of held records, which are written down with them: name, hidden.

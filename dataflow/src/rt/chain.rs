@@ -8,6 +8,7 @@ use crate::batch::{Barrier, Batch, Chunk, Rows};
 use crate::gauge::{StateSizeMeter, Stopwatch};
 use crate::operators::{Operator, OperatorContext};
 use crate::snapshot::SnapshotWriter;
+use rarog_lang::plan::Op;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -86,12 +87,32 @@ impl OperatorRunner {
 pub struct OperatorChain(pub Vec<OperatorRunner>);
 
 impl OperatorChain {
+    /// It will get chunks.
+    pub fn begin(&mut self) {
+        self.0.iter_mut().for_each(|of| of.operator.begin(&of.context));
+    }
+
+    /// A chunk is complete: lets the first node ask for what it needs.
+    pub fn request(&mut self, chunk: &Chunk, ports: &[Option<Rows>]) {
+        let OperatorRunner { operator, context, .. } = &mut self.0[0];
+        if !context.shared.failed() {
+            context.shared.guard(|| format!("stream {}", context.stream()), || operator.request(chunk, ports, context));
+        }
+    }
+
+    /// Can the next chunk be applied?
+    pub fn is_ready(&self) -> bool {
+        self.0[0].operator.is_ready() || self.0[0].context.shared.failed()
+    }
+
     /// Applies one chunk: its rows by port of the first node.
     pub fn turn(&mut self, chunk: Arc<Chunk>, mut ports: Vec<Option<Rows>>) -> Batch {
         let mut stopwatch = Stopwatch::start(&chunk);
         let mut batch = Batch { chunk, rows: None, late: None };
         for turns in &mut self.0 {
-            let taken = ports.iter().map(count).sum();
+            // What has changed in the table of a lookup does not pass it.
+            let counted = if matches!(turns.context.node().op, Op::Lookup(_)) { 1 } else { ports.len() };
+            let taken = ports[..counted].iter().map(count).sum();
             let node = turns.context.node;
             turns.context.shared.counters.gauges.begin_turn(node, stopwatch.last());
             batch = turns.turn(batch.chunk, ports);

@@ -1,4 +1,4 @@
-//! The runtime around the operators: the only place that names timely.
+//! The runtime around the operators: the only place that names timely, but for the workers inside of views.
 //!
 //! ```text
 //! intake ─► source ─► Input ─► operators … ─► collector ─► the host's sink

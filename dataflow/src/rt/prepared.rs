@@ -13,13 +13,15 @@ use std::fmt;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
-type OperatorsByNode = BTreeMap<NodeId, Box<dyn Operator>>;
+type OperatorsByNode = BTreeMap<NodeId, Box<dyn Operator + Send>>;
 
 /// See the module's head. For a pipeline on one thread.
 pub struct PreparedOperators {
     shared: Arc<RunState>,
     clock_mode: ClockMode,
     operators: Mutex<OperatorsByNode>,
+    /// Those that have got a state.
+    restored: Vec<NodeId>,
 }
 
 /// Operators that do not run tell nobody anything.
@@ -45,14 +47,20 @@ impl PreparedOperators {
         let counters = Arc::new(Counters::new(plan));
         let shared = RunState::new(plan.clone(), Arc::new(NoHost), counters, begins, Arc::default(), Arc::default());
         let shared = Arc::new(shared);
-        let nodes = (0..).zip(&plan.nodes).filter(|(_, node)| !matches!(node.op, Op::Input(_) | Op::Late { .. }));
+        let nodes =
+            (0..).zip(&plan.nodes).filter(|(_, node)| !matches!(node.op, Op::Input(_) | Op::Late { .. } | Op::View(_)));
         let prepare = || {
             let built = nodes.map(|(id, _)| Ok((id, built(&shared, id, clock_mode, &start.states)?)));
             built.collect::<Result<OperatorsByNode, String>>()
         };
         let operators = shared.guard(|| "taking a state over".into(), prepare);
         let operators = operators.unwrap_or_else(|| Err("its state cannot be taken over".into()))?;
-        Ok(PreparedOperators { shared, clock_mode, operators: Mutex::new(operators) })
+        Ok(PreparedOperators {
+            shared,
+            clock_mode,
+            operators: Mutex::new(operators),
+            restored: start.states.keys().copied().collect(),
+        })
     }
 
     /// Adds what was written since. `later` has for each operator with a state either what has changed or all of it.
@@ -98,13 +106,18 @@ impl PreparedOperators {
         operators.get(&id).is_some_and(|operator| operator.takes_changes())
     }
 
+    /// Has an operator got a state?
+    pub(crate) fn has_state(&self, id: NodeId) -> bool {
+        self.restored.contains(&id)
+    }
+
     /// What ends their evaluations when it is set.
     pub(super) fn halted(&self) -> Arc<AtomicBool> {
         self.shared.halted()
     }
 
     /// The operator of a node, once.
-    pub(super) fn take(&self, id: NodeId) -> Option<Box<dyn Operator>> {
+    pub(super) fn take(&self, id: NodeId) -> Option<Box<dyn Operator + Send>> {
         self.operators.lock().unwrap_or_else(PoisonError::into_inner).remove(&id)
     }
 }
@@ -115,7 +128,7 @@ fn built(
     id: NodeId,
     clock_mode: ClockMode,
     states: &OperatorStates,
-) -> Result<Box<dyn Operator>, String> {
+) -> Result<Box<dyn Operator + Send>, String> {
     let context = OperatorContext::new(shared.clone(), id, clock_mode);
     let mut operator = operators::build(&context)?;
     if let Some(state) = states.get(&id) {

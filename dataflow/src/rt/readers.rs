@@ -30,7 +30,7 @@ impl Readers {
     pub fn next(&self, plan: &Plan, id: NodeId) -> Option<NodeId> {
         let [reader] = self.0[id as usize][..] else { return None };
         let node = &plan.nodes[reader as usize];
-        let alone = node.inputs.len() == 1 && !matches!(node.op, Op::Late { .. });
+        let alone = node.inputs.len() == 1 && !matches!(node.op, Op::Late { .. } | Op::Enrich(_));
         (alone && !plan.nodes[id as usize].op.is_sink()).then_some(reader)
     }
 }

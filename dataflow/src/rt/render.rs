@@ -12,17 +12,18 @@ use super::source::{self, Intake, SourceBatch};
 use super::tick::Tick;
 use crate::arrival;
 use crate::arrival_order::ArrivalOrder;
-use crate::batch::{Batch, Rows};
+use crate::batch::{Batch, Chunk, Rows};
 use crate::gauge::Lap;
 use crate::operators::{self, ClockMode, OperatorContext};
 use crate::run_state::RunState;
 use crate::snapshot::{self, SnapshotReader};
 use rarog_lang::plan::{Node, NodeId, Op};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use timely::container::CapacityContainerBuilder;
 use timely::dataflow::channels::pact::{Exchange, Pipeline};
 use timely::dataflow::operators::Concatenate;
-use timely::dataflow::operators::generic::Operator as _;
+use timely::dataflow::operators::generic::{Operator as _, OperatorInfo};
 use timely::dataflow::{Scope, Stream};
 
 type BatchStream<'scope> = Stream<'scope, Tick, Vec<Batch>>;
@@ -140,8 +141,12 @@ fn operator<'scope>(
         ids.push(next);
         spread = route::spread(take, &[spread]);
     }
-    let chain = OperatorChain(chain);
-    if let ([(edge, _)], true) = (inputs.as_slice(), take == InputRouting::InPlace || peers == 1) {
+    let mut chain = OperatorChain(chain);
+    if scope.index() == 0 {
+        chain.begin();
+    }
+    let waits = matches!(node.op, Op::Enrich(_));
+    if let ([(edge, _)], true) = (inputs.as_slice(), !waits && (take == InputRouting::InPlace || peers == 1)) {
         return Ok((ids, RenderedNode { edge: direct(edge.clone(), chain), spread }));
     }
     let senders = |spread: &Spread| if take == InputRouting::InPlace { 1 } else { spread.senders(peers) };
@@ -158,12 +163,24 @@ fn operator<'scope>(
         .collect();
     let mail = scope.concatenate(mail);
     let numbering = chain.0[0].context.numbering().filter(|_| peers > 1);
-    let step = AlignedChain { chain, align, numbering };
+    let step = AlignedChain { chain, align, numbering, complete: VecDeque::new() };
+    let wake_for_answers = |info: OperatorInfo| {
+        if waits {
+            let waker = source::sync_activator(&scope, &info.address);
+            shared.on_credit(Box::new(move || _ = waker.activate()));
+        }
+    };
     let edge = if take == InputRouting::InPlace || peers == 1 {
-        mail.unary_frontier::<Batches, _, _, _>(Pipeline, "operator", |capability, _| step.logic(capability))
+        mail.unary_frontier::<Batches, _, _, _>(Pipeline, "operator", |capability, info| {
+            wake_for_answers(info);
+            step.logic(capability)
+        })
     } else {
         let pact = Exchange::new(|envelope: &Envelope| envelope.to);
-        mail.unary_frontier::<Batches, _, _, _>(pact, "operator", |capability, _| step.logic(capability))
+        mail.unary_frontier::<Batches, _, _, _>(pact, "operator", |capability, info| {
+            wake_for_answers(info);
+            step.logic(capability)
+        })
     };
     Ok((ids, RenderedNode { edge, spread }))
 }
@@ -182,6 +199,9 @@ fn turns(
     let sharing = if take == InputRouting::Keyed { peer } else { (0, 1) };
     if let Some(operator) = shared.start.operators.as_ref().and_then(|prepared| prepared.take(id)) {
         return Ok(OperatorRunner::new(operator, context, numbering, sharing));
+    }
+    if let Op::View(view) = &context.node().op {
+        return Ok(OperatorRunner::new(Box::new(operators::View::new(view, &context)), context, numbering, sharing));
     }
     let mut operator = operators::build(&context)?;
     debug_assert!(operator.state_version().is_none() || context.node().op.has_state());
@@ -265,6 +285,8 @@ struct AlignedChain {
     align: ChunkAligner,
     /// By which its rows are numbered among those of all peers.
     numbering: Option<Arc<ArrivalOrder>>,
+    /// Chunks that wait for answers, with their rows by port.
+    complete: VecDeque<(Arc<Chunk>, Vec<Option<Rows>>)>,
 }
 
 type Frontier = timely::progress::frontier::MutableAntichain<Tick>;
@@ -286,13 +308,21 @@ impl AlignedChain {
                     if let Some(order) = &self.numbering {
                         arrival::number(order, &mut ports, Some(places));
                     }
+                    self.chain.request(&chunk, &ports);
+                    self.complete.push_back((chunk, ports));
+                }
+                while self.chain.is_ready()
+                    && let Some((chunk, ports)) = self.complete.pop_front()
+                {
                     to.session(&*capability).give(self.chain.turn(chunk, ports));
                 }
-                if let (true, Some(tick)) = (self.align.is_empty(), frontier.frontier().iter().min()) {
+                if let (true, Some(tick)) =
+                    (self.align.is_empty() && self.complete.is_empty(), frontier.frontier().iter().min())
+                {
                     capability.downgrade(tick);
                 }
             }
-            if frontier.is_empty() && capability.take().is_some() {
+            if frontier.is_empty() && self.complete.is_empty() && capability.take().is_some() {
                 self.chain.end();
             }
         }

@@ -153,6 +153,6 @@ pub fn render<'scope>(
     })
 }
 
-fn sync_activator(scope: &Scope<'_, Tick>, address: &[usize]) -> SyncActivator {
+pub(super) fn sync_activator(scope: &Scope<'_, Tick>, address: &[usize]) -> SyncActivator {
     scope.worker().sync_activator_for(address.to_vec())
 }

@@ -11,8 +11,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 /// Kinds of other systems that are known and refused (E0904).
-const UNSUPPORTED_KINDS: [&str; 9] =
-    ["database", "redis", "websocket", "pulsar", "kinesis", "amqp", "s3", "elasticsearch", "postgres"];
+const UNSUPPORTED_KINDS: [&str; 6] = ["websocket", "pulsar", "kinesis", "amqp", "s3", "elasticsearch"];
 
 /// The connectors that a program may name beside its own, and what is known of connectors.
 #[derive(Clone, Copy, Debug, Default)]
@@ -146,8 +145,12 @@ impl Expressions<'_> {
         let (name, kind) = (&declared.name.name, &declared.kind.name);
         let known = self.known.overrides.iter().find(|known| known.connector.name == *name);
         let params = match known {
-            // Nothing of the declaration holds.
-            Some(known) if known.connector.kind != *kind => return known.connector.clone(),
+            // Nothing of the declaration holds. A URL of PostgreSQL fits both names of its kind.
+            Some(known)
+                if known.connector.kind != *kind && (&**kind, &*known.connector.kind) != ("database", "postgres") =>
+            {
+                return known.connector.clone();
+            }
             Some(known) => known.with(self.connector_params(declared, Some(known))),
             None => self.connector_params(declared, None),
         };

@@ -13,7 +13,7 @@ mod origin;
 mod template;
 
 pub use origin::{Cursor, OriginMap};
-pub(crate) use template::DECLARATIONS;
+pub(crate) use template::{DECLARATIONS, SOFT_DECLARATIONS};
 
 use crate::diagnostic::Diagnostic;
 use crate::limits::{EXPANDED_BYTES, FOR_TURNS};

@@ -34,6 +34,9 @@ pub struct Template {
 pub const DECLARATIONS: &[&str] =
     &["event", "type", "stream", "pattern", "connector", "context", "fn", "let", "var", "const", "import", "config"];
 
+/// Words that begin one only in front of a name and `=`: programs may have them as names anywhere.
+pub const SOFT_DECLARATIONS: &[&str] = &["table", "view"];
+
 /// Reads the tree.
 pub struct TemplateReader<'a> {
     /// The program.

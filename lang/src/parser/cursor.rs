@@ -4,7 +4,7 @@ use super::message::{expected, is_reserved};
 use super::notes::Notes;
 use crate::ast::Ident;
 use crate::diagnostic::Diagnostic;
-use crate::expand::DECLARATIONS;
+use crate::expand::{DECLARATIONS, SOFT_DECLARATIONS};
 use crate::lexer::{SourceLine, Token, TokenKind};
 use crate::limits::NESTING_LEVELS;
 use crate::span::Span;
@@ -138,7 +138,8 @@ impl<'a> Parser<'a> {
 
     /// Does the current line begin a declaration? There no word is taken for a name that a broken line before is short of.
     pub fn begins_declaration(&self) -> bool {
-        let begins = DECLARATIONS.contains(&self.word()) && self.is_in_column_0();
+        let is_soft = SOFT_DECLARATIONS.contains(&self.word()) && self.kind_at(2) == TokenKind::Eq;
+        let begins = (is_soft || DECLARATIONS.contains(&self.word())) && self.is_in_column_0();
         let next = self.tokens.get(self.at + 1).filter(|next| next.line == self.token().line);
         begins
             && next.is_some_and(|next| match next.kind {

@@ -4,7 +4,7 @@ use super::cursor::{Abort, Mode, ParseResult, Parser};
 use super::message::{expected, meant_declaration};
 use super::notes::{Begins, Glue};
 use crate::ast::{
-    ConnectorDecl, ContextDecl, EventDecl, FieldDecl, FnDecl, Ident, Import, Item, Param, TypeBody, TypeDecl,
+    ChainKind, ConnectorDecl, ContextDecl, EventDecl, FieldDecl, FnDecl, Ident, Import, Item, Param, TypeBody, TypeDecl,
 };
 use crate::diagnostic::Diagnostic;
 use crate::lexer::{TokenKind, quoted};
@@ -20,7 +20,9 @@ impl Parser<'_> {
         match self.word() {
             "event" => Ok(Item::Event(self.event()?)),
             "type" => Ok(Item::Type(self.type_declaration()?)),
-            "stream" => Ok(Item::Stream(self.stream()?)),
+            "stream" => Ok(Item::Stream(self.stream(ChainKind::Stream)?)),
+            "table" => Ok(Item::Stream(self.stream(ChainKind::Table)?)),
+            "view" => Ok(Item::Stream(self.stream(ChainKind::View)?)),
             "pattern" => Ok(Item::Pattern(self.pattern()?)),
             "connector" => Ok(Item::Connector(self.connector()?)),
             "context" => Ok(Item::Context(self.context()?)),
@@ -85,7 +87,7 @@ impl Parser<'_> {
         }
         self.fail_with(
             "a declaration",
-            "declarations begin with stream, event, pattern, fn, let, const, connector, type, context, import",
+            "declarations begin with stream, event, table, view, pattern, fn, let, const, connector, type, context, import",
         )
     }
 

@@ -1,7 +1,7 @@
 //! The words of syntax errors: what was expected, what was found, and guesses at what was meant.
 
 use crate::diagnostic::Diagnostic;
-use crate::expand::DECLARATIONS;
+use crate::expand::{DECLARATIONS, SOFT_DECLARATIONS};
 use crate::lexer::{Token, TokenKind};
 
 /// Words that are no names in expressions.
@@ -79,7 +79,7 @@ const FOREIGN: &[(&str, &str)] = &[
 /// The declaration that somebody meant by a word.
 pub(crate) fn meant_declaration(word: &str) -> Option<&'static str> {
     let foreign = FOREIGN.iter().find(|(foreign, _)| foreign.eq_ignore_ascii_case(word)).map(|(_, own)| *own);
-    foreign.or_else(|| nearest(word, DECLARATIONS))
+    foreign.or_else(|| nearest(word, DECLARATIONS)).or_else(|| nearest(word, SOFT_DECLARATIONS))
 }
 
 /// The candidate that `word` most likely stands for: few letters changed, added, left out or exchanged.

@@ -144,7 +144,9 @@ impl<'a> Parser<'a> {
         if self.at < from || !self.begins_declaration() {
             self.at = problem;
         }
-        let begins = |p: &Self| DECLARATIONS.contains(&p.word()) || matches!(p.word(), "if" | "for" | "while");
+        let begins = |p: &Self| {
+            DECLARATIONS.contains(&p.word()) || p.begins_declaration() || matches!(p.word(), "if" | "for" | "while")
+        };
         while self.kind() != TokenKind::End && !(begins(self) && self.is_in_column_0()) {
             self.at += 1;
         }

@@ -111,19 +111,22 @@ impl Parser<'_> {
     }
 
     fn args_with_height(&mut self) -> ParseResult<(Vec<Arg>, u32)> {
-        let mut highest = 0;
         self.glue(Glue::Call);
-        let args = self.bracketed(TokenKind::OpenParen, "`(`", |p| {
-            p.list(TokenKind::CloseParen, "`,` or `)`", |p| {
-                let named = p.kind() == TokenKind::Word && p.kind_at(1) == TokenKind::Colon;
-                let name = if named { Some(p.any_name("a name")?) } else { None };
-                if named {
-                    p.bump();
-                }
-                let value = p.tree()?;
-                highest = highest.max(value.height);
-                Ok(Arg { name, value: value.expr })
-            })
+        self.bracketed(TokenKind::OpenParen, "`(`", Self::arg_list)
+    }
+
+    /// Arguments up to `)`, and the height of the highest.
+    pub(super) fn arg_list(&mut self) -> ParseResult<(Vec<Arg>, u32)> {
+        let mut highest = 0;
+        let args = self.list(TokenKind::CloseParen, "`,` or `)`", |p| {
+            let named = p.kind() == TokenKind::Word && p.kind_at(1) == TokenKind::Colon;
+            let name = if named { Some(p.any_name("a name")?) } else { None };
+            if named {
+                p.bump();
+            }
+            let value = p.tree()?;
+            highest = highest.max(value.height);
+            Ok(Arg { name, value: value.expr })
         })?;
         Ok((args, highest))
     }

@@ -4,8 +4,8 @@ use super::cursor::{ParseResult, Parser};
 use super::expr::ChainLength;
 use super::notes::{Begins, Glue};
 use crate::ast::{
-    AstExpr, AstOp, Ident, InputClause, JoinKind, PatternExpr, PatternExprKind, Quantifier, SequenceStep, StepTarget,
-    StreamDecl, StreamSource,
+    Arg, AstExpr, AstOp, ChainKind, ExprKind, Ident, InputClause, JoinKind, PatternExpr, PatternExprKind, Quantifier,
+    SequenceStep, StepTarget, StreamDecl, StreamSource,
 };
 use crate::diagnostic::Diagnostic;
 use crate::lexer::TokenKind;
@@ -24,9 +24,9 @@ pub(super) enum StepContext {
 
 impl Parser<'_> {
     /// `stream ID [: T] = source { op }`
-    pub(super) fn stream(&mut self) -> ParseResult<StreamDecl> {
+    pub(super) fn stream(&mut self, kind: ChainKind) -> ParseResult<StreamDecl> {
         self.bump();
-        let name = self.name("the stream's name")?;
+        let name = self.name(&format!("the {}'s name", kind.word()))?;
         let ty = if self.eat(TokenKind::Colon) { Some(self.type_expr()?) } else { None };
         self.expect(TokenKind::Eq, if ty.is_some() { "`=`" } else { "`=` or `:`" })?;
         let source = self.source()?;
@@ -37,7 +37,7 @@ impl Parser<'_> {
             ops.push(self.op()?);
         }
         ops.shrink_to_fit();
-        Ok(StreamDecl { name, ty, source, ops })
+        Ok(StreamDecl { kind, name, ty, source, ops })
     }
 
     fn source(&mut self) -> ParseResult<StreamSource> {
@@ -203,6 +203,7 @@ impl Parser<'_> {
                 })?;
                 Ok(AstOp::Not(name.span, *step))
             }
+            "lookup" => Ok(AstOp::Call(name, self.lookup_args()?)),
             // What stands in them is no expression; they are refused by name.
             "fork" | "pattern" if self.kind() == TokenKind::OpenParen && !self.has_lambda() => {
                 let open = self.at;
@@ -212,6 +213,23 @@ impl Parser<'_> {
             }
             _ => Ok(AstOp::Call(name, self.args()?)),
         }
+    }
+
+    /// `( ID [as ID] {, arg} )`
+    fn lookup_args(&mut self) -> ParseResult<Vec<Arg>> {
+        self.glue(Glue::Call);
+        self.bracketed(TokenKind::OpenParen, "`(`", |p| {
+            let table = p.name("a table")?;
+            let alias = if p.eat_word("as") { p.name("a name")? } else { table.clone() };
+            let mut args =
+                vec![Arg { name: Some(alias), value: AstExpr { kind: ExprKind::Name(table.name), span: table.span } }];
+            if p.eat(TokenKind::Comma) {
+                args.extend(p.arg_list()?.0);
+            } else {
+                p.expect(TokenKind::CloseParen, "`,` or `)`")?;
+            }
+            Ok(args)
+        })
     }
 
     /// Does a lambda come as the first argument: `(x => …)`, `(name: x => …)`?

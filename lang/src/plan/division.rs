@@ -1,6 +1,6 @@
 //! How the state of operators is divided among replicas.
 
-use super::{Distribution, Expr, Input, InputId, MessageForm, NodeId, Op, Plan, Subscription};
+use super::{Distribution, Expr, Input, InputId, LookupWait, MessageForm, NodeId, Op, Plan, Subscription};
 use crate::value::Type;
 use std::collections::HashSet;
 
@@ -20,6 +20,8 @@ pub enum StateDivision {
     Keys,
     /// All keys: it is the only one.
     All,
+    /// All that any of those before it had: each has the same.
+    Copy,
     /// What the replica of its number had before: this cannot be divided.
     Replica {
         /// Are there keys in it whose records other replicas may get?
@@ -31,8 +33,14 @@ impl Plan {
     /// How the state of an operator is divided when other replicas take the place of those before them.
     pub fn state_division(&self, node: NodeId, before: ReplicaDivision<'_>, now: ReplicaDivision<'_>) -> StateDivision {
         let op = &self.nodes[node as usize].op;
-        let has_keys =
-            matches!(op, Op::Distinct { .. }) || matches!(op.properties().distribution, Distribution::ByKey(_));
+        match op {
+            Op::Table(_) => return StateDivision::Copy,
+            // Once tables are loaded it holds nothing.
+            Op::Lookup(lookup) if lookup.wait != LookupWait::Watermark => return StateDivision::Keys,
+            _ => {}
+        }
+        let has_keys = matches!(op, Op::Distinct { .. } | Op::Lookup(_))
+            || matches!(op.properties().distribution, Distribution::ByKey(_));
         let is_divided = |by: ReplicaDivision<'_>| by.field.is_some_and(|field| self.is_divided_by(node, field));
         // Several replicas may each have a part of what belongs to a key, and nobody can add these up.
         match before.replicas == 1 || is_divided(before) {
@@ -64,9 +72,11 @@ impl Plan {
     /// ```
     pub fn is_divided_by(&self, node: NodeId, field: &str) -> bool {
         let of = &self.nodes[node as usize];
-        let ports = (0..of.inputs.len()).zip(&of.inputs);
+        let ports =
+            of.inputs.iter().enumerate().filter(|(_, input)| !matches!(self.nodes[**input as usize].op, Op::Table(_)));
         let keys = |port: usize| match &of.op {
             Op::Distinct { by, .. } => by.clone(),
+            Op::Lookup(lookup) => lookup.key.clone(),
             op => match op.properties().distribution {
                 Distribution::ByKey(key) => key.of_input(port),
                 Distribution::Anywhere | Distribution::WholeChunks | Distribution::Single => Vec::new(),
@@ -89,7 +99,7 @@ impl Plan {
             let is_read = self.layouts[input.layout as usize].columns.iter().any(|column| *column.name == *field);
             declared.or(is_read.then_some(Type::Any))
         };
-        let mut types = self.inputs.iter().filter_map(of_input);
+        let mut types = self.inputs.iter().filter(|input| !input.tables_only).filter_map(of_input);
         let first = types.next().unwrap_or(Type::Any);
         types.all(|ty| ty == first).then_some(first)
     }
@@ -123,6 +133,10 @@ impl Plan {
             match &node.op {
                 Op::Input(input) if **name == *field && self.is_told(*input, field) => {}
                 Op::Input(_) | Op::Timer { .. } | Op::Process { .. } | Op::Late { .. } => return false,
+                Op::Table(_) | Op::View(_) | Op::Changes(_) => return false,
+                Op::Lookup(_) | Op::Enrich(_) => {
+                    values.push((node.inputs[0], node.op.passed_column(column).map_or(Expr::Record, Expr::Column)))
+                }
                 Op::Project { items, .. } => values.push((node.inputs[0], item(items))),
                 Op::Merge(branches) => values.extend(branches.iter().map(|branch| {
                     let column = branch.columns.get(column as usize).copied().flatten();

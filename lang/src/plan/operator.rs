@@ -4,7 +4,8 @@
 //! warnings read it there, and a new operator does not compile before it has all its properties.
 
 use super::{
-    Aggregate, AlertPart, Branch, Expr, InputId, Join, Key, Sequence, SequenceKey, StreamId, Window, join_key,
+    Aggregate, AlertPart, Branch, Changes, Enrich, Expr, InputId, Join, Key, Lookup, LookupWait, Sequence, SequenceKey,
+    StreamId, Table, View, Window, join_key,
 };
 use crate::value::Value;
 use serde::{Deserialize, Serialize};
@@ -139,6 +140,16 @@ pub enum Op {
         /// For each input of that operator, and each column of this node's layout, the column of the input, if it has it.
         columns: Vec<Vec<Option<u32>>>,
     },
+    /// A `table`, or the rows of a `view`.
+    Table(Table),
+    /// What computes a `view`.
+    View(View),
+    /// `lookup`
+    Lookup(Lookup),
+    /// `changes`, `every`
+    Changes(Changes),
+    /// `enrich`
+    Enrich(Enrich),
 }
 
 /// A part of the topic of an output.
@@ -193,6 +204,11 @@ pub enum OperatorKind {
     Join,
     Pattern,
     Late,
+    Table,
+    View,
+    Lookup,
+    Changes,
+    Enrich,
 }
 
 /// What an operator keeps between records.
@@ -239,6 +255,9 @@ pub enum TimeDependence {
     Forgets,
     /// It gives results when its stream's watermark has passed them. Records behind that are late.
     Fires,
+    /// It keeps versions of rows, or records that wait, by its stream's watermark and never by a clock for each key. No record is
+    /// too late for it.
+    Versions,
     /// It makes records by the clock.
     Ticks,
 }
@@ -275,7 +294,7 @@ impl Op {
         use OperatorKind as Kind;
         use ResultOrder::{Direct, Fired, Numbered};
         use StateKind::{Position, Records, Stateless};
-        use TimeDependence::{Fires, Forgets, Ticks, Timeless};
+        use TimeDependence::{Fires, Forgets, Ticks, Timeless, Versions};
         let (kind, state, distribution, time, order, event) = match self {
             Op::Input(input) => (Kind::Source, Stateless, Anywhere, Timeless, Direct, OfSource(*input)),
             Op::Timer { .. } => (Kind::Timer, Position, Single, Ticks, Direct, OfRecord),
@@ -318,6 +337,18 @@ impl Op {
                 (Kind::Pattern, Records, key.distribution(), Fires, Fired, OfRecord)
             }
             Op::Late { .. } => (Kind::Late, Stateless, Anywhere, Timeless, Direct, OfRecord),
+            Op::Table(_) => (Kind::Table, Records, Single, Versions, Direct, OfRecord),
+            // What it holds is computed anew from its tables.
+            Op::View(_) => (Kind::View, Stateless, Single, Timeless, Direct, OfRecord),
+            Op::Lookup(lookup) => {
+                let order = if lookup.wait == LookupWait::Watermark { Numbered } else { Direct };
+                (Kind::Lookup, Records, Single, Versions, order, OfInput)
+            }
+            Op::Changes(Changes { every: None, .. }) => {
+                (Kind::Changes, Stateless, Single, Timeless, Numbered, OfRecord)
+            }
+            Op::Changes(_) => (Kind::Changes, Records, Single, Versions, Fired, OfRecord),
+            Op::Enrich(_) => (Kind::Enrich, Stateless, Single, Timeless, Direct, OfInput),
         };
         OperatorProperties { kind, state, distribution, time, order, event }
     }
@@ -337,9 +368,18 @@ impl Op {
         self.properties().time == TimeDependence::Fires
     }
 
+    /// Does it hold results back until the watermark has come?
+    pub fn waits_for_watermark(&self) -> bool {
+        self.has_late_records()
+            || matches!(
+                self,
+                Op::Lookup(Lookup { wait: LookupWait::Watermark, .. }) | Op::Changes(Changes { every: Some(_), .. })
+            )
+    }
+
     /// Does its state depend on its stream's watermark?
     pub fn goes_by_watermark(&self) -> bool {
-        matches!(self.properties().time, TimeDependence::Fires | TimeDependence::Forgets)
+        matches!(self.properties().time, TimeDependence::Fires | TimeDependence::Forgets | TimeDependence::Versions)
     }
 
     /// Does it put records out of the pipeline?
@@ -372,6 +412,11 @@ impl OperatorKind {
             OperatorKind::Join => "join",
             OperatorKind::Pattern => "pattern",
             OperatorKind::Late => "late",
+            OperatorKind::Table => "table",
+            OperatorKind::View => "view",
+            OperatorKind::Lookup => "lookup",
+            OperatorKind::Changes => "changes",
+            OperatorKind::Enrich => "enrich",
         }
     }
 
@@ -379,6 +424,8 @@ impl OperatorKind {
     pub fn is_selective(self) -> bool {
         match self {
             OperatorKind::Merge | OperatorKind::Filter | OperatorKind::Distinct | OperatorKind::Limit => true,
+            OperatorKind::Lookup | OperatorKind::Enrich => true,
+            OperatorKind::Table | OperatorKind::View | OperatorKind::Changes => false,
             OperatorKind::Source | OperatorKind::Timer | OperatorKind::Select | OperatorKind::Window => false,
             OperatorKind::Aggregate | OperatorKind::Process | OperatorKind::Log | OperatorKind::Sink => false,
             OperatorKind::Join | OperatorKind::Pattern | OperatorKind::Late => false,

@@ -1,6 +1,6 @@
 //! What comes in from outside: the messages that a `.from` reads, and the event types that they become.
 
-use super::{Expr, LayoutId, Node, NodeId, Op, Plan};
+use super::{Expr, LayoutId, Node, NodeId, Op, Plan, TableSubscription};
 use crate::eval::written_time::TimeNotation;
 use crate::topic::TopicPattern;
 use crate::value::{Type, Value};
@@ -35,6 +35,9 @@ pub struct Subscription {
     /// How its messages become records.
     #[serde(default)]
     pub form: MessageForm,
+    /// If it stands in a table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table: Option<TableSubscription>,
 }
 
 fn last_part() -> UntypedMessage {
@@ -103,6 +106,9 @@ pub struct Input {
     /// Has every stream that reads it a `.from`, so that nobody reads what comes by other ways?
     #[serde(default)]
     pub subscribed_only: bool,
+    /// Do tables read it, and nothing else?
+    #[serde(default)]
+    pub tables_only: bool,
 }
 
 /// What is known of the message that a record came in. Without a message all of it is null.

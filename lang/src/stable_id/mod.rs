@@ -82,6 +82,9 @@ impl IdTable<'_> {
     /// of this event type. The stream is the same as without the filter, which plans have not always had.
     fn takes_all_subscribed(&self, node: NodeId) -> Option<NodeId> {
         let of = &self.plan.nodes[node as usize];
+        if self.plan.leaves_out_table_records(of) {
+            return of.inputs.first().copied();
+        }
         let subscriptions = self.plan.kept_subscriptions(of)?;
         let first = *subscriptions.first()?;
         let same =
@@ -92,6 +95,11 @@ impl IdTable<'_> {
 
     fn content(&self, node: NodeId) -> StableId {
         let of = &self.plan.nodes[node as usize];
+        if let Op::Table(table) = &of.op {
+            // As in a database, its rows stay whatever else is said of it.
+            let key: Vec<_> = table.key.iter().map(|part| (&part.name, &part.ty)).collect();
+            return of_text(&format!("table {} {key:?} {}", self.plan.streams[of.stream as usize].name, table.is_view));
+        }
         let mut content = self.begin(&of.inputs);
         content.op(&of.op);
         if let Some((clock, operator)) = self.plan.key_clock(node) {
@@ -149,6 +157,12 @@ impl IdTable<'_> {
         };
         match &of.op {
             Op::Project { items, .. } => by_item(items, None),
+            Op::Table(_) | Op::View(_) | Op::Lookup(_) | Op::Changes(_) | Op::Enrich(_) => {
+                let passed = |index: usize| {
+                    Some(self.columns[of.inputs[0] as usize][of.op.passed_column(index as u32)? as usize])
+                };
+                (0..layout.columns.len()).map(|index| passed(index).unwrap_or_else(|| own(index))).collect()
+            }
             Op::Window { aggregate: Some(aggregate), key, .. }
             | Op::AggregateReleased { aggregate, key }
             | Op::AggregateRunning { aggregate, key } => by_item(&aggregate.items, Some((key, aggregate))),
@@ -298,6 +312,17 @@ impl IdText<'_> {
             }
             Op::Limit(n) => self.add(&("limit", n)),
             Op::Join(join) => self.join(join),
+            // A table goes by its name, and a view holds nothing of its own.
+            Op::Table(_) | Op::View(_) => self.add(&"table"),
+            Op::Lookup(lookup) => {
+                self.add(&("lookup", lookup.outer));
+                self.exprs(&lookup.key, 0);
+            }
+            Op::Changes(changes) => self.add(&("changes", changes.every, changes.snapshots)),
+            Op::Enrich(enrich) => {
+                self.add(&("enrich", &self.known.plan.connectors[enrich.connector as usize].name));
+                self.expr(&enrich.key, 0);
+            }
             Op::Sequence(sequence) => self.sequence(sequence),
             // Its input is the operator whose late records it has.
             Op::Late { .. } => self.add(&"late"),

@@ -94,6 +94,9 @@ pub struct SourcePosition {
     pub batch: i64,
     /// Its largest event time, ns.
     pub clock: Option<i64>,
+    /// Have the first rows of its table not all come?
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_loading: bool,
     /// Of a file what it is, if it is not lines in UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub form: Option<TextForm>,

@@ -8,7 +8,7 @@
 //! Operators that keep records apart by the field that divides them among replicas have the same bins as these. What others hold cannot
 //! be divided: each new replica goes on with what the old one of its number held.
 //!
-//! Invariant: no part of a state is at two new replicas.
+//! Invariant: no part of a state is at two new replicas, but for tables, of which each has all rows.
 
 use crate::checkpoint::chain::{CheckpointChain, SharedContent};
 use crate::checkpoint::format::{self, Checkpoint};
@@ -75,7 +75,8 @@ pub fn redistribute(
     let before = ReplicaDivision { replicas: old.len(), field: new.field_before };
     let divided = |node: NodeId| plan.state_division(node, before, new.division);
     let nodes: BTreeMap<NodeId, StableId> = program.operators.iter().map(|(node, of)| (*node, of.id)).collect();
-    let is_put_together = |node: &NodeId| !matches!(divided(*node), StateDivision::Replica { .. });
+    let is_put_together =
+        |node: &NodeId| !matches!(divided(*node), StateDivision::Replica { .. } | StateDivision::Copy);
     put_at_one_time(&mut old, plan, new, nodes.iter().filter(|(node, _)| is_put_together(node)))?;
     let (mut states, mut lost) = (Vec::new(), BTreeSet::new());
     for (node, operator) in nodes {
@@ -93,6 +94,8 @@ pub fn redistribute(
             }
             let Some((_, own)) = found.get(&new.replica) else { continue };
             state = OperatorState { since: None, ..(*own).clone() };
+        } else if division == StateDivision::Copy {
+            state.bins.clone_from(&first.bins);
         } else {
             for (_, part) in found.values() {
                 if part.version != first.version {

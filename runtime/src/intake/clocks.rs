@@ -212,9 +212,10 @@ impl SourceClocks {
         }
     }
 
-    /// Have all sources ended, and is nothing left that could still speak?
-    pub fn all_ended(&self) -> bool {
-        !self.sources.is_empty() && self.sources.iter().all(|source| source.ended)
+    /// Have all sources ended, and is nothing left that could still speak, but for these?
+    pub fn all_ended(&self, passive: &[u32]) -> bool {
+        !self.sources.is_empty()
+            && (0..).zip(&self.sources).all(|(number, source)| source.ended || passive.contains(&number))
     }
 
     /// A chunk is cut at this wall clock (ns).
@@ -316,9 +317,9 @@ mod tests {
         clocks.spoke(0, start + seconds(15));
         assert_eq!(clocks.active_source(start + seconds(15)), 0, "one that speaks counts at once");
         clocks.ended(0);
-        assert!(!clocks.all_ended());
+        assert!(!clocks.all_ended(&[]));
         clocks.ended(1);
-        assert!(clocks.all_ended());
+        assert!(clocks.all_ended(&[]));
     }
 
     #[test]

@@ -7,11 +7,13 @@
 //! what was taken before is given.
 
 pub mod clocks;
+pub mod loading;
 mod observers;
 mod reinjection;
+mod tables;
 pub mod ticker;
 
-pub use observers::{ObservedChunk, ObservedRecords};
+pub use observers::{IntakeObservers, ObservedChunk, ObservedRecords};
 pub use reinjection::{InjectionTarget, ReinjectedMessage};
 
 use crate::checkpoint::{Checkpoints, InputPosition, LivePosition};
@@ -19,13 +21,12 @@ use crate::delivery::progress::{ChunkOrigin, DeliveryProgress};
 use crate::intake::clocks::{ClockStatus, SourceClocks};
 use crate::pipeline::options::ChangeHook;
 use crate::source::{ChunkBody, OpenSource, TextRecords};
-use observers::IntakeObservers;
+use loading::TableLoad;
 use rarog_connectors::connector::MessageSource;
 use rarog_connectors::message::{Message, Receipt};
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::decode::{
-    DecodedMessages, Decoder, IncomingMessage, LastTime, TimeCarry, TimeCarryChain, TopicReading, TopicReadings,
-    batch_offset_behind,
+    DecodedMessages, Decoder, IncomingMessage, LastTime, TimeCarry, TimeCarryChain, TopicReading, batch_offset_behind,
 };
 use rarog_dataflow::rt::{DecodedChunk, EmissionPace, Intake, PullResult};
 use rarog_dataflow::text::TextSyntax;
@@ -42,6 +43,9 @@ pub const CHUNK_ROWS: usize = 8192;
 const LINE_BYTES: usize = 64;
 /// Stands for an inlet where something came by none.
 const NO_INLET: u32 = u32::MAX;
+/// How often it is looked whether tables are loaded.
+const LOAD_TICK: Duration = Duration::from_millis(25);
+
 /// Injected chunks that may wait.
 const INJECTED_LIMIT: usize = 1024;
 
@@ -81,6 +85,12 @@ pub struct IntakeParts {
     pub stands_by: bool,
     /// Told when all that follows is for other replicas.
     pub notice: Option<ChangeHook>,
+    /// Those who look on.
+    pub observers: Arc<IntakeObservers>,
+    /// The sources whose first rows are waited for.
+    pub loading: Vec<loading::LoadingSource>,
+    /// Takes lines for people.
+    pub say: Box<dyn Fn(&str) + Send + Sync>,
 }
 
 /// See the module's head.
@@ -91,7 +101,6 @@ pub struct LiveIntake {
     inputs: usize,
     state: Mutex<IntakeState>,
     clocks: Arc<Mutex<SourceClocks>>,
-    onlookers: IntakeObservers,
 }
 
 struct IntakeState {
@@ -118,12 +127,23 @@ struct IntakeState {
     is_full: bool,
     /// Is nothing taken in until there is room for state?
     rests: bool,
-    /// Has a chunk been given since it was last said that it rests?
-    is_weighed: bool,
+    /// Is a chunk to be given though nothing comes: for operators to weigh their states, or to learn that tables are loaded?
+    owes_chunk: bool,
+    load: TableLoad,
+    /// When the first retained messages came while tables were loaded, ns. All of them count as of then.
+    retained_at: Option<i64>,
     /// Has it begun to take in again, and not found out of all sources whether something waits there?
     is_reopened: bool,
     stopping: bool,
     ended: bool,
+}
+
+impl IntakeState {
+    /// The place of what is cut next. Who injects events waits for what they cause, so these wait here until tables are loaded.
+    fn next_ready(&self) -> Option<usize> {
+        let waits = self.load.is_under_way() && !self.stopping;
+        self.ready.iter().position(|(_, body)| !(waits && matches!(body, ChunkBody::Injected { .. })))
+    }
 }
 
 /// Clocks of a chunk that several sources see, known once it is decoded, and when it came.
@@ -163,7 +183,9 @@ impl LiveIntake {
             last_input: 0,
             is_full: false,
             rests: false,
-            is_weighed: true,
+            owes_chunk: false,
+            load: TableLoad::new(parts.loading.clone()),
+            retained_at: None,
             is_reopened: false,
             stopping: false,
             ended: false,
@@ -174,18 +196,12 @@ impl LiveIntake {
             inputs: plan.inputs.len(),
             state: Mutex::new(state),
             clocks: Arc::new(Mutex::new(clocks)),
-            onlookers: IntakeObservers::default(),
         }
     }
 
     /// Those that are acknowledged to, by inlet.
     pub fn sources(&self) -> Vec<Option<Arc<dyn MessageSource>>> {
         lock(&self.state).sources.iter().map(OpenSource::messages).collect()
-    }
-
-    /// How its messages are read, by their topics.
-    pub fn readings(&self) -> &Arc<TopicReadings> {
-        self.decoder.readings()
     }
 
     /// Attaches it to inlets, once. When it has been stopped before, nobody would ever ask them: they are closed.
@@ -227,7 +243,9 @@ impl LiveIntake {
 
     /// What comes in from now on, as it comes; as far as the reader keeps up.
     pub fn look_on(&self) -> Receiver<ObservedChunk> {
-        self.onlookers.add()
+        // No chunk is cut meanwhile.
+        let state = lock(&self.state);
+        self.parts.observers.add(state.seq)
     }
 
     /// Sources are connected, or no longer.
@@ -241,7 +259,7 @@ impl LiveIntake {
         {
             let mut state = lock(&self.state);
             // Operators weigh their states when a chunk comes.
-            state.is_weighed = !rests;
+            state.owes_chunk |= rests;
             if std::mem::replace(&mut state.rests, rests) != rests {
                 self.hold(&mut state);
             } else if !rests {
@@ -253,7 +271,7 @@ impl LiveIntake {
 
     /// Tells the clocks whether anybody takes what the sources have.
     fn hold(&self, state: &mut IntakeState) {
-        let is_held = state.is_full || state.rests;
+        let is_held = state.is_full || state.rests || state.load.is_under_way();
         lock(&self.clocks).hold(is_held);
         // What has no sources is asked by nobody: events are put in.
         let has_sources = !state.sources.is_empty();
@@ -287,6 +305,11 @@ impl LiveIntake {
                 && messages.any(|source| source.is_waited_for())
             {
                 checkpoints.hurry();
+            }
+            if state.load.is_under_way() {
+                drop(state);
+                self.parts.wakers.wake();
+                return Some(LOAD_TICK);
             }
             let due = lock(&self.clocks).next_tick(wall_clock(), Instant::now());
             // Without room for outputs nothing but a checkpoint is given; it has beats all the same.
@@ -363,7 +386,7 @@ impl LiveIntake {
     pub fn leftovers(&self) -> u64 {
         let of_source = |source: &OpenSource| match source {
             OpenSource::Messages(messages) => messages.leftovers(),
-            OpenSource::Text(_) => 0,
+            OpenSource::Text(_) | OpenSource::Polled(_) => 0,
         };
         lock(&self.state).sources.iter().map(of_source).sum()
     }
@@ -373,8 +396,14 @@ impl LiveIntake {
         for _ in 0..state.sources.len() {
             let index = state.turn;
             state.turn = (state.turn + 1) % state.sources.len();
+            if !state.load.admits(index) {
+                continue;
+            }
             let was_at_marker = state.sources[index].is_at_marker();
             let bodies = state.sources[index].take(self.parts.chunk_rows, self.parts.pace.records());
+            if state.load.is_under_way() {
+                self.note_load(state, index, &bodies, now);
+            }
             if state.is_reopened && bodies.is_empty() && !state.sources[index].has_passed_over() {
                 let sources = state.sources[index].sources();
                 state.is_reopened = !lock(&self.clocks).found_empty(&sources);
@@ -388,7 +417,7 @@ impl LiveIntake {
             for body in bodies {
                 self.push(state, index as u32, body, now);
             }
-            if !state.ready.is_empty() {
+            if state.next_ready().is_some() {
                 return;
             }
         }
@@ -402,7 +431,9 @@ impl LiveIntake {
         let mut clocks = lock(&self.clocks);
         match &body {
             ChunkBody::Messages { sources, .. } => sources.iter().for_each(|source| clocks.spoke(*source, now)),
-            ChunkBody::Text(TextRecords { source, .. }) | ChunkBody::Injected { source, .. } => {
+            ChunkBody::Text(TextRecords { source, .. })
+            | ChunkBody::Refresh(_, source)
+            | ChunkBody::Injected { source, .. } => {
                 clocks.spoke(*source, now);
             }
         }
@@ -419,7 +450,7 @@ impl LiveIntake {
         state.dirty |= clocks.has_timers();
         let seq = state.seq;
         state.seq += 1;
-        Chunk { seq, source, now: Some(state.wall), idle, ..Chunk::default() }
+        Chunk { seq, source, now: Some(state.wall), idle, loading: state.load.is_under_way(), ..Chunk::default() }
     }
 
     fn cut(&self, state: &mut IntakeState, inlet: u32, body: ChunkBody, now: Instant) -> PullResult {
@@ -431,6 +462,7 @@ impl LiveIntake {
                 cut(state.seq);
                 self.cut_messages(state, inlet, (messages, readings), &[source], now)
             }
+            ChunkBody::Refresh(part, source) => self.cut_refresh(state, inlet, (part, source), now),
             ChunkBody::Text(records) => {
                 let position = &mut state.position.sources[records.source as usize];
                 (position.offset, position.form) = (records.part.behind, records.form.clone());
@@ -450,6 +482,9 @@ impl LiveIntake {
         let source = sources[0];
         let mut chunk = self.frame(state, source, now);
         state.last_input = chunk.seq;
+        if chunk.loading && messages.iter().all(|message| message.retain) {
+            chunk.now = Some(*state.retained_at.get_or_insert(state.wall));
+        }
         if !state.position.markers.is_empty() && messages.iter().any(|message| message.topic.starts_with(MARKER_TOPICS))
         {
             let client = state.position.clients.get(inlet as usize).cloned().unwrap_or_default();
@@ -461,7 +496,7 @@ impl LiveIntake {
         }
         let messages = Arc::new(messages);
         let shown = || ObservedRecords::Messages(messages.clone());
-        self.onlookers.show(|| messages.len() as u64, state.wall, shown);
+        self.parts.observers.show(chunk.seq, || messages.len() as u64, state.wall, shown);
         self.parts.progress.open(chunk.seq, inlet, ChunkOrigin::Messages(messages.clone()));
         // The other sources see the same records: a chunk each that moves nothing but their clocks.
         let owed = (sources.len() > 1).then(|| ClockPromise(SharedClocks::default()));
@@ -503,7 +538,7 @@ impl LiveIntake {
         let mut chunk = self.frame(state, source, now);
         state.last_input = chunk.seq;
         let count = || part.text.iter().filter(|byte| **byte == b'\n').count() as u64;
-        self.onlookers.show(count, state.wall, || match part.syntax {
+        self.parts.observers.show(chunk.seq, count, state.wall, || match part.syntax {
             TextSyntax::Evt => ObservedRecords::EvtLines(part.text.clone()),
             _ => ObservedRecords::JsonLines(self.decoder.json_lines(&part)),
         });
@@ -586,13 +621,13 @@ impl Intake for LiveIntake {
             let is_due = self.checkpoint_due(&state).is_some_and(|due| due.is_zero());
             return if is_due { self.cut_time(&mut state, false, false, now) } else { PullResult::Pending };
         }
-        if state.ready.is_empty() && !state.stopping && !state.rests {
+        if state.next_ready().is_none() && !state.stopping && !state.rests {
             self.fill(&mut state, now);
             if self.parts.stands_by {
                 return PullResult::Pending;
             }
         }
-        if let Some((inlet, body)) = state.ready.pop_front() {
+        if let Some((inlet, body)) = state.next_ready().and_then(|place| state.ready.remove(place)) {
             return self.cut(&mut state, inlet, body, now);
         }
         if state.stopping {
@@ -603,12 +638,16 @@ impl Intake for LiveIntake {
             };
         }
         let is_checkpoint_due = self.checkpoint_due(&state).is_some_and(|due| due.is_zero());
-        if !std::mem::replace(&mut state.is_weighed, true) || is_checkpoint_due {
+        if std::mem::take(&mut state.owes_chunk) || is_checkpoint_due {
             return self.cut_time(&mut state, false, false, now);
         }
         let due = {
             let clocks = lock(&self.clocks);
-            if clocks.all_ended() { None } else { Some(clocks.next_tick(wall_clock(), now)) }
+            if clocks.all_ended(&LiveIntake::passive_sources(&state, clocks.has_timers())) {
+                None
+            } else {
+                Some(clocks.next_tick(wall_clock(), now))
+            }
         };
         match due {
             None => {
@@ -650,7 +689,7 @@ fn settle(stand: Option<BarrierPositions>, chunk: u64) {
 }
 
 /// Nanoseconds since 1970.
-fn wall_clock() -> i64 {
+pub(crate) fn wall_clock() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
 }
@@ -676,6 +715,9 @@ mod tests {
             pace: Arc::default(),
             checkpoints: None,
             stands_by: false,
+            observers: Arc::default(),
+            loading: Vec::new(),
+            say: Box::new(|_| {}),
             notice: None,
         }
     }
@@ -690,7 +732,7 @@ mod tests {
             Arc::new(Closable(closed.clone())),
             Vec::new(),
             Default::default(),
-            intake.readings().clone(),
+            intake.decoder.readings().clone(),
         ));
         intake.stop();
         intake.attach(vec![source]);
@@ -708,13 +750,13 @@ mod tests {
         let note = woken.clone();
         intake.on_data(Box::new(move || note.store(true, Ordering::Release)));
         let (filter, position_name) = ("t".to_owned(), String::new());
-        let route = SourceRoute { filter, source: 0, subscriptions: vec![], position_name };
+        let route = SourceRoute { filter, source: 0, subscriptions: vec![], position_name, tables: vec![] };
         let is_own = PayloadFilter::new(|payload| payload == b"own");
         intake.attach(vec![OpenSource::Messages(RoutedMessages::new(
             Arc::new(TwoMessages(AtomicUsize::new(0))),
             vec![route],
             (Some(is_own), SessionMarkers::default()),
-            intake.readings().clone(),
+            intake.decoder.readings().clone(),
         ))]);
         woken.store(false, Ordering::Release);
         assert!(matches!(intake.pull(), PullResult::Pending));

@@ -3,13 +3,20 @@
 //! Invariant: the intake never waits for who looks on: what finds no room in their queue is counted, and they learn how much is
 //! missing before what. Without anybody a chunk costs one look.
 
+use crate::recording;
+use crate::wiring::tables::TableRoute;
 use rarog_connectors::message::Message;
+use rarog_dataflow::table::{TableExport, Tables};
+use rarog_lang::plan::Plan;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 /// Chunks that somebody may be behind.
 const BEHIND_LIMIT: usize = 32;
+/// The same for who reads all rows of tables first.
+const BEHIND_TABLES_LIMIT: usize = 256;
 
 /// What a chunk is made of.
 #[derive(Debug)]
@@ -31,12 +38,31 @@ pub enum ObservedRecords {
     JsonLines(Vec<u8>),
     /// Lines of `.evt`.
     EvtLines(Vec<u8>),
+    /// Lines of JSON that are rows for a table.
+    Rows(TableRoute, Vec<u8>),
+    /// What tables had before all other records, by their names.
+    Tables(Vec<(Arc<str>, TableExport)>),
 }
 
 #[derive(Debug)]
 struct IntakeObserver {
     arrivals: Sender<ObservedChunk>,
     missed: u64,
+    /// The first chunk that it sees.
+    from: u64,
+    /// What tables have in front of that, until it is through.
+    tables: Option<Vec<(Arc<str>, mpsc::Receiver<TableExport>)>>,
+    /// By chunk that is not through: answers, and behind them its records with their number.
+    held: BTreeMap<u64, VecDeque<(u64, ObservedChunk)>>,
+}
+
+impl IntakeObserver {
+    fn send(&mut self, count: impl FnOnce() -> u64, chunk: impl FnOnce() -> ObservedChunk) {
+        match self.arrivals.try_reserve() {
+            Ok(room) => room.send(ObservedChunk { missed: std::mem::take(&mut self.missed), ..chunk() }),
+            Err(_) => self.missed += count(),
+        }
+    }
 }
 
 /// Those who look on.
@@ -44,30 +70,71 @@ struct IntakeObserver {
 pub struct IntakeObservers {
     is_any: AtomicBool,
     all: Mutex<Vec<IntakeObserver>>,
+    /// Of a plan whose results depend on tables or answers. A chunk is shown when it is through then, behind what it needs.
+    depends_on: Option<(Arc<Plan>, Arc<Tables>)>,
 }
 
 impl IntakeObservers {
-    /// One more, who sees what comes from now on.
-    pub fn add(&self) -> Receiver<ObservedChunk> {
-        let (arrivals, receiver) = channel(BEHIND_LIMIT);
-        self.all.lock().unwrap_or_else(PoisonError::into_inner).push(IntakeObserver { arrivals, missed: 0 });
+    /// None, for a run of this plan.
+    pub fn new(plan: &Arc<Plan>, tables: &Arc<Tables>) -> IntakeObservers {
+        IntakeObservers {
+            depends_on: recording::has_notes(plan).then(|| (plan.clone(), tables.clone())),
+            ..IntakeObservers::default()
+        }
+    }
+
+    /// One more, who sees what comes from a chunk on that is still to be cut.
+    pub fn add(&self, from: u64) -> Receiver<ObservedChunk> {
+        let (arrivals, receiver) = channel(if self.depends_on.is_some() { BEHIND_TABLES_LIMIT } else { BEHIND_LIMIT });
+        let tables = self.depends_on.as_ref().map(|(plan, tables)| {
+            let of_events = plan.tables().filter(|(node, ..)| plan.input_of_table(*node).is_some());
+            of_events.map(|(node, name, _)| (name.clone(), tables.request_export(node, from))).collect()
+        });
+        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        all.push(IntakeObserver { arrivals, missed: 0, from, tables, held: BTreeMap::new() });
         self.is_any.store(true, Ordering::Release);
         receiver
     }
 
-    /// So many records come in.
-    pub fn show(&self, count: impl Fn() -> u64, now: i64, records: impl Fn() -> ObservedRecords) {
+    /// So many records come in with a chunk.
+    pub fn show(&self, chunk: u64, count: impl Fn() -> u64, now: i64, records: impl Fn() -> ObservedRecords) {
+        let observed = || ObservedChunk { missed: 0, now, records: records() };
+        self.each(chunk, |observer| match self.depends_on {
+            Some(_) => observer.held.entry(chunk).or_default().push_back((count(), observed())),
+            None => observer.send(&count, observed),
+        });
+    }
+
+    /// So many answers have come for a chunk, which these lines of a recording have.
+    pub fn answered(&self, chunk: u64, count: usize, lines: impl Fn() -> String) {
+        let observed = || ObservedChunk { missed: 0, now: 0, records: ObservedRecords::EvtLines(lines().into_bytes()) };
+        self.each(chunk, |observer| observer.held.entry(chunk).or_default().push_front((count as u64, observed())));
+    }
+
+    /// A chunk is through.
+    pub fn completed(&self, chunk: u64) {
+        self.each(chunk, |observer| {
+            if let Some(tables) = observer.tables.take() {
+                let tables = tables.into_iter().filter_map(|(name, export)| Some((name, export.try_recv().ok()?)));
+                observer.send(
+                    || 0,
+                    || ObservedChunk { missed: 0, now: 0, records: ObservedRecords::Tables(tables.collect()) },
+                );
+            }
+            for (count, observed) in observer.held.remove(&chunk).unwrap_or_default() {
+                observer.send(|| count, || observed);
+            }
+        });
+    }
+
+    /// Those who see a chunk.
+    fn each(&self, chunk: u64, tell: impl Fn(&mut IntakeObserver)) {
         if !self.is_any.load(Ordering::Acquire) {
             return;
         }
         let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain_mut(|IntakeObserver { arrivals, missed }| {
-            match arrivals.try_reserve() {
-                Ok(room) => room.send(ObservedChunk { missed: std::mem::take(missed), now, records: records() }),
-                Err(_) => *missed += count(),
-            }
-            !arrivals.is_closed()
-        });
+        all.iter_mut().filter(|observer| observer.from <= chunk).for_each(tell);
+        all.retain(|observer| !observer.arrivals.is_closed());
         self.is_any.store(!all.is_empty(), Ordering::Release);
     }
 }
@@ -79,9 +146,9 @@ mod tests {
     #[test]
     fn who_is_too_slow_learns_what_is_missing_and_where() {
         let onlookers = IntakeObservers::default();
-        let show = |now: i64| onlookers.show(|| 10, now, || ObservedRecords::JsonLines(Vec::new()));
+        let show = |now: i64| onlookers.show(0, || 10, now, || ObservedRecords::JsonLines(Vec::new()));
         show(0);
-        let mut arrivals = onlookers.add();
+        let mut arrivals = onlookers.add(0);
         (1..=BEHIND_LIMIT as i64 + 3).for_each(show);
         let mut next = || arrivals.try_recv().ok().map(|ObservedChunk { missed, now, .. }| (missed, now));
         assert_eq!(next(), Some((0, 1)), "from when it looks on");

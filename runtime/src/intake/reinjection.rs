@@ -44,6 +44,7 @@ impl LiveIntake {
             let (source, reading) = match open {
                 Some(OpenSource::Messages(open)) => open.way_of(&topic).unwrap_or_else(|| (source, by_itself())),
                 Some(OpenSource::Text(text)) => (text.source(), text.reading().clone()),
+                Some(OpenSource::Polled(table)) => (table.source, table.reading.clone()),
                 None => (source, by_itself()),
             };
             let message = plain(payload, topic);

@@ -8,6 +8,8 @@ use crate::dead_letters::{DeadFile, RecordOrigin};
 use crate::delivery::causes::{FiringKind, OutputIds};
 use crate::delivery::output_id::ProducerIdentity;
 use crate::delivery::progress::{ChunkOrigin, DeliveryProgress};
+use crate::enrichment::Enrichment;
+use crate::intake::IntakeObservers;
 use crate::reporter::{Reporter, on_one_line};
 use crate::run_report::RunReport;
 use crate::sink::alert::AlertText;
@@ -18,6 +20,7 @@ use bytes::Bytes;
 use rarog_connectors::message::{Outcome, Output, RefusedOutput, Ticket};
 use rarog_dataflow::batch::phase;
 use rarog_dataflow::encode::Encoder;
+use rarog_dataflow::operators::EnrichRequest;
 use rarog_dataflow::rt::{CompletedChunk, DeadRecord, Host, OutputRows, RecordRemark, SnapshotPause};
 use rarog_dataflow::snapshot::OperatorStates;
 use rarog_lang::plan::{NodeId, Op, Plan};
@@ -74,6 +77,10 @@ pub struct HostParts {
     pub on_failure: Box<dyn Fn(String) + Send + Sync>,
     /// Where checkpoints go, if there are any.
     pub storing: Option<Arc<LiveCheckpointing>>,
+    /// Whom `.enrich` asks.
+    pub enrichment: Enrichment,
+    /// Those who record what comes in.
+    pub recorders: Arc<IntakeObservers>,
 }
 
 /// See the module's head.
@@ -303,6 +310,7 @@ impl Host for LiveHost {
     fn completed(&self, mut completed: CompletedChunk) {
         let states = completed.states.take().map(|states| (states, completed.pause));
         self.deliver(&completed, states);
+        self.parts.recorders.completed(completed.chunk.seq);
         if let Some(observer) = self.observer.get() {
             observer.completed(&completed);
         }
@@ -328,6 +336,10 @@ impl Host for LiveHost {
         let topic = place.and_then(|(_, topic)| topic).map(|topic| format!(", {topic}")).unwrap_or_default();
         let byte = remark.position.map(|byte| format!(", byte {byte}")).unwrap_or_default();
         self.parts.reporter.log("warn", &format!("a record{connector}{topic}{byte}: {}", remark.text));
+    }
+
+    fn enrich(&self, request: EnrichRequest) {
+        self.parts.enrichment.answer(request);
     }
 
     fn print(&self, line: String) {

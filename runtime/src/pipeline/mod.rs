@@ -10,8 +10,9 @@ pub mod watch;
 use crate::checkpoint::{Checkpoints, FinalCheckpoint, PauseSummary, SinkOutputs, StandardOutput};
 use crate::delivery::output_id::ProducerIdentity;
 use crate::delivery::progress::DeliveryProgress;
+use crate::enrichment::Enrichment;
 use crate::error::PipelineError;
-use crate::intake::{self, LiveIntake, Wakers};
+use crate::intake::{self, IntakeObservers, LiveIntake, Wakers};
 use crate::pipeline::host::{LiveCheckpointing, LiveHost, OutputObserver};
 use crate::pipeline::options::{ChangeHook, PipelineOptions};
 use crate::pipeline::resume::LiveStart;
@@ -27,6 +28,7 @@ use crate::wiring::{EndpointName, SourceEndpoint, Wiring};
 use rarog_connectors::connector::{ConnectionState, MessageCounts, Sink, SourceHooks, StateHook};
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{Counters, Gauges, PipelineJob};
+use rarog_dataflow::table::Tables;
 use rarog_dataflow::text::TextForm;
 use rarog_lang::plan::Plan;
 use std::path::Path;
@@ -68,18 +70,19 @@ impl LivePipeline {
     /// Opens the sinks and, behind them, the sources; does not wait for brokers.
     pub fn open(
         name: &str,
-        wiring: Wiring,
-        beginning: LiveStart,
+        mut wiring: Wiring,
+        mut beginning: LiveStart,
         context: &RunContext,
         options: &PipelineOptions,
     ) -> Result<(Arc<LivePipeline>, PipelineJob), String> {
+        let loading = if options.stands_by { Vec::new() } else { beginning.loading_sources(&mut wiring.sources) };
         let LiveStart { checkpoints, start, position, standard, changes, outputs, seen, only_delivers } = beginning;
         context.output.begin(start.chunk > 0 && changes.is_none());
         let places: Vec<(u64, Option<TextForm>)> =
             position.sources.iter().map(|source| (source.offset, source.form.clone())).collect();
         let records = position.sources.iter().map(|source| source.records).collect();
         let storing = storing(&wiring, checkpoints.clone(), standard);
-        let Wiring { plan, sources, sinks, sending, idle, warnings } = wiring;
+        let Wiring { plan, sources, sinks, requests, sending, idle, warnings } = wiring;
         let secrets = &context.secrets;
         let source_names: Vec<EndpointName> = sources.iter().map(|end| end.name.clone()).collect();
         let label = if options.several { format!("{name}: ") } else { String::new() };
@@ -107,7 +110,11 @@ impl LivePipeline {
             tell_of_stored(checkpoints, told, (options.notice.clone(), wakers.clone()));
         }
         let counters = Arc::new(Counters::new(&plan));
+        let observers = Arc::new(IntakeObservers::new(&plan, &counters.tables));
         let parts = intake::IntakeParts {
+            observers: observers.clone(),
+            loading,
+            say: watch.speaker(),
             progress: progress.clone(),
             wakers,
             gate: sinks::gate(sinks.clone(), trouble.clone()),
@@ -131,6 +138,8 @@ impl LivePipeline {
             source_names: source_names.clone(),
             on_failure: Box::new(move |message| on_failure.fail(PipelineError::Unusable(message))),
             storing: storing.map(Arc::new),
+            enrichment: Enrichment::open(&plan, requests, context, &observers)?,
+            recorders: observers,
         };
         let host = Arc::new(LiveHost::new(parts, &plan, sending, records));
         let job = PipelineJob {
@@ -268,9 +277,9 @@ impl LivePipeline {
                 lost: watch.losses(&what),
                 notice: watch.notice_hook(format!("{what} (in)")),
             };
-            let source = OpenSource::open(end, start, hooks, self.intake.readings())?;
+            let source = OpenSource::open(end, start, hooks, self.intake.decoder())?;
             // Files and those that others connect to have no connection whose state could be told.
-            if source.messages().is_none_or(|source| source.listens_on().is_some()) {
+            if source.polled().is_none() && source.messages().is_none_or(|source| source.listens_on().is_some()) {
                 self.intake.connected(&sources, true);
             }
             if let Some(address) = source.messages().and_then(|source| source.listens_on()) {
@@ -300,6 +309,11 @@ impl LivePipeline {
     /// The plan that runs.
     pub fn plan(&self) -> &Arc<Plan> {
         &self.plan
+    }
+
+    /// The rows of its tables and views.
+    pub fn tables(&self) -> &Tables {
+        &self.counters.tables
     }
 
     /// What its operators do.
@@ -365,7 +379,10 @@ impl LivePipeline {
     pub fn ends(&self) -> Vec<EndpointStatus> {
         let open = self.intake.sources();
         let sources = self.source_names.iter().enumerate().map(|(index, name)| match open.get(index) {
-            Some(source) => EndpointStatus::of_source(name, source.as_deref()),
+            Some(source) => {
+                let status = EndpointStatus::of_source(name, source.as_deref());
+                EndpointStatus { state: self.intake.polled_state(index).unwrap_or(status.state), ..status }
+            }
             None => EndpointStatus::waiting(name),
         });
         let ends = self.sinks.iter().map(EndpointStatus::of_sink).chain(sources);

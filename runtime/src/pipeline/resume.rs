@@ -7,8 +7,9 @@ use crate::checkpoint::{
     SourcePosition, StandardOutput, StateFit, StatefulProgram, cut_back,
 };
 use crate::intake::LiveIntake;
+use crate::intake::loading::LoadingSource;
 use crate::reporter::Reporter;
-use crate::wiring::Wiring;
+use crate::wiring::{SourceEndpoint, SourceRoute, Wiring};
 use bytes::Bytes;
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::StartPoint;
@@ -47,6 +48,29 @@ impl LiveStart {
         let sources = wiring.position_names().into_iter().map(fresh).collect();
         let position = LivePosition { sources, clients: wiring.client_ids(), ..LivePosition::default() };
         LiveStart { position, ..LiveStart::default() }
+    }
+
+    /// The sources whose tables do not go on with their rows, and so have to be loaded.
+    pub(super) fn loading_sources(&mut self, ends: &mut [SourceEndpoint]) -> Vec<LoadingSource> {
+        let mut loading = Vec::new();
+        for (inlet, end) in ends.iter_mut().enumerate() {
+            let is_for_tables = end.routes.iter().all(SourceRoute::is_for_tables);
+            for SourceRoute { source, tables, filter, .. } in &end.routes {
+                let Some((limit, table)) =
+                    tables.iter().filter_map(|table| Some((table.load?, table.name.clone()))).max()
+                else {
+                    continue;
+                };
+                let position = &mut self.position.sources[*source as usize];
+                position.is_loading |= tables.iter().any(|table| !self.start.has_state(table.node));
+                if position.is_loading {
+                    loading.push(LoadingSource { source: *source, inlet, is_for_tables, table, limit });
+                } else {
+                    end.setup.skip_retained(filter);
+                }
+            }
+        }
+        loading
     }
 }
 

@@ -4,8 +4,10 @@
 
 use crate::checkpoint::{Checkpoints, CompletedState, StandardOutput};
 use crate::dead_letters::RecordOrigin;
+use crate::enrichment::Enrichment;
 use crate::reporter::on_one_line;
 use crate::run_report::{RunContext, RunReport};
+use rarog_dataflow::operators::EnrichRequest;
 use rarog_dataflow::rt::{CompletedChunk, Counters, DeadRecord, Host, RecordRemark};
 use rarog_lang::plan::Plan;
 use std::collections::BTreeMap;
@@ -23,6 +25,7 @@ pub struct ReplayHost {
     output: Option<Arc<StandardOutput>>,
     /// With checkpoints: dead letters of chunks that are not through.
     dead: Mutex<BTreeMap<u64, Vec<DeadRecord>>>,
+    enrichment: Enrichment,
 }
 
 impl ReplayHost {
@@ -38,7 +41,20 @@ impl ReplayHost {
     ) -> ReplayHost {
         let report = RunReport::new(plan, label, context.clone(), checkpoints.clone());
         let origin = RecordOrigin { connector: Some(origin.into()), topic: None };
-        ReplayHost { report, context, origin, checkpoints, output, dead: Mutex::default() }
+        ReplayHost {
+            report,
+            context,
+            origin,
+            checkpoints,
+            output,
+            dead: Mutex::default(),
+            enrichment: Enrichment::default(),
+        }
+    }
+
+    /// The same with answers for `.enrich`.
+    pub fn with_enrichment(self, enrichment: Enrichment) -> ReplayHost {
+        ReplayHost { enrichment, ..self }
     }
 
     /// Why results could not be written.
@@ -101,6 +117,10 @@ impl Host for ReplayHost {
         let file = self.origin.connector.as_deref().unwrap_or_default();
         let byte = remark.position.map(|byte| format!(", byte {byte}")).unwrap_or_default();
         self.context.reporter.log("warn", &format!("a record from {file}{byte}: {}", remark.text));
+    }
+
+    fn enrich(&self, request: EnrichRequest) {
+        self.enrichment.answer(request);
     }
 
     fn print(&self, line: String) {

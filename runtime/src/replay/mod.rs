@@ -14,6 +14,7 @@ pub mod host;
 mod parts;
 mod pipe;
 mod shown;
+pub mod side_inputs;
 pub mod stoppable;
 
 use crate::checkpoint::{Checkpoints, FilePosition, InputPosition};
@@ -28,6 +29,7 @@ use rarog_dataflow::decode::{Decoder, TimeCarryChain, batch_offset_behind};
 use rarog_dataflow::rt::{DecodedChunk, EmissionPace, Intake, PullResult};
 use rarog_dataflow::text::{TextChunk, TextFormat, TextSyntax};
 use rarog_lang::plan::Plan;
+use side_inputs::TableFiles;
 use std::fs::File;
 use std::io::{ErrorKind, Seek, SeekFrom};
 use std::os::fd::AsFd;
@@ -59,6 +61,7 @@ struct ReplayShared {
 }
 
 struct ReplayState {
+    tables: TableFiles,
     source: ReplayInput,
     cutter: ChunkCutter,
     seq: u64,
@@ -90,6 +93,8 @@ pub struct ReplayStart {
     pub shown_to: Option<Reporter>,
     /// How fast records come in where functions emit many.
     pub pace: Arc<EmissionPace>,
+    /// What is read before it.
+    pub tables: TableFiles,
 }
 
 enum ReplayInput {
@@ -128,7 +133,7 @@ impl Replay {
         batch_rows: Option<usize>,
         from: ReplayStart,
     ) -> Result<Replay, String> {
-        let ReplayStart { chunk, position, checkpoints, reporter, shown_to, pace } = from;
+        let ReplayStart { chunk, position, checkpoints, reporter, shown_to, pace, tables } = from;
         let failed = |error: std::io::Error| files::cannot_read(input, &error);
         let (mut source, total) = open(input)?;
         let mut order = None;
@@ -156,6 +161,7 @@ impl Replay {
         }
         let decoder = Decoder::new(&plan);
         let state = ReplayState {
+            tables,
             source,
             cutter: ChunkCutter::new(format, batch_rows, position.offset, position.form)
                 .with_columns(decoder.readings().columns()),
@@ -252,7 +258,7 @@ impl ReplayShared {
     fn tell(&self, cutter: &mut ChunkCutter) {
         let (Some(taken), Some(reporter)) = (cutter.taken(), &self.reporter) else { return };
         reporter.report(&format!("{}: {taken}", self.name));
-        let missing = cutter.form().and_then(|form| self.decoder.missing_columns(&form.syntax));
+        let missing = cutter.form().and_then(|form| self.decoder.missing_columns(None, &form.syntax));
         missing.iter().for_each(|missing| reporter.report(&format!("warning: {}: {missing}", self.name)));
     }
 
@@ -263,6 +269,20 @@ impl ReplayShared {
         let chunk = Chunk { seq: state.seq, end, barrier, ..Chunk::default() };
         state.seq += 1;
         PullResult::Chunk(Box::new(self.decoded(state, chunk, part, checkpoints)))
+    }
+
+    /// The next rows of a table, until all are read.
+    fn next_rows(&self, state: &mut ReplayState) -> Option<PullResult> {
+        Some(match state.tables.next_chunk(state.seq, self.reporter.as_ref()).transpose()? {
+            Ok(decoded) => {
+                state.seq += 1;
+                PullResult::Chunk(Box::new(|| decoded))
+            }
+            Err(failure) => {
+                (state.ended, *lock(&self.failure)) = (true, Some(failure));
+                PullResult::End
+            }
+        })
     }
 
     /// The next part of what has been read, or what stands behind the last one.
@@ -341,7 +361,7 @@ impl Replay {
     /// The run is asked to stop: if there are checkpoints, what has been read, and a last chunk with a barrier.
     pub fn last(&self) -> Option<PullResult> {
         let mut state = lock(&self.inner.state);
-        self.inner.checkpoints.as_ref().filter(|_| !state.ended)?;
+        self.inner.checkpoints.as_ref().filter(|_| !state.ended && state.tables.is_empty())?;
         if let Some(part) = self.inner.next_part(&mut state) {
             return Some(part);
         }
@@ -357,7 +377,7 @@ impl Intake for Replay {
         if state.ended {
             return PullResult::End;
         }
-        if let Some(part) = self.inner.next_part(&mut state) {
+        if let Some(part) = self.inner.next_rows(&mut state).or_else(|| self.inner.next_part(&mut state)) {
             return part;
         }
         let (part, end) = match self.inner.next(&mut state) {

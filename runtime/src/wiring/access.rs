@@ -9,8 +9,9 @@ impl Wiring {
     pub fn restrict(&mut self, policy: &AccessPolicy) -> Result<(), String> {
         let sources = self.sources.iter_mut().map(|end| (&end.name.connector, end.setup.resources()));
         let sinks = self.sinks.iter_mut().map(|end| (&end.name.connector, end.setup.resources()));
+        let requests = self.requests.iter_mut().map(|end| (&end.name.connector, end.setup.resources()));
         let mut refusals: Vec<String> = Vec::new();
-        for (connector, resources) in sources.chain(sinks) {
+        for (connector, resources) in sources.chain(sinks).chain(requests) {
             let is_declared = self.plan.connectors.iter().any(|of_plan| of_plan.name == *connector);
             // Statements that need no connector have sinks that are called as they are.
             let end = if is_declared { format!("connector {connector}") } else { format!(".{connector}") };

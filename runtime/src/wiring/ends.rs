@@ -11,6 +11,7 @@ use rarog_connectors::connector::Warnings;
 use rarog_lang::diagnostic::Diagnostic;
 use rarog_lang::plan::{Connector, Op, Plan};
 use rarog_lang::span::Span;
+use rarog_lang::value::Value;
 
 /// The code of these problems.
 const CODE: &str = "E0600";
@@ -26,6 +27,13 @@ pub fn check_connector(connector: &Connector) -> Result<(), String> {
 fn check_filled_in(connector: &Connector) -> Result<(), String> {
     let (kind, settings) = settings::of_use(connector, &[])?;
     let (client, uses, mut warnings) = (ClientIdentity::of_run(""), [settings], Warnings::default());
+    // A `.from` may say which rows.
+    let (_, of_table) = settings::of_use(connector, &[("table".into(), Value::Str("any".into()))])?;
+    match (kind.requests(&uses[0]), kind.polled(&of_table)) {
+        (Ok(_), _) | (_, Some(Ok(_))) if kind.declaration().sink.is_empty() => return Ok(()),
+        (_, Some(Err(why))) if kind.declaration().sink.is_empty() => return Err(why),
+        _ => {}
+    }
     if kind.sources(&uses, &client, &mut warnings).is_ok() {
         return Ok(());
     }
@@ -86,7 +94,7 @@ fn ends(plan: &Plan) -> impl Iterator<Item = (Plan, Span)> {
     let sources = plan.subscriptions.iter().zip(readers(plan));
     let sources =
         sources.map(move |(subscription, span)| (Plan { subscriptions: vec![subscription.clone()], ..bare() }, span));
-    let sinks = plan.nodes.iter().filter(|node| matches!(node.op, Op::Send { .. } | Op::Alert { .. }));
+    let sinks = plan.nodes.iter().filter(|node| matches!(node.op, Op::Send { .. } | Op::Alert { .. } | Op::Enrich(_)));
     sources.chain(sinks.map(move |node| (Plan { nodes: vec![node.clone()], ..bare() }, node.span)))
 }
 

@@ -4,7 +4,7 @@
 
 use crate::secrets::Secrets;
 use rarog_connectors::connector::Warnings;
-use rarog_lang::plan::{Connector, Op, Plan, TopicPart};
+use rarog_lang::plan::{Connector, Enrich, Op, Plan, TopicPart};
 use rarog_lang::value::Value;
 use rarog_lang::variables::outside;
 
@@ -16,7 +16,7 @@ pub fn filled_in(secrets: &Secrets, plan: &Plan) -> Result<Plan, String> {
     let mut filled = plan.clone();
     let of_subscriptions = plan.subscriptions.iter().map(|subscription| subscription.connector);
     let of_outputs = plan.nodes.iter().filter_map(|node| match node.op {
-        Op::Send { connector, .. } => Some(connector),
+        Op::Send { connector, .. } | Op::Enrich(Enrich { connector, .. }) => Some(connector),
         _ => None,
     });
     let mut used: Vec<usize> = of_subscriptions.chain(of_outputs).map(|connector| connector as usize).collect();

@@ -6,6 +6,7 @@
 mod access;
 pub mod ends;
 pub mod filled_in;
+pub mod tables;
 
 use crate::secrets::Secrets;
 use crate::settings::{self, Constants};
@@ -17,11 +18,12 @@ use rarog_connectors::connector::{
 };
 use rarog_connectors::http::webhook;
 use rarog_connectors::message::Qos;
-use rarog_connectors::settings::ConnectorSettings;
+use rarog_connectors::settings::{ConnectorSettings, FOR_TABLE, SettingValue};
 use rarog_lang::plan::{Op, Plan, TopicPart};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tables::{RequestEndpoint, TableRoute};
 
 /// What sinks of `.alert` are called, which have no connector.
 const ALERT: &str = "alert";
@@ -65,6 +67,15 @@ pub struct SourceRoute {
     pub subscriptions: Vec<u32>,
     /// By what a later run finds its position again.
     pub position_name: String,
+    /// The tables among those that read them.
+    pub tables: Vec<TableRoute>,
+}
+
+impl SourceRoute {
+    /// Do only tables read it?
+    pub fn is_for_tables(&self) -> bool {
+        self.tables.len() == self.subscriptions.len()
+    }
 }
 
 /// Where records go out.
@@ -96,6 +107,8 @@ pub struct Wiring {
     pub sources: Vec<SourceEndpoint>,
     /// Where records go out.
     pub sinks: Vec<SinkEndpoint>,
+    /// Whom `.enrich` asks.
+    pub requests: Vec<RequestEndpoint>,
     /// How each node sends, by node.
     pub sending: Vec<Option<NodeOutput>>,
     /// For each source of the plan: how long it may be silent and still count.
@@ -111,7 +124,9 @@ pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<W
     let opened = filled_in(secrets, plan).map_err(hidden)?;
     warn_of_misspelt_variables(plan, &mut warnings);
     let planned = planned_sources(client, &opened, &mut warnings).map_err(hidden)?;
-    let (mut sources, numbers) = numbered(client, planned, plan.subscriptions.len());
+    let (mut sources, numbers) = numbered(client, planned, &opened);
+    let requests = (0..).take(opened.nodes.len()).filter_map(|node| tables::request_endpoint(&opened, node));
+    let requests = requests.collect::<Result<_, _>>().map_err(hidden)?;
     let (sinks, sending) = sinks(client, &opened, &mut warnings).map_err(hidden)?;
     let mut idle: Vec<Option<i64>> = vec![None; sources.iter().flat_map(|end| &end.routes).count()];
     for (subscription, number) in plan.subscriptions.iter().zip(&numbers) {
@@ -122,6 +137,12 @@ pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<W
     let idle = idle.collect();
     let numbers = if plan.needs_source_clocks() { numbers } else { joined(&mut sources, numbers) };
     let mut named = plan.clone();
+    named.table_sources = sources
+        .iter()
+        .flat_map(|end| &end.routes)
+        .filter(|route| route.is_for_tables())
+        .map(|route| route.source)
+        .collect();
     // Messages are told apart by the topics that they really have.
     let topics = opened.subscriptions.iter().map(|subscription| subscription.topic.clone());
     named.subscriptions.iter_mut().zip(topics).for_each(|(subscription, topic)| subscription.topic = topic);
@@ -131,7 +152,7 @@ pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<W
         input.subscriptions.dedup();
     }
     let warnings = warnings.into_vec().into_iter().map(hidden).collect();
-    Ok(Wiring { plan: Arc::new(named), sources, sinks, sending, idle, warnings })
+    Ok(Wiring { plan: Arc::new(named), sources, sinks, requests, sending, idle, warnings })
 }
 
 /// A planned source, whose routes name subscriptions of the plan.
@@ -146,7 +167,18 @@ fn planned_sources(
     let uses = plan.subscriptions.iter().map(|subscription| (subscription.connector, &subscription.params[..]));
     let mut planned = Vec::new();
     for (kind, uses) in by_kind(plan, uses)? {
-        let (numbers, settings): (Vec<usize>, Vec<ConnectorSettings>) = uses.into_iter().unzip();
+        let (mut numbers, mut settings) = (Vec::new(), Vec::new());
+        for (number, mut of_use) in uses {
+            if let Some(polled) = tables::polled(plan, number)? {
+                planned.push(polled);
+                continue;
+            }
+            if plan.subscriptions[number].table.is_some() {
+                of_use.of_use.push((FOR_TABLE.into(), SettingValue::Flag(true)));
+            }
+            numbers.push(number);
+            settings.push(of_use);
+        }
         for mut source in kind.sources(&settings, client, warnings)? {
             let subscriptions = source.routes.iter_mut().flat_map(|route| &mut route.subscriptions);
             subscriptions.for_each(|number| *number = numbers[*number]);
@@ -181,27 +213,25 @@ fn by_kind<'p>(plan: &Plan, uses: impl Iterator<Item = ConnectorUse<'p>>) -> Res
 }
 
 /// Numbers the routes in the order in which the plan needs them first; by subscription, the number of its source.
-fn numbered(
-    client: &ClientIdentity,
-    planned: Vec<PlannedConnection>,
-    subscriptions: usize,
-) -> (Vec<SourceEndpoint>, Vec<u32>) {
+fn numbered(client: &ClientIdentity, planned: Vec<PlannedConnection>, plan: &Plan) -> (Vec<SourceEndpoint>, Vec<u32>) {
     let first = |subscriptions: &[usize]| subscriptions.iter().min().copied();
     let mut order: Vec<Option<usize>> =
         planned.iter().flat_map(|(_, source)| &source.routes).map(|route| first(&route.subscriptions)).collect();
     order.sort_unstable();
-    let mut numbers = vec![0; subscriptions];
+    let mut numbers = vec![0; plan.subscriptions.len()];
     let payloads = match &client.share {
         Some(ReplicaShare::Payloads(payloads)) => Some(payloads.clone()),
         Some(ReplicaShare::Group(_)) | None => None,
     };
     let mut end = |(kind, PlannedSource { connector, setup, routes }): PlannedConnection| {
+        let has_session = setup.session().is_some();
         let route = |route: rarog_connectors::connector::Route| {
             let source = order.binary_search(&first(&route.subscriptions)).unwrap_or_default() as u32;
             route.subscriptions.iter().for_each(|subscription| numbers[*subscription] = source);
             let position_name = route.position_name.unwrap_or_else(|| format!("{kind} {source}"));
-            let subscriptions = route.subscriptions.iter().map(|number| *number as u32).collect();
-            SourceRoute { filter: route.filter, source, subscriptions, position_name }
+            let subscriptions: Vec<u32> = route.subscriptions.iter().map(|number| *number as u32).collect();
+            let tables = subscriptions.iter().filter_map(|number| tables::route(plan, *number, has_session)).collect();
+            SourceRoute { filter: route.filter, source, subscriptions, position_name, tables }
         };
         let routes = routes.into_iter().map(route).collect();
         let payloads = payloads.clone().filter(|_| setup.is_divisible());

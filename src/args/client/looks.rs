@@ -110,3 +110,31 @@ pub struct WhyStalledArgs {
     #[command(flatten)]
     pub cluster: Cluster,
 }
+
+/// Arguments of `query`.
+#[derive(Clone, Debug, Args)]
+#[command(
+    after_help = "Examples:\n  rarog query                                which tables and views there are\n  rarog query Devices\n  rarog query plant/Devices --key pump-1\n  rarog query plant SiteLoad --json | jq .rows\n\nWith --server the name of a pipeline stands for GROUP. Exit code 1 if there is no row with the key."
+)]
+pub struct QueryArgs {
+    /// The table or view: NAME, GROUP/NAME, or GROUP NAME
+    #[arg(value_name = "TABLE", num_args = 0..=2)]
+    pub table: Vec<String>,
+    /// Only rows with this key; once for each of its first parts
+    #[arg(short, long, value_name = "VALUE", requires = "table", allow_hyphen_values = true)]
+    pub key: Vec<String>,
+    /// So many rows at the most, in the order of their keys
+    #[arg(short = 'n', long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=10_000))]
+    pub limit: u64,
+    /// Leave out so many rows before them
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub offset: u64,
+    /// Ask this pipeline of the group; by default the first that has the table and runs
+    #[arg(long, value_name = "NAME", requires = "table")]
+    pub pipeline: Option<String>,
+    /// Print one JSON object with its "schema"
+    #[arg(long)]
+    pub json: bool,
+    #[command(flatten)]
+    pub cluster: Cluster,
+}

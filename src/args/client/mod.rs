@@ -10,7 +10,7 @@ mod parts;
 pub use contexts::{ContextAction, ContextArgs};
 pub use groups::{ApplyArgs, DeleteArgs, DeployArgs, DiffArgs, GetArgs, LogsArgs, ResourceKind, StatusArgs};
 pub use letters::{DlqAction, DlqArgs, LettersTarget};
-pub use looks::{RecordArgs, SortOrder, TapArgs, TopArgs, WhyStalledArgs};
+pub use looks::{QueryArgs, RecordArgs, SortOrder, TapArgs, TopArgs, WhyStalledArgs};
 pub use moves::{CheckpointArgs, DrainArgs, MigrateArgs, RebalanceArgs, RescaleArgs, RestoreArgs};
 pub use parts::{
     AddConnectorArgs, ConnectorsAction, ConnectorsArgs, HealthArgs, MembersAction, MembersArgs, WorkersAction,

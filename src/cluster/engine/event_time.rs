@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// Of each stream with an operator that waits for event time; `now` is the time of day, ns.
 pub fn of_streams(plan: &Plan, sources: &[ClockStatus], now: i64) -> Vec<StreamClock> {
-    let waiting = plan.nodes.iter().filter(|node| node.op.has_late_records());
+    let waiting = plan.nodes.iter().filter(|node| node.op.waits_for_watermark());
     let streams: BTreeSet<u32> = waiting.map(|node| node.stream).collect();
     streams.into_iter().map(|stream| of_stream(plan, stream, sources, now)).collect()
 }
@@ -37,7 +37,7 @@ fn of_stream(plan: &Plan, stream: u32, sources: &[ClockStatus], now: i64) -> Str
 /// Where it is, and by which source; no source holds it while all are silent.
 fn watermark(plan: &Plan, terms: &[ClockTerm], sources: &[ClockStatus]) -> (Option<i64>, Option<usize>) {
     let reads = |term: &ClockTerm, source: usize| {
-        let named = term.input.map_or(&[][..], |input| &plan.inputs[input as usize].subscriptions);
+        let named = plan.sources_of(term.input, sources.len());
         named.is_empty() || named.contains(&(source as u32))
     };
     let read = || {

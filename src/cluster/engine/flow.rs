@@ -3,9 +3,11 @@
 use super::{LiveEngine, event_time, probe, recording};
 use rarog_control::model::ids::PipelineKey;
 use rarog_control::worker::{
-    CallDurations, CheckpointPauses, FlowObserver, OperatorFlow, OutputWatch, PipelineFlow, RecordFilter,
+    CallDurations, CheckpointPauses, FlowObserver, FoundRows, OperatorFlow, OutputWatch, PipelineFlow, RecordFilter,
+    RowRequest,
 };
 use rarog_dataflow::rt::{Gauges, OperatorCounts};
+use rarog_dataflow::table::QueryResult;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -31,6 +33,11 @@ impl LiveEngine {
                 p99_ns: ns(pauses.p99),
             },
             operators: read(live.gauges()).iter().map(operator).collect(),
+            table_rows: live
+                .plan()
+                .tables()
+                .filter_map(|(node, name, _)| Some((name.clone(), live.tables().count(node)?)))
+                .collect(),
             event_times: event_time::of_streams(live.plan(), &live.intake().clock_statuses(), now),
         })
     }
@@ -43,6 +50,14 @@ impl FlowObserver for LiveEngine {
 
     fn counts(&self, pipeline: &PipelineKey) -> Option<PipelineFlow> {
         self.passed(pipeline, Gauges::counts)
+    }
+
+    fn rows(&self, pipeline: &PipelineKey, request: &RowRequest) -> Option<Result<FoundRows, String>> {
+        let live = self.0.supervisor(pipeline)?.pipeline()?;
+        let (node, ..) = live.plan().tables().find(|(_, name, _)| **name == request.table)?;
+        let is_loading = live.intake().is_loading();
+        let found = live.tables().query(node, &request.key, request.offset, request.limit)?;
+        Some(found.map(|QueryResult { rows, total }| FoundRows { rows, total, is_loading }))
     }
 
     fn look(&self, pipeline: &PipelineKey, glance: &RecordFilter) -> Option<Result<Box<dyn OutputWatch>, String>> {

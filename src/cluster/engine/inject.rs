@@ -6,7 +6,7 @@
 use super::tap::{Caused, Tap};
 use rarog_control::agent::engine::{InjectedRecord, Refused};
 use rarog_control::worker::Letter;
-use rarog_lang::plan::Plan;
+
 use rarog_runtime::intake::{CHUNK_ROWS, InjectionTarget, LiveIntake, ReinjectedMessage};
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::source::ChunkBody;
@@ -47,7 +47,7 @@ impl CausedRecords {
 /// Lets events into a pipeline.
 pub fn inject(pipeline: &LivePipeline, tap: &Arc<Tap>, events: Vec<InjectedRecord>) -> Result<CausedAnswer, Refused> {
     let again = |InjectedRecord { event_type, mut fields }: InjectedRecord| {
-        let source = source_of(pipeline.plan(), &event_type);
+        let source = source_of(pipeline, &event_type);
         fields.insert("event_type".into(), Value::String(event_type));
         ReinjectedMessage { inlet: None, topic: "".into(), payload: Value::Object(fields).to_string().into(), source }
     };
@@ -64,7 +64,7 @@ pub fn send_again(pipeline: &LivePipeline, tap: &Arc<Tap>, letters: Vec<Letter>)
         ReinjectedMessage {
             inlet: letter.connector.and_then(|connector| pipeline.source_of(&connector)),
             topic: letter.topic.unwrap_or_default().into(),
-            source: event_type.map_or(0, |event_type| source_of(pipeline.plan(), event_type)),
+            source: event_type.map_or(0, |event_type| source_of(pipeline, event_type)),
             payload,
         }
     };
@@ -102,7 +102,9 @@ fn body(way: InjectionTarget, index: usize, collected: &Arc<CausedRecords>, tap:
 }
 
 /// The source whose clock events of a type move.
-fn source_of(plan: &Plan, event_type: &str) -> u32 {
+fn source_of(pipeline: &LivePipeline, event_type: &str) -> u32 {
+    let plan = pipeline.plan();
     let input = plan.inputs.iter().find(|input| &*input.event == event_type);
-    input.and_then(|input| input.subscriptions.first()).copied().unwrap_or(0)
+    let of_events = || plan.sources_of(None, pipeline.intake().clock_statuses().len()).first().copied();
+    input.and_then(|input| input.subscriptions.first()).copied().or_else(of_events).unwrap_or(0)
 }

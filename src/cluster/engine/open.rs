@@ -127,8 +127,8 @@ fn wiring(
     let wiring = order::wiring(order, &order::plan(order)?, &shared.settings, secrets, permit);
     let mut wiring = wiring.map_err(|refused| refused.to_string())?;
     divisible(order, &wiring)?;
-    if wiring.idle.is_empty() && !has_timer(&wiring.plan) {
-        // Nothing comes in by itself, but events can be injected.
+    if wiring.idle.len() == wiring.plan.table_sources.len() && !has_timer(&wiring.plan) {
+        // No event comes in by itself, but some can be injected.
         wiring.idle.push(DEFAULT_IDLE);
     }
     Ok(wiring)
@@ -170,6 +170,9 @@ pub(super) fn redistribute(
 
 /// Can what comes in be divided among the replicas of an order?
 fn divisible(order: &InstallOrder, wiring: &Wiring) -> Result<(), String> {
+    if let Some(why) = wiring.why_tables_need_one_replica().filter(|_| order.replicas > 1) {
+        return Err(why);
+    }
     match wiring.sources.iter().find(|end| !end.setup.is_divisible()) {
         Some(end) if order.replicas > 1 => Err(format!(
             "connector {}: replicas cannot divide what comes from {}; give one replica, or read from mqtt",

@@ -28,7 +28,7 @@ pub const SESSION_EXPIRY: Duration = Duration::from_secs(7 * 86_400);
 
 /// The plan of an order, with the connectors of the cluster as they really are.
 pub fn plan(order: &InstallOrder) -> Result<Plan, String> {
-    let mut plan = (*order.plan).clone();
+    let mut plan = Plan { group: Some(order.pipeline.group.to_string().into()), ..(*order.plan).clone() };
     for connector in &mut plan.connectors {
         if let Some(spec) = order.connectors.get(&*connector.name) {
             *connector = self::connector(spec)?;

@@ -13,7 +13,10 @@ use rarog_control::seams::Pending;
 use rarog_control::worker::{LogItem, OutputWatch};
 use rarog_dataflow::decode::Decoder;
 use rarog_lang::eval::text::write_json_string;
+use rarog_lang::plan::TABLE_MEMBER;
 use rarog_runtime::intake::{LiveIntake, ObservedChunk, ObservedRecords};
+use rarog_runtime::recording::table_lines;
+use rarog_runtime::wiring::tables::TableRoute;
 use serde_json::Value;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,18 +31,27 @@ struct Recorder {
     decoder: Arc<Decoder>,
     arrivals: Receiver<ObservedChunk>,
     at_hand: VecDeque<LogItem>,
+    /// The rows that tables had.
+    rows: Box<dyn Iterator<Item = String> + Send>,
 }
 
 /// Begins to record what comes in.
 pub fn record(intake: &LiveIntake) -> Box<dyn OutputWatch> {
-    Box::new(Recorder { decoder: intake.decoder().clone(), arrivals: intake.look_on(), at_hand: VecDeque::new() })
+    Box::new(Recorder {
+        decoder: intake.decoder().clone(),
+        arrivals: intake.look_on(),
+        at_hand: VecDeque::new(),
+        rows: Box::new(std::iter::empty()),
+    })
 }
 
 impl OutputWatch for Recorder {
     fn next(&mut self) -> Pending<'_, Option<LogItem>> {
         Box::pin(async {
             loop {
-                if let Some(seen) = self.at_hand.pop_front() {
+                if let Some(seen) =
+                    self.rows.next().map(|row| LogItem::Line(row.into())).or_else(|| self.at_hand.pop_front())
+                {
                     return Some(seen);
                 }
                 let ObservedChunk { missed, now, records } = self.arrivals.recv().await?;
@@ -54,6 +66,12 @@ impl OutputWatch for Recorder {
                         let line = |line: &str| if is_record(line) { line.to_owned() } else { comment(line) };
                         self.at_hand.extend(lines(&bytes, line));
                     }
+                    ObservedRecords::Rows(table, bytes) => {
+                        self.at_hand.extend(lines(&bytes, |row| row_line(row, &table, now, &self.decoder)))
+                    }
+                    ObservedRecords::Tables(tables) => {
+                        self.rows = Box::new(tables.into_iter().flat_map(|(name, rows)| table_lines(name, rows)))
+                    }
                     ObservedRecords::EvtLines(bytes) => self.at_hand.extend(lines(&bytes, str::to_owned)),
                 }
             }
@@ -67,6 +85,24 @@ fn lines(bytes: &[u8], line: impl Fn(&str) -> String) -> Vec<LogItem> {
     text.lines().filter(|line| !line.trim().is_empty()).map(|text| LogItem::Line(line(text).into())).collect()
 }
 
+/// What stands in front of an object that came then: its time, unless it tells one.
+fn arrival(object: Option<&serde_json::Map<String, Value>>, now: i64, decoder: &Decoder) -> String {
+    let fields = object.and_then(|object| object.get("data")).and_then(Value::as_object);
+    let is_time = |value: &Value| decoder.heeds_time(&value.to_string());
+    let tells_time = |of: &serde_json::Map<String, Value>| TIMES.iter().any(|name| of.get(*name).is_some_and(is_time));
+    match object.into_iter().chain(fields).any(tells_time) {
+        true => String::new(),
+        false => format!("@{} ", now / 1_000_000),
+    }
+}
+
+/// The line of a row that was fetched for a table.
+fn row_line(row: &str, TableRoute { name, event, .. }: &TableRoute, now: i64, decoder: &Decoder) -> String {
+    let Ok(Value::Object(object)) = serde_json::from_str(row) else { return comment(row) };
+    let (arrival, separator) = (arrival(Some(&object), now, decoder), if object.is_empty() { "" } else { "," });
+    format!("{arrival}{{\"event_type\":\"{event}\",\"{TABLE_MEMBER}\":\"{name}\"{separator}{}", &row.trim()[1..])
+}
+
 /// The line of a message.
 fn line(message: &Message, now: i64, decoder: &Decoder) -> String {
     let Message { topic, payload, retain, .. } = message;
@@ -74,13 +110,7 @@ fn line(message: &Message, now: i64, decoder: &Decoder) -> String {
         Ok(Value::Object(object)) => Some(object),
         _ => None,
     };
-    let fields = object.as_ref().and_then(|object| object.get("data")).and_then(Value::as_object);
-    let is_time = |value: &Value| decoder.heeds_time(&value.to_string());
-    let tells_time = |of: &serde_json::Map<String, Value>| TIMES.iter().any(|name| of.get(*name).is_some_and(is_time));
-    let mut line = match object.iter().chain(fields).any(tells_time) {
-        true => String::new(),
-        false => format!("@{} ", now / 1_000_000),
-    };
+    let mut line = arrival(object.as_ref(), now, decoder);
     line += "{\"@topic\":";
     write_json_string(&mut line, topic);
     line += if *retain { ",\"@retained\":true" } else { "" };

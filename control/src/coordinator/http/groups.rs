@@ -302,6 +302,9 @@ async fn compile(
                 )));
             }
             Ok(program) => {
+                if let Some(why) = program.plan.why_tables_need_one_replica().filter(|_| pipeline.replicas > 1) {
+                    return Err(ApiError::invalid(format!("pipeline {}: {why}", pipeline.name)));
+                }
                 let connectors = program.connectors.keys().cloned().collect();
                 facts.insert(pipeline.name.clone(), ProgramFacts { stateful: program.stateful, connectors });
             }

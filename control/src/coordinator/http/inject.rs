@@ -1,7 +1,8 @@
 //! Events that are put in from outside, handed on to the worker whose pipeline they are for.
 //!
 //! Routes decide which pipeline that is: the first one that takes the event's type, else the group's first pipeline. Among replicas
-//! it is the one to which the value of the key belongs, or each in its turn.
+//! it is the one to which the value of the key belongs, or each in its turn. A row of a table goes to every replica of
+//! every pipeline that has the table.
 
 use super::views::{PipelineStatus, PlacementView, newest, placement};
 use super::worker_call::WorkerCall;
@@ -16,6 +17,8 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// An event.
 #[derive(Debug, Serialize, Deserialize)]
@@ -33,16 +36,59 @@ pub(super) async fn inject(
 ) -> Result<Response, ApiError> {
     let reading = rest.read().await;
     let (_, group) = groups::find(&reading.state, &id)?;
-    let target = target(&rest, group, &reading.state, &event)?;
-    let path = format!("/api/v1/pipelines/{}/events", target.pipeline_id);
+    let (target, others) = EventRouter::new(&rest, group, &reading.state).targets(&event)?;
+    let path = |of: &PlacementView| format!("/api/v1/pipelines/{}/events", of.pipeline_id);
     let body = serde_json::to_vec(&event).expect("names and JSON values can be written");
-    let response = WorkerCall::post(&path, &headers, body).ask(&rest, &reading.state, &target.worker_id).await?;
+    for other in &others {
+        WorkerCall::post(&path(other), &headers, body.clone()).ask(&rest, &reading.state, &other.worker_id).await?;
+    }
+    let response =
+        WorkerCall::post(&path(&target), &headers, body).ask(&rest, &reading.state, &target.worker_id).await?;
     let body = json!({"routed_to": target.pipeline_name, "worker_id": target.worker_id, "worker_response": response});
     Ok(answer(StatusCode::OK, body))
 }
 
-/// The pipeline for an event, which is to run.
-pub(super) fn target(
+/// Finds the pipelines of a group for events.
+pub(super) struct EventRouter<'a> {
+    rest: &'a RestContext,
+    group: &'a PipelineGroup,
+    state: &'a ClusterState,
+    /// By event type, the pipelines that read it, and whether each does so for tables alone.
+    readers: BTreeMap<Arc<str>, Vec<(&'a str, bool)>>,
+}
+
+impl<'a> EventRouter<'a> {
+    pub(super) fn new(rest: &'a RestContext, group: &'a PipelineGroup, state: &'a ClusterState) -> Self {
+        let mut readers: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for spec in &group.spec.pipelines {
+            let Ok(program) = rest.compiler.compile(&spec.source, &state.connectors) else { continue };
+            for input in &program.plan.inputs {
+                readers.entry(input.event.clone()).or_default().push((&*spec.name, input.tables_only));
+            }
+        }
+        EventRouter { rest, group, state, readers }
+    }
+
+    /// The pipeline that answers for an event, and those that get it, too. All are to run.
+    pub(super) fn targets(&self, event: &InjectedEvent) -> Result<(PlacementView, Vec<PlacementView>), ApiError> {
+        let readers = self.readers.get(event.event_type.as_str()).map_or(&[][..], Vec::as_slice);
+        let replicas =
+            readers.iter().filter(|(_, is_row)| *is_row).flat_map(|(name, _)| taking(self.group, self.state, name));
+        let placed = replicas.map(|(key, of)| running(placement(key, of, self.state, self.rest.clock.now_ms())));
+        let mut of_tables = placed.collect::<Result<Vec<_>, _>>()?;
+        let is_for_streams =
+            routed(&self.group.spec, &event.event_type).is_some_and(|spec| readers.contains(&(&spec.name, false)));
+        let first = if is_for_streams || of_tables.is_empty() {
+            target(self.rest, self.group, self.state, event)?
+        } else {
+            of_tables.remove(0)
+        };
+        Ok((first, of_tables))
+    }
+}
+
+/// The pipeline that routes choose for an event.
+fn target(
     rest: &RestContext,
     group: &PipelineGroup,
     state: &ClusterState,
@@ -57,7 +103,11 @@ pub(super) fn target(
     });
     let wanted = replicas.iter().find(|(key, _)| key.replica == replica);
     let placement = wanted.map(|(key, pipeline)| placement(key, pipeline, state, rest.clock.now_ms()));
-    let placement = placement.ok_or_else(|| ApiError::routing(format!("pipeline {} has no replicas", spec.name)))?;
+    running(placement.ok_or_else(|| ApiError::routing(format!("pipeline {} has no replicas", spec.name)))?)
+}
+
+/// The same, if it takes events.
+fn running(placement: PlacementView) -> Result<PlacementView, ApiError> {
     if matches!(placement.status, PipelineStatus::Running | PipelineStatus::Moving) {
         return Ok(placement);
     }
@@ -68,7 +118,7 @@ pub(super) fn target(
 }
 
 /// The replicas of a pipeline that take records: the newest ones, unless these wait for others to end.
-fn taking<'s>(
+pub(super) fn taking<'s>(
     group: &'s PipelineGroup,
     state: &'s ClusterState,
     name: &str,

@@ -4,7 +4,7 @@
 //! not waited for: injected events have the time at which they come in. A line that is no event, and events that a worker did not
 //! take, are counted and do not hold the others back.
 
-use super::inject::{InjectedEvent, target};
+use super::inject::{EventRouter, InjectedEvent};
 use super::views::PlacementView;
 use super::worker_call::WorkerCall;
 use super::{RestContext, RestState, answer, groups};
@@ -55,6 +55,8 @@ impl BatchResult {
 struct PipelineShare {
     placement: PlacementView,
     events: Vec<String>,
+    /// For each: is it a row that is counted as sent with another pipeline?
+    is_copy: Vec<bool>,
 }
 
 pub(super) async fn inject(
@@ -70,7 +72,9 @@ pub(super) async fn inject(
     let shares = share_out(&rest, group, &reading.state, &batch.events_text, &mut result).await?;
     let mut last_failure = None;
     for share in shares.into_values() {
+        let mut is_copy = share.is_copy.iter();
         for call in calls(&share.events) {
+            let copies = is_copy.by_ref().take(call.len()).filter(|is_copy| **is_copy).count();
             let path = format!("/api/v1/pipelines/{}/events-batch", share.placement.pipeline_id);
             let body = format!("{{\"events\":[{}]}}", call.join(","));
             let asked =
@@ -78,7 +82,7 @@ pub(super) async fn inject(
             match asked {
                 Ok(mut said) => {
                     let accepted = said["accepted"].as_u64().map_or(call.len(), |count| count as usize).min(call.len());
-                    result.sent += accepted;
+                    result.sent += accepted.saturating_sub(copies);
                     if accepted < call.len() {
                         let (count, name) = (call.len() - accepted, &share.placement.pipeline_name);
                         result.fail(count, format!("pipeline {name} did not take {count} events"));
@@ -116,7 +120,7 @@ async fn share_out(
     result: &mut BatchResult,
 ) -> Result<BTreeMap<String, PipelineShare>, ApiError> {
     let mut shares: BTreeMap<String, PipelineShare> = BTreeMap::new();
-    let mut count = 0;
+    let (router, mut count) = (EventRouter::new(rest, group, state), 0);
     for (at, line) in text.lines().enumerate() {
         if at % LINES_AT_ONCE == LINES_AT_ONCE - 1 {
             tokio::task::yield_now().await;
@@ -133,11 +137,18 @@ async fn share_out(
         if count > BATCH_EVENTS {
             return Err(ApiError::too_large("the batch", BATCH_EVENTS, "events"));
         }
-        match target(rest, group, state, &event) {
-            Ok(placement) => {
-                let name = placement.pipeline_name.clone();
-                let share = shares.entry(name).or_insert_with(|| PipelineShare { placement, events: vec![] });
-                share.events.push(serde_json::to_string(&event).expect("names and JSON values can be written"));
+        match router.targets(&event) {
+            Ok((first, others)) => {
+                for (nth, placement) in [first].into_iter().chain(others).enumerate() {
+                    let name = placement.pipeline_name.clone();
+                    let share = shares.entry(name).or_insert_with(|| PipelineShare {
+                        placement,
+                        events: vec![],
+                        is_copy: vec![],
+                    });
+                    share.is_copy.push(nth > 0);
+                    share.events.push(serde_json::to_string(&event).expect("names and JSON values can be written"));
+                }
             }
             Err(error) => result.fail(1, format!("line {}: {error}", at + 1)),
         }

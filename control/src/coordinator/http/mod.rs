@@ -26,6 +26,7 @@ mod routes;
 mod settings;
 mod states;
 mod summary;
+mod tables;
 mod topology;
 mod views;
 mod worker_call;

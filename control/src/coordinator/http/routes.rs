@@ -4,7 +4,7 @@
 
 use super::RestContext;
 use super::{connectors, flows, groups, health, inject, inject_batch, letters, logs, metrics, migrations, programs};
-use super::{raft, rescale, states, summary, topology, workers};
+use super::{raft, rescale, states, summary, tables, topology, workers};
 use crate::api::auth::Access::Open;
 use crate::api::auth::Role::{Admin, Operator, Viewer};
 use crate::api::{ApiRoute, CLUSTER_BASE, ResponseBody, below, delete, get, not_offered, post, put};
@@ -25,6 +25,7 @@ pub fn routes() -> Routes {
         others(),
     ];
     let mut routes = below(CLUSTER_BASE, cluster.into_iter().flatten().collect());
+    routes.extend(of_tables());
     routes.extend(probes());
     routes.extend(OTHERS.map(not_offered));
     routes
@@ -38,6 +39,20 @@ fn probes() -> Routes {
         get("/health/ready", Open, health::ready).says("Can it serve writes?").gives(200, "Probe").fails(&[503]),
         get("/ready", Open, health::ready).says("Can it serve writes?").gives(200, "Probe").fails(&[503]),
         get("/metrics", Open, metrics::exposition).says("Metrics for Prometheus").answers(200, ResponseBody::Metrics),
+    ]
+}
+
+fn of_tables() -> Routes {
+    vec![
+        get("/api/v1/groups/{group}/tables", Viewer, tables::list)
+            .says("The tables and views of a group")
+            .gives(200, "Tables")
+            .fails(&[404]),
+        get("/api/v1/groups/{group}/tables/{name}", Viewer, tables::rows)
+            .says("Rows of a table or view, as they are at one moment")
+            .asks("RowQuery")
+            .gives(200, "Rows")
+            .fails(&[404, 409, 502]),
     ]
 }
 

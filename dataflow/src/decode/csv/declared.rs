@@ -3,7 +3,8 @@
 //! Spreadsheets have `Event Type` where a program says `event_type`, and only the program knows that `1.50` is a text.
 
 use super::{CellContent, CsvLayout};
-use crate::decode::tables::{InputField, InputTables, TIME_NAMES};
+use crate::decode::tables::{InputField, InputTable, InputTables, TIME_NAMES};
+use rarog_lang::plan::{CHANGE_MEMBER, TABLE_MEMBER};
 use rarog_lang::value::Type;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,12 +46,10 @@ impl CsvLayout {
         self
     }
 
-    /// The fields that the only event of a plan has to give and no column has, in words.
-    pub(in crate::decode) fn missing(&self, tables: &InputTables) -> Option<String> {
-        let mut read = tables.inputs.iter().filter(|input| input.read);
-        let (Some(input), None) = (read.next(), read.next()) else { return None };
+    /// The fields that an event has to give and no column has, in words.
+    pub(in crate::decode) fn missing(&self, input: &InputTable) -> Option<String> {
         let has = |field: &InputField| self.columns.iter().any(|column| column.name == field.name);
-        let missing = input.fields.iter().filter(|field| field.column.is_some() && !has(field));
+        let missing = input.fields.iter().filter(|field| field.column.is_some() && is_field(field) && !has(field));
         let missing: Vec<&str> = missing.map(|field| &*field.name).collect();
         let there: Vec<&str> = self.columns.iter().map(|column| &*column.name).collect();
         let (event, missing, there) = (&input.event, missing.join(", "), there.join(", "));
@@ -58,10 +57,15 @@ impl CsvLayout {
     }
 }
 
+/// Is it a field, and not what an event says to tables?
+fn is_field(field: &&InputField) -> bool {
+    ![TABLE_MEMBER, CHANGE_MEMBER].contains(&&*field.name)
+}
+
 /// What each field holds; `Any` where two events differ.
 fn fields(tables: &InputTables) -> BTreeMap<Arc<str>, CellContent> {
     let mut fields: BTreeMap<Arc<str>, CellContent> = TYPES.map(|name| (name.into(), CellContent::Text)).into();
-    for field in tables.inputs.iter().flat_map(|input| &input.fields) {
+    for field in tables.inputs.iter().flat_map(|input| &input.fields).filter(is_field) {
         let content = match field.ty {
             Type::Int => CellContent::Integer,
             Type::Float => CellContent::Number,

@@ -56,7 +56,7 @@ pub fn key_times(plan: &Plan, inputs: &[Option<Rows>]) -> Option<Arc<Vec<Vec<Key
 /// What is kept for a key.
 struct KeyOperator {
     /// `None`: it holds nothing.
-    operator: Option<Box<dyn Operator>>,
+    operator: Option<Box<dyn Operator + Send>>,
     /// The watermark that it was told last.
     watermark: i64,
     /// The source and the time passed there at which the key is looked at again.
@@ -108,7 +108,7 @@ pub struct PerKey {
     /// By source: when a silent key is looked at again.
     alarms: Vec<BinaryHeap<Reverse<(i64, u64)>>>,
     /// Operators that hold nothing, for the next keys that need one.
-    spare: Vec<Box<dyn Operator>>,
+    spare: Vec<Box<dyn Operator + Send>>,
     /// Version of the state of a key's operator.
     version: Option<u32>,
     /// Must all keys be looked at?

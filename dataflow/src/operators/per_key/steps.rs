@@ -31,7 +31,7 @@ pub struct KeySteps<'c> {
     of: KeyStep<'c>,
     out_of_order: i64,
     of_key: &'c mut KeyOperator,
-    spare: &'c mut Vec<Box<dyn Operator>>,
+    spare: &'c mut Vec<Box<dyn Operator + Send>>,
     /// Where its clock is.
     pub here: KeyAt,
     /// What its operator has given.
@@ -50,7 +50,7 @@ impl<'c> KeySteps<'c> {
     pub fn new(
         of: KeyStep<'c>,
         out_of_order: i64,
-        (of_key, spare): (&'c mut KeyOperator, &'c mut Vec<Box<dyn Operator>>),
+        (of_key, spare): (&'c mut KeyOperator, &'c mut Vec<Box<dyn Operator + Send>>),
         here: KeyAt,
     ) -> KeySteps<'c> {
         let (results, watermarks, records) = (Vec::new(), Vec::new(), Vec::new());
@@ -107,7 +107,7 @@ impl<'c> KeySteps<'c> {
         }
         self.apply(rows.until(u32::MAX, self.of.ports));
         self.follow(self.of.passage.last);
-        let holds_nothing = |operator: &mut Box<dyn Operator>| operator.due().is_none() && operator.open() == 0;
+        let holds_nothing = |operator: &mut Box<dyn Operator + Send>| operator.due().is_none() && operator.open() == 0;
         if let Some(idle) = self.of_key.operator.take_if(holds_nothing).filter(|_| self.spare.len() < MOST_SPARE) {
             self.spare.push(idle);
         }

@@ -79,7 +79,7 @@ impl<'a> Collection<'a, '_> {
                 }
             }
             Item::Stream(stream) => {
-                self.is_named(&stream.name, "stream", NameKind::Stream);
+                self.is_named(&stream.name, stream.kind.word(), NameKind::Stream);
             }
             Item::Pattern(pattern) => {
                 self.is_named(&pattern.name, "pattern", NameKind::Pattern);

@@ -57,6 +57,8 @@ pub(super) struct AggregateScope<'s> {
     pub calls: Vec<AggregateCall>,
     /// Is there a window?
     pub windowed: bool,
+    /// Are the records rows of a view?
+    pub is_view: bool,
     /// Is the argument of an aggregate function being read?
     inside: bool,
 }
@@ -69,7 +71,14 @@ impl<'s> AggregateScope<'s> {
         keys: &'s [(Key, Type)],
         windowed: bool,
     ) -> AggregateScope<'s> {
-        AggregateScope { records: RecordScope { graph, record }, keys, calls: Vec::new(), windowed, inside: false }
+        AggregateScope {
+            records: RecordScope { graph, record },
+            keys,
+            calls: Vec::new(),
+            windowed,
+            is_view: false,
+            inside: false,
+        }
     }
 
     fn key(&self, matches: impl Fn(&Key) -> bool) -> Option<TypedExpr> {
@@ -85,8 +94,11 @@ impl<'s> AggregateScope<'s> {
             return Resolution::Value(key);
         }
         let message = format!("{} is used outside an aggregate function", name.name);
-        let help =
-            format!("say which of the values: last({0}), max({0}), …; or make it a key: .partition_by({0})", name.name);
+        let (function, operator) = if self.is_view { ("min", "group_by") } else { ("last", "partition_by") };
+        let help = format!(
+            "say which of the values: {function}({0}), max({0}), …; or make it a key: .{operator}({0})",
+            name.name
+        );
         expressions.report(Diagnostic::new("E0504", name.span, message).help(help));
         Resolution::Refused
     }
@@ -106,7 +118,13 @@ impl<'s> AggregateScope<'s> {
         if !bind(called, name, args, expressions) {
             return Resolution::Refused;
         }
-        if called.function.properties().needs_window && !self.windowed {
+        if self.is_view && matches!(called.function, AggregateFn::First | AggregateFn::Last | AggregateFn::Ema(_)) {
+            let problem =
+                Diagnostic::new("E0704", name.span, format!("{} needs an order, and rows have none", name.name));
+            expressions.report(problem.help("use min, max or avg"));
+            return Resolution::Refused;
+        }
+        if called.function.properties().needs_window && !self.windowed && !self.is_view {
             let problem = Diagnostic::new("E0505", name.span, format!("{} needs a window", name.name));
             expressions.report(problem.help("it keeps every value; put .window(…) before .aggregate"));
             return Resolution::Refused;
@@ -218,7 +236,7 @@ impl Scope for AggregateScope<'_> {
         if let Some(bound) = window_bound(&name.name).filter(|_| self.windowed) {
             return Resolution::Value(bound);
         }
-        if &*name.name == "_partition" {
+        if &*name.name == "_partition" && !self.is_view {
             return Resolution::Value(TypedExpr { expr: Expr::Partition, ty: Type::Str });
         }
         let found = self.records.name(name, expressions);

@@ -5,6 +5,7 @@ use super::key_clocks::KeyClause;
 use super::match_shape::{MatchKind, REVISION};
 use super::record::{RecordScope, StreamRecord};
 use super::shape::RecordShape;
+use super::table::KnownTables;
 use crate::ast::{Arg, AstExpr, AstOp, ExprKind, Ident, StreamDecl};
 use crate::check::expression::{BoundArgs, Expressions, Parameters};
 use crate::check::scope::TypedExpr;
@@ -58,6 +59,7 @@ pub(super) struct PartitionClause {
 pub(super) struct Chain<'c, 'a> {
     pub expressions: &'c mut Expressions<'a>,
     pub graph: &'c mut Graph,
+    pub tables: &'c KnownTables,
     pub stream: StreamId,
     pub ast: &'c StreamDecl,
     pub record: StreamRecord,
@@ -100,12 +102,11 @@ pub(super) struct Chain<'c, 'a> {
 }
 
 /// Operators of other systems that are known and refused.
-const UNSUPPORTED: [&str; 14] = [
+const UNSUPPORTED: [&str; 13] = [
     "fork",
     "forecast",
     "trend_aggregate",
     "score",
-    "enrich",
     "map",
     "tap",
     "collect",
@@ -117,7 +118,7 @@ const UNSUPPORTED: [&str; 14] = [
     "subsets",
 ];
 
-const OPERATORS: [&str; 23] = [
+const OPERATORS: [&str; 25] = [
     "from",
     "to",
     "where",
@@ -141,6 +142,19 @@ const OPERATORS: [&str; 23] = [
     "within",
     "on",
     "pattern",
+    "lookup",
+    "enrich",
+];
+
+/// Operators that have their place elsewhere, and what that looks like.
+const OF_TABLES: [(&str, &str); 7] = [
+    ("key", "table T = MyEvent .key(id)"),
+    ("delete_when", "table T = MyEvent .key(id) .delete_when(gone)"),
+    ("ttl", "table T = MyEvent .key(id) .ttl(1d)"),
+    ("history", "table T = MyEvent .key(id) .history(1h)"),
+    ("group_by", "view V = MyTable .group_by(site) .aggregate(n: count()); a stream has .partition_by"),
+    ("changes", "stream S = MyTable.changes()"),
+    ("every", "stream S = MyTable.every(1s)"),
 ];
 
 /// Operators that act on sequences only.
@@ -162,13 +176,15 @@ pub(super) const OF_SEQUENCES: [&str; 11] = [
 const MATCH_BOUNDS: [&str; 3] = ["match_start", "match_end", "match_duration_ms"];
 
 /// Operators that may be given once.
-const ONCE: [&str; 6] = ["context", "watermark", "allowed_lateness", "within", "max_runs", "after_match"];
+const ONCE: [&str; 10] =
+    ["key", "ttl", "history", "every", "context", "watermark", "allowed_lateness", "within", "max_runs", "after_match"];
 
 impl<'c, 'a> Chain<'c, 'a> {
     /// A chain that begins with these records.
     pub fn new(
         expressions: &'c mut Expressions<'a>,
         graph: &'c mut Graph,
+        tables: &'c KnownTables,
         stream: StreamId,
         ast: &'c StreamDecl,
         record: StreamRecord,
@@ -177,6 +193,7 @@ impl<'c, 'a> Chain<'c, 'a> {
         Chain {
             expressions,
             graph,
+            tables,
             stream,
             ast,
             record,
@@ -196,7 +213,7 @@ impl<'c, 'a> Chain<'c, 'a> {
             processed: false,
             clock,
             joined: false,
-            vague: is_vague(ast),
+            vague: is_vague(&ast.ops[super::changes::head(ast, tables).len()..]),
             late: None,
             of_late: None,
             corrects: ast.ops.iter().any(|op| matches!(op, AstOp::Call(name, _) if &*name.name == "allowed_lateness")),
@@ -216,7 +233,7 @@ impl<'c, 'a> Chain<'c, 'a> {
         });
         let last_arrow = self.ast.ops.iter().rposition(|op| matches!(op, AstOp::Then(..)));
         let keys = if sequence { super::partition::own_partition(self.ast) } else { Vec::new() };
-        for (index, op) in self.ast.ops.iter().enumerate() {
+        for (index, op) in self.ast.ops.iter().enumerate().skip(super::changes::head(self.ast, self.tables).len()) {
             self.at = index;
             if sequence && self.belongs_to_sequence(index, last_arrow, &keys) {
                 let limits_step = matches!(op, AstOp::Call(name, _) if &*name.name == "within")
@@ -331,7 +348,7 @@ impl<'c, 'a> Chain<'c, 'a> {
     }
 
     /// E0404 for what may be given once.
-    fn once(&mut self, op: &AstOp) {
+    pub(super) fn once(&mut self, op: &AstOp) {
         if let AstOp::Call(word, _) = op
             && ONCE.contains(&&*word.name)
             && !self.given.insert(word.name.clone())
@@ -358,6 +375,11 @@ impl<'c, 'a> Chain<'c, 'a> {
     }
 
     fn operator(&mut self, word: &Ident, args: &[Arg]) {
+        if let Some((name, example)) = OF_TABLES.iter().find(|(name, _)| **name == *word.name) {
+            let problem = Diagnostic::new("E0404", word.span, format!(".{name} is not allowed here"));
+            self.expressions.report(problem.help(format!("it stands like this: {example}")));
+            return self.forget();
+        }
         match &*word.name {
             "where" | "filter" => self.filter(word, args),
             "having" => self.having(word, args),
@@ -380,6 +402,8 @@ impl<'c, 'a> Chain<'c, 'a> {
             "allowed_lateness" => self.allow_lateness(word, args),
             "context" => self.context(word, args),
             "on" => self.on(word, args),
+            "lookup" => self.lookup(word, args),
+            "enrich" => self.enrich(word, args),
             "pattern" => self.condition_on_window(word, args),
             name if OF_SEQUENCES.contains(&name) => self.sequence_only(word),
             name if UNSUPPORTED.contains(&name) => {
@@ -474,8 +498,8 @@ impl<'c, 'a> Chain<'c, 'a> {
 }
 
 /// Has the stream an operator that is not understood? Then nothing may be said about what it lacks.
-pub(super) fn is_vague(ast: &StreamDecl) -> bool {
-    ast.ops.iter().any(|op| matches!(op, AstOp::Call(name, _) if !is_known(&name.name)))
+pub(super) fn is_vague(ops: &[AstOp]) -> bool {
+    ops.iter().any(|op| matches!(op, AstOp::Call(name, _) if !is_known(&name.name)))
 }
 
 /// Is it an operator of this language?

@@ -63,7 +63,7 @@ impl Chain<'_, '_> {
         connector.map(|connector| (connector, params))
     }
 
-    fn connector_name(&mut self, word: &Ident, arg: &Arg) -> Option<u32> {
+    pub(super) fn connector_name(&mut self, word: &Ident, arg: &Arg) -> Option<u32> {
         let ExprKind::Name(name) = &arg.value.kind else {
             let (what, help) = ("the name of a connector", "declare it: connector C = mqtt(host: \"localhost\")");
             self.expressions.misfit(&word.name, what, help, arg.value.span);
@@ -116,6 +116,7 @@ impl Chain<'_, '_> {
                     _ => None,
                 })
             }
+            span @ ("load" | "refresh") => self.expressions.positive_duration(span, &arg.value).map(Value::Duration),
             "fields" => {
                 let (what, help) = ("an array of names", "for example `[\"temperature\", \"humidity\"]`");
                 self.expressions.asked("fields", &arg.value, what, help, |value| match value {

@@ -3,10 +3,12 @@
 use super::chain::Chain;
 use super::subscriptions::all_from;
 use super::time_notation::has_field;
-use crate::ast::{Arg, Ident};
+use crate::ast::{Arg, ChainKind, Ident};
 use crate::check::suggestion::did_you_mean;
 use crate::diagnostic::Diagnostic;
-use crate::plan::{Connector, Expr, MessageForm, MessageFormat, MessageProperty, Op, Subscription, UntypedMessage};
+use crate::plan::{
+    Connector, Expr, MessageForm, MessageFormat, MessageProperty, Op, Subscription, TableSubscription, UntypedMessage,
+};
 use crate::topic::TopicPattern;
 use crate::value::Value;
 use std::sync::Arc;
@@ -25,6 +27,12 @@ const FROM: [&str; 12] = [
     "each",
     "retained",
 ];
+/// What a `.from` takes beside these in a table.
+const OF_TABLES: [&str; 4] = ["load", "refresh", "query", "table"];
+
+/// Lookups wait so long for a table if nothing is said, ns.
+const LOAD_NS: i64 = 10_000_000_000;
+
 /// Formats of messages.
 const FORMATS: [&str; 4] = ["json", "text", "csv", "hex"];
 
@@ -37,7 +45,14 @@ impl Chain<'_, '_> {
             self.expressions.report(problem.help("it stands on an event type: stream S = MyEvent .from(C, …)"));
             return;
         };
-        let Some((connector, mut params)) = self.end_of(word, &FROM, args) else { return };
+        let is_table = self.ast.kind == ChainKind::Table;
+        let known = [&FROM[..], if is_table { &OF_TABLES } else { &[] }].concat();
+        let Some((connector, mut params)) = self.end_of(word, &known, args) else { return };
+        let table = is_table.then(|| TableSubscription {
+            table: self.ast.name.name.clone(),
+            load: taken_duration(&mut params, "load").unwrap_or(LOAD_NS),
+            refresh: taken_duration(&mut params, "refresh"),
+        });
         let time_field = taken_text(&mut params, "timestamp");
         if let Some(field) = &time_field {
             self.known_time_field(&event, field, args);
@@ -48,6 +63,7 @@ impl Chain<'_, '_> {
         let (topic, has_wildcards) = self.topic(connector, &mut params, word, args);
         let untyped = match &topic {
             _ if !has_wildcards => UntypedMessage::OnlyEvent,
+            _ if is_table => UntypedMessage::OwnEvent,
             Some(topic) if !topic.is_wildcard() => UntypedMessage::OwnEvent,
             Some(_) | None => UntypedMessage::LastPart,
         };
@@ -62,6 +78,7 @@ impl Chain<'_, '_> {
             untyped,
             without_retained,
             form,
+            table,
         });
         self.keep_subscribed(word);
     }
@@ -197,6 +214,13 @@ fn taken(params: &mut Params, name: &str) -> Option<Value> {
 fn taken_text(params: &mut Params, name: &str) -> Option<Arc<str>> {
     match taken(params, name) {
         Some(Value::Str(text)) => Some(text),
+        _ => None,
+    }
+}
+
+fn taken_duration(params: &mut Params, name: &str) -> Option<i64> {
+    match taken(params, name) {
+        Some(Value::Duration(ns)) => Some(ns),
         _ => None,
     }
 }

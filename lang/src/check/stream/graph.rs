@@ -4,11 +4,12 @@
 //! Merges ask their inputs for columns at the end, when all their readers are known.
 
 use super::composite::{Composite, CompositeId};
+use super::extension::{AddedField, Extension, ExtensionId};
 use super::shape::RecordShape;
 use crate::check::scope::TypedExpr;
 use crate::plan::{ColumnDef, Expr, Input, Layout, LayoutId, MessageProperty, Node, NodeId, Op, StreamId};
 use crate::span::Span;
-use crate::value::Type;
+use crate::value::{Type, Value};
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -21,6 +22,8 @@ pub(super) enum LayoutKind {
     Merge(NodeId),
     /// When they are read, from the parts of this match or row.
     Composite(CompositeId),
+    /// When they are read, from rows of tables, answers, and the records that get them.
+    Extended(ExtensionId),
     /// All at once.
     Closed,
 }
@@ -34,6 +37,9 @@ pub(super) struct Graph {
     /// Where each layout has the column of a name.
     pub(super) places: Vec<HashMap<Arc<str>, u32>>,
     pub(super) composites: Vec<Composite>,
+    pub(super) extensions: Vec<Extension>,
+    /// The fields that these add.
+    pub(super) added: Vec<(ExtensionId, AddedField)>,
     /// Bytes of names of fields that matches and rows have had as whole records.
     pub(super) named_bytes: usize,
     /// Did one of them have too many?
@@ -109,8 +115,10 @@ impl Graph {
     }
 
     /// The column in which something goes along under this name, where records may have a field of the same name.
-    pub fn hidden_column(&self, node: NodeId, name: &str) -> Option<u32> {
-        self.places[self.layout_of(node) as usize].get(hidden(name).as_str()).copied()
+    pub fn hidden_column(&mut self, node: NodeId, name: &str) -> Option<u32> {
+        let before = self.extensions_of(node).1?;
+        let column = *self.places[self.layout_of(before) as usize].get(hidden(name).as_str())?;
+        Some(self.lift(node, None, column))
     }
 
     /// The layout of a node's records.
@@ -190,6 +198,7 @@ impl Graph {
         match self.kinds[id] {
             LayoutKind::Closed => return None,
             LayoutKind::Composite(composite) => return self.composite_field(composite, name),
+            LayoutKind::Extended(_) => return self.extended_column(node, name, ty),
             LayoutKind::Open | LayoutKind::Merge(_) => {}
         }
         let property = property_of(name);
@@ -217,6 +226,14 @@ impl Graph {
         Some(TypedExpr { expr: Expr::Column(column), ty })
     }
 
+    /// A member of events that says something to tables, and is none of their fields.
+    pub fn table_member(&mut self, node: NodeId, name: &str) -> Expr {
+        let Some(column) = self.column(node, &name.into(), &Type::Any) else { return Expr::Const(Value::Null) };
+        let layout = self.layout_of(node) as usize;
+        self.layouts[layout].columns[column as usize].hidden = true;
+        Expr::Column(column)
+    }
+
     /// Notes that a member of a column of a node's records is read.
     pub fn reads_member(&mut self, node: NodeId, column: u32, member: &Arc<str>) {
         let layout = self.layout_of(node);
@@ -233,6 +250,7 @@ impl Graph {
         match self.kinds[layout as usize] {
             LayoutKind::Open => self.inputs.iter().any(|input| input.layout == layout),
             LayoutKind::Merge(merge) => self.nodes[merge as usize].inputs.iter().any(|input| self.came_in(*input)),
+            LayoutKind::Extended(_) => self.extensions_of(node).1.is_some_and(|before| self.came_in(before)),
             LayoutKind::Composite(_) | LayoutKind::Closed => false,
         }
     }
@@ -244,6 +262,10 @@ impl Graph {
         while let Some(node) = nodes.pop() {
             if let LayoutKind::Composite(composite) = self.kinds[self.layout_of(node) as usize] {
                 nodes.extend(self.need_composite(composite));
+                continue;
+            }
+            if let LayoutKind::Extended(extension) = self.kinds[self.layout_of(node) as usize] {
+                nodes.extend(self.need_extension(extension));
                 continue;
             }
             if !self.is_open(node) || std::mem::replace(&mut seen[node as usize], true) {
@@ -276,7 +298,9 @@ impl Graph {
                 Op::Merge(_) if closed(&draft.inputs) => self.need_whole(node),
                 // What fires in time is never late.
                 Op::Window { allowed_lateness: 0, .. } | Op::Join(_) | Op::Sequence(_) => {}
-                Op::Window { .. } => self.need_whole(node),
+                Op::Window { .. } | Op::Changes(_) => self.need_whole(node),
+                Op::Lookup(_) | Op::Enrich(_) if self.came_in(node) => nodes.push(draft.inputs[0]),
+                Op::Lookup(_) | Op::Enrich(_) => self.need_whole(node),
                 _ => nodes.extend(&draft.inputs),
             }
         }
@@ -284,6 +308,12 @@ impl Graph {
 
     /// Adds the late records of an event-time operator: they are what its inputs give.
     pub fn late(&mut self, operator: NodeId, of: StreamId, stream: StreamId, span: Span) -> NodeId {
+        for input in self.nodes[operator as usize].inputs.clone() {
+            // The chunk has them without what was added.
+            if !self.extensions_of(input).0.is_empty() {
+                self.need_whole(input);
+            }
+        }
         let layout = match self.nodes[operator as usize].inputs[..] {
             [input] => self.layout_of(input),
             _ => self.open(),
@@ -336,6 +366,7 @@ impl Graph {
                 _ => {}
             }
         }
+        self.finish_extensions();
     }
 
     /// Where a node that gives records has the columns of one that takes them on.

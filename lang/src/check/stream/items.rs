@@ -1,7 +1,7 @@
 //! Operators that make new records or keys: select, emit, process, partition_by.
 
 use super::chain::{Chain, ChainStage, PartitionClause, own_name};
-use super::graph::{column, hidden};
+use super::graph::{Graph, column, hidden};
 use super::record::RecordScope;
 use super::shape::RecordShape;
 use crate::ast::{Arg, ExprKind, Ident};
@@ -73,6 +73,17 @@ impl Chain<'_, '_> {
 
     /// Keys go along, hidden, to the window that takes them and to the aggregate that will show them.
     fn keep_keys(&mut self, columns: &mut Vec<ColumnDef>, exprs: &mut Vec<Expr>) {
+        self.each_needed_key(|_, key, ty| {
+            let place = u32::try_from(columns.len()).unwrap_or(u32::MAX);
+            // A hidden column has a name that no program can write.
+            let name = format!("{} {place}", key.name).into();
+            columns.push(ColumnDef { hidden: true, ..column(name, ty.clone()) });
+            exprs.push(std::mem::replace(&mut key.value, Expr::Column(place)));
+        });
+    }
+
+    /// The keys that operators behind this one need.
+    pub(super) fn each_needed_key(&mut self, mut take: impl FnMut(&mut Graph, &mut Key, &Type)) {
         let windowed = self.stage == ChainStage::Windowed;
         let compares_windows = windowed && self.corrects && self.follows("distinct");
         if !self.follows("window") && !self.follows("aggregate") && !compares_windows {
@@ -82,11 +93,7 @@ impl Chain<'_, '_> {
         let pending = self.partition.as_mut().filter(|partition| partition.behind_window == windowed);
         let pending = pending.map(|partition| &mut partition.keys);
         for (key, ty) in of_window.into_iter().chain(pending).flatten() {
-            let place = u32::try_from(columns.len()).unwrap_or(u32::MAX);
-            // A hidden column has a name that no program can write.
-            let name = format!("{} {place}", key.name).into();
-            columns.push(ColumnDef { hidden: true, ..column(name, ty.clone()) });
-            exprs.push(std::mem::replace(&mut key.value, Expr::Column(place)));
+            take(self.graph, key, ty);
         }
     }
 

@@ -103,7 +103,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     /// E0507, W0502
     fn ask_for_condition(&mut self, ast: &StreamDecl, word: Span, inputs: &[InputClause]) {
         let is = |op: &AstOp, name: &str| matches!(op, AstOp::Call(word, _) if &*word.name == name);
-        if super::chain::is_vague(ast) {
+        if super::chain::is_vague(&ast.ops) {
             return;
         }
         if !ast.ops.iter().any(|op| is(op, "on")) && inputs.iter().all(|input| input.on.is_empty()) {
@@ -119,7 +119,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
 
 impl Streams<'_, '_> {
     /// E0213 for an input that goes by a name that another one has already.
-    fn refuse_double_inputs(&mut self, inputs: &[InputClause]) {
+    pub(super) fn refuse_double_inputs(&mut self, inputs: &[InputClause]) {
         let mut seen: HashSet<&Arc<str>> = HashSet::new();
         for name in inputs.iter().map(|input| input.name.as_ref().or(input.alias.as_ref()).unwrap_or(&input.source)) {
             if !seen.insert(&name.name) {

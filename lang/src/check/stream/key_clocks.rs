@@ -13,7 +13,7 @@ use crate::diagnostic::Diagnostic;
 use crate::explain::IDLE_NS;
 use crate::plan::{
     self, Aggregate, Capture, Distribution, Element, Expr, InputId, Join, Key, KeyClock, KeyClockOperator, NodeId, Op,
-    Sequence, SequenceEvent, StreamId, join_key,
+    Sequence, SequenceEvent, StreamId, TimeDependence, join_key,
 };
 use crate::span::Span;
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,10 +65,12 @@ pub(super) fn key_clocks(
     for (id, node) in (0..).zip(&graph.nodes) {
         let own = keys.contains_key(&node.stream) && !matches!(node.op, Op::Input(_));
         let clauses_of_node: BTreeSet<StreamId> = match own {
+            _ if matches!(node.op, Op::Table(_)) => BTreeSet::new(),
             true => [node.stream].into(),
             false => node.inputs.iter().flat_map(|input| followed[*input as usize].clone()).collect(),
         };
         if node.op.goes_by_watermark()
+            && node.op.properties().time != TimeDependence::Versions
             && let Some(first) = clauses_of_node.first().map(|stream| &clauses[stream])
         {
             let wanted: Vec<&Origins> = clauses_of_node.iter().map(|stream| &keys[stream]).collect();
@@ -191,6 +193,8 @@ impl Graph {
             // Its first columns are those that it takes along.
             Op::Process { carried, .. } => same(carried.get(column as usize)),
             Op::Input(_) | Op::Timer { .. } | Op::Late { .. } => None,
+            Op::Table(_) | Op::View(_) | Op::Changes(_) => None,
+            Op::Lookup(_) | Op::Enrich(_) => Some(vec![(first, of.op.passed_column(column)?)]),
             Op::Filter(_)
             | Op::Retype(_)
             | Op::Window { .. }

@@ -8,10 +8,13 @@
 
 mod aggregate;
 mod chain;
+mod changes;
 mod composite;
 mod conjuncts;
 mod elements;
 mod ends;
+mod enrich;
+mod extension;
 mod from;
 mod graph;
 mod in_vain;
@@ -19,6 +22,7 @@ mod items;
 mod join;
 mod key_clocks;
 mod kleene;
+mod lookup;
 mod match_scope;
 mod match_shape;
 mod member_slots;
@@ -34,8 +38,10 @@ mod simple;
 mod sources;
 mod steps;
 mod subscriptions;
+mod table;
 mod template;
 mod time_notation;
+mod view;
 mod window_bounds;
 mod window_condition;
 mod windows;
@@ -43,7 +49,7 @@ mod windows;
 use super::declared::{Declarations, NameKind};
 use super::expression::Expressions;
 use super::suggestion::did_you_mean;
-use crate::ast::{AstOp, Item, StepTarget, StreamDecl, StreamSource};
+use crate::ast::{AstOp, ChainKind, Item, StepTarget, StreamDecl, StreamSource};
 use crate::diagnostic::Diagnostic;
 use crate::eval::written_time::TimeNotation;
 use crate::plan::{self, ClockTerm, NodeId, PLAN_VERSION, Plan};
@@ -56,6 +62,7 @@ use shape::RecordShape;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use subscriptions::SubscribedEvents;
+use table::KnownTables;
 
 /// What readers of a stream read.
 #[derive(Clone, Debug)]
@@ -85,6 +92,7 @@ struct Streams<'s, 'a> {
     expressions: Expressions<'a>,
     graph: Graph,
     known: HashMap<Arc<str>, StreamOutput>,
+    tables: KnownTables,
     /// Of the event types that are read, by their node.
     shapes: HashMap<NodeId, RecordShape>,
     undeclared: HashSet<Arc<str>>,
@@ -110,6 +118,7 @@ pub(super) fn check<'a>(mut expressions: Expressions<'a>) -> (Plan, super::probl
         expressions,
         graph: Graph::default(),
         known: HashMap::new(),
+        tables: table::declared(&asts, declared),
         shapes: HashMap::new(),
         undeclared: HashSet::new(),
         subscriptions: Vec::new(),
@@ -145,6 +154,11 @@ fn fresh(ast: &StreamDecl) -> plan::Stream {
     plan::Stream { name: ast.name.name.clone(), node: 0, clock: Vec::new(), used: false, span: ast.name.span }
 }
 
+/// A watermark that runs so much further behind, ns.
+fn delayed(clock: Vec<ClockTerm>, by: i64) -> Vec<ClockTerm> {
+    clock.into_iter().map(|term| ClockTerm { delay: term.delay.saturating_add(by), ..term }).collect()
+}
+
 fn id(index: usize) -> u32 {
     u32::try_from(index).expect("a program of limited size has fewer than 2^32 streams")
 }
@@ -175,7 +189,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         for circle in &order.circles {
             let names: Vec<&str> =
                 circle.iter().chain(circle.first()).map(|index| &*self.asts[*index].name.name).collect();
-            let message = format!("streams read in a circle: {}", names.join(" -> "));
+            let has_table = circle.iter().any(|index| self.asts[*index].kind != ChainKind::Stream);
+            let what = if has_table { "tables and streams" } else { "streams" };
+            let message = format!("{what} read in a circle: {}", names.join(" -> "));
             let problem = Diagnostic::new("E0203", self.asts[circle[0]].name.span, message);
             self.expressions.report(problem.help("let one of them read an event type instead"));
         }
@@ -202,10 +218,37 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let problem = Diagnostic::new("W0102", ty.span, "a stream's type is not checked");
             self.expressions.report(problem.help("leave it out"));
         }
+        match ast.kind {
+            ChainKind::Stream => self.chain(ast, stream),
+            ChainKind::Table => self.table(ast, stream),
+            ChainKind::View => self.view(ast, stream),
+        }
+    }
+
+    /// Notes the `.from` of a chain, and after how long its sources do not count.
+    fn subscribe(
+        &mut self,
+        ast: &StreamDecl,
+        subscriptions: Vec<plan::Subscription>,
+        idle: Option<i64>,
+        clock: &[ClockTerm],
+    ) {
+        if subscriptions.is_empty() {
+            // It is the sources behind the stream that fall silent.
+            self.idle.extend(idle.into_iter().flat_map(|idle| clock.iter().map(move |term| (term.input, idle))));
+        }
+        for of in subscriptions {
+            self.agree_on_times(ast, &of.event, &of.times);
+            self.subscriptions.push(plan::Subscription { idle, ..of });
+        }
+    }
+
+    fn chain(&mut self, ast: &'s StreamDecl, stream: plan::StreamId) {
+        let index = stream as usize;
         let (record, clock, event) = self.begin(ast, stream);
         let of_late = self.reads_late(ast);
         let source_names = record.names.clone();
-        let mut chain = Chain::new(&mut self.expressions, &mut self.graph, stream, ast, record, clock);
+        let mut chain = Chain::new(&mut self.expressions, &mut self.graph, &self.tables, stream, ast, record, clock);
         chain.is_split = event.as_ref().is_some_and(|event| self.subscribed.is_split(event));
         chain.event = event;
         chain.first_subscription = id(self.subscriptions.len());
@@ -233,14 +276,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         chain.walk();
         let Chain { record, out_of_order, idle, per, subscriptions, clock, has_output, late, vague, .. } = chain;
         self.key_clauses.extend(per.map(|per| (stream, per)));
-        if subscriptions.is_empty() {
-            // It is the sources behind the stream that fall silent.
-            self.idle.extend(idle.into_iter().flat_map(|idle| clock.iter().map(move |term| (term.input, idle))));
-        }
-        for of in subscriptions {
-            self.agree_on_times(ast, &of.event, &of.times);
-            self.subscriptions.push(plan::Subscription { idle, ..of });
-        }
+        self.subscribe(ast, subscriptions, idle, &clock);
         let mere_filters =
             record.replaced.is_empty() && !matches!(ast.source, StreamSource::Merge(..) | StreamSource::Timer(..));
         let mut names = vec![ast.name.name.clone()];
@@ -253,10 +289,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let is_event = |name: &Arc<str>| declared.named(name).is_none_or(|named| named == NameKind::Event);
             names.extend(source_names.into_iter().filter(|name| Some(name) != alias.as_ref() && is_event(name)));
         }
-        let clock: Vec<ClockTerm> = clock
-            .into_iter()
-            .map(|term| ClockTerm { delay: term.delay.saturating_add(out_of_order), ..term })
-            .collect();
+        let clock = delayed(clock, out_of_order);
         let stream = &mut self.streams[index];
         stream.node = record.node;
         stream.clock = clock.clone();
@@ -335,6 +368,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 event.fields.iter().cloned().chain(more.map(|part| (part.clone(), Type::Str))).collect()
             });
             input.subscribed_only = self.subscribed.is_subscribed_only(&input.event);
+            input.tables_only = self.subscribed.is_tables_only(&input.event);
             let own = |subscription: &&plan::Subscription| subscription.event == input.event;
             let named = self.subscriptions.iter().filter(own).find_map(|subscription| subscription.time_field.clone());
             let typed = || {
@@ -347,12 +381,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 self.subscriptions.iter().enumerate().filter(|(_, subscription)| subscription.event == input.event);
             input.subscriptions = places.map(|(place, _)| id(place)).collect();
         }
-        let mut read = self.graph.nodes.iter().filter_map(|node| match node.op {
-            plan::Op::Input(input) => Some(&self.graph.inputs[input as usize].event),
-            _ => None,
-        });
-        let untyped_event = read.next().filter(|_| read.next().is_none()).cloned();
+        let untyped_event = untyped_event(&self.graph);
         let key_clocks = key_clocks(&self.graph, &self.streams, &self.key_clauses, &mut self.expressions);
+        lookup::set_waits(&mut self.graph, &self.streams, &key_clocks);
         let checked = self.expressions.finish();
         let plan = Plan {
             version: PLAN_VERSION,
@@ -365,6 +396,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             functions: checked.functions,
             untyped_event,
             key_clocks,
+            ..Plan::default()
         };
         (plan, checked.problems)
     }
@@ -375,6 +407,19 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             StepTarget::Name(name) => self.expressions.declared().named(&name.name) == Some(NameKind::Pattern),
             StepTarget::Group(_) => false,
         }
+    }
+}
+
+/// The only event type that streams read; without streams that read any, the only one that tables do.
+fn untyped_event(graph: &Graph) -> Option<Arc<str>> {
+    let read = graph.nodes.iter().filter_map(|node| match node.op {
+        plan::Op::Input(input) => Some(&graph.inputs[input as usize]),
+        _ => None,
+    });
+    let (of_tables, of_streams): (Vec<_>, Vec<_>) = read.partition(|input| input.tables_only);
+    match (&of_streams[..], &of_tables[..]) {
+        ([only], _) | ([], [only]) => Some(only.event.clone()),
+        _ => None,
     }
 }
 

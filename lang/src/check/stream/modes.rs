@@ -133,7 +133,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     /// W0402: a Kleene step at the end that no within ends can only mean a match for each of its elements.
     fn end_with_each(&mut self, alternatives: &[Vec<DraftElement>], modes: &mut Modes, ast: &StreamDecl) -> bool {
         let is_said = modes.within.or(modes.each).or(modes.longest).or(modes.any).is_some();
-        if is_said || super::chain::is_vague(ast) {
+        if is_said || super::chain::is_vague(&ast.ops) {
             return false;
         }
         let mut last = alternatives.iter().filter_map(|list| Some((list.last()?, list.len() == 1)));
@@ -173,7 +173,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let optional = last.quantifier(list.len() == 1) == Some(Quantifier::Optional);
             let kleene = last.repeats(list.len() == 1) && modes.each.is_none();
             if modes.within.is_none()
-                && !super::chain::is_vague(ast)
+                && !super::chain::is_vague(&ast.ops)
                 && (trailing_absence || optional || kleene || modes.any.is_some())
             {
                 let problem = Diagnostic::new("E0402", last.span, "needs a within: nothing else ends it");
@@ -181,7 +181,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 open_ended = true;
             }
         }
-        if modes.within.is_none() && !open_ended && !super::chain::is_vague(ast) {
+        if modes.within.is_none() && !open_ended && !super::chain::is_vague(&ast.ops) {
             let problem = Diagnostic::new("W0401", ast.name.span, "sequence without within: runs wait for ever");
             self.expressions.report(problem.help("add .within(5m)"));
         }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 pub(super) struct StreamRecord {
     /// The node that gives them.
     pub node: NodeId,
-    /// Their fields.
+    /// Their fields; of matches and rows of joins those that were added to them.
     pub shape: RecordShape,
     /// Names that they go by: alias, source, event type.
     pub names: Vec<Arc<str>>,
@@ -65,8 +65,19 @@ impl StreamRecord {
 
     /// Their fields for those who read the stream: of matches and rows of joins `part_f`.
     pub fn into_shape(self) -> RecordShape {
-        self.matched.map_or(self.shape, |matched| matched.shape())
+        let Some(matched) = self.matched else { return self.shape };
+        let mut shape = matched.shape();
+        shape.fields.extend(self.shape.fields.iter().map(|(name, ty)| (name.clone(), ty.clone())));
+        shape
     }
+}
+
+/// Objects from here on are rows and keys that were added to the records.
+const ADDED: u32 = 3 << 30;
+
+/// The number of the added field that an object is, if it is one.
+fn added(object: Object) -> Option<u32> {
+    object.0.checked_sub(ADDED)
 }
 
 /// The scope of these records.
@@ -105,15 +116,32 @@ impl RecordScope<'_> {
             return expressions.refused();
         }
         let column = self.graph.item(matched.composite, typed.expr, &typed.ty);
+        let column = self.graph.lift(self.record.node, None, column);
         TypedExpr { expr: Expr::Column(column), ty: typed.ty }
     }
 
     /// What an object is called.
     pub fn name_of(&mut self, object: Object) -> Arc<str> {
+        if let Some(number) = added(object) {
+            return self.graph.added_field(number).name.clone();
+        }
         match self.matched() {
             Some(matched) => matched.name_of(object),
             None => self.record.names[object.0 as usize].clone(),
         }
+    }
+
+    /// E0213 for a bare name in a join of tables that may be a field of several.
+    fn is_ambiguous(&self, name: &Ident, expressions: &mut Expressions) -> bool {
+        let rows = self.graph.rows_with(self.record.node, &name.name);
+        if rows.len() > 1 {
+            let meant: Vec<String> =
+                rows.iter().map(|row| format!("{}.{}", self.graph.added_field(*row).name, name.name)).collect();
+            let problem =
+                Diagnostic::new("E0213", name.span, format!("{} may be a field of several tables", name.name));
+            expressions.report(problem.help(format!("say which: {}", meant.join(" or "))));
+        }
+        rows.len() > 1
     }
 
     fn field(&mut self, name: &Arc<str>) -> Option<TypedExpr> {
@@ -198,6 +226,15 @@ pub(super) fn window_bound(name: &str) -> Option<TypedExpr> {
 
 impl Scope for RecordScope<'_> {
     fn name(&mut self, name: &Ident, expressions: &mut Expressions) -> Resolution {
+        if let Some(number) = self.graph.find_added(self.record.node, &name.name) {
+            return match self.graph.added_field(number).members {
+                Some(_) => Resolution::Object(Object(ADDED + number)),
+                None => Resolution::Value(self.graph.added_value(self.record.node, number)),
+            };
+        }
+        if self.record.shape.fields.contains_key(&name.name) && self.is_ambiguous(name, expressions) {
+            return Resolution::Refused;
+        }
         let hidden = self.record.matched.as_ref().is_some_and(|matched| matched.find(&name.name).is_some());
         if let Some(bound) = self.match_bound(name, expressions).filter(|_| !hidden) {
             return Resolution::Value(bound);
@@ -235,11 +272,17 @@ impl Scope for RecordScope<'_> {
             let found = matched.open_field(name, expressions);
             return self.composed(found, name.span, expressions);
         }
+        if self.is_ambiguous(name, expressions) {
+            return Resolution::Refused;
+        }
         warn_of_absent(self.record, name, expressions);
         self.open(&name.name).map_or(Resolution::Unknown, Resolution::Value)
     }
 
     fn object(&mut self, object: Object, called: &AstExpr, expressions: &mut Expressions) -> TypedExpr {
+        if let Some(number) = added(object) {
+            return self.graph.added_value(self.record.node, number);
+        }
         if let Some(mut matched) = self.matched() {
             let typed = matched.object(object, called, expressions);
             return self.composed_value(typed, called.span, expressions);
@@ -261,6 +304,12 @@ impl Scope for RecordScope<'_> {
     }
 
     fn member(&mut self, object: Object, name: &Ident, expressions: &mut Expressions) -> Resolution {
+        if let Some(number) = added(object) {
+            return self
+                .graph
+                .added_member(self.record.node, number, &name.name)
+                .map_or(Resolution::Unknown, Resolution::Value);
+        }
         if let Some(mut matched) = self.matched() {
             let found = matched.member(object, name, expressions);
             return self.composed(found, name.span, expressions);
@@ -279,6 +328,9 @@ impl Scope for RecordScope<'_> {
     }
 
     fn index(&mut self, object: Object, index: &AstExpr, expressions: &mut Expressions) -> Resolution {
+        if added(object).is_some() {
+            return Resolution::Unknown;
+        }
         match self.matched() {
             Some(mut matched) => {
                 let found = matched.index(object, index, expressions);
@@ -325,7 +377,7 @@ impl Scope for RecordScope<'_> {
 
     fn names(&self) -> Vec<Arc<str>> {
         if let Some(matched) = &self.record.matched {
-            return matched.names().collect();
+            return matched.names().chain(self.record.shape.fields.keys().cloned()).collect();
         }
         let bounds = ["window_start", "window_end"].into_iter().filter(|_| self.record.windowed).map(Arc::from);
         self.record.shape.fields.keys().chain(&self.record.names).cloned().chain(bounds).collect()

@@ -1,6 +1,6 @@
 //! Which streams read which: their order, and circles.
 
-use crate::ast::{AstOp, PatternExpr, PatternExprKind, SequenceStep, StepTarget, StreamDecl, StreamSource};
+use crate::ast::{AstOp, ExprKind, PatternExpr, PatternExprKind, SequenceStep, StepTarget, StreamDecl, StreamSource};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -20,6 +20,12 @@ pub(super) fn reads(stream: &StreamDecl) -> Vec<&Arc<str>> {
     for op in &stream.ops {
         if let AstOp::Then(_, step) | AstOp::Not(_, step) = op {
             of_step(step, &mut names);
+        }
+        if let AstOp::Call(word, args) = op
+            && &*word.name == "lookup"
+            && let Some(ExprKind::Name(table)) = args.first().map(|arg| &arg.value.kind)
+        {
+            names.push(table);
         }
     }
     names

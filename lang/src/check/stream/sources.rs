@@ -74,7 +74,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             return NamedSource { node, shape, names, clock, event: None, of_late, revised };
         }
         if matches!(self.expressions.declared().named(&name.name), Some(NameKind::Stream | NameKind::Pattern)) {
-            // A stream of a circle (reported), or a pattern in a wrong place: nothing follows from it.
+            // A stream of a circle (reported), or a table or pattern in a wrong place: nothing follows from it.
+            self.refuse_table(name);
             if self.expressions.declared().is_pattern(&name.name) {
                 let message = format!("pattern {} is not supported here yet", name.name);
                 let problem = Diagnostic::new("E0905", name.span, message);
@@ -108,6 +109,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             shape
         });
         let shape = shape.clone();
+        let node = self.without_table_records(node, name, stream);
         NamedSource {
             node,
             shape,
@@ -142,6 +144,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             }
             StreamSource::Step(step) => {
                 let StepTarget::Name(name) = &step.target else { return self.nothing(stream, step.span) };
+                if let Some((record, clock)) = self.changes(ast, step, stream) {
+                    return (record, clock, None);
+                }
                 let reading = self.reading(name, stream);
                 let record = reading.record(step.alias.iter().map(|alias| alias.name.clone()));
                 (record, reading.clock, reading.event)

@@ -3,7 +3,7 @@
 
 use super::routing;
 use super::time_notation::member_path;
-use crate::ast::{Arg, AstOp, ExprKind, StepTarget, StreamDecl, StreamSource};
+use crate::ast::{Arg, AstOp, ChainKind, ExprKind, StepTarget, StreamDecl, StreamSource};
 use crate::check::declared::NameKind;
 use crate::check::expression::{Constant, Expressions};
 use crate::topic::TopicPattern;
@@ -12,7 +12,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 /// Parameters that decide which records come by a `.from`.
-const SELECTING: [&str; 6] = ["topic", "path", "format", "fields", "each", "retained"];
+const SELECTING: [&str; 8] = ["query", "table", "topic", "path", "format", "fields", "each", "retained"];
 
 /// The readers of one event type.
 #[derive(Debug, Default)]
@@ -21,6 +21,9 @@ struct EventReaders {
     selections: HashSet<String>,
     /// Has one of them no `.from`?
     any_way: bool,
+    /// Is one of them a table, and one none?
+    has_table: bool,
+    has_stream: bool,
     /// The fields that topics give.
     topic_fields: Vec<Arc<str>>,
 }
@@ -34,9 +37,15 @@ impl SubscribedEvents {
     pub fn of(asts: &[&StreamDecl], through: &[&Arc<str>], expressions: &mut Expressions) -> SubscribedEvents {
         let mut events = SubscribedEvents::default();
         for name in through {
-            events.0.entry((*name).clone()).or_default().any_way = true;
+            let readers = events.0.entry((*name).clone()).or_default();
+            (readers.any_way, readers.has_stream) = (true, true);
         }
         for ast in asts {
+            for name in routing::reads(ast) {
+                let readers = events.0.entry(name.clone()).or_default();
+                readers.has_table |= ast.kind == ChainKind::Table;
+                readers.has_stream |= ast.kind != ChainKind::Table;
+            }
             let all_from: Vec<&[Arg]> = all_from(ast).collect();
             match &ast.source {
                 StreamSource::Step(step) if !all_from.is_empty() && matches!(&step.target, StepTarget::Name(_)) => {
@@ -69,6 +78,16 @@ impl SubscribedEvents {
     /// Do some of its readers get records that others do not?
     pub fn is_split(&self, event: &str) -> bool {
         self.0.get(event).is_some_and(|readers| readers.selections.len() + usize::from(readers.any_way) > 1)
+    }
+
+    /// Does a table read it?
+    pub fn has_table(&self, event: &str) -> bool {
+        self.0.get(event).is_some_and(|readers| readers.has_table)
+    }
+
+    /// Do only tables read it?
+    pub fn is_tables_only(&self, event: &str) -> bool {
+        self.0.get(event).is_some_and(|readers| !readers.has_stream)
     }
 
     /// Has every stream that reads it a `.from`?

@@ -171,7 +171,7 @@ fn reads_window(aggregate: &Aggregate) -> bool {
 }
 
 /// `count()` is named count.
-fn counted(arg: &Arg) -> Option<Ident> {
+pub(super) fn counted(arg: &Arg) -> Option<Ident> {
     match &arg.value.kind {
         ExprKind::Call(name, args) if &*name.name == "count" && args.is_empty() => Some(name.clone()),
         _ => None,

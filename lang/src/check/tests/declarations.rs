@@ -80,7 +80,7 @@ fn connectors_are_checked() {
     declared_errors("connector A = mqtt(port: 1883)\n", &[("E0211", "A")]);
     declared_errors("connector A = file()\n", &[("E0211", "A")]);
     declared_errors("connector B = carrier_pigeon(host: nope)\n", &[("E0210", "carrier_pigeon")]);
-    declared_errors("connector K = redis(url: \"r:6379\")\n", &[("E0904", "redis")]);
+    declared_errors("connector K = amqp(url: \"r:5672\")\n", &[("E0904", "amqp")]);
     declared_errors("connector C = mqtt(host: 'h', colour: 'red')\n", &[("E0211", "colour")]);
     declared_errors("connector C = mqtt(host: 'h', host: 'i')\n", &[("E0217", "host")]);
     declared_errors("connector C = mqtt('h')\n", &[("E0211", "C"), ("E0304", "'h'")]);
@@ -137,7 +137,7 @@ fn registered_connectors_are_read_by_the_same_rules() {
         ("mqtt", &[("host", "h"), ("qos", "3")], "parameter qos takes 0, 1 or 2"),
         ("mqtt", &[("host", "h"), ("cert_file", "c")], "cert_file needs key_file"),
         ("file", &[("path", "p"), ("x", "y")], "file has no parameter x; its parameters are path, format"),
-        ("redis", &[], "connector kind redis is not supported yet"),
+        ("amqp", &[], "connector kind amqp is not supported yet"),
         ("mqt", &[], "connector kind mqt is unknown"),
     ] {
         let wrong = read(kind, params).expect_err(expected);

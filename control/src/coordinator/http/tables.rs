@@ -1,0 +1,65 @@
+//! The tables and views of a group. Rows are asked of the worker of a pipeline that has the table.
+
+use super::inject::taking;
+use super::views::{PipelineStatus, placement};
+use super::worker_call::WorkerCall;
+use super::{RestContext, RestState, groups};
+use crate::api::error::ApiError;
+use crate::api::extract::{PathParams, QueryParams};
+use crate::model::spec::PipelineSpec;
+use crate::model::state::{ClusterState, PipelineGroup};
+use crate::worker::tables::{RowQuery, TableView, no_table};
+use axum::extract::State;
+use axum::http::{HeaderMap, Uri};
+use axum::response::Response;
+use serde_json::json;
+
+/// Those of all pipelines, in the order of these.
+fn tables(rest: &RestContext, state: &ClusterState, group: &PipelineGroup) -> Vec<TableView> {
+    let of = |spec: &PipelineSpec| {
+        Some(TableView::all(&rest.compiler.compile(&spec.source, &state.connectors).ok()?.plan, Some(&spec.name)))
+    };
+    group.spec.pipelines.iter().filter_map(of).flatten().collect()
+}
+
+pub(super) async fn list(State(rest): RestState, PathParams(group): PathParams<String>) -> Result<Response, ApiError> {
+    let reading = rest.read().await;
+    let (_, group) = groups::find(&reading.state, &group)?;
+    Ok(reading.answer(json!({"tables": tables(&rest, &reading.state, group)})))
+}
+
+pub(super) async fn rows(
+    State(rest): RestState,
+    PathParams((group, name)): PathParams<(String, String)>,
+    QueryParams(query): QueryParams<RowQuery>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let reading = rest.read().await;
+    let (state, (_, group)) = (&reading.state, groups::find(&reading.state, &group)?);
+    let mut known = tables(&rest, state, group);
+    if let Some(wanted) = query.pipeline.as_deref() {
+        group.spec.pipelines.iter().find(|spec| *spec.name == *wanted).ok_or_else(|| ApiError::no_pipeline(wanted))?;
+        known.retain(|table| table.pipeline.as_deref() == Some(wanted));
+    }
+    let pipelines = known.iter().filter(|known| *known.table == name).filter_map(|known| known.pipeline.as_deref());
+    let placements = pipelines
+        .flat_map(|pipeline| taking(group, state, pipeline))
+        .map(|(key, of)| placement(key, of, state, rest.clock.now_ms()));
+    // One that waits for a connection has its rows all the same.
+    let asked = placements.min_by_key(|of| (!matches!(of.status, PipelineStatus::Running), of.worker_id.is_empty()));
+    let asked = asked.ok_or_else(|| no_table(&name, &known))?;
+    if asked.worker_id.is_empty() {
+        return Err(ApiError::routing(format!(
+            "no worker runs pipeline {}, which has table {name}",
+            asked.pipeline_name
+        )));
+    }
+    let path = format!("/api/v1/pipelines/{}/tables/{name}?{}", asked.pipeline_id, uri.query().unwrap_or_default());
+    let mut answer = WorkerCall::get(&path, &headers).order(&rest, state, &asked.worker_id).await?;
+    answer
+        .as_object_mut()
+        .into_iter()
+        .for_each(|members| _ = members.insert("pipeline".into(), json!(asked.pipeline_name)));
+    Ok(reading.answer(answer))
+}

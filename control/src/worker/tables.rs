@@ -1,0 +1,146 @@
+//! The tables and views of a pipeline, and their rows.
+
+use super::WorkerApi;
+use crate::api::error::ApiError;
+use crate::api::extract::{PathParams, QueryParams};
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use rarog_lang::check::suggestion::did_you_mean;
+use rarog_lang::eval::text::write_json;
+use rarog_lang::plan::{Plan, TableField};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// Rows of an answer if nothing is said, and at the most.
+const DEFAULT_ROWS: usize = 100;
+const MOST_ROWS: usize = 10_000;
+
+/// Which rows are wanted.
+#[derive(Clone, Debug)]
+pub struct RowRequest {
+    /// The table or view.
+    pub table: Arc<str>,
+    /// The first parts of their keys, as people write them.
+    pub key: Vec<String>,
+    /// How many are left out, in the order of their keys.
+    pub offset: usize,
+    /// How many at the most.
+    pub limit: usize,
+}
+
+/// What a table had at one moment.
+#[derive(Clone, Debug)]
+pub struct FoundRows {
+    /// As maps.
+    pub rows: Vec<rarog_lang::value::Value>,
+    /// How many there are without limit and offset.
+    pub total: usize,
+    /// Does the pipeline wait for the first rows of a table?
+    pub is_loading: bool,
+}
+
+/// The query string.
+#[derive(Debug, Deserialize)]
+pub struct RowQuery {
+    key: Option<String>,
+    limit: Option<usize>,
+    offset: Option<usize>,
+    /// For coordinators.
+    pub pipeline: Option<String>,
+}
+
+/// What a program says of a table.
+#[derive(Clone, Debug, Serialize)]
+pub struct TableView {
+    /// Its name.
+    pub table: Arc<str>,
+    kind: &'static str,
+    key: Vec<Arc<str>>,
+    fields: Vec<Arc<str>>,
+    /// In a group, the pipeline that declares it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pipeline: Option<Arc<str>>,
+}
+
+impl TableView {
+    /// Those of a plan.
+    pub fn all(plan: &Plan, pipeline: Option<&Arc<str>>) -> Vec<TableView> {
+        let names = |fields: &[TableField]| fields.iter().map(|field| field.name.clone()).collect();
+        let views = plan.tables().map(|(_, name, table)| TableView {
+            table: name.clone(),
+            kind: if table.is_view { "view" } else { "table" },
+            key: names(&table.key),
+            fields: names(&table.fields),
+            pipeline: pipeline.cloned(),
+        });
+        views.collect()
+    }
+}
+
+/// 404, with what there is.
+pub fn no_table(name: &str, known: &[TableView]) -> ApiError {
+    let mut names: Vec<&str> = known.iter().map(|known| &*known.table).collect();
+    names.sort_unstable();
+    names.dedup();
+    let all = || format!("there are {}", if names.is_empty() { "none".into() } else { names.join(", ") });
+    let way_out = did_you_mean(name, names.iter().copied()).unwrap_or_else(all);
+    ApiError::new(StatusCode::NOT_FOUND, "table_not_found", format!("there is no table {name}; {way_out}"))
+}
+
+fn not_running() -> ApiError {
+    ApiError::new(StatusCode::CONFLICT, "not_running", "the pipeline does not run at the moment")
+}
+
+fn tables(worker: &WorkerApi, id: &str) -> Result<Vec<TableView>, ApiError> {
+    let flow = worker.insight.counts(&worker.find(id)?.key()).ok_or_else(not_running)?;
+    Ok(TableView::all(&flow.plan, None))
+}
+
+pub(super) async fn list(
+    State(worker): State<Arc<WorkerApi>>,
+    PathParams(id): PathParams<String>,
+) -> Result<Json<Value>, ApiError> {
+    Ok(Json(json!({"tables": tables(&worker, &id)?})))
+}
+
+pub(super) async fn rows(
+    State(worker): State<Arc<WorkerApi>>,
+    PathParams((id, name)): PathParams<(String, String)>,
+    QueryParams(query): QueryParams<RowQuery>,
+) -> Result<Json<Value>, ApiError> {
+    let (pipeline, known) = (worker.find(&id)?.key(), tables(&worker, &id)?);
+    let table = known.iter().find(|known| *known.table == name).ok_or_else(|| no_table(&name, &known))?;
+    let limit = query.limit.unwrap_or(DEFAULT_ROWS);
+    if !(1..=MOST_ROWS).contains(&limit) {
+        return Err(ApiError::bad_request(format!("limit is {limit}; it goes from 1 to {MOST_ROWS}")));
+    }
+    let key = query.key.map(|key| key_parts(key, table.key.len())).unwrap_or_default();
+    let (request, mut answer) =
+        (RowRequest { table: table.table.clone(), key, offset: query.offset.unwrap_or(0), limit }, json!(table));
+    let look = move || {
+        let found = worker.insight.rows(&pipeline, &request).ok_or_else(not_running)?;
+        let found = found.map_err(|why| ApiError::bad_request(format!("table {name}: {why}")))?;
+        (answer["total"], answer["loading"]) = (found.total.into(), found.is_loading.into());
+        answer["rows"] = found.rows.iter().map(as_json).collect();
+        Ok(Json(answer))
+    };
+    tokio::task::spawn_blocking(look).await.map_err(|_| not_running())?
+}
+
+/// What is given of a key that has so many parts.
+fn key_parts(key: String, parts: usize) -> Vec<String> {
+    let text = |part: Value| part.as_str().map_or_else(|| part.to_string(), String::from);
+    match serde_json::from_str::<Vec<Value>>(&key) {
+        Ok(given) if parts > 1 => given.into_iter().map(text).collect(),
+        _ => vec![key],
+    }
+}
+
+/// A row as outputs have it.
+fn as_json(row: &rarog_lang::value::Value) -> Value {
+    let mut text = String::new();
+    write_json(&mut text, row);
+    serde_json::from_str(&text).unwrap_or_else(|error| json!({"@error": error.to_string()}))
+}

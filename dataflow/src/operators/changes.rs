@@ -1,0 +1,166 @@
+//! `changes` and `every`: a table as a stream.
+//!
+//! With `every` a change belongs to the interval of its time, or to the latest one that has begun. When the watermark reaches the end
+//! of one, each key that is not as before gives one change, or all rows are given.
+
+use super::{Operator, OperatorContext};
+use crate::batch::{Chunk, EventTypes, Rows, phase};
+use crate::clock::Watermark;
+use crate::column::Column;
+use crate::result_rank::ResultRank;
+use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::table::RowChange;
+use crate::table::packed::{Packed, compare_cells};
+use crate::table::row_format::{RowFormat, key_column};
+use crate::whole::Whole;
+use rarog_lang::plan::{Changes, ColumnSource, Op, Table};
+use rarog_lang::value::Value;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// By key the row before an interval, and the one behind it.
+type NetChanges = BTreeMap<Packed, [Option<Packed>; 2]>;
+
+/// The operator.
+pub struct TableChanges {
+    plan: Changes,
+    table: Table,
+    format: RowFormat,
+    /// By their ends.
+    intervals: BTreeMap<i64, NetChanges>,
+    /// For snapshots: the rows before these.
+    rows: BTreeMap<Packed, Packed>,
+    watermark: Watermark,
+}
+
+impl TableChanges {
+    /// Nothing has changed so far.
+    pub fn new(plan: &Changes, context: &OperatorContext) -> TableChanges {
+        let Op::Table(table) = &context.plan().nodes[context.node().inputs[0] as usize].op else {
+            unreachable!("changes are those of a table")
+        };
+        let (format, watermark) = (RowFormat::of(table), context.watermark());
+        TableChanges {
+            plan: plan.clone(),
+            table: table.clone(),
+            format,
+            intervals: BTreeMap::new(),
+            rows: BTreeMap::new(),
+            watermark,
+        }
+    }
+
+    /// Takes the changes of a chunk, and gives what the intervals have that end with it.
+    fn compacted(&mut self, every: i64, chunk: &Chunk, changes: &[RowChange]) -> Vec<RowChange> {
+        let progress = self.watermark.over(chunk);
+        self.watermark.pass(chunk);
+        for RowChange { pos, time, key, before, after } in changes.iter().cloned() {
+            let time = time.max(progress.before((pos >> phase::BITS) as usize));
+            let end = time.saturating_add(every - time.rem_euclid(every));
+            let end = self.intervals.last_key_value().map_or(end, |(latest, _)| end.max(*latest));
+            self.intervals.entry(end).or_default().entry(key).or_insert([before, None])[1] = after;
+        }
+        let mut results = Vec::new();
+        while let Some(over) =
+            self.intervals.first_entry().filter(|first| i128::from(*first.key()) <= progress.reached())
+        {
+            let (time, mut net) = over.remove_entry();
+            let (pos, first) = ((progress.reaches(time) as u64) << phase::BITS | phase::FIRED, results.len());
+            net.retain(|_, [before, after]| before != after);
+            if self.plan.snapshots && !net.is_empty() {
+                net.into_iter().for_each(|(key, [_, after])| set(&mut self.rows, key, after));
+                net = self.rows.iter().map(|(key, row)| (key.clone(), [None, Some(row.clone())])).collect();
+            }
+            results.extend(net.into_iter().map(|(key, [before, after])| RowChange { pos, time, key, before, after }));
+            results[first..].sort_unstable_by(|a, b| compare_cells(&a.key, &b.key));
+        }
+        results
+    }
+
+    fn records(&self, changes: &[RowChange], context: &OperatorContext) -> Option<Rows> {
+        changes.first()?;
+        let (after, before): (Vec<_>, Vec<_>) =
+            changes.iter().map(|of| (of.after.as_deref(), of.before.as_deref())).unzip();
+        let column = |source: &ColumnSource| {
+            let of_keys = key_column(&self.table, source, changes.iter().map(|change| &change.key));
+            of_keys
+                .unwrap_or_else(|| self.format.column(source, if source.row() == Some(0) { &after } else { &before }))
+        };
+        let columns: Vec<Column> = self.plan.columns.sources.iter().map(column).collect();
+        let record = |row: usize, fields: &[u32]| {
+            let field = |column: &u32| {
+                (context.layout().columns[*column as usize].name.clone(), columns[*column as usize].get(row))
+            };
+            if self.plan.snapshots {
+                field(&fields[0]).1
+            } else {
+                Value::Map(Arc::new(fields.iter().map(field).collect()))
+            }
+        };
+        let whole = self.plan.columns.whole.as_ref();
+        let whole =
+            whole.map(|fields| Whole::Values(Arc::new((0..changes.len()).map(|row| record(row, fields)).collect())));
+        let of_causes = changes.chunk_by(|a, b| a.pos == b.pos).flat_map(|of_cause| of_cause.iter().zip(0..));
+        let rank = of_causes.map(|(change, number)| ResultRank::default().numbered(change.pos, number)).collect();
+        let (pos, time) = changes.iter().map(|change| (change.pos, change.time)).unzip();
+        Some(Rows {
+            whole,
+            rank: Some(Arc::new(rank)),
+            ..Rows::new(pos, time, EventTypes::One(context.stream()), columns)
+        })
+    }
+}
+
+fn set(rows: &mut BTreeMap<Packed, Packed>, key: Packed, row: Option<Packed>) {
+    match row {
+        Some(row) => rows.insert(key, row),
+        None => rows.remove(&key),
+    };
+}
+
+impl Operator for TableChanges {
+    fn begin(&mut self, context: &OperatorContext) {
+        if self.plan.snapshots {
+            context.table(0).read().insertions().into_iter().for_each(|of| set(&mut self.rows, of.key, of.after));
+            for (key, [before, _]) in self.intervals.values().rev().flatten() {
+                set(&mut self.rows, key.clone(), before.clone());
+            }
+        }
+    }
+
+    fn apply(&mut self, chunk: &Arc<Chunk>, _: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+        let changes = context.table(0).write().pass(chunk.seq);
+        if chunk.restores {
+            let rows = changes.iter().filter(|_| self.plan.snapshots).cloned();
+            rows.for_each(|change| set(&mut self.rows, change.key, change.after));
+            return None;
+        }
+        let compacted = self.plan.every.map(|every| self.compacted(every, chunk, &changes));
+        self.records(compacted.as_deref().unwrap_or(&changes), context)
+    }
+
+    fn state_version(&self) -> Option<u32> {
+        self.plan.every.map(|_| 1)
+    }
+
+    fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {
+        into.common(&(self.watermark.saved(), &self.format));
+        for (end, net) in &self.intervals {
+            net.iter().for_each(|(key, rows)| into.keyed(0, &(end, key, rows)));
+        }
+    }
+
+    fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {
+        let (watermark, format) = from.common()?;
+        self.watermark.restore(watermark);
+        from.each(|(end, key, rows): (i64, Packed, [Option<Packed>; 2])| {
+            let rows = rows.map(|row| row.map(|row| self.format.converted(&format, row)));
+            self.intervals.entry(end).or_default().insert(key, rows);
+            Ok(())
+        })
+    }
+
+    fn open(&self) -> u64 {
+        self.intervals.len() as u64
+    }
+}

@@ -1,0 +1,165 @@
+//! `enrich`: records with what a server answers for their keys.
+//!
+//! The host is asked as soon as a chunk is complete, for several chunks at a time; a chunk is applied when all its answers are there.
+//! So records keep their order, the thread never waits, and no checkpoint has a request that is under way.
+
+use super::extended::extended;
+use super::{OperatorContext, StatelessOperator};
+use crate::batch::{Chunk, Rows};
+use crate::column::from_values;
+use crate::decode;
+use crate::kernel::Kernel;
+
+use rarog_lang::eval::text::to_text;
+use rarog_lang::plan::{self, ColumnSource, NodeId};
+use rarog_lang::value::{Map, Value};
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+use std::sync::{Arc, OnceLock};
+
+/// `enrich_status`
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AnswerStatus {
+    /// The server has answered.
+    Ok,
+    /// It has for an earlier record.
+    Cached,
+    /// It has not, or knows nothing of the key.
+    Error,
+    /// It took too long.
+    Timeout,
+}
+
+/// What has come for a record.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Answer {
+    /// How it went.
+    pub status: AnswerStatus,
+    /// How long that took.
+    pub latency_ms: u32,
+    /// The fields, or why there are none.
+    pub fields: Result<Arc<Map>, Arc<str>>,
+}
+
+impl Answer {
+    /// There is none.
+    pub fn error(why: &str) -> Answer {
+        Answer { status: AnswerStatus::Error, latency_ms: 0, fields: Err(why.into()) }
+    }
+
+    /// These fields have come for an earlier record.
+    pub fn cached(fields: Arc<Map>) -> Answer {
+        Answer { status: AnswerStatus::Cached, latency_ms: 0, fields: Ok(fields) }
+    }
+
+    /// These fields of a JSON object.
+    pub fn of_json(json: &[u8], wanted: &[Arc<str>]) -> Answer {
+        let text =
+            std::str::from_utf8(json).ok().filter(|text| serde_json::from_str::<serde_json::Value>(text).is_ok());
+        let Some(Value::Map(all)) = text.map(|text| decode::read(text.trim())) else {
+            return Answer::error("the answer is no JSON object");
+        };
+        let fields = wanted.iter().filter_map(|name| Some((name.clone(), all.get(name)?.clone()))).collect();
+        Answer { status: AnswerStatus::Ok, latency_ms: 0, fields: Ok(Arc::new(fields)) }
+    }
+
+    fn status_name(&self) -> &'static str {
+        match self.status {
+            AnswerStatus::Ok => "ok",
+            AnswerStatus::Cached => "cached",
+            AnswerStatus::Error => "error",
+            AnswerStatus::Timeout => "timeout",
+        }
+    }
+}
+
+/// What an `.enrich` asks for one chunk.
+pub struct EnrichRequest {
+    /// Who asks.
+    pub node: NodeId,
+    /// The number of the chunk.
+    pub chunk: u64,
+    /// For each record its key as a text; `None`: null.
+    pub keys: Vec<Option<Arc<str>>>,
+    /// Takes an answer for each of them, on any thread.
+    pub reply: Box<dyn FnOnce(Vec<Answer>) + Send>,
+}
+
+impl EnrichRequest {
+    /// No record gets an answer.
+    pub fn fail(self, why: &str) {
+        (self.reply)(vec![Answer::error(why); self.keys.len()]);
+    }
+}
+
+/// The operator.
+pub struct Enrich {
+    plan: plan::Enrich,
+    key: Kernel,
+    fallback: Option<Kernel>,
+    /// Of the chunks that are complete and not applied.
+    answers: VecDeque<Arc<OnceLock<Vec<Answer>>>>,
+}
+
+impl Enrich {
+    /// Compiles the key and the fallback.
+    pub fn new(plan: &plan::Enrich, context: &OperatorContext) -> Enrich {
+        let kernel = |expr| context.kernel(expr, context.input_layout(0));
+        Enrich {
+            key: kernel(&plan.key),
+            fallback: plan.fallback.as_ref().map(kernel),
+            plan: plan.clone(),
+            answers: VecDeque::new(),
+        }
+    }
+}
+
+impl StatelessOperator for Enrich {
+    fn request(&mut self, chunk: &Chunk, ports: &[Option<Rows>], context: &OperatorContext) {
+        let Some(rows) = &ports[0] else { return self.answers.push_back(Arc::new(Vec::new().into())) };
+        let (answers, shared) = (Arc::new(OnceLock::new()), Arc::downgrade(&context.shared));
+        self.answers.push_back(answers.clone());
+        let keys = context.eval(&mut self.key, chunk, rows);
+        let keys = (0..rows.len())
+            .map(|row| keys.get(row))
+            .map(|key| (key != Value::Null).then(|| Arc::from(&*to_text(&key))));
+        let reply = Box::new(move |all| {
+            _ = answers.set(all);
+            shared.upgrade().iter().for_each(|shared| shared.wake_sources());
+        });
+        context.shared.host.enrich(EnrichRequest { node: context.node, chunk: chunk.seq, keys: keys.collect(), reply });
+    }
+
+    fn is_ready(&self) -> bool {
+        self.answers.front().is_none_or(|answers| answers.get().is_some())
+    }
+
+    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+        let answers = self.answers.pop_front().expect("a chunk is announced before it is applied");
+        let (rows, answers) = (ports.pop().flatten()?, answers.get().expect("it is applied when it is ready"));
+        let fallback = self.fallback.as_mut().map(|fallback| context.eval(fallback, chunk, &rows));
+        let mut kept = Vec::with_capacity(rows.len());
+        for (row, answer) in answers.iter().enumerate() {
+            match (&answer.fields, &fallback) {
+                (Err(why), None) => {
+                    let connector = &context.plan().connectors[self.plan.connector as usize].name;
+                    let detail = format!("{connector}: {why}; with fallback: such a record goes on");
+                    context.dead(("no_answer", detail), chunk, (&rows, context.input_layout(0)), row);
+                }
+                _ => kept.push(row as u32),
+            }
+        }
+        let value = |place: usize, row: usize| match (self.plan.fields.get(place), &answers[row].fields) {
+            (Some(name), Ok(fields)) => fields.get(name).cloned().unwrap_or_default(),
+            (Some(_), Err(_)) => fallback.as_ref().map_or(Value::Null, |fallback| fallback.get(row)),
+            (None, _) if place == self.plan.fields.len() => Value::Str(answers[row].status_name().into()),
+            (None, _) => Value::Int(answers[row].latency_ms.into()),
+        };
+        let column = |source: &ColumnSource| {
+            let ColumnSource::Answer(place) = source else { unreachable!("it adds answers alone") };
+            from_values(kept.iter().map(|row| value(*place as usize, *row as usize)).collect())
+        };
+        Some(extended(rows.select(&kept)?, &self.plan.columns, column, context))
+    }
+}

@@ -1,0 +1,166 @@
+//! `lookup`: records with the rows that a table has for their keys at their event times.
+//!
+//! A record sees all changes that have come until it goes on, those that it has caused itself included. It goes on at once, or when
+//! tables are loaded, or when the watermark has passed it.
+
+use super::extended::extended;
+use super::key::KeyColumns;
+use super::waiting_records::WaitingRecords;
+use super::window_rows::{ColumnAlignment, held_columns};
+use super::{Operator, OperatorContext};
+use crate::batch::{Chunk, Rows, phase};
+use crate::clock::{Watermark, WatermarkSpan};
+use crate::column::Column;
+use crate::kernel::Kernel;
+use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::table::TableRows;
+use crate::table::packed::{CellForm, NULL, PackedRows, cells};
+use rarog_lang::eval::text::to_text;
+use rarog_lang::plan::{self, LookupWait};
+use rarog_lang::value::Value;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// The operator.
+pub struct Lookup {
+    plan: plan::Lookup,
+    key: Vec<Kernel>,
+    residual: Option<Kernel>,
+    waiting: WaitingRecords,
+    watermark: Watermark,
+    /// Has it said that a record is older than what the table remembers?
+    has_warned: bool,
+}
+
+impl Lookup {
+    /// Compiles the key and the condition.
+    pub fn new(lookup: &plan::Lookup, context: &OperatorContext) -> Lookup {
+        Lookup {
+            plan: lookup.clone(),
+            key: lookup.key.iter().map(|part| context.kernel(part, context.input_layout(0))).collect(),
+            residual: lookup.residual.as_ref().map(|residual| context.kernel(residual, context.layout())),
+            waiting: WaitingRecords::default(),
+            watermark: context.watermark(),
+            has_warned: false,
+        }
+    }
+
+    /// Holds the records that have to wait; those that go on with this chunk.
+    fn due(&mut self, chunk: &Chunk, rows: Option<Rows>, context: &OperatorContext) -> Option<Rows> {
+        let progress = self.watermark.over(chunk);
+        let by_watermark = self.plan.wait == LookupWait::Watermark;
+        let is_loading = chunk.loading && !chunk.end && self.plan.wait != LookupWait::Nothing;
+        let at_once = match rows {
+            Some(rows) if is_loading || by_watermark => {
+                let waits = |row: &u32| {
+                    is_loading
+                        || rows.time[*row as usize]
+                            >= progress.before((rows.pos[*row as usize] >> phase::BITS) as usize)
+                };
+                let (waiting, late): (Vec<u32>, Vec<u32>) = (0..rows.len() as u32).partition(waits);
+                let keys = KeyColumns::new(self.key.iter_mut().map(|part| part.eval(&rows)).collect(), rows.len());
+                waiting.into_iter().for_each(|row| self.waiting.hold(&rows, row as usize, keys.hashes[row as usize]));
+                rows.select(&late)
+            }
+            rows => rows,
+        };
+        let reached = progress.reached();
+        let released = self.waiting.release(context.input_layout(0).columns.len(), |time| {
+            let passed = i128::from(time) + 1;
+            match by_watermark {
+                _ if is_loading => None,
+                true => (passed <= reached).then(|| (progress.reaches(passed) as u64) << phase::BITS | phase::FIRED),
+                false => Some(phase::TIMER),
+            }
+        });
+        Rows::in_order(released.into_iter().chain(at_once).collect())
+    }
+
+    fn look_up(&mut self, chunk: &Chunk, rows: Rows, table: &TableRows, context: &OperatorContext) -> Option<Rows> {
+        let keys: Vec<Column> = self.key.iter_mut().map(|part| context.eval(part, chunk, &rows)).collect();
+        let keys = PackedRows::of(&keys, rows.len(), CellForm::Key);
+        let at = |row: usize| ((chunk.seq, (rows.pos[row] >> phase::BITS) as u32), rows.time[row]);
+        // Of the records for which `counts` is true: those that have a row, and all records with what they have got.
+        let with_rows = |counts: Option<&dyn Fn(usize) -> bool>| {
+            table.look_up(&keys, at, |mut found| {
+                counts
+                    .into_iter()
+                    .for_each(|counts| (0..found.len()).filter(|row| !counts(*row)).for_each(|row| found[row] = None));
+                let matched: Vec<u32> = (0..found.len() as u32).filter(|row| found[*row as usize].is_some()).collect();
+                (
+                    matched,
+                    extended(rows.clone(), &self.plan.columns, |source| table.format.column(source, &found), context),
+                )
+            })
+        };
+        // Views have rows for null, which is equal to nothing.
+        let has_key = |row: usize| cells(keys.get(row)).all(|cell| cell != NULL);
+        let (mut matched, mut all) = with_rows(table.table.is_view.then_some(&has_key));
+        // The store is not locked meanwhile: a condition may take long, and others use it.
+        if let Some(residual) = &mut self.residual {
+            let candidates = all.take(&matched);
+            matched = residual.select(&candidates).into_iter().map(|place| matched[place as usize]).collect();
+            context.limit_hits_over(context.layout(), chunk, &candidates, &residual.limit_hits());
+            if self.plan.outer && matched.len() < candidates.len() {
+                all = with_rows(Some(&|row| matched.binary_search(&(row as u32)).is_ok())).1;
+            }
+        }
+        if self.plan.outer {
+            return Some(all);
+        }
+        context.shared.counters.no_row.fetch_add((all.len() - matched.len()) as u64, Ordering::Relaxed);
+        all.select(&matched)
+    }
+
+    /// Says once that a record may get a later row than there was.
+    fn warn_of_horizon(&mut self, rows: &Rows, horizon: i64, context: &OperatorContext) {
+        // The table is ahead, and may have forgotten by now what records that are in time still see.
+        let horizon = horizon.min(self.watermark.now());
+        let Some(time) = rows.time.iter().min().filter(|time| **time < horizon && !self.has_warned) else { return };
+        self.has_warned = true;
+        let (stream, time) = (context.stream(), Value::Time(*time));
+        let text = format!(
+            "stream {stream}: an event of {} is older than what its table remembers, and gets the oldest row that is left; \
+             .history(d) on the table keeps more",
+            to_text(&time)
+        );
+        context.shared.host.log("warn", text);
+    }
+}
+
+impl Operator for Lookup {
+    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+        let table = context.table(1);
+        let rows = self.due(chunk, ports.swap_remove(0), context).and_then(|rows| {
+            let table = table.read();
+            self.warn_of_horizon(&rows, table.horizon(), context);
+            self.look_up(chunk, rows, &table, context)
+        });
+        table.write().pass(chunk.seq);
+        self.watermark.pass(chunk);
+        rows
+    }
+
+    fn state_version(&self) -> Option<u32> {
+        Some(1)
+    }
+
+    fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
+        into.common(&(self.watermark.saved(), held_columns(context.input_layout(0))));
+        self.waiting.save(into);
+    }
+
+    fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
+        let ((watermark, columns), layout) = (from.common()?, context.input_layout(0));
+        self.watermark.restore(watermark);
+        self.waiting.restore(from, &ColumnAlignment::new(&columns, layout), columns == held_columns(layout))
+    }
+
+    fn open(&self) -> u64 {
+        self.waiting.count() as u64
+    }
+
+    fn step_back(&mut self, span: WatermarkSpan) {
+        self.watermark.step_back(span);
+    }
+}

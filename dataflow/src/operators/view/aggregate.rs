@@ -1,0 +1,248 @@
+//! The groups of a view, kept by differential.
+//!
+//! ```text
+//! count, sum, avg, variance ── differences ──────────────┬─► count ─┐
+//! count_distinct ───────────── distinct ─────────────────┘          ├─► the row of a group goes, another one comes
+//! min, max ─────────────────── reduce 4096 ► reduce 64 ──┬─► reduce ┘
+//! collect, top_k, percentile ────────────────────────────┘
+//! ```
+//! A change costs `reduce` as much as a key has values, so the extremes of a group are those of the extremes of its buckets.
+
+use super::collections::{CapturedUpdates, NestedWorker, Pair, PairInput, Pairs, Round, capture, map};
+use super::totals::Totals;
+use super::{Deltas, ViewTurn};
+use crate::column::{Column, from_values};
+use crate::kernel::Kernel;
+use crate::key_hash::hash_bytes;
+use crate::operators::OperatorContext;
+use crate::operators::accumulator::{AccumulatorKind, aggregate_of};
+use crate::table::packed::{CellForm, Packed, PackedRows, cell, compare_cells, unpack, unpack_key};
+use differential_dataflow::AsCollection;
+use differential_dataflow::input::InputSession;
+use differential_dataflow::operators::{CountTotal, ThresholdTotal};
+use foldhash::fast::FixedState;
+use rarog_lang::plan::{Aggregate, AggregateFn, Key, Layout};
+use rarog_lang::value::{Type, Value};
+use std::collections::HashMap;
+use std::rc::Rc;
+use timely::dataflow::operators::vec::Map;
+
+/// Buckets that one bucket of the next level has.
+const BUCKETS: u8 = 64;
+/// Levels of buckets; the key of a value ends with a byte for each.
+const LEVELS: usize = 2;
+/// Stands for a call where the rows of a group are counted.
+const ROWS: u32 = u32::MAX;
+
+/// See the module's head.
+pub struct ViewAggregate {
+    keys: Vec<(Kernel, Type)>,
+    functions: Rc<[AggregateFn]>,
+    arguments: Vec<Option<Kernel>>,
+    totals: InputSession<u64, Packed, Totals>,
+    /// The values of calls, by call and group.
+    distinct: PairInput,
+    extremes: PairInput,
+    values: PairInput,
+    counted: CapturedUpdates<(Packed, Totals)>,
+    reduced: CapturedUpdates<Pair>,
+    /// The results of the calls, for each group that has rows.
+    groups: HashMap<Packed, Vec<Value>, FixedState>,
+    nested: NestedWorker,
+}
+
+/// A result for a group, which comes or goes.
+enum PartialResult {
+    Totals(Totals),
+    Call(usize, Packed),
+}
+
+/// Does `reduce` compute it?
+fn is_reduced(function: AggregateFn) -> bool {
+    matches!(
+        AccumulatorKind::of(function),
+        AccumulatorKind::Extreme(_) | AccumulatorKind::Values | AccumulatorKind::Numbers
+    )
+}
+
+fn is_extreme(function: &AggregateFn) -> bool {
+    matches!(function, AggregateFn::Min | AggregateFn::Max)
+}
+
+/// The call and the group of a value's key.
+fn call_and_group(key: &[u8]) -> (u32, &[u8]) {
+    let (call, group) = key.split_first_chunk().expect("a key begins with its call");
+    (u32::from_le_bytes(*call), group)
+}
+
+/// For each key the result of its call over its values.
+fn reduce<'scope>(values: Pairs<'scope>, functions: &Rc<[AggregateFn]>) -> Pairs<'scope> {
+    let functions = functions.clone();
+    values.reduce(move |key, values, results| {
+        let function = functions[call_and_group(key).0 as usize];
+        let result = if is_extreme(&function) {
+            aggregate_of(function, values.iter().map(|(value, _)| unpack(value)))
+        } else {
+            let mut values = values.to_vec();
+            values.sort_by(|a, b| compare_cells(a.0, b.0));
+            aggregate_of(
+                function,
+                values
+                    .into_iter()
+                    .flat_map(|(value, count)| std::iter::repeat_n(unpack(value), count.max(0).unsigned_abs())),
+            )
+        };
+        results.push((Packed::of(&result, CellForm::Exact), 1));
+    })
+}
+
+impl ViewAggregate {
+    /// Over rows of this layout.
+    pub fn new(
+        keys: &[(Key, Type)],
+        aggregate: &Aggregate,
+        layout: &Layout,
+        context: &OperatorContext,
+    ) -> ViewAggregate {
+        let mut this = ViewAggregate {
+            keys: keys.iter().map(|(key, ty)| (context.kernel(&key.value, layout), ty.clone())).collect(),
+            functions: aggregate.calls.iter().map(|call| call.function).collect(),
+            arguments: aggregate
+                .calls
+                .iter()
+                .map(|call| Some(context.kernel(call.argument.as_ref()?, layout)))
+                .collect(),
+            totals: InputSession::new(),
+            distinct: PairInput::new(),
+            extremes: PairInput::new(),
+            values: PairInput::new(),
+            counted: CapturedUpdates::default(),
+            reduced: CapturedUpdates::default(),
+            groups: HashMap::default(),
+            nested: NestedWorker::new(),
+        };
+        this.render();
+        this
+    }
+
+    /// Builds those parts of the dataflow that a call needs.
+    fn render(&mut self) {
+        self.nested.worker.dataflow(|scope| {
+            let mut totals = self.totals.to_collection(scope);
+            if self.functions.contains(&AggregateFn::CountDistinct) {
+                let counts =
+                    self.distinct.to_collection(scope).distinct_total().inner.map(|((key, _), time, count)| {
+                        let (call, group) = call_and_group(&key);
+                        (Packed::from(group), time, Totals::count(call, count))
+                    });
+                totals = totals.concat(counts.as_collection());
+            }
+            capture(totals.count_total(), &self.counted, &self.nested.probe);
+            if !self.functions.iter().copied().any(is_reduced) {
+                return;
+            }
+            let mut values = self.values.to_collection(scope);
+            if self.functions.iter().any(is_extreme) {
+                let level =
+                    |below, _| map(reduce(below, &self.functions), |(key, value)| (key[..key.len() - 1].into(), value));
+                values = values.concat((0..LEVELS).fold(self.extremes.to_collection(scope), level));
+            }
+            capture(reduce(values, &self.functions), &self.reduced, &self.nested.probe);
+        });
+    }
+
+    /// How groups change by these rows, of this layout: a column for each call, and behind them for each key.
+    pub fn update(&mut self, deltas: &Deltas, layout: &Layout, turn: &ViewTurn<'_>) -> Option<Deltas> {
+        let round = self.nested.round(deltas.updates.iter().map(|(moment, _)| *moment))?;
+        let keys: Vec<Column> = self.keys.iter_mut().map(|(key, _)| turn.eval(key, deltas, layout)).collect();
+        let arguments = self.arguments.iter_mut().map(|argument| Some(turn.eval(argument.as_mut()?, deltas, layout)));
+        let arguments: Vec<Option<Column>> = arguments.collect();
+        let groups = PackedRows::of(&keys, deltas.updates.len(), CellForm::Key);
+        for (row, (group, (moment, count))) in groups.iter().zip(&deltas.updates).enumerate() {
+            let values = arguments.iter().map(|argument| argument.as_ref().map_or(Value::Null, |of| of.get(row)));
+            self.put(group, values, round.time(*moment), *count);
+        }
+        round.close(&mut self.totals);
+        [&mut self.distinct, &mut self.extremes, &mut self.values].into_iter().for_each(|input| round.close(input));
+        self.nested.run();
+        self.changed_groups(round, turn)
+    }
+
+    /// A group has so many more rows with these arguments.
+    fn put(&mut self, group: &[u8], arguments: impl Iterator<Item = Value>, time: u64, count: isize) {
+        let mut totals = Totals::count(ROWS, count);
+        for ((call, &function), value) in
+            (0_u32..).zip(&*self.functions).zip(arguments).filter(|(_, value)| *value != Value::Null)
+        {
+            let (input, form, levels) = match function {
+                AggregateFn::CountDistinct => (&mut self.distinct, CellForm::Key, 0),
+                _ if is_extreme(&function) => (&mut self.extremes, CellForm::Exact, LEVELS),
+                _ if is_reduced(function) => (&mut self.values, CellForm::Exact, 0),
+                _ => {
+                    totals.add_value(call, function, &value, count);
+                    continue;
+                }
+            };
+            let value = Packed::of(&value, form);
+            let buckets = hash_bytes(&value).to_le_bytes().map(|byte| byte % BUCKETS);
+            input.update_at((Packed::join(&[&call.to_le_bytes(), group, &buckets[..levels]]), value), time, count);
+        }
+        self.totals.update_at(group.into(), time, totals);
+    }
+
+    /// Puts the results that have come out together, moment by moment.
+    fn changed_groups(&mut self, round: Round, turn: &ViewTurn<'_>) -> Option<Deltas> {
+        let counted = self
+            .counted
+            .take()
+            .into_iter()
+            .map(|((group, totals), time, count)| ((time, group), count, PartialResult::Totals(totals)));
+        let reduced = self.reduced.take().into_iter().map(|((key, value), time, count)| {
+            let (call, group) = call_and_group(&key);
+            ((time, group.into()), count, PartialResult::Call(call as usize, value))
+        });
+        let mut results: Vec<_> = counted.chain(reduced).collect();
+        // What goes, before what comes in its place.
+        results.sort_unstable_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)));
+        let (mut updates, mut columns) = (Vec::new(), vec![Vec::new(); self.functions.len() + self.keys.len()]);
+        for of_group in results.chunk_by(|a, b| a.0 == b.0) {
+            let (time, group) = &of_group[0].0;
+            let before = self.groups.remove(group);
+            let after = self.changed(before.as_deref(), of_group.iter().map(|(_, count, result)| (*count > 0, result)));
+            self.groups.extend(after.clone().map(|after| (group.clone(), after)));
+            for (calls, count) in before.map(|calls| (calls, -1)).into_iter().chain(after.map(|calls| (calls, 1))) {
+                let key = self.keys.iter().enumerate().map(|(place, (_, ty))| unpack_key(cell(group, place), ty));
+                columns.iter_mut().zip(calls.into_iter().chain(key)).for_each(|(column, value)| column.push(value));
+                updates.push((round.moment(*time), count));
+            }
+        }
+        turn.deltas(updates, columns.into_iter().map(from_values).collect())
+    }
+
+    /// The results of a group's calls when these have come (true) or gone; `None`: it has no rows.
+    fn changed<'r>(
+        &self,
+        before: Option<&[Value]>,
+        results: impl Iterator<Item = (bool, &'r PartialResult)>,
+    ) -> Option<Vec<Value>> {
+        let of_nothing = |function: &AggregateFn| aggregate_of(*function, std::iter::empty());
+        let mut has_rows = before.is_some();
+        let mut calls = before.map_or_else(|| self.functions.iter().map(of_nothing).collect(), <[Value]>::to_vec);
+        for result in results {
+            match result {
+                (false, PartialResult::Call(call, _)) => calls[*call] = of_nothing(&self.functions[*call]),
+                (true, PartialResult::Call(call, value)) => calls[*call] = unpack(value),
+                (false, PartialResult::Totals(_)) => has_rows = false,
+                (true, PartialResult::Totals(totals)) => {
+                    has_rows = true;
+                    for (call, &function) in (0..).zip(&*self.functions).filter(|(_, function)| !is_reduced(**function))
+                    {
+                        calls[call as usize] =
+                            totals.result(if function == AggregateFn::Count { ROWS } else { call }, function);
+                    }
+                }
+            }
+        }
+        has_rows.then_some(calls)
+    }
+}

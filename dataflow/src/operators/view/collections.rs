@@ -1,0 +1,92 @@
+//! Differential dataflow inside of an operator: collections of packed rows on a worker of their own, which runs until all that was
+//! put in has come out.
+//!
+//! Its time counts *moments*: all changes of one cause are one, so a view is never seen half changed. All collections have one type,
+//! and closures are boxed, because each instance of a differential operator takes long to compile.
+
+use crate::table::packed::Packed;
+use differential_dataflow::difference::Semigroup;
+use differential_dataflow::input::InputSession;
+use differential_dataflow::{Data, VecCollection};
+use std::cell::RefCell;
+use std::rc::Rc;
+use timely::WorkerConfig;
+use timely::communication::Allocator;
+use timely::dataflow::ProbeHandle;
+use timely::worker::Worker;
+
+/// A key and a value.
+pub type Pair = (Packed, Packed);
+/// A multiset of them.
+pub type Pairs<'scope> = VecCollection<'scope, u64, Pair>;
+/// Where its changes are put in.
+pub type PairInput = InputSession<u64, Pair, isize>;
+/// Changes that have come out: what, its time, how many more.
+pub type CapturedUpdates<D> = Rc<RefCell<Vec<(D, u64, isize)>>>;
+
+/// See the module's head.
+pub struct NestedWorker {
+    pub worker: Worker,
+    pub probe: ProbeHandle<u64>,
+    /// Nothing was put in at this time or later.
+    now: u64,
+}
+
+/// The times of the moments that are put in together.
+#[derive(Clone, Copy)]
+pub struct Round {
+    first: u32,
+    begin: u64,
+    end: u64,
+}
+
+impl Round {
+    /// The time of a moment.
+    pub fn time(self, moment: u32) -> u64 {
+        self.begin + u64::from(moment - self.first)
+    }
+
+    /// The moment of a time.
+    pub fn moment(self, time: u64) -> u32 {
+        self.first + (time - self.begin) as u32
+    }
+
+    /// All is put in.
+    pub fn close<D: Data, R: Semigroup + 'static>(self, input: &mut InputSession<u64, D, R>) {
+        input.advance_to(self.end);
+        input.flush();
+    }
+}
+
+impl NestedWorker {
+    /// Without a dataflow.
+    pub fn new() -> NestedWorker {
+        let worker = Worker::new(WorkerConfig::default(), Allocator::Thread(Default::default()), None);
+        NestedWorker { worker, probe: ProbeHandle::new(), now: 0 }
+    }
+
+    /// Times for these moments, behind all so far; `None`: there are none.
+    pub fn round(&mut self, moments: impl Iterator<Item = u32> + Clone) -> Option<Round> {
+        let (first, last, begin) = (moments.clone().min()?, moments.max()?, self.now);
+        self.now += u64::from(last - first) + 1;
+        Some(Round { first, begin, end: self.now })
+    }
+
+    /// Runs until the round is through, which all inputs have closed.
+    pub fn run(&mut self) {
+        while self.probe.less_than(&self.now) {
+            self.worker.step();
+        }
+    }
+}
+
+/// Lets the changes of a collection come out.
+pub fn capture<D: Data>(collection: VecCollection<'_, u64, D>, into: &CapturedUpdates<D>, probe: &ProbeHandle<u64>) {
+    let into = into.clone();
+    collection.inspect_batch(move |_, updates| into.borrow_mut().extend_from_slice(updates)).probe_with(probe);
+}
+
+/// Each pair as another one.
+pub fn map(pairs: Pairs<'_>, logic: impl FnMut(Pair) -> Pair + 'static) -> Pairs<'_> {
+    pairs.map(Box::new(logic) as Box<dyn FnMut(Pair) -> Pair>)
+}

@@ -1,0 +1,116 @@
+//! The changes of one table of a view, as tuples for its join.
+
+use super::ViewTurn;
+use super::join::{TupleCell, TupleUpdate};
+use crate::column::Column;
+use crate::kernel::Kernel;
+use crate::operators::OperatorContext;
+use crate::table::RowChange;
+use crate::table::packed::{CellForm, NULL, UNEQUAL, pack_at};
+use crate::table::row_format::key_column;
+use rarog_lang::plan::{self, ColumnSource, Expr, ViewStep};
+
+/// See the module's head.
+pub struct ViewInput {
+    port: u32,
+    condition: Option<Kernel>,
+    /// Its sides of equalities: the number of each, which side it is, and its value.
+    compared: Vec<(usize, usize, Kernel)>,
+    /// Its columns that are read behind the join.
+    columns: Vec<usize>,
+}
+
+/// The expressions of a view that are over joined rows.
+fn over_joined(view: &plan::View) -> Vec<&Expr> {
+    let mut all = Vec::new();
+    for (step, layout) in &view.steps {
+        match step {
+            ViewStep::Filter(condition) => all.push(condition),
+            ViewStep::Project(items) => all.extend(items),
+            ViewStep::Aggregate(keys, aggregate) => {
+                all.extend(
+                    keys.iter()
+                        .map(|(key, _)| &key.value)
+                        .chain(aggregate.calls.iter().flat_map(|call| &call.argument)),
+                );
+            }
+        }
+        if *layout != view.joined {
+            break;
+        }
+    }
+    all
+}
+
+impl ViewInput {
+    /// That at a port.
+    pub fn new(view: &plan::View, port: u32, context: &OperatorContext) -> ViewInput {
+        let kernel = |expr: &Expr| context.kernel(expr, &context.plan().layouts[view.joined as usize]);
+        let own_side = |(number, sides): (usize, &[(u32, Expr); 2])| {
+            let side = sides.iter().position(|(input, _)| *input == port)?;
+            Some((number, side, kernel(&sides[side].1)))
+        };
+        let mut columns: Vec<usize> =
+            over_joined(view).into_iter().flat_map(Expr::columns).map(|column| column as usize).collect();
+        columns.retain(|column| view.columns.sources[*column].row() == Some(port));
+        columns.sort_unstable();
+        columns.dedup();
+        let compared = view.equalities.iter().enumerate().filter_map(own_side).collect();
+        ViewInput { port, condition: view.conditions[port as usize].as_ref().map(kernel), compared, columns }
+    }
+
+    /// What its tuples have.
+    pub fn cells(&self) -> Vec<TupleCell> {
+        let compared = self.compared.iter().map(|(number, ..)| TupleCell::Equal(*number));
+        compared.chain(self.columns.iter().copied().map(TupleCell::Column)).collect()
+    }
+
+    /// The tuples that go and come with these changes, in their order.
+    pub fn tuples(
+        &mut self,
+        view: &plan::View,
+        changes: &[RowChange],
+        turn: &ViewTurn<'_>,
+    ) -> Option<Vec<TupleUpdate>> {
+        let (mut keys, mut rows, mut updates) = (Vec::new(), Vec::new(), Vec::new());
+        for change in changes {
+            for (row, count) in [(&change.before, -1), (&change.after, 1)].into_iter().filter(|(row, _)| row.is_some())
+            {
+                keys.push(&change.key);
+                rows.push(row.as_deref());
+                updates.push((turn.moment_of(change), count));
+            }
+        }
+        let (table, layout) = (turn.context.table(self.port as usize), turn.layout(view.joined));
+        let table = table.read();
+        let column = |source: &ColumnSource| match source.row() == Some(self.port) {
+            true => key_column(&table.table, source, keys.iter().copied())
+                .unwrap_or_else(|| table.format.column(source, &rows)),
+            false => Column::Null(rows.len()),
+        };
+        let mut deltas = turn.deltas(updates, view.columns.sources.iter().map(column).collect())?;
+        if let Some(condition) = &mut self.condition {
+            deltas = turn.filter(condition, deltas, layout)?;
+        }
+        let compared: Vec<(usize, Column)> =
+            self.compared.iter_mut().map(|(_, side, value)| (*side, turn.eval(value, &deltas, layout))).collect();
+        let (mut tuples, mut bytes): (Vec<TupleUpdate>, _) = (Vec::new(), Vec::new());
+        for (row, &(moment, count)) in deltas.updates.iter().enumerate() {
+            bytes.clear();
+            for (side, column) in &compared {
+                let start = bytes.len();
+                pack_at(&mut bytes, column, row, CellForm::Key);
+                if bytes[start..] == *NULL {
+                    bytes[start..].copy_from_slice(UNEQUAL[*side]);
+                }
+            }
+            self.columns
+                .iter()
+                .for_each(|column| pack_at(&mut bytes, &deltas.rows.columns[*column], row, CellForm::Exact));
+            if tuples.pop_if(|(last, at, by)| (*at, *by) == (moment, -count) && **last == *bytes).is_none() {
+                tuples.push((bytes[..].into(), moment, count));
+            }
+        }
+        Some(tuples)
+    }
+}

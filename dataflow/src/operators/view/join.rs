@@ -1,0 +1,113 @@
+//! The join of a view's tables, two at a time, by differential's `join`; rows without a partner are found by its `distinct`.
+//!
+//! A row enters as a *tuple*: the values that are compared, and the columns that are read behind the join. So rows that differ in
+//! nothing else are one tuple with a count, and a change of any other field costs nothing.
+
+use super::collections::{CapturedUpdates, NestedWorker, Pair, PairInput, Pairs, capture, map};
+use crate::table::packed::{NULL, Packed, cells};
+use differential_dataflow::consolidation::consolidate_updates;
+use differential_dataflow::operators::ThresholdTotal;
+use rarog_lang::plan::JoinKind;
+
+/// What a cell of a tuple is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TupleCell {
+    /// A side of the equality with this number.
+    Equal(usize),
+    /// A column of joined rows.
+    Column(usize),
+}
+
+/// A tuple, its moment, and how many more of it there are.
+pub type TupleUpdate = (Packed, u32, isize);
+
+/// Tuples as values without keys, and what their cells are.
+type Tuples<'scope> = (Pairs<'scope>, Vec<TupleCell>);
+
+/// See the module's head.
+pub struct TableJoin {
+    inputs: Vec<PairInput>,
+    output: CapturedUpdates<Pair>,
+    nested: NestedWorker,
+}
+
+impl TableJoin {
+    /// Of inputs whose tuples have these cells; the cells of its results.
+    pub fn new(kind: JoinKind, of_inputs: Vec<Vec<TupleCell>>) -> (TableJoin, Vec<TupleCell>) {
+        let (mut nested, output) = (NestedWorker::new(), CapturedUpdates::default());
+        let mut inputs: Vec<PairInput> = of_inputs.iter().map(|_| PairInput::new()).collect();
+        let cells = nested.worker.dataflow(|scope| {
+            let mut rest: Vec<Tuples> =
+                inputs.iter_mut().map(|input| input.to_collection(scope)).zip(of_inputs).collect();
+            let mut joined = rest.remove(0);
+            while !rest.is_empty() {
+                // One that is compared with what there is, so that not all rows meet all others.
+                let next = rest.iter().position(|(_, cells)| cells.iter().any(|cell| joined.1.contains(cell)));
+                joined = join(kind, joined, rest.remove(next.unwrap_or_default()));
+            }
+            capture(joined.0, &output, &nested.probe);
+            joined.1
+        });
+        (TableJoin { inputs, output, nested }, cells)
+    }
+
+    /// What these updates of inputs change.
+    pub fn update(&mut self, updates: &[(usize, TupleUpdate)]) -> Vec<TupleUpdate> {
+        let Some(round) = self.nested.round(updates.iter().map(|(_, (_, moment, _))| *moment)) else {
+            return Vec::new();
+        };
+        for (input, (tuple, moment, count)) in updates {
+            self.inputs[*input].update_at((Packed::default(), tuple.clone()), round.time(*moment), *count);
+        }
+        self.inputs.iter_mut().for_each(|input| round.close(input));
+        self.nested.run();
+        let mut joined = self.output.take();
+        consolidate_updates(&mut joined);
+        joined.into_iter().map(|((_, tuple), time, count)| (tuple, round.moment(time), count)).collect()
+    }
+}
+
+fn join<'scope>(kind: JoinKind, left: Tuples<'scope>, right: Tuples<'scope>) -> Tuples<'scope> {
+    let compared: Vec<TupleCell> = left.1.iter().copied().filter(|cell| right.1.contains(cell)).collect();
+    let [(left, left_cells), (right, right_cells)] = [left, right].map(|side| keyed(side, &compared));
+    let both = |left: &Packed, right: &Packed| (Packed::default(), Packed::join(&[left, right]));
+    let pair = move |_: &Packed, left: &Packed, right: &Packed| Some(both(left, right));
+    let nulls = |cells: &[TupleCell]| Packed::from(&NULL.repeat(cells.len())[..]);
+    let keys = |side: &Pairs<'scope>, nulls: Packed| {
+        map(side.clone(), move |(key, _)| (key, nulls.clone())).distinct_total().arrange_by_key()
+    };
+    let (of_left, of_right) = (left.clone().arrange_by_key(), right.clone().arrange_by_key());
+    let mut joined = of_left.clone().join_core(of_right.clone(), pair);
+    // All rows of a side that is kept get nulls, and those that have a partner are taken back.
+    if kind.keeps(0) {
+        let nulls = nulls(&right_cells);
+        joined = joined.concat(of_left.join_core(keys(&right, nulls.clone()), pair).negate());
+        joined = joined.concat(map(left.clone(), move |(_, row)| both(&row, &nulls)));
+    }
+    if kind.keeps(1) {
+        let nulls = nulls(&left_cells);
+        joined = joined.concat(keys(&left, nulls.clone()).join_core(of_right, pair).negate());
+        joined = joined.concat(map(right, move |(_, row)| both(&nulls, &row)));
+    }
+    (joined, [left_cells, right_cells].concat())
+}
+
+/// Tuples with these cells as their keys, and the others as their values.
+fn keyed<'scope>((tuples, all): Tuples<'scope>, key: &[TupleCell]) -> Tuples<'scope> {
+    let others: Vec<TupleCell> = all.iter().copied().filter(|cell| !key.contains(cell)).collect();
+    let places = [key, &others]
+        .map(|cells| cells.iter().filter_map(|cell| all.iter().position(|of| of == cell)).collect::<Vec<_>>());
+    let mut bytes = Vec::new();
+    let split = move |(_, tuple): Pair| {
+        let cells: Vec<&[u8]> = cells(&tuple).collect();
+        places
+            .each_ref()
+            .map(|places| {
+                bytes.clear();
+                places.iter().for_each(|place| bytes.extend_from_slice(cells[*place]));
+                Packed::from(&bytes[..])
+            })
+            .into()
+    };
+    (map(tuples, split), others)
+}

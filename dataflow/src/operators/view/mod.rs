@@ -1,0 +1,236 @@
+//! `view`: from the changes of tables to upserts and deletes for the table that holds the view's rows.
+//!
+//! ```text
+//! changes ─► tuples ─► join ─► where, select (kernels) ─► aggregate ─► … ─► what each cause has changed in all
+//!                      └──────────── differential ───────────┘
+//! ```
+//! Nothing of it is in checkpoints. A run begins by putting all rows of its tables in, and gives the result as a refresh: so the
+//! view is right also if it is new, or was edited.
+
+mod aggregate;
+mod collections;
+mod input;
+mod join;
+mod totals;
+
+use super::{OperatorContext, StatelessOperator};
+use crate::batch::{Chunk, EventTypes, Rows, phase};
+use crate::column::{Column, StrColumn};
+use crate::kernel::Kernel;
+use crate::table::RowChange;
+use crate::table::packed::{self, CellForm, Packed, PackedRows, cell, compare_cells};
+use aggregate::ViewAggregate;
+use differential_dataflow::consolidation::consolidate;
+use input::ViewInput;
+use join::{TableJoin, TupleCell, TupleUpdate};
+use rarog_lang::plan::{self, ColumnDef, Expr, Layout, LayoutId, TableCommand, ViewStep};
+use rarog_lang::value::Type;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+/// Tuples that are joined at a time. One may meet any number of others, so it begins with few.
+const SLICE_TUPLES: RangeInclusive<usize> = 64..=2048;
+/// About so many joined rows are wanted at a time.
+const SLICE_ROWS: usize = 32_768;
+
+/// The operator.
+pub struct View {
+    plan: plan::View,
+    inputs: Vec<ViewInput>,
+    /// `None`: it reads one table.
+    join: Option<TableJoin>,
+    /// Of joined tuples.
+    cells: Vec<TupleCell>,
+    /// Each with the layout in front of it.
+    stages: Vec<(ViewStage, Layout)>,
+    /// By input the rows that the run begins with, until its first chunk.
+    first: Option<Vec<Arc<[RowChange]>>>,
+}
+
+enum ViewStage {
+    Filter(Box<Kernel>),
+    Project(Vec<Kernel>),
+    Aggregate(Box<ViewAggregate>),
+}
+
+/// Rows that come or go.
+pub struct Deltas {
+    rows: Rows,
+    /// For each its moment, and how many more of it there are.
+    updates: Vec<(u32, isize)>,
+}
+
+/// A moment, a key and a row of the view, and how many more of it there are.
+type ViewUpdate = ((u32, Packed, Packed), isize);
+
+/// What a record for the view's table has: position and time, what it asks for unless that is an upsert, and the row.
+type ViewRecord = ((u64, i64), Option<TableCommand>, Packed);
+
+/// The work on some changes.
+pub struct ViewTurn<'t> {
+    chunk: &'t Chunk,
+    context: &'t OperatorContext,
+    /// The position and the latest time of each moment, in order.
+    moments: Vec<(u64, i64)>,
+}
+
+impl ViewTurn<'_> {
+    fn moment_of(&self, change: &RowChange) -> u32 {
+        self.moments.partition_point(|moment| *moment < (change.pos, change.time)) as u32
+    }
+
+    fn layout(&self, layout: LayoutId) -> &Layout {
+        &self.context.plan().layouts[layout as usize]
+    }
+
+    fn deltas(&self, updates: Vec<(u32, isize)>, columns: Vec<Column>) -> Option<Deltas> {
+        updates.first()?;
+        let (pos, time) = updates.iter().map(|(moment, _)| self.moments[*moment as usize]).unzip();
+        Some(Deltas { rows: Rows::new(pos, time, EventTypes::One(self.context.stream()), columns), updates })
+    }
+
+    fn eval(&self, kernel: &mut Kernel, deltas: &Deltas, layout: &Layout) -> Column {
+        let column = kernel.eval(&deltas.rows);
+        self.context.limit_hits_over(layout, self.chunk, &deltas.rows, &kernel.limit_hits());
+        column
+    }
+
+    fn filter(&self, condition: &mut Kernel, deltas: Deltas, layout: &Layout) -> Option<Deltas> {
+        let kept = condition.select(&deltas.rows);
+        self.context.limit_hits_over(layout, self.chunk, &deltas.rows, &condition.limit_hits());
+        Some(Deltas {
+            updates: kept.iter().map(|row| deltas.updates[*row as usize]).collect(),
+            rows: deltas.rows.select(&kept)?,
+        })
+    }
+}
+
+/// Compiles the steps. An aggregate gives its calls and keys, and a projection makes the items of them.
+fn stages(view: &plan::View, context: &OperatorContext) -> Vec<(ViewStage, Layout)> {
+    let (mut stages, mut before) = (Vec::new(), view.joined);
+    for (step, behind) in &view.steps {
+        let layout = context.plan().layouts[std::mem::replace(&mut before, *behind) as usize].clone();
+        match step {
+            ViewStep::Filter(condition) => {
+                stages.push((ViewStage::Filter(Box::new(context.kernel(condition, &layout))), layout))
+            }
+            ViewStep::Project(items) => stages
+                .push((ViewStage::Project(items.iter().map(|item| context.kernel(item, &layout)).collect()), layout)),
+            ViewStep::Aggregate(keys, aggregate) => {
+                stages.push((
+                    ViewStage::Aggregate(Box::new(ViewAggregate::new(keys, aggregate, &layout, context))),
+                    layout,
+                ));
+                let column = ColumnDef { name: "".into(), ty: Type::Any, keep_null: false, hidden: true };
+                let results = Layout { columns: vec![column; aggregate.calls.len() + keys.len()], open: false };
+                let lowered = |part: &Expr| match part {
+                    Expr::Aggregate(call) => Some(Expr::Column(*call)),
+                    Expr::Key(key) => Some(Expr::Column(aggregate.calls.len() as u32 + key)),
+                    _ => None,
+                };
+                let items = aggregate.items.iter().map(|item| context.kernel(&item.map(&lowered), &results));
+                stages.push((ViewStage::Project(items.collect()), results));
+            }
+        }
+    }
+    stages
+}
+
+impl View {
+    /// Over tables without rows.
+    pub fn new(view: &plan::View, context: &OperatorContext) -> View {
+        let inputs: Vec<ViewInput> =
+            (0..).take(view.conditions.len()).map(|port| ViewInput::new(view, port, context)).collect();
+        let (join, cells) = (inputs.len() > 1)
+            .then(|| TableJoin::new(view.kind, inputs.iter().map(ViewInput::cells).collect()))
+            .unzip();
+        let cells = cells.unwrap_or_else(|| inputs[0].cells());
+        View { plan: view.clone(), inputs, join, cells, stages: stages(view, context), first: None }
+    }
+
+    /// What these changes of each input ask of the view's table: moment by moment, in the order of keys.
+    fn update(&mut self, changes: &[Arc<[RowChange]>], turn: &ViewTurn<'_>) -> Vec<ViewRecord> {
+        let mut tuples: Vec<(usize, TupleUpdate)> = Vec::new();
+        for (port, (input, changes)) in self.inputs.iter_mut().zip(changes).enumerate() {
+            let of_input = changes.chunks(SLICE_ROWS).filter_map(|changes| input.tuples(&self.plan, changes, turn));
+            tuples.extend(of_input.flatten().map(|tuple| (port, tuple)));
+        }
+        tuples.sort_by_key(|(_, (_, moment, _))| *moment);
+        let (mut updates, mut rest, mut most) = (Vec::new(), &tuples[..], *SLICE_TUPLES.start());
+        while !rest.is_empty() && !turn.context.shared.failed() {
+            let slice;
+            (slice, rest) = rest.split_at(most.min(rest.len()));
+            let joined = match &mut self.join {
+                Some(join) => join.update(slice),
+                None => slice.iter().map(|(_, tuple)| tuple.clone()).collect(),
+            };
+            most = (most * SLICE_ROWS / joined.len().max(1)).clamp(1, (most * 4).min(*SLICE_TUPLES.end()));
+            updates.extend(self.through_stages(&joined, turn).unwrap_or_default());
+        }
+        consolidate(&mut updates);
+        // Of a key's row that goes and one that comes, the latter says all.
+        updates.sort_by(|((a, x, _), m), ((b, y, _), n)| a.cmp(b).then_with(|| compare_cells(x, y)).then(n.cmp(m)));
+        updates.dedup_by(|((a, x, _), _), ((b, y, _), _)| a == b && x == y);
+        let record = |((moment, _, row), count): ViewUpdate| {
+            (turn.moments[moment as usize], (count < 0).then_some(TableCommand::Delete), row)
+        };
+        updates.into_iter().map(record).collect()
+    }
+
+    fn through_stages(&mut self, joined: &[TupleUpdate], turn: &ViewTurn<'_>) -> Option<Vec<ViewUpdate>> {
+        let column = |column: usize| match self.cells.iter().position(|cell| *cell == TupleCell::Column(column)) {
+            Some(place) => packed::column(&joined.iter().map(|(tuple, ..)| cell(tuple, place)).collect::<Vec<_>>()),
+            None => Column::Null(joined.len()),
+        };
+        let updates = joined.iter().map(|(_, moment, count)| (*moment, *count)).collect();
+        let mut deltas = turn.deltas(updates, (0..self.plan.columns.sources.len()).map(column).collect())?;
+        for (stage, layout) in &mut self.stages {
+            match stage {
+                ViewStage::Filter(condition) => deltas = turn.filter(condition, deltas, layout)?,
+                ViewStage::Project(items) => {
+                    deltas.rows.columns = items.iter_mut().map(|item| turn.eval(item, &deltas, layout)).collect()
+                }
+                ViewStage::Aggregate(aggregate) => deltas = aggregate.update(&deltas, layout, turn)?,
+            }
+        }
+        let Deltas { rows, updates } = deltas;
+        let key: Vec<Column> = self.plan.key.iter().map(|column| rows.columns[*column as usize].clone()).collect();
+        let (keys, rows) = (
+            PackedRows::of(&key, rows.len(), CellForm::Key),
+            PackedRows::of(&rows.columns, rows.len(), CellForm::Exact),
+        );
+        let all = updates.into_iter().zip(keys.iter().zip(rows.iter()));
+        Some(all.map(|((moment, count), (key, row))| ((moment, key.into(), row.into()), count)).collect())
+    }
+}
+
+impl StatelessOperator for View {
+    fn begin(&mut self, context: &OperatorContext) {
+        self.first = Some((0..self.inputs.len()).map(|port| context.table(port).read().insertions().into()).collect());
+    }
+
+    fn apply(&mut self, chunk: &Arc<Chunk>, _: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+        let mut records: Vec<ViewRecord> = Vec::new();
+        if let Some(first) = self.first.take() {
+            let moment =
+                (phase::TIMER, first.iter().flat_map(|of| of.iter()).map(|row| row.time).max().unwrap_or_default());
+            records.push((moment, Some(TableCommand::Begin), Packed::default()));
+            records.extend(self.update(&first, &ViewTurn { chunk, context, moments: vec![moment] }));
+            records.push((moment, Some(TableCommand::End), Packed::default()));
+        }
+        let changes: Vec<_> = (0..self.inputs.len()).map(|port| context.table(port).write().pass(chunk.seq)).collect();
+        let mut all: Vec<(u64, i64)> =
+            changes.iter().flat_map(|of| of.iter()).map(|change| (change.pos, change.time)).collect();
+        all.sort_unstable();
+        // A record is one cause; of what it fires, all of one time is.
+        let is_direct = |pos: u64| pos & ((1 << phase::BITS) - 1) == phase::DIRECT;
+        let moments = all.chunk_by(|a, b| a == b || a.0 == b.0 && is_direct(a.0)).map(|of| of[of.len() - 1]).collect();
+        records.extend(self.update(&changes, &ViewTurn { chunk, context, moments }));
+        records.first()?;
+        let column = |place| packed::column(&records.iter().map(|(.., row)| cell(row, place)).collect::<Vec<_>>());
+        let commands = StrColumn::from_texts(records.iter().map(|(_, command, _)| command.map(TableCommand::name)));
+        let columns = (0..context.layout().columns.len() - 1).map(column).chain([commands]).collect();
+        let (pos, time) = records.iter().map(|(moment, ..)| *moment).unzip();
+        Some(Rows::new(pos, time, EventTypes::One(context.stream()), columns))
+    }
+}

@@ -1,0 +1,172 @@
+//! The rows of tables and views, by key and event time.
+//!
+//! ```text
+//!  pipeline 1: TableRows ── slot ► row, time ──┐
+//!  pipeline 2: TableRows ── slot ► row, time ──┼──► RowStore: key ► slot, each row once, pages that are alike once
+//!                  ▲     └─► lookups, views, changes, queries
+//!           its operator writes
+//! ```
+//! Invariant: a pipeline has the rows that its own input gave it, so its results and checkpoints depend on nobody else. What it
+//! has in common with others of its group takes memory once.
+
+mod expiry;
+mod export;
+mod interner;
+pub(crate) mod packed;
+mod pages;
+mod query;
+pub(crate) mod row_format;
+mod saved;
+mod store;
+mod undo_log;
+mod versions;
+pub(crate) mod writer;
+
+pub use export::TableExport;
+pub use query::{QueryResult, Tables};
+
+use crate::clock::NEVER;
+use interner::NONE;
+use packed::{Packed, PackedRows};
+use parking_lot::RwLock;
+use rarog_lang::plan::{NodeId, Op, Plan, Table};
+use row_format::RowFormat;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use store::{RowStore, SharedStore};
+use undo_log::{RecordStamp, UndoLog};
+use versions::{DELETED, Version, Versions};
+
+/// The event time of rows that have been there all along. They never expire.
+pub const TIMELESS: i64 = i64::MIN;
+
+/// The row of a key has become another one.
+#[derive(Clone, Debug)]
+pub(crate) struct RowChange {
+    /// As [`crate::batch::Rows::pos`].
+    pub pos: u64,
+    pub time: i64,
+    pub key: Packed,
+    pub before: Option<Packed>,
+    pub after: Option<Packed>,
+}
+
+/// A table for its operator and its readers.
+pub(crate) type SharedTable = Arc<RwLock<TableRows>>;
+
+/// The rows that one pipeline has of a table.
+pub(crate) struct TableRows {
+    pub table: Table,
+    pub format: RowFormat,
+    store: SharedStore,
+    versions: Versions,
+    undo_log: UndoLog,
+    /// Without lookups nobody asks for the past.
+    has_lookups: bool,
+    /// Edges to operators that read it.
+    readers: usize,
+    /// By chunk that some of these have not taken: how many, and its changes.
+    unread: BTreeMap<u64, (usize, Arc<[RowChange]>)>,
+    /// Versions that ended until this time may be forgotten.
+    horizon: i64,
+}
+
+impl TableRows {
+    /// None, for a node of a plan.
+    pub fn new(plan: &Plan, node: NodeId, table: &Table) -> TableRows {
+        let readers =
+            || plan.nodes.iter().flat_map(|of| of.inputs.iter().filter(|input| **input == node).map(|_| &of.op));
+        let name = &plan.streams[plan.nodes[node as usize].stream as usize].name;
+        TableRows {
+            table: table.clone(),
+            format: RowFormat::of(table),
+            store: store::open(plan.group.as_ref(), name),
+            versions: Versions::new(table.ttl),
+            undo_log: UndoLog::default(),
+            has_lookups: readers().any(|op| matches!(op, Op::Lookup(_))),
+            readers: readers().count(),
+            unread: BTreeMap::new(),
+            horizon: NEVER,
+        }
+    }
+
+    /// Lookups for earlier times may get a later row than there was.
+    pub fn horizon(&self) -> i64 {
+        self.horizon
+    }
+
+    /// Looks keys up, each behind a record and for an event time, and lets `read` take what it needs of the rows.
+    pub fn look_up<R>(
+        &self,
+        keys: &PackedRows,
+        at: impl Fn(usize) -> (RecordStamp, i64),
+        read: impl FnOnce(Vec<Option<&[u8]>>) -> R,
+    ) -> R {
+        let store = self.store.read();
+        let mut numbers = store.keys.find_all(keys);
+        if self.undo_log.is_empty() && self.versions.is_timeless() {
+            numbers.iter_mut().for_each(|number| *number = self.versions.newest_row(*number));
+        } else {
+            let newest: Vec<Option<Version>> = numbers.iter().map(|slot| self.versions.newest(*slot)).collect();
+            for (row, (number, newest)) in numbers.iter_mut().zip(newest).enumerate() {
+                let (stamp, time) = at(row);
+                let is_newest = self.undo_log.is_empty() && newest.is_none_or(|newest| newest.time <= time);
+                let version =
+                    if is_newest { newest } else { self.undo_log.version(&self.versions, *number, stamp, time) };
+                let lasts = |version: &Version| self.versions.expiry.end(version.time).is_none_or(|end| time < end);
+                *number = version.filter(lasts).map_or(NONE, |version| version.row);
+            }
+        }
+        read(numbers.iter().map(|row| (*row > DELETED).then(|| &**store.rows.get(*row))).collect())
+    }
+
+    /// A reader is done with a chunk, but for its changes. Each says that once of each chunk.
+    pub fn pass(&mut self, chunk: u64) -> Arc<[RowChange]> {
+        let Some((left, changes)) = self.unread.get_mut(&chunk) else { return Arc::default() };
+        let changes = changes.clone();
+        *left -= 1;
+        if *left == 0 {
+            self.unread.remove(&chunk);
+            let mut store = self.store.write();
+            self.undo_log.forget(chunk, |slot, row| release(&mut store, slot, row));
+        }
+        changes
+    }
+
+    /// All rows that it has now, as if they had just come.
+    pub fn insertions(&self) -> Vec<RowChange> {
+        let store = self.store.read();
+        let insertion = |slot| {
+            let Version { time, row } = self.versions.current(slot)?;
+            let (key, after) = (store.keys.get(slot).clone(), Some(store.rows.get(row).clone()));
+            Some(RowChange { pos: 0, time: shown_time(time), key, before: None, after })
+        };
+        self.versions.slots().filter_map(insertion).collect()
+    }
+}
+
+/// The event time of a change.
+fn shown_time(time: i64) -> i64 {
+    if time == TIMELESS { 0 } else { time }
+}
+
+/// Each version refers to its key and its row.
+fn release(store: &mut RowStore, slot: u32, row: u32) {
+    if row != NONE {
+        store.keys.release(slot);
+        store.rows.release(row);
+    }
+}
+
+impl Drop for TableRows {
+    fn drop(&mut self) {
+        if !store::close(&self.store) {
+            let mut store = self.store.write();
+            self.undo_log.forget(u64::MAX, |slot, row| release(&mut store, slot, row));
+            self.versions.all().for_each(|(slot, version)| release(&mut store, slot, version.row));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

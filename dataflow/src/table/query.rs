@@ -1,0 +1,135 @@
+//! The tables of a run, for its operators and for those who ask from outside.
+//!
+//! Invariant: an answer is what a table was behind one chunk.
+
+use super::packed::{CellForm, Packed, cells, compare_cells};
+use super::{SharedTable, TableExport, TableRows};
+use crate::decode;
+use parking_lot::Mutex;
+use rarog_lang::eval::convert::convert;
+use rarog_lang::plan::{NodeId, TableField};
+use rarog_lang::value::{Type, Value};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+/// See the module's head.
+#[derive(Default)]
+pub struct Tables {
+    running: Mutex<BTreeMap<NodeId, SharedTable>>,
+    /// Who wants which table in front of which chunk.
+    requests: Mutex<Vec<(NodeId, u64, Sender<TableExport>)>>,
+}
+
+/// What a table has.
+#[derive(Clone, Debug, PartialEq)]
+pub struct QueryResult {
+    /// The first rows in the order of their keys, as maps.
+    pub rows: Vec<Value>,
+    /// How many there are without a limit.
+    pub total: usize,
+}
+
+impl fmt::Debug for Tables {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.running.lock().keys()).finish()
+    }
+}
+
+impl Tables {
+    /// The operator of a table runs.
+    pub(crate) fn add(&self, node: NodeId, table: SharedTable) {
+        self.running.lock().insert(node, table);
+    }
+
+    pub(crate) fn get(&self, node: NodeId) -> Option<SharedTable> {
+        self.running.lock().get(&node).cloned()
+    }
+
+    /// How many rows a table has; `None`: it does not run yet.
+    pub fn count(&self, node: NodeId) -> Option<usize> {
+        Some(self.get(node)?.read().versions.count())
+    }
+
+    /// At most `limit` rows of those whose keys begin with these parts, as people write them, behind the first `offset`. `None`: it
+    /// does not run yet. The error says what is wrong with the key.
+    pub fn query(
+        &self,
+        node: NodeId,
+        key: &[String],
+        offset: usize,
+        limit: usize,
+    ) -> Option<Result<QueryResult, String>> {
+        let table = self.get(node)?;
+        let (found, format) = {
+            let table = table.read();
+            (table.rows_of(key), table.format.clone())
+        };
+        // The pipeline does not wait while they are sorted.
+        Some(found.map(|mut found| {
+            let (total, end) = (found.len(), offset.saturating_add(limit));
+            if end < total {
+                found.select_nth_unstable_by(end, |a, b| compare_cells(&a.0, &b.0));
+                found.truncate(end);
+            }
+            found.sort_unstable_by(|a, b| compare_cells(&a.0, &b.0));
+            QueryResult { rows: found.iter().skip(offset).map(|(_, row)| format.map(row)).collect(), total }
+        }))
+    }
+
+    /// Asks for what a table has in front of a chunk that is still to be cut. It is there when that chunk is through.
+    pub fn request_export(&self, node: NodeId, chunk: u64) -> Receiver<TableExport> {
+        let (sender, receiver) = channel();
+        self.requests.lock().push((node, chunk, sender));
+        receiver
+    }
+
+    /// A table is about to take a chunk.
+    pub(crate) fn export(&self, node: NodeId, chunk: u64, rows: &TableRows) {
+        let due: Vec<_> = self.requests.lock().extract_if(.., |(of, from, _)| *of == node && *from <= chunk).collect();
+        // Who has asked may be gone.
+        due.into_iter().for_each(|(.., sender)| _ = sender.send(TableExport::of(rows)));
+    }
+}
+
+impl TableRows {
+    /// Keys that begin so, with their rows.
+    fn rows_of(&self, key: &[String]) -> Result<Vec<(Packed, Packed)>, String> {
+        let parts = &self.table.key;
+        if key.len() > parts.len() {
+            let names: Vec<&str> = parts.iter().map(|part| &*part.name).collect();
+            return Err(format!("its key is ({}), and {} values were given for it", names.join(", "), key.len()));
+        }
+        let wanted = parts.iter().zip(key).map(|(part, text)| meanings(part, text)).collect::<Result<Vec<_>, _>>()?;
+        let store = self.store.read();
+        let row =
+            |slot: u32| Some((store.keys.get(slot).clone(), store.rows.get(self.versions.current(slot)?.row).clone()));
+        if let ([first, rest @ ..], true) = (&wanted[..], key.len() == parts.len())
+            && rest.iter().all(|of| of.len() == 1)
+        {
+            let rest = Packed::join(&rest.iter().map(|of| &*of[0]).collect::<Vec<_>>());
+            return Ok(first.iter().filter_map(|first| row(store.keys.find(&Packed::join(&[first, &rest])))).collect());
+        }
+        let begins = |slot: &u32| {
+            wanted.iter().zip(cells(store.keys.get(*slot))).all(|(of, cell)| of.iter().any(|meant| **meant == *cell))
+        };
+        Ok(self.versions.slots().filter(begins).filter_map(row).collect())
+    }
+}
+
+/// What a text may stand for as a part of a key. Where no type is declared, `17` is the text and the number.
+fn meanings(part: &TableField, text: &str) -> Result<Vec<Packed>, String> {
+    let is_json = part.ty != Type::Str && serde_json::from_str::<serde_json::Value>(text).is_ok();
+    let values = std::iter::once(Value::Str(text.into())).chain(is_json.then(|| decode::read(text.trim())));
+    let mut meant: Vec<Packed> =
+        values.filter_map(|value| convert(&part.ty, value)).map(|value| Packed::of(&value, CellForm::Key)).collect();
+    meant.dedup();
+    if meant.is_empty() {
+        return Err(format!(
+            "{text:?} is no {}, which the key {} is",
+            rarog_lang::check::types::name(&part.ty),
+            part.name
+        ));
+    }
+    Ok(meant)
+}

@@ -1,0 +1,76 @@
+//! Which cell of a row is which field, and rows as columns and maps.
+
+use super::packed::{self, NULL, Packed, cell, cells, member, unpack, unpack_key};
+use crate::column::{Column, from_values};
+use rarog_lang::plan::{ColumnSource, Table};
+use rarog_lang::value::{Map, Value};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// A cell for each known field, and behind them perhaps a map of others.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RowFormat {
+    fields: Vec<Arc<str>>,
+    has_others: bool,
+}
+
+impl RowFormat {
+    /// That of a table.
+    pub fn of(table: &Table) -> RowFormat {
+        RowFormat {
+            fields: table.fields.iter().map(|field| field.name.clone()).collect(),
+            has_others: table.others.is_some(),
+        }
+    }
+
+    /// What finds a field in rows.
+    fn field(&self, name: &str) -> impl Fn(&[u8]) -> &[u8] {
+        let place = self.fields.iter().position(|field| **field == *name);
+        move |row| match place {
+            Some(place) => cell(row, place),
+            None => member(cell(row, self.fields.len()), name),
+        }
+    }
+
+    /// A row as a map, without the fields that are null.
+    pub fn map(&self, row: &[u8]) -> Value {
+        let mut map = match unpack(cell(row, self.fields.len())) {
+            Value::Map(others) => Arc::unwrap_or_clone(others),
+            _ => Map::with_capacity(self.fields.len()),
+        };
+        let fields = self.fields.iter().zip(cells(row)).filter(|(_, cell)| *cell != NULL);
+        map.extend(fields.map(|(name, cell)| (name.clone(), unpack(cell))));
+        Value::Map(Arc::new(map))
+    }
+
+    /// A row that an earlier version of the program has stored. Fields that it did not have are null.
+    pub fn converted(&self, from: &RowFormat, row: Packed) -> Packed {
+        if self == from {
+            return row;
+        }
+        let others = self.has_others.then(|| Packed::of(&from.map(&row), packed::CellForm::Exact));
+        let fields = self.fields.iter().map(|name| from.field(name)(&row));
+        Packed::join(&fields.chain(others.as_deref()).collect::<Vec<_>>())
+    }
+
+    /// A field of these rows, or the rows as maps.
+    pub fn column(&self, source: &ColumnSource, rows: &[Option<&[u8]>]) -> Column {
+        let ColumnSource::Field(_, name) = source else {
+            return from_values(rows.iter().map(|row| row.map_or(Value::Null, |row| self.map(row))).collect());
+        };
+        let field = self.field(name);
+        packed::column(&rows.iter().map(|row| row.map_or(NULL, &field)).collect::<Vec<_>>())
+    }
+}
+
+/// A part of these keys of a table, or all parts; `None`: the column is not one of keys.
+pub fn key_column<'k>(table: &Table, source: &ColumnSource, keys: impl Iterator<Item = &'k Packed>) -> Option<Column> {
+    let part = |key: &Packed, place: usize| unpack_key(cell(key, place), &table.key[place].ty);
+    Some(from_values(match source {
+        ColumnSource::KeyPart(_, place) => keys.map(|key| part(key, *place as usize)).collect(),
+        ColumnSource::Key => {
+            keys.map(|key| table.shown_key((0..table.key.len()).map(|place| part(key, place)).collect())).collect()
+        }
+        _ => return None,
+    }))
+}

@@ -1,0 +1,67 @@
+//! A table in snapshots: an entry for each version, so that a key with a long past costs no more than what has changed.
+
+use super::interner::NONE;
+use super::packed::Packed;
+use super::row_format::RowFormat;
+use super::versions::{DELETED, Version};
+use super::{TableRows, release};
+use crate::key_hash::{check_bytes, hash_bytes};
+use crate::snapshot::{EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// What belongs to no key.
+#[derive(Serialize, Deserialize)]
+pub struct SavedTable {
+    format: RowFormat,
+    expired: i64,
+    horizon: i64,
+}
+
+/// Names a version. Who has the key can tell the time.
+pub(super) fn id(key: &[u8], time: i64) -> EntryId {
+    EntryId { hash: hash_bytes(key), check: check_bytes(key) ^ time as u64 }
+}
+
+impl TableRows {
+    /// Writes a [`SavedTable`] into the common part, and the versions.
+    pub fn save(&mut self, into: &mut SnapshotWriter) {
+        into.common(&SavedTable {
+            format: self.format.clone(),
+            expired: self.versions.expiry.reached(),
+            horizon: self.horizon,
+        });
+        let store = self.store.read();
+        self.versions.write_changed(into, |into, slot, Version { time, row }| {
+            let key = store.keys.get(slot);
+            into.entry(id(key, time), &(key, time, (row != DELETED).then(|| store.rows.get(row))));
+        });
+    }
+
+    /// Takes versions over, or changes of them. Others that use the store go on meanwhile.
+    pub fn restore(&mut self, saved: SavedTable, from: &SnapshotReader<'_>) -> Result<(), SnapshotError> {
+        self.horizon = saved.horizon;
+        self.versions.expire(saved.expired);
+        from.replaced(|gone| {
+            let mut store = self.store.write();
+            let time = |slot: u32| (gone.check ^ check_bytes(store.keys.get(slot))) as i64;
+            let has_it = |slot| self.versions.at_or_before(slot, time(slot)).is_some_and(|of| of.time == time(slot));
+            let slot = store.keys.find_by(gone.hash, has_it);
+            let old = self.versions.set(slot, Version { time: time(slot), row: NONE });
+            release(&mut store, slot, old);
+        })?;
+        let is_same = saved.format == self.format;
+        from.each(|(key, time, row): (Packed, i64, Option<Packed>)| {
+            let row = row.map(|row| if is_same { row } else { self.format.converted(&saved.format, row) });
+            let mut store = self.store.write();
+            let (slot, row) = (store.keys.acquire(&key), row.map_or(DELETED, |row| store.rows.acquire(&row)));
+            release(&mut store, slot, self.versions.set(slot, Version { time, row }));
+            Ok(())
+        })?;
+        self.versions.go_on_since(from.goes_on_since().filter(|_| is_same));
+        if Arc::strong_count(&self.store) > 1 {
+            self.versions.share(&mut self.store.write());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,71 @@
+//! What pipelines share of a table, and what they give back.
+
+use super::packed::{CellForm, Packed, PackedRows, unpack};
+use super::*;
+use crate::column::from_values;
+use rarog_lang::compile::{CompileOptions, compile};
+use rarog_lang::value::Value;
+
+fn table(group: &str, history: &str) -> TableRows {
+    let text = format!("table T = R.key(k){history}\nstream S = E.lookup(T as t, on: k == t.k).emit(k)\n");
+    let plan =
+        Plan { group: Some(group.into()), ..compile(&text, &CompileOptions::default()).plan.expect("it compiles") };
+    let (node, _, table) = plan.tables().next().expect("it has a table");
+    TableRows::new(&plan, node, table)
+}
+
+/// Gives keys the rows `key + time`, or none, and forgets what lookups from this time on do not need.
+fn put(rows: &mut TableRows, keys: std::ops::Range<i64>, time: i64, has_rows: bool) {
+    let int = |int| Packed::of(&Value::Int(int), CellForm::Key);
+    rows.write(0, |writer| {
+        keys.for_each(|key| writer.put(1, &int(key), time, has_rows.then(|| int(key + time)).as_deref()));
+        writer.compact(0, time + 1);
+    });
+    rows.pass(0);
+}
+
+fn row(rows: &TableRows, key: i64, time: i64) -> Option<Value> {
+    let keys = PackedRows::of(&[from_values(vec![Value::Int(key)])], 1, CellForm::Key);
+    rows.look_up(&keys, |_| ((1, 0), time), |found| found[0].map(unpack))
+}
+
+fn stored(rows: &TableRows) -> (usize, usize) {
+    let store = rows.store.read();
+    (store.keys.count(), store.rows.count())
+}
+
+#[test]
+fn pipelines_of_a_group_hold_a_row_once_and_each_sees_its_own() {
+    let [mut ahead, mut behind, other] = ["plant", "plant", "shop"].map(|group| table(group, ".history(0s)"));
+    put(&mut ahead, 0..1000, 0, true);
+    put(&mut behind, 0..1000, 0, true);
+    assert_eq!((stored(&ahead), stored(&other)), ((1000, 1000), (0, 0)));
+
+    (1..=20).for_each(|round| put(&mut ahead, 0..100, round * 1000, true));
+    assert_eq!(stored(&ahead), (1000, 1100), "who is behind holds its own rows, and none of those between");
+    assert_eq!([&ahead, &behind].map(|rows| row(rows, 7, 30_000)), [20_007, 7].map(|int| Some(Value::Int(int))));
+
+    drop(behind);
+    assert_eq!((stored(&ahead), row(&ahead, 500, 30_000)), ((1000, 1000), Some(Value::Int(500))));
+    let store = Arc::downgrade(&ahead.store);
+    drop(ahead);
+    assert_eq!(store.strong_count(), 0);
+}
+
+#[test]
+fn deleted_keys_are_given_back() {
+    let mut rows = table("deletes", ".history(0s)");
+    put(&mut rows, 0..1000, 0, true);
+    put(&mut rows, 0..1000, 1, false);
+    assert_eq!((stored(&rows), rows.versions.count()), ((0, 0), 0));
+}
+
+#[test]
+fn the_past_is_kept_until_there_is_much_of_it() {
+    const HOUR: i64 = 3_600_000_000_000;
+    let mut rows = table("past", "");
+    (0..=50).for_each(|hour| put(&mut rows, 0..1000, hour * HOUR, true));
+    assert_eq!(row(&rows, 7, 1), Some(Value::Int(7)));
+    put(&mut rows, 0..1000, 51 * HOUR, true);
+    assert_eq!((stored(&rows), row(&rows, 7, 1), rows.horizon()), ((1000, 51_000), Some(Value::Int(HOUR + 7)), HOUR));
+}

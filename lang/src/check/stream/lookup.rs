@@ -1,0 +1,135 @@
+//! `.lookup`: the key that its condition gives, and what its records wait for.
+
+use super::chain::Chain;
+use super::conjuncts;
+use super::extension::{AddedField, ExtensionId, OtherFields};
+use super::graph::Graph;
+use super::table::{self, KnownTable};
+use crate::ast::{Arg, AstExpr, ExprKind, Ident};
+use crate::check::expression::Parameters;
+use crate::diagnostic::Diagnostic;
+use crate::plan::{ColumnSource, ColumnSources, Expr, KeyClock, Lookup, LookupWait, NodeId, Op, Stream};
+use crate::span::Span;
+use crate::value::Value;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+impl Chain<'_, '_> {
+    pub(super) fn lookup(&mut self, word: &Ident, args: &[Arg]) {
+        let [Arg { name: Some(alias), value: AstExpr { kind: ExprKind::Name(name), span } }, args @ ..] = args else {
+            unreachable!("the parser gives the table first")
+        };
+        let Some(table) = table::find(self.tables, &Ident { name: name.clone(), span: *span }, self.expressions) else {
+            return self.forget();
+        };
+        if self.is_taken(&alias.name) {
+            let problem = Diagnostic::new("E0213", alias.span, format!("{} is used twice", alias.name));
+            self.expressions.report(problem.help(format!("give the row another name: {name} as x")));
+            return self.forget();
+        }
+        let bound = self.expressions.bind(
+            word,
+            Parameters { names: &["on", "outer"], positional: 1, required: 0, given: 0 },
+            args,
+        );
+        let flag = |value: &Value| if let Value::Bool(flag) = value { Some(*flag) } else { None };
+        let outer = bound.args[1]
+            .and_then(|arg| self.expressions.asked("outer", &arg.value, "true or false", "without quotes", flag));
+        let extension =
+            self.extend(vec![AddedField::row(&alias.name, 0, name, &table.shape)], Some(table.node), word.span);
+        let (mut rest, refusals) = (Vec::new(), self.expressions.refusals());
+        bound.args[0].iter().for_each(|on| conjuncts::split(self.condition(&on.value), &mut rest));
+        let key: Option<Vec<Expr>> =
+            table.key.iter().map(|(part, _)| self.graph.take_key(extension, part, &mut rest)).collect();
+        if key.is_none() && bound.ok && self.expressions.refusals() == refusals {
+            let span = bound.args[0].map_or(word.span, |on| on.value.span);
+            self.expressions.report(lacks_key(&table, name, &alias.name, span));
+        }
+        // Rows may be as late as their table says.
+        let delay = table.clock.iter().map(|term| term.delay).max().unwrap_or_default();
+        self.clock.iter_mut().for_each(|term| term.delay = term.delay.max(delay));
+        self.graph.nodes[self.record.node as usize].op = Op::Lookup(Lookup {
+            key: key.unwrap_or_default(),
+            residual: conjuncts::all(rest),
+            outer: outer.unwrap_or_default(),
+            wait: LookupWait::Load,
+            columns: ColumnSources::default(),
+        });
+    }
+
+    /// Does a name mean something for the records already?
+    fn is_taken(&self, name: &Arc<str>) -> bool {
+        let is_part = self.record.matched.as_ref().is_some_and(|matched| matched.find(name).is_some());
+        is_part || self.record.names.contains(name) || self.record.shape.fields.contains_key(name)
+    }
+
+    /// Adds a node that gives the records these fields. Keys that are still needed go along.
+    pub(super) fn extend(&mut self, added: Vec<AddedField>, table: Option<NodeId>, span: Span) -> ExtensionId {
+        self.record.shape.fields.extend(added.iter().map(|field| (field.name.clone(), field.ty.clone())));
+        let inputs = std::iter::once(self.record.node).chain(table).collect();
+        let (node, extension) =
+            self.graph.extend(inputs, (added, OtherFields::Of(self.record.node)), self.stream, span);
+        self.record.node = node;
+        self.each_needed_key(|graph, key, _| {
+            let columns = key.value.columns().into_iter();
+            let carried: HashMap<u32, u32> = columns.map(|column| (column, graph.carry(extension, column))).collect();
+            key.value = key
+                .value
+                .map(&|part| if let Expr::Column(column) = part { Some(Expr::Column(carried[column])) } else { None });
+        });
+        extension
+    }
+}
+
+impl Graph {
+    /// Takes the conjunct that compares a part of the key with a value of the record; that value over the records before the lookup.
+    fn take_key(&self, extension: ExtensionId, part: &Arc<str>, conjuncts: &mut Vec<Expr>) -> Option<Expr> {
+        let source =
+            |expr: &Expr| if let Expr::Column(column) = expr { Some(self.source_of(extension, *column)) } else { None };
+        let before = |expr: &Expr| {
+            if let ColumnSource::Input(column) = source(expr)? { Some(Expr::Column(*column)) } else { None }
+        };
+        let value = |of_row: &Expr, other: &Expr| {
+            let is_of_record = other.columns().into_iter().all(|column| before(&Expr::Column(column)).is_some());
+            (is_of_record && *source(of_row)? == ColumnSource::Field(0, part.clone())).then(|| other.map(&before))
+        };
+        let (place, value) = conjuncts.iter().enumerate().find_map(|(place, conjunct)| {
+            let (left, right) = conjuncts::equality(conjunct)?;
+            Some((place, value(left, right).or_else(|| value(right, left))?))
+        })?;
+        conjuncts.remove(place);
+        Some(value)
+    }
+}
+
+/// E0703
+fn lacks_key(table: &KnownTable, name: &str, alias: &str, span: Span) -> Diagnostic {
+    let parts: Vec<&str> = table.key.iter().map(|(part, _)| &**part).collect();
+    let problem =
+        Diagnostic::new("E0703", span, format!("on: has to give the key of {name}, which is {}", parts.join(", ")));
+    if let Some(part) = parts.iter().find(|part| !table.shape.fields.contains_key(**part)) {
+        return problem.help(format!("keep {part} in the .select of {name}"));
+    }
+    let equalities: Vec<String> = parts.iter().map(|part| format!("… == {alias}.{part}")).collect();
+    problem.help(format!(
+        "write on: {}; to find rows by other fields, make a view with .group_by(…)",
+        equalities.join(" and ")
+    ))
+}
+
+/// Says what each lookup waits for, when the watermarks of all streams are known.
+pub(super) fn set_waits(graph: &mut Graph, streams: &[Stream], key_clocks: &[KeyClock]) {
+    let mut leads_to_key_clock = vec![false; graph.nodes.len()];
+    key_clocks.iter().flat_map(|clock| &clock.operators).for_each(|of| leads_to_key_clock[of.node as usize] = true);
+    for (id, node) in graph.nodes.iter_mut().enumerate().rev() {
+        if leads_to_key_clock[id] && !matches!(node.op, Op::Table(_)) {
+            node.inputs.iter().for_each(|input| leads_to_key_clock[*input as usize] = true);
+        }
+        let Op::Lookup(lookup) = &mut node.op else { continue };
+        if leads_to_key_clock[id] {
+            lookup.wait = LookupWait::Nothing;
+        } else if streams[node.stream as usize].clock.iter().any(|term| term.delay > 0) {
+            lookup.wait = LookupWait::Watermark;
+        }
+    }
+}

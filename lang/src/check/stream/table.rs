@@ -1,0 +1,253 @@
+//! `table`: which records are its rows, their key, and what removes them.
+
+use super::chain::Chain;
+use super::shape::RecordShape;
+use super::sources::is_plain;
+use super::{Streams, delayed, id, near};
+use crate::ast::{Arg, AstExpr, AstOp, ChainKind, Ident, StepTarget, StreamDecl, StreamSource};
+use crate::check::declared::Declarations;
+use crate::check::expression::{Expressions, Parameters};
+use crate::check::suggestion::did_you_mean;
+use crate::diagnostic::Diagnostic;
+use crate::plan::{CHANGE_MEMBER, ClockTerm, Expr, NodeId, Op, StreamId, TABLE_MEMBER, Table, TableField, UnOp};
+use crate::span::Span;
+use crate::value::{Type, Value};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const OPERATORS: [&str; 7] = ["from", "where", "key", "delete_when", "ttl", "history", "watermark"];
+
+/// After so much silence the source of a table does not count, ns: most are silent most of the time.
+const IDLE_NS: i64 = 1_000_000_000;
+
+/// What readers of a table or view know of it.
+#[derive(Clone, Debug)]
+pub(super) struct KnownTable {
+    pub node: NodeId,
+    pub shape: RecordShape,
+    pub key: Vec<(Arc<str>, Type)>,
+    pub clock: Vec<ClockTerm>,
+    pub is_view: bool,
+    /// `.every` of a view, ns.
+    pub every: Option<i64>,
+}
+
+/// By name; `None`: it is refused, or part of a circle.
+pub(super) type KnownTables = BTreeMap<Arc<str>, Option<KnownTable>>;
+
+/// The tables and views of a program, before they are checked.
+pub(super) fn declared(asts: &[&StreamDecl], declared: &Declarations<'_>) -> KnownTables {
+    let tables = asts.iter().filter(|ast| ast.kind != ChainKind::Stream && declared.is_first(&ast.name));
+    tables.map(|ast| (ast.name.name.clone(), None)).collect()
+}
+
+/// The table or view of a name; E0702 if it is none.
+pub(super) fn find(tables: &KnownTables, name: &Ident, expressions: &mut Expressions) -> Option<KnownTable> {
+    if let Some(known) = tables.get(&name.name) {
+        return known.clone();
+    }
+    let (message, help) = match expressions.declared().named(&name.name) {
+        Some(_) => (format!("{} is no table", name.name), format!("make one of it: table T = {} .key(…)", name.name)),
+        None => {
+            let near = near(&name.name, &tables.keys().cloned().collect::<Vec<_>>());
+            let declare = || format!("declare it: table {} = MyEvent .key(…)", name.name);
+            (format!("unknown table {}", name.name), near.unwrap_or_else(declare))
+        }
+    };
+    expressions.report(Diagnostic::new("E0702", name.span, message).help(help));
+    None
+}
+
+/// The word and the arguments of an operator, if it is one of these; E0404 if not.
+pub(super) fn allowed<'o>(
+    op: &'o AstOp,
+    (kind, known): (ChainKind, &[&str]),
+    expressions: &mut Expressions,
+) -> Option<(&'o Ident, &'o [Arg])> {
+    let (word, span) = match op {
+        AstOp::Call(word, args) if known.contains(&&*word.name) || &*word.name == "filter" => {
+            return Some((word, args));
+        }
+        AstOp::Call(word, _) => (format!(".{}", word.name), word.span),
+        AstOp::EmitAs { word, .. } => (".emit".into(), *word),
+        AstOp::Not(word, _) => (".not".into(), *word),
+        AstOp::Then(arrow, _) => ("->".into(), *arrow),
+    };
+    let problem = Diagnostic::new("E0404", span, format!("{word} is not allowed in a {}", kind.word()));
+    let others = if kind == ChainKind::Table { "a stream that the table reads" } else { "a stream of its .changes()" };
+    let all = || format!("it has {}; anything else stands in {others}", known.join(", "));
+    expressions.report(problem.help(did_you_mean(&word[1..], known.iter().copied()).unwrap_or_else(all)));
+    None
+}
+
+impl<'s, 'a: 's> Streams<'s, 'a> {
+    /// Checks a `table`.
+    pub(super) fn table(&mut self, ast: &'s StreamDecl, stream: StreamId) {
+        self.streams[stream as usize].used = true;
+        let step =
+            if let StreamSource::Step(step) = &ast.source { Some(step).filter(|step| is_plain(step)) } else { None };
+        let Some((step, StepTarget::Name(source))) = step.map(|step| (step, &step.target)) else {
+            let problem = Diagnostic::new("E0702", ast.name.span, "a table reads one event type or one stream");
+            return self
+                .expressions
+                .report(problem.help("make a stream of this, and a table of that; tables are joined by a view"));
+        };
+        let reading = self.reading(source, stream);
+        let record = reading.record(step.alias.iter().map(|alias| alias.name.clone()));
+        let mut chain =
+            Chain::new(&mut self.expressions, &mut self.graph, &self.tables, stream, ast, record, reading.clock);
+        chain.is_split = reading.event.as_ref().is_some_and(|event| self.subscribed.is_split(event));
+        (chain.event, chain.first_subscription) = (reading.event, id(self.subscriptions.len()));
+        let table = chain.table(&step.conditions);
+        let Chain { record, out_of_order, idle, subscriptions, clock, .. } = chain;
+        let idle = idle.or((!subscriptions.is_empty()).then_some(IDLE_NS));
+        self.subscribe(ast, subscriptions, idle, &clock);
+        if !table.key.is_empty() {
+            self.add_table(stream, record.node, table, delayed(clock, out_of_order), None);
+        }
+    }
+
+    /// Adds the node that holds the rows of a table or view, and makes it known.
+    pub(super) fn add_table(
+        &mut self,
+        stream: StreamId,
+        input: NodeId,
+        table: Table,
+        clock: Vec<ClockTerm>,
+        every: Option<i64>,
+    ) {
+        let ast = self.asts[stream as usize];
+        let typed = |field: &TableField| (field.name.clone(), field.ty.clone());
+        let shape = RecordShape { fields: table.fields.iter().map(typed).collect(), open: table.others.is_some() };
+        let (key, layout) = (table.key.iter().map(typed).collect(), self.graph.closed(Vec::new()));
+        let node = self.graph.add(Op::Table(table), vec![input], layout, stream, ast.name.span);
+        let of = &mut self.streams[stream as usize];
+        (of.node, of.clock) = (node, clock.clone());
+        if self.is_meant(ast) {
+            self.tables.insert(
+                ast.name.name.clone(),
+                Some(KnownTable { node, shape, key, clock, is_view: ast.kind == ChainKind::View, every }),
+            );
+        }
+    }
+
+    /// E0702 where events are read.
+    pub(super) fn refuse_table(&mut self, Ident { name, span }: &Ident) {
+        if self.tables.contains_key(name) {
+            let problem = Diagnostic::new("E0702", *span, format!("{name} has rows, and events are needed here"));
+            let help = format!(
+                "read a stream of its own, stream S = {name}.changes(), or look rows up: .lookup({name} as t, on: …)"
+            );
+            self.expressions.report(problem.help(help));
+        }
+    }
+
+    /// The events of an input as a stream reads them.
+    pub(super) fn without_table_records(&mut self, input: NodeId, event: &Ident, stream: StreamId) -> NodeId {
+        let is_table = self.asts.get(stream as usize).is_some_and(|ast| ast.kind == ChainKind::Table);
+        if is_table || !self.subscribed.has_table(&event.name) {
+            return input;
+        }
+        // One for all readers: a sequence knows by the node that two steps read the same events.
+        let filter = Op::Filter(Expr::IsNull(Box::new(self.graph.table_member(input, TABLE_MEMBER))));
+        let known = self.graph.nodes.iter().position(|node| node.inputs == [input] && node.op == filter);
+        known.map_or_else(|| self.graph.add(filter, vec![input], self.graph.layout_of(input), stream, event.span), id)
+    }
+}
+
+impl Chain<'_, '_> {
+    /// All operators of a table; without a key it is refused.
+    fn table(&mut self, conditions: &[AstExpr]) -> Table {
+        let mut table = Table::default();
+        if self.event.is_some() {
+            table.command = Some(self.graph.table_member(self.record.node, CHANGE_MEMBER));
+            table.addressee = Some(self.graph.table_member(self.record.node, TABLE_MEMBER));
+        }
+        conditions.iter().for_each(|condition| self.table_condition(&mut table, condition, condition.span));
+        let mut is_understood = true;
+        for op in &self.ast.ops {
+            self.once(op);
+            match allowed(op, (ChainKind::Table, &OPERATORS), self.expressions) {
+                Some((word, args)) => self.table_operator(&mut table, word, args),
+                None => is_understood = false,
+            }
+        }
+        if let Some(per) = &self.per {
+            let problem = Diagnostic::new("E0304", per.span, "a table has no clock for each key");
+            self.expressions.report(problem.help("leave per: out: no row is too late for a table"));
+        }
+        if table.key.is_empty() && is_understood {
+            let problem =
+                Diagnostic::new("E0701", self.ast.name.span, format!("table {} has no key", self.ast.name.name));
+            self.expressions.report(problem.help("say which fields tell its rows apart: .key(id)"));
+        }
+        self.table_fields(&mut table);
+        table
+    }
+
+    fn table_operator(&mut self, table: &mut Table, word: &Ident, args: &[Arg]) {
+        match &*word.name {
+            "from" => self.from(word, args),
+            "watermark" => self.watermark(word, args),
+            "ttl" => table.ttl = duration(self.expressions, word, args),
+            "history" => table.history = duration(self.expressions, word, args),
+            "key" => {
+                table.key = self
+                    .keys(args)
+                    .into_iter()
+                    .map(|(key, ty)| TableField { name: key.name, ty, value: key.value })
+                    .collect()
+            }
+            name => match self.bind(word, &["condition"], 1, args).args[0] {
+                Some(arg) if name == "delete_when" => delete_when(table, self.condition(&arg.value)),
+                Some(arg) => self.table_condition(table, &arg.value, word.span),
+                None => {}
+            },
+        }
+    }
+
+    /// In front of the key a condition says which records count, and behind it which rows stay.
+    fn table_condition(&mut self, table: &mut Table, condition: &AstExpr, span: Span) {
+        let not = |expr| Expr::Unary(UnOp::Not, Box::new(expr));
+        let condition = Box::new(self.condition(condition));
+        if !table.key.is_empty() {
+            let [no, yes] = [false, true].map(|deletes| Box::new(Expr::Const(Value::Bool(deletes))));
+            return delete_when(table, Expr::If(condition, no, yes));
+        }
+        let condition = match table.command.clone() {
+            Some(command) => Expr::Or(condition, Box::new(not(Expr::IsNull(Box::new(command))))),
+            None => *condition,
+        };
+        self.pass(Op::Filter(condition), span);
+    }
+
+    /// Rows have all fields of their records, read or not, and those of the key.
+    fn table_fields(&mut self, table: &mut Table) {
+        let (node, shape) = (self.record.node, self.record.shape.clone());
+        table.fields = table.key.iter().filter(|part| !shape.fields.contains_key(&part.name)).cloned().collect();
+        for (name, ty) in shape.fields.iter() {
+            let of_key = table.key.iter().find(|part| part.name == *name).cloned();
+            let field = |column| TableField { name: name.clone(), ty: ty.clone(), value: Expr::Column(column) };
+            table.fields.extend(of_key.or_else(|| self.graph.column(node, name, ty).map(field)));
+        }
+        if shape.open {
+            self.graph.need_whole(node);
+            table.others = Some(Expr::Record);
+        }
+    }
+}
+
+fn delete_when(table: &mut Table, condition: Expr) {
+    table.deletes =
+        table.deletes.take().into_iter().chain([condition]).reduce(|a, b| Expr::Or(Box::new(a), Box::new(b)));
+}
+
+/// The argument of `.ttl`, `.history` or `.every`, ns.
+pub(super) fn duration(expressions: &mut Expressions, word: &Ident, args: &[Arg]) -> Option<i64> {
+    let parameters = Parameters { names: &["d"], positional: 1, required: 1, given: 0 };
+    let value = &expressions.bind(word, parameters, args).args[0]?.value;
+    match &*word.name {
+        "history" => expressions.duration_or_zero(&word.name, value),
+        name => expressions.positive_duration(name, value),
+    }
+}

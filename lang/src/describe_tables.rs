@@ -1,0 +1,112 @@
+//! Tables, views and their readers as text for people.
+
+use crate::describe::{ExprNames, duration, input_layout};
+use crate::limits::{CACHED_ANSWERS, HISTORY_NS, PAST_VERSIONS};
+use crate::plan::{
+    Changes, Enrich, Expr, JoinKind, Layout, LayoutId, Lookup, LookupWait, Node, NodeId, Op, Plan, Table, View,
+    ViewStep,
+};
+
+fn over<'p>(plan: &'p Plan, layout: Option<&'p Layout>) -> ExprNames<'p> {
+    ExprNames { plan, layout, aggregate: None, parts: None }
+}
+
+fn name(plan: &Plan, table: NodeId) -> &str {
+    &plan.streams[plan.nodes[table as usize].stream as usize].name
+}
+
+fn list(parts: impl Iterator<Item = String>, between: &str) -> String {
+    parts.collect::<Vec<_>>().join(between)
+}
+
+/// `table .key(…)`
+pub fn table(plan: &Plan, node: &Node, table: &Table) -> String {
+    let mut parts = vec![format!("table .key({})", list(table.key.iter().map(|part| part.name.to_string()), ", "))];
+    let names = over(plan, input_layout(plan, node));
+    parts.extend(table.deletes.iter().map(|condition| format!(".delete_when({})", names.expr(condition))));
+    parts.extend(table.ttl.map(|ttl| format!(".ttl({})", duration(ttl))));
+    parts.join(" ")
+}
+
+/// `join(A, B) .on(…)` and the steps.
+pub fn view(plan: &Plan, node: &Node, view: &View) -> String {
+    let over = |layout: LayoutId| over(plan, plan.layouts.get(layout as usize));
+    let mut names = over(view.joined);
+    let inputs = node.inputs.iter().zip(&view.conditions).map(|(input, condition)| match condition {
+        Some(condition) => format!("{} where {}", name(plan, *input), names.expr(condition)),
+        None => name(plan, *input).into(),
+    });
+    let mut text = list(inputs, ", ");
+    if node.inputs.len() > 1 {
+        let kind =
+            if view.kind == JoinKind::Inner { String::new() } else { format!("{:?}_", view.kind).to_lowercase() };
+        let equalities =
+            view.equalities.iter().map(|sides| list(sides.iter().map(|(_, side)| names.expr(side)), " == "));
+        text = format!("{kind}join({text}) .on({})", list(equalities, " and "));
+    }
+    for (step, layout) in &view.steps {
+        text += &match step {
+            ViewStep::Filter(condition) => format!(" .where({})", names.expr(condition)),
+            ViewStep::Project(items) => format!(" .select({})", list(items.iter().map(|item| names.expr(item)), ", ")),
+            ViewStep::Aggregate(keys, aggregate) => format!(
+                " .group_by({}) .aggregate({})",
+                list(keys.iter().map(|(key, _)| names.expr(&key.value)), ", "),
+                list(aggregate.calls.iter().map(|call| names.aggregate_call(call)), ", ")
+            ),
+        };
+        names = over(*layout);
+    }
+    text
+}
+
+/// `.lookup(T, key: …)`
+pub fn lookup(plan: &Plan, node: &Node, lookup: &Lookup) -> String {
+    let key = list(lookup.key.iter().map(|part| over(plan, input_layout(plan, node)).expr(part)), ", ");
+    let residual =
+        |residual: &Expr| format!("; if {}", over(plan, plan.layouts.get(node.layout as usize)).expr(residual));
+    let residual = lookup.residual.as_ref().map(residual).unwrap_or_default();
+    format!(
+        ".lookup({}, key: {key}{residual}{})",
+        name(plan, node.inputs[1]),
+        if lookup.outer { "; outer" } else { "" }
+    )
+}
+
+/// `T.changes()`
+pub fn changes(plan: &Plan, node: &Node, changes: &Changes) -> String {
+    let every = changes.every.map(|every| format!(".every({})", duration(every))).unwrap_or_default();
+    format!("{}{}{every}", name(plan, node.inputs[0]), if changes.snapshots { "" } else { ".changes()" })
+}
+
+/// `.enrich(C, …)`
+pub fn enrich(plan: &Plan, node: &Node, enrich: &Enrich) -> String {
+    let key = over(plan, input_layout(plan, node)).expr(&enrich.key);
+    format!(
+        ".enrich({}, key: {key}, fields: [{}])",
+        plan.connectors[enrich.connector as usize].name,
+        enrich.fields.join(", ")
+    )
+}
+
+/// What one of these keeps. `delay`: how far its watermark runs behind, ns.
+pub fn state(op: &Op, delay: i64) -> Option<String> {
+    Some(match op {
+        Op::Table(table) => {
+            let until = table.ttl.map_or_else(|| "until it is deleted".into(), |ttl| format!("for {}", duration(ttl)));
+            let least = table.history.map_or_else(|| format!(", {PAST_VERSIONS} at least"), |_| String::new());
+            let history = duration(table.history.unwrap_or(HISTORY_NS));
+            format!(
+                "table: a row per key, {until}; for lookups earlier versions until {history} behind the watermark{least}"
+            )
+        }
+        Op::View(_) => "view: what it joins and aggregates of each row; computed anew after a restart".into(),
+        Op::Lookup(Lookup { wait: LookupWait::Watermark, .. }) => {
+            format!(".lookup: the records of the last {}, which wait for rows that are late", duration(delay))
+        }
+        Op::Changes(Changes { every: Some(every), .. }) => format!(".every: the changes of {}", duration(*every)),
+        Op::Enrich(enrich) if enrich.cache_ttl > 0 => {
+            format!(".enrich: at most {CACHED_ANSWERS} answers, each for {}", duration(enrich.cache_ttl))
+        }
+        _ => return None,
+    })
+}

@@ -1,0 +1,68 @@
+//! Answers that are used again for a time. All last equally long, so the oldest one is the first to go, also when there are too many.
+
+use rarog_lang::limits::CACHED_ANSWERS;
+use rarog_lang::value::Map;
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// What all keys and answers of a cache take as JSON at the most.
+const CACHED_BYTES: usize = 64 << 20;
+
+/// See the module's head. Pure: the clock is an argument.
+#[derive(Default)]
+pub struct AnswerCache {
+    ttl: Duration,
+    answers: HashMap<Arc<str>, Arc<Map>>,
+    /// When each came, and its bytes.
+    order: VecDeque<(Arc<str>, Instant, usize)>,
+    bytes: usize,
+}
+
+impl AnswerCache {
+    /// For answers that last so long.
+    pub fn new(ttl: Duration) -> AnswerCache {
+        AnswerCache { ttl, ..AnswerCache::default() }
+    }
+
+    /// The answer for a key, if it is there.
+    pub fn get(&mut self, key: &str, now: Instant) -> Option<Arc<Map>> {
+        self.evict(now);
+        self.answers.get(key).cloned()
+    }
+
+    /// An answer of so many bytes has come for a key that has none.
+    pub fn insert(&mut self, key: Arc<str>, (fields, bytes): (Arc<Map>, usize), now: Instant) {
+        self.bytes += key.len() + bytes;
+        self.order.push_back((key.clone(), now, key.len() + bytes));
+        self.answers.insert(key, fields);
+        self.evict(now);
+    }
+
+    fn evict(&mut self, now: Instant) {
+        while let Some((key, came, bytes)) = self.order.front()
+            && (now.saturating_duration_since(*came) >= self.ttl
+                || self.order.len() > CACHED_ANSWERS
+                || self.bytes > CACHED_BYTES)
+        {
+            self.answers.remove(key);
+            self.bytes -= bytes;
+            self.order.pop_front();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answers_go_by_their_number_their_size_and_their_age() {
+        let (mut cache, now) = (AnswerCache::new(Duration::from_secs(5)), Instant::now());
+        (0..=CACHED_ANSWERS).for_each(|key| cache.insert(key.to_string().into(), (Arc::default(), 2), now));
+        assert_eq!(["0", "1"].map(|key| cache.get(key, now).is_some()), [false, true]);
+        cache.insert("large".into(), (Arc::default(), CACHED_BYTES - 5), now);
+        assert_eq!(cache.answers.len(), 1);
+        assert_eq!([4, 5].map(|age| cache.get("large", now + Duration::from_secs(age)).is_some()), [true, false]);
+    }
+}

@@ -1,0 +1,195 @@
+//! Where the answers of `.enrich` come from: a server with a cache in front of it, or a recording.
+//!
+//! Nothing here waits. Few chunks of a pipeline are under way, which bounds the requests that are open. Invariant: a request of the
+//! dataflow gets one reply, with an answer for each of its keys.
+
+mod cache;
+
+use crate::intake::IntakeObservers;
+use crate::recording::{self, RecordedAnswers};
+use crate::run_report::RunContext;
+use crate::secrets::Secrets;
+use crate::wiring::tables::RequestEndpoint;
+use cache::AnswerCache;
+use rarog_connectors::failure_log::TroubleReport;
+use rarog_connectors::request::{Reply, RequestClient, RequestError};
+use rarog_dataflow::operators::{Answer, AnswerStatus, EnrichRequest};
+use rarog_lang::eval::text::to_text;
+use rarog_lang::plan::{NodeId, Op, Plan};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Of all `.enrich` of a pipeline.
+#[derive(Default)]
+pub struct Enrichment {
+    servers: BTreeMap<NodeId, (Box<dyn RequestClient>, Arc<Enricher>)>,
+    recorded: Mutex<BTreeMap<NodeId, RecordedAnswers>>,
+}
+
+/// One that asks a server.
+struct Enricher {
+    /// What recordings call it.
+    name: String,
+    fields: Vec<Arc<str>>,
+    secrets: Secrets,
+    observers: Arc<IntakeObservers>,
+    /// `None`: each record asks for itself.
+    cached: Option<Mutex<CachedKeys>>,
+}
+
+struct CachedKeys {
+    cache: AnswerCache,
+    /// By key that is being asked for, the other records that need it.
+    asked: HashMap<Arc<str>, Vec<(Arc<OpenRequest>, usize)>>,
+}
+
+/// Each record that waits has a reference to it; it replies when the last one has gone.
+struct OpenRequest {
+    answers: Vec<OnceLock<Answer>>,
+    reply: Mutex<Option<AnswerHook>>,
+}
+
+type AnswerHook = Box<dyn FnOnce(Vec<Answer>) + Send>;
+
+impl Drop for OpenRequest {
+    fn drop(&mut self) {
+        // Answers are missing only if requests were cancelled, with their pipeline.
+        let answers: Option<Vec<Answer>> = self.answers.iter_mut().map(OnceLock::take).collect();
+        lock(&self.reply).take().into_iter().zip(answers).for_each(|(reply, answers)| reply(answers));
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+const NO_KEY: &str = "the key is null";
+
+impl Enrichment {
+    /// Opens clients; does not wait for their servers.
+    pub fn open(
+        plan: &Plan,
+        ends: Vec<RequestEndpoint>,
+        context: &RunContext,
+        observers: &Arc<IntakeObservers>,
+    ) -> Result<Enrichment, String> {
+        let mut enrichment = Enrichment::default();
+        for RequestEndpoint { name, node, setup } in ends {
+            let Op::Enrich(enrich) = &plan.nodes[node as usize].op else { continue };
+            let [timeout, ttl] = [enrich.timeout, enrich.cache_ttl].map(|ns| Duration::from_nanos(ns.unsigned_abs()));
+            let (reporter, secrets) = (context.reporter.clone(), context.secrets.clone());
+            let say = move |report: TroubleReport| match report {
+                TroubleReport::Failing { reason, .. } => reporter.report(&format!(
+                    "{} (out): requests of .enrich fail: {}",
+                    name.connector,
+                    secrets.hidden(reason)
+                )),
+                TroubleReport::Over => reporter.report(&format!("{} (out): requests pass again", name.connector)),
+            };
+            let client = setup.open(timeout, Box::new(say)).map_err(|why| context.secrets.hidden(&why))?;
+            let enricher = Enricher {
+                name: recording::enrich_name(plan, node),
+                fields: enrich.fields.clone(),
+                secrets: context.secrets.clone(),
+                observers: observers.clone(),
+                cached: (!ttl.is_zero())
+                    .then(|| Mutex::new(CachedKeys { cache: AnswerCache::new(ttl), asked: HashMap::new() })),
+            };
+            enrichment.servers.insert(node, (client, Arc::new(enricher)));
+        }
+        Ok(enrichment)
+    }
+
+    /// The same with answers for those that have no client.
+    pub fn with_recorded(self, answers: BTreeMap<NodeId, RecordedAnswers>) -> Enrichment {
+        Enrichment { recorded: Mutex::new(answers), ..self }
+    }
+
+    /// Finds the answers for a chunk.
+    pub fn answer(&self, request: EnrichRequest) {
+        if let Some((client, enricher)) = self.servers.get(&request.node) {
+            return enricher.ask(&**client, request);
+        }
+        let mut recorded = lock(&self.recorded);
+        let recorded = recorded.entry(request.node).or_default();
+        // The last answer for a key stays, for a program that asks more often.
+        let mut next = |key: &Arc<str>| {
+            let answer = recorded
+                .get_mut(key)
+                .and_then(|all| if all.len() > 1 { all.pop_front() } else { all.front().cloned() });
+            answer.unwrap_or_else(|| Answer::error("the recording has no answer for this key"))
+        };
+        (request.reply)(
+            request.keys.iter().map(|key| key.as_ref().map_or_else(|| Answer::error(NO_KEY), &mut next)).collect(),
+        );
+    }
+}
+
+impl Enricher {
+    fn ask(self: &Arc<Self>, client: &dyn RequestClient, EnrichRequest { chunk, keys, reply, .. }: EnrichRequest) {
+        let (name, observers, all) = (self.name.clone(), self.observers.clone(), keys.clone());
+        let reply = move |answers: Vec<Answer>| {
+            let line =
+                |(key, answer): (&Option<Arc<str>>, _)| Some(recording::answer_line(&name, key.as_ref()?, answer));
+            observers.answered(chunk, answers.len(), || all.iter().zip(&answers).filter_map(line).collect());
+            reply(answers);
+        };
+        let open = Arc::new(OpenRequest {
+            answers: vec![OnceLock::new(); keys.len()],
+            reply: Mutex::new(Some(Box::new(reply))),
+        });
+        let now = Instant::now();
+        for (row, key) in keys.into_iter().enumerate() {
+            match key {
+                None => _ = open.answers[row].set(Answer::error(NO_KEY)),
+                Some(key)
+                    if self.cached.as_ref().is_some_and(|cached| lock(cached).serves(&key, (&open, row), now)) => {}
+                Some(key) => {
+                    let (this, open) = (self.clone(), open.clone());
+                    client.ask(
+                        key.to_string(),
+                        Box::new(move |reply| _ = open.answers[row].set(this.replied(key, reply))),
+                    );
+                }
+            }
+        }
+    }
+
+    /// The answer for the record that has asked; others that wait for it get it, too.
+    fn replied(&self, key: Arc<str>, Reply { result, took }: Reply) -> Answer {
+        let mut answer = match result {
+            Ok(json) => Answer::of_json(&json, &self.fields),
+            Err(error @ RequestError::Timeout) => {
+                Answer { status: AnswerStatus::Timeout, ..Answer::error(&error.to_string()) }
+            }
+            Err(error) => Answer::error(&self.secrets.hidden(&error.to_string())),
+        };
+        answer.latency_ms = u32::try_from(took.as_millis()).unwrap_or(u32::MAX);
+        let Some(mut cached) = self.cached.as_ref().map(lock) else { return answer };
+        let others = cached.asked.remove(&key).unwrap_or_default();
+        if let Ok(fields) = &answer.fields {
+            cached.cache.insert(
+                key,
+                (fields.clone(), fields.values().map(|value| to_text(value).len()).sum()),
+                Instant::now(),
+            );
+        }
+        drop(cached);
+        let again = answer.fields.clone().map_or_else(|_| answer.clone(), Answer::cached);
+        others.into_iter().for_each(|(open, row)| _ = open.answers[row].set(again.clone()));
+        answer
+    }
+}
+
+impl CachedKeys {
+    /// Does a record get its answer without a request of its own? If not, it has to make one.
+    fn serves(&mut self, key: &Arc<str>, (open, row): (&Arc<OpenRequest>, usize), now: Instant) -> bool {
+        match (self.cache.get(key, now), self.asked.get_mut(key)) {
+            (Some(fields), _) => _ = open.answers[row].set(Answer::cached(fields)),
+            (None, Some(waiting)) => waiting.push((open.clone(), row)),
+            (None, None) => return self.asked.insert(key.clone(), Vec::new()).is_some(),
+        }
+        true
+    }
+}

@@ -1,0 +1,126 @@
+//! Until tables have their first rows: which inlets are asked, and when that is over.
+//!
+//! Inlets of tables alone are read first. Those that have events, too, follow; lookups hold these events. All others wait. MQTT
+//! does not say where retained messages end, so a quiet moment behind the subscription does. Pure: the clock is an argument.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// So long no retained message has to come.
+const QUIET: Duration = Duration::from_millis(200);
+
+/// A source whose first rows are waited for.
+#[derive(Clone, Debug)]
+pub struct LoadingSource {
+    /// Its number in the plan.
+    pub source: u32,
+    /// The inlet that it comes by.
+    pub inlet: usize,
+    /// Do only tables read that?
+    pub is_for_tables: bool,
+    /// A table that reads it.
+    pub table: Arc<str>,
+    /// How long at the most.
+    pub limit: Duration,
+}
+
+/// What an inlet was like when it was asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoadSign {
+    /// More rows are to come.
+    Waiting,
+    /// All rows are here, and are being read: that is not cut short.
+    Reading,
+    /// The broker has sent no retained message, though it could.
+    Quiet,
+    /// All rows are through.
+    Done,
+}
+
+/// See the module's head.
+#[derive(Debug, Default)]
+pub struct TableLoad {
+    /// Each with when it was first asked, and since when it is quiet.
+    waiting: Vec<(LoadingSource, Option<Instant>, Option<Instant>)>,
+}
+
+impl TableLoad {
+    /// Of these sources.
+    pub fn new(sources: Vec<LoadingSource>) -> TableLoad {
+        TableLoad { waiting: sources.into_iter().map(|source| (source, None, None)).collect() }
+    }
+
+    /// Is something waited for?
+    pub fn is_under_way(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Is an inlet to be asked?
+    pub fn admits(&self, inlet: usize) -> bool {
+        let has_first = self.waiting.iter().any(|(of, ..)| of.is_for_tables);
+        self.waiting.is_empty()
+            || self.waiting.iter().any(|(of, ..)| of.inlet == inlet && (of.is_for_tables || !has_first))
+    }
+
+    /// An inlet was asked: its sources that are not waited for any more, and whether each is loaded or its time is up.
+    pub fn asked(&mut self, inlet: usize, sign: LoadSign, now: Instant) -> Vec<(LoadingSource, bool)> {
+        let mut over = Vec::new();
+        self.waiting.retain_mut(|(source, began, quiet)| {
+            if source.inlet != inlet {
+                return true;
+            }
+            *quiet = (sign == LoadSign::Quiet).then(|| quiet.unwrap_or(now));
+            let is_loaded = sign == LoadSign::Done || quiet.is_some_and(|since| now - since >= QUIET);
+            let is_over = is_loaded || now - *began.get_or_insert(now) >= source.limit && sign != LoadSign::Reading;
+            over.extend(is_over.then(|| (source.clone(), is_loaded)));
+            !is_over
+        });
+        over
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Inlet 0 has a table and events, 1 a table, 2 events.
+    fn load() -> TableLoad {
+        let source = |inlet| LoadingSource {
+            source: 0,
+            inlet,
+            is_for_tables: inlet == 1,
+            table: "T".into(),
+            limit: Duration::from_secs(10),
+        };
+        TableLoad::new(vec![source(0), source(1)])
+    }
+
+    fn outcomes(load: &mut TableLoad, inlet: usize, signs: &[(u64, LoadSign)]) -> Vec<Option<bool>> {
+        let start = Instant::now();
+        let asked = |(ms, sign): &(u64, LoadSign)| load.asked(inlet, *sign, start + Duration::from_millis(*ms)).pop();
+        signs.iter().map(asked).map(|over| over.map(|(_, is_loaded)| is_loaded)).collect()
+    }
+
+    #[test]
+    fn events_are_taken_in_behind_all_rows() {
+        use LoadSign::{Done, Quiet, Reading, Waiting};
+        let mut load = load();
+        assert_eq!([0, 1, 2].map(|inlet| load.admits(inlet)), [false, true, false]);
+        assert_eq!(
+            outcomes(&mut load, 1, &[(0, Waiting), (11_000, Reading), (12_000, Done)]),
+            [None, None, Some(true)]
+        );
+        assert_eq!([0, 2].map(|inlet| load.admits(inlet)), [true, false]);
+        assert_eq!(
+            outcomes(&mut load, 0, &[(0, Quiet), (150, Waiting), (300, Quiet), (500, Quiet)]),
+            [None, None, None, Some(true)]
+        );
+        assert_eq!([0, 1, 2].map(|inlet| load.admits(inlet)), [true; 3]);
+    }
+
+    #[test]
+    fn nothing_is_waited_for_longer_than_its_limit() {
+        let signs = [0, 9_999, 10_000].map(|ms| (ms, LoadSign::Waiting));
+        assert_eq!(outcomes(&mut load(), 1, &signs), [None, None, Some(false)]);
+    }
+}

@@ -1,0 +1,90 @@
+//! What the intake does for tables: it waits for their first rows, and makes chunks of refreshes.
+
+use super::loading::LoadSign;
+use super::{IntakeState, LiveIntake, ObservedRecords, lock, settle};
+use crate::delivery::progress::ChunkOrigin;
+use crate::source::{ChunkBody, OpenSource, PolledTable, RefreshPart};
+use rarog_connectors::connector::ConnectionState;
+use rarog_dataflow::clock::NEVER;
+use rarog_dataflow::rt::PullResult;
+use std::time::Instant;
+
+impl LiveIntake {
+    /// Are the first rows of a table waited for?
+    pub fn is_loading(&self) -> bool {
+        lock(&self.state).load.is_under_way()
+    }
+
+    /// The state of an inlet, if it is polled.
+    pub fn polled_state(&self, inlet: usize) -> Option<ConnectionState> {
+        Some(lock(&self.state).sources.get(inlet)?.polled()?.polled.state())
+    }
+
+    /// An inlet has given these while tables are loaded.
+    pub(super) fn note_load(&self, state: &mut IntakeState, inlet: usize, bodies: &[ChunkBody], now: Instant) {
+        let has_retained = |body: &ChunkBody| matches!(body, ChunkBody::Messages { messages, .. } if messages.iter().any(|of| of.retain));
+        let sign = match (state.sources[inlet].polled(), state.sources[inlet].messages()) {
+            (Some(table), _) if table.is_reading() || !bodies.is_empty() => LoadSign::Reading,
+            (Some(table), _) if table.is_through() => LoadSign::Done,
+            (_, Some(of)) if of.is_subscribed() && !of.is_waited_for() && !bodies.iter().any(has_retained) => {
+                LoadSign::Quiet
+            }
+            _ => LoadSign::Waiting,
+        };
+        for (source, is_loaded) in state.load.asked(inlet, sign, now) {
+            state.position.sources[source.source as usize].is_loading = false;
+            if !is_loaded {
+                (self.parts.say)(&format!(
+                    "warning: table {} is not loaded after {:?}: lookups go on with the rows that it has; .from(…, load: d) waits longer",
+                    source.table, source.limit
+                ));
+            }
+            // Other inlets have their turn, and a chunk lets go on what lookups hold.
+            (state.owes_chunk, state.dirty) = (true, true);
+            self.hold(state);
+        }
+    }
+
+    /// The sources that keep no run alive: polled ones, unless there are no others and one of them is meant to be watched.
+    pub(super) fn passive_sources(state: &IntakeState, has_timers: bool) -> Vec<u32> {
+        let polled: Vec<&PolledTable> = state.sources.iter().filter_map(OpenSource::polled).collect();
+        let is_watched =
+            polled.len() == state.sources.len() && (has_timers || polled.iter().any(|of| !of.table.is_plain_file));
+        if is_watched || state.load.is_under_way() { Vec::new() } else { polled.iter().map(|of| of.source).collect() }
+    }
+
+    /// A part of a refresh is decoded at once: what follows it depends on what it had.
+    pub(super) fn cut_refresh(
+        &self,
+        state: &mut IntakeState,
+        inlet: u32,
+        (part, source): (RefreshPart, u32),
+        now: Instant,
+    ) -> PullResult {
+        let mut chunk = self.frame(state, source, now);
+        let seq = chunk.seq;
+        self.parts.progress.open(seq, inlet, ChunkOrigin::Positions);
+        let stand = self.seal(state, &mut chunk, false);
+        let OpenSource::Polled(polled) = &mut state.sources[inlet as usize] else {
+            unreachable!("it has given the part")
+        };
+        let decoded = polled.decode(chunk, &part);
+        self.parts.observers.show(
+            seq,
+            || decoded.records,
+            polled.came(),
+            || match &part {
+                RefreshPart::Command(line) => ObservedRecords::EvtLines(line.clone().into_bytes()),
+                RefreshPart::Rows(rows) => ObservedRecords::Rows(polled.table.clone(), self.decoder.json_lines(rows)),
+            },
+        );
+        if let Some(clock) = decoded.chunk.clocks.last().filter(|clock| **clock != NEVER) {
+            lock(&self.clocks).reached(source, *clock, Some(polled.came()));
+        }
+        self.parts.checkpoints.iter().for_each(|checkpoints| checkpoints.count(decoded.records as usize));
+        PullResult::Chunk(Box::new(move || {
+            settle(stand, seq);
+            decoded
+        }))
+    }
+}

@@ -1,0 +1,123 @@
+//! What a recording has beside events, as comments of `.evt`: the rows that tables had, and what servers answered.
+//!
+//! ```text
+//! #table Devices
+//! #row Devices @1767225600000 {"device_id":"a","limit":70.0}
+//! #answer Priced {"key":"7","status":"ok","latency_ms":3,"fields":{"price":9.5}}
+//! ```
+//! A stream's second `.enrich` is `Priced/2`.
+
+use crate::files;
+use rarog_dataflow::operators::{Answer, AnswerStatus};
+use rarog_dataflow::table::TableExport;
+use rarog_lang::eval::text::write_json;
+use rarog_lang::plan::{Node, NodeId, Op, Plan};
+use rarog_lang::value::Value;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::sync::Arc;
+
+/// By key the answers, in the order in which they were needed.
+pub type RecordedAnswers = HashMap<Arc<str>, VecDeque<Answer>>;
+
+/// What a file has for a plan.
+#[derive(Default)]
+pub struct RecordedNotes {
+    /// By table its rows, as lines of `.evt`.
+    pub tables: BTreeMap<NodeId, Vec<u8>>,
+    /// By `.enrich`.
+    pub answers: BTreeMap<NodeId, RecordedAnswers>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AnswerLine {
+    key: Arc<str>,
+    status: AnswerStatus,
+    #[serde(default)]
+    latency_ms: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fields: Option<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<Arc<str>>,
+}
+
+/// Have recordings of a plan such lines?
+pub fn has_notes(plan: &Plan) -> bool {
+    plan.nodes.iter().any(|node| matches!(node.op, Op::Table(_) | Op::Enrich(_)))
+}
+
+/// What an `.enrich` is called.
+pub(crate) fn enrich_name(plan: &Plan, node: NodeId) -> String {
+    let stream = plan.nodes[node as usize].stream;
+    let is_like = |other: &&Node| other.stream == stream && matches!(other.op, Op::Enrich(_));
+    match (&plan.streams[stream as usize].name, plan.nodes[..node as usize].iter().filter(is_like).count()) {
+        (name, 0) => name.to_string(),
+        (name, before) => format!("{name}/{}", before + 1),
+    }
+}
+
+/// The lines of a table.
+pub fn table_lines(name: Arc<str>, export: TableExport) -> impl Iterator<Item = String> + Send {
+    std::iter::once(format!("#table {name}")).chain(export.records().map(move |(time, record)| {
+        let mut line = format!("#row {name} @{} ", time.max(0) / 1_000_000);
+        write_json(&mut line, &record);
+        line
+    }))
+}
+
+/// The line of an answer, with its end.
+pub(crate) fn answer_line(enrich: &str, key: &Arc<str>, answer: &Answer) -> String {
+    let fields = answer.fields.clone().ok().and_then(|fields| {
+        let mut json = String::new();
+        write_json(&mut json, &Value::Map(fields));
+        RawValue::from_string(json).ok()
+    });
+    let line = AnswerLine {
+        key: key.clone(),
+        status: answer.status,
+        latency_ms: answer.latency_ms,
+        fields,
+        error: answer.fields.clone().err(),
+    };
+    format!("#answer {enrich} {}\n", serde_json::to_string(&line).expect("texts and numbers can be written"))
+}
+
+impl RecordedNotes {
+    /// Reads a file of `.evt`. What names nothing of the plan is a comment like any other.
+    pub fn read(path: &Path, plan: &Plan) -> Result<RecordedNotes, String> {
+        let failed = |error| files::cannot_read(path, &error);
+        let tables: HashMap<&str, NodeId> = plan.tables().map(|(node, name, _)| (&**name, node)).collect();
+        let enrich = |(id, node): (NodeId, &Node)| {
+            if let Op::Enrich(of) = &node.op { Some((enrich_name(plan, id), (id, of.fields.clone()))) } else { None }
+        };
+        let enriches: HashMap<String, _> = (0..).zip(&plan.nodes).filter_map(enrich).collect();
+        let mut notes = RecordedNotes::default();
+        for (line, number) in BufReader::new(File::open(path).map_err(failed)?).split(b'\n').zip(1_u64..) {
+            let line = line.map_err(failed)?;
+            let line = std::str::from_utf8(&line).unwrap_or_default().trim_start_matches('\u{feff}').trim();
+            let mut words = line.splitn(3, ' ');
+            let [word, name, rest] = std::array::from_fn(|_| words.next().unwrap_or_default());
+            if let ("#table" | "#row", Some(node)) = (word, tables.get(name)) {
+                notes.tables.entry(*node).or_default().extend(rest.bytes().chain([b'\n']));
+            } else if let ("#answer", Some((node, wanted))) = (word, enriches.get(name)) {
+                let wrong = |error| format!("{}, line {number}: this is no answer: {error}", path.display());
+                let AnswerLine { key, status, latency_ms, fields, error } =
+                    serde_json::from_str(rest).map_err(wrong)?;
+                let failure = || Err(error.unwrap_or_else(|| "there was no answer".into()));
+                let fields =
+                    fields.map_or_else(failure, |fields| Answer::of_json(fields.get().as_bytes(), wanted).fields);
+                notes.answers.entry(*node).or_default().entry(key).or_default().push_back(Answer {
+                    status,
+                    latency_ms,
+                    fields,
+                });
+            }
+        }
+        Ok(notes)
+    }
+}

@@ -1,0 +1,170 @@
+//! What a run on a file reads beside it: the rows of tables, before all events, and answers for `.enrich`.
+//!
+//! A table has the file that is given for it, else the rows in a recording, else its own files. Invariant: these rows move no
+//! clock, so they make no event late.
+
+use crate::chunks::text_format;
+use crate::enrichment::Enrichment;
+use crate::files;
+use crate::recording::{RecordedNotes, has_notes};
+use crate::reporter::Reporter;
+use crate::run_report::RunContext;
+use crate::table_text::TableText;
+use crate::wiring::filled_in::filled_in;
+use crate::wiring::tables::{RequestEndpoint, poll_setup, request_endpoint};
+use rarog_connectors::text::LineFormat;
+use rarog_dataflow::batch::Chunk;
+use rarog_dataflow::clock::NEVER;
+use rarog_dataflow::decode::Decoder;
+use rarog_dataflow::rt::{DecodedChunk, StartPoint};
+use rarog_dataflow::table::TIMELESS;
+use rarog_dataflow::text::TextFormat;
+use rarog_lang::plan::{NodeId, Op, Plan, Subscription};
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::Cursor;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Where a run on a file finds them.
+pub struct SideInputs<'s> {
+    /// What runs.
+    pub plan: &'s Plan,
+    /// The input, if it is a file of `.evt`.
+    pub recording: Option<&'s Path>,
+    /// Files by the names of tables.
+    pub given: &'s [(String, PathBuf)],
+    /// Where a table's own file is looked for if it is not where its path leads.
+    pub program_folder: &'s Path,
+    /// Tables that have a state there are not read again.
+    pub start: &'s StartPoint,
+    /// Secrets, and lines for people.
+    pub context: &'s RunContext,
+}
+
+/// The texts of tables that are still to be read.
+#[derive(Default)]
+pub struct TableFiles(VecDeque<TableFile>);
+
+struct TableFile {
+    /// For people.
+    name: String,
+    text: TableText,
+    is_recorded: bool,
+}
+
+impl SideInputs<'_> {
+    /// Opens files and clients.
+    pub fn open(&self) -> Result<(TableFiles, Enrichment), String> {
+        if !has_notes(self.plan) {
+            return Ok(Default::default());
+        }
+        let mut notes =
+            self.recording.map(|path| RecordedNotes::read(path, self.plan)).transpose()?.unwrap_or_default();
+        let (mut texts, decoder) = (TableFiles::default(), Arc::new(Decoder::new(self.plan)));
+        for (node, name, _) in self.plan.tables().filter(|(node, ..)| !self.start.has_state(*node)) {
+            let opened = self.open_table((node, name), notes.tables.remove(&node), &decoder);
+            texts.0.extend(opened.map_err(|why| format!("table {name}: {}", self.context.secrets.hidden(&why)))?);
+        }
+        let asks = |node: &NodeId| {
+            matches!(self.plan.nodes[*node as usize].op, Op::Enrich(_)) && !notes.answers.contains_key(node)
+        };
+        let ends: Result<Vec<_>, String> =
+            (0..).take(self.plan.nodes.len()).filter(asks).map(|node| self.server(node)).collect();
+        let enrichment = Enrichment::open(
+            self.plan,
+            ends.map_err(|why| self.context.secrets.hidden(&why))?,
+            self.context,
+            &Arc::default(),
+        )?;
+        Ok((texts, enrichment.with_recorded(notes.answers)))
+    }
+
+    /// A plan of one end, with what stands for its variables: those of other ends need not be set.
+    fn filled(&self, end: Plan) -> Result<Plan, String> {
+        filled_in(&self.context.secrets, &Plan { connectors: self.plan.connectors.clone(), ..end })
+    }
+
+    fn server(&self, node: NodeId) -> Result<RequestEndpoint, String> {
+        let alone = self.filled(Plan { nodes: vec![self.plan.nodes[node as usize].clone()], ..Plan::default() })?;
+        Ok(RequestEndpoint { node, ..request_endpoint(&alone, 0).expect("it is an enrich")? })
+    }
+
+    fn open_table(
+        &self,
+        (node, name): (NodeId, &str),
+        recorded: Option<Vec<u8>>,
+        decoder: &Arc<Decoder>,
+    ) -> Result<Vec<TableFile>, String> {
+        let given = self.given.iter().filter(|(table, _)| table == name);
+        let mut paths: Vec<_> = given.map(|(_, path)| (path.clone(), LineFormat::of_path(path))).collect();
+        let Some(input) = self.plan.input_of_table(node) else {
+            let why = "the program computes its rows, so --table cannot give them; give what they are made of";
+            return if paths.is_empty() { Ok(Vec::new()) } else { Err(why.into()) };
+        };
+        let (numbers, own): (Vec<u32>, Vec<&Subscription>) = self.plan.subscriptions_of_table(node).unzip();
+        let reading = Arc::new(decoder.readings().of_table(name, &self.plan.inputs[input as usize].event, &numbers));
+        let read_by = || (decoder.clone(), reading.clone());
+        match recorded {
+            _ if !paths.is_empty() => {}
+            Some(rows) => {
+                let text = TableText::new(Cursor::new(rows), Some(TextFormat::Evt), read_by(), TIMELESS);
+                return Ok(vec![TableFile { name: format!("the recorded rows of {name}"), text, is_recorded: true }]);
+            }
+            None => paths = own.into_iter().filter_map(|of| self.own_file(of).transpose()).collect::<Result<_, _>>()?,
+        }
+        let open = |(path, format): (PathBuf, Option<LineFormat>)| {
+            let file = File::open(&path).map_err(|error| {
+                format!("{}; --table {name}=FILE says where its rows are", files::cannot_read(&path, &error))
+            })?;
+            let text = TableText::new(file, format.map(text_format), read_by(), TIMELESS);
+            Ok(TableFile { name: path.display().to_string(), text, is_recorded: false })
+        };
+        paths.into_iter().map(open).collect()
+    }
+
+    /// The file that a `.from` reads, if it reads one.
+    fn own_file(&self, of: &Subscription) -> Result<Option<(PathBuf, Option<LineFormat>)>, String> {
+        if &*self.plan.connectors[of.connector as usize].kind != "file" {
+            return Ok(None);
+        }
+        let alone = self.filled(Plan { subscriptions: vec![of.clone()], ..Plan::default() })?;
+        let setup = poll_setup(&alone, &alone.subscriptions[0])?;
+        Ok(setup.as_ref().and_then(|setup| setup.file()).map(|(path, format)| {
+            let beside = self.program_folder.join(path);
+            (if !path.exists() && beside.exists() { beside } else { path.into() }, format)
+        }))
+    }
+}
+
+impl TableFiles {
+    /// Is all read?
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The next rows as the chunk with this number; `None`: all are read.
+    pub(super) fn next_chunk(&mut self, seq: u64, reporter: Option<&Reporter>) -> Result<Option<DecodedChunk>, String> {
+        while let Some(TableFile { name, text, is_recorded }) = self.0.front_mut() {
+            let Some(part) = text.next_part().map_err(|why| format!("cannot read {name}: {why}"))? else {
+                self.0.pop_front();
+                continue;
+            };
+            reporter.iter().for_each(|reporter| {
+                text.remarks().iter().for_each(|remark| reporter.report(&format!("{name}: {remark}")))
+            });
+            let mut decoded =
+                text.decode(Chunk { seq, loading: true, restores: *is_recorded, ..Chunk::default() }, &part);
+            decoded.chunk.clocks.fill(NEVER);
+            // Places are told as those of the input, unless they are part of the text.
+            let dead = decoded.dead.iter_mut().map(|dead| (&mut dead.position, &mut dead.detail));
+            for (position, text) in
+                dead.chain(decoded.remarks.iter_mut().map(|remark| (&mut remark.position, &mut remark.text)))
+            {
+                *text = format!("in {name}, byte {}: {text}", position.take().unwrap_or_default());
+            }
+            return Ok(Some(DecodedChunk { records: 0, ..decoded }));
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,137 @@
+//! A source that gives all rows of a table again and again. Each text becomes a refresh:
+//!
+//! ```text
+//!  begin │ rows │ rows │ … │ end        the table removes what has not come between the two
+//! ```
+//! Invariant: a text that cannot be read has no end, and so removes nothing.
+
+use crate::chunks::text_format;
+use crate::table_text::TableText;
+use crate::wiring::tables::TableRoute;
+use rarog_connectors::poll::PolledSource;
+use rarog_dataflow::batch::Chunk;
+use rarog_dataflow::clock::NEVER;
+use rarog_dataflow::decode::{Decoder, TopicReading};
+use rarog_dataflow::rt::DecodedChunk;
+use rarog_dataflow::text::TextChunk;
+use rarog_lang::hash::hash128;
+use rarog_lang::plan::{CHANGE_MEMBER, TABLE_MEMBER, TableCommand};
+use serde_json::json;
+use std::io::Cursor;
+use std::sync::Arc;
+
+/// What a chunk of a refresh is made of.
+pub enum RefreshPart {
+    /// Its beginning or its end, as a line of `.evt`.
+    Command(String),
+    /// Some rows.
+    Rows(TextChunk),
+}
+
+/// See the module's head.
+pub struct PolledTable {
+    /// Where texts come from.
+    pub polled: Box<dyn PolledSource>,
+    /// The table.
+    pub table: TableRoute,
+    /// The source of the plan that it is.
+    pub source: u32,
+    /// How rows are read.
+    pub reading: Arc<TopicReading>,
+    decoder: Arc<Decoder>,
+    say: Box<dyn Fn(&str) + Send + Sync>,
+    /// The text that is being read.
+    text: Option<TableText>,
+    /// When the last one came, ns.
+    came: i64,
+    /// The hash of the last one.
+    known: Option<(u64, u64)>,
+    /// What was said of the form of texts.
+    said: Vec<String>,
+}
+
+impl PolledTable {
+    pub(super) fn new(
+        polled: Box<dyn PolledSource>,
+        (source, table): (u32, TableRoute),
+        decoder: &Arc<Decoder>,
+        say: Box<dyn Fn(&str) + Send + Sync>,
+    ) -> PolledTable {
+        let reading = Arc::new(decoder.readings().of_table(&table.name, &table.event, &[table.subscription]));
+        PolledTable {
+            polled,
+            table,
+            source,
+            reading,
+            decoder: decoder.clone(),
+            say,
+            text: None,
+            came: 0,
+            known: None,
+            said: Vec::new(),
+        }
+    }
+
+    /// Is a text being read?
+    pub fn is_reading(&self) -> bool {
+        self.text.is_some()
+    }
+
+    /// Has a text come, and is none being read?
+    pub fn is_through(&self) -> bool {
+        self.known.is_some() && self.text.is_none()
+    }
+
+    /// When the last text came, ns.
+    pub fn came(&self) -> i64 {
+        self.came
+    }
+
+    /// The next part, when the one before is decoded. `now`: the wall clock, ns.
+    pub fn take(&mut self, now: i64) -> Option<RefreshPart> {
+        let Some(text) = &mut self.text else {
+            let text = self.polled.take()?;
+            let hash = hash128(&text.bytes);
+            if self.known.replace(hash) == Some(hash) && !self.table.has_ttl {
+                return None;
+            }
+            // Lines of `.evt`, and so recordings, have milliseconds.
+            self.came = now - now % 1_000_000;
+            let read_by = (self.decoder.clone(), self.reading.clone());
+            self.text = Some(TableText::new(Cursor::new(text.bytes), text.format.map(text_format), read_by, self.came));
+            return self.command(TableCommand::Begin).or_else(|| self.take(now));
+        };
+        let (part, remarks) = (text.next_part(), text.remarks());
+        if !remarks.is_empty() && remarks != self.said {
+            remarks.iter().for_each(|remark| (self.say)(remark));
+            self.said = remarks;
+        }
+        if let Ok(Some(part)) = part {
+            return Some(RefreshPart::Rows(part));
+        }
+        self.text = None;
+        part.inspect_err(|why| (self.say)(&format!("{why}; table {} keeps the rows that it has", self.table.name)))
+            .ok()?;
+        self.command(TableCommand::End)
+    }
+
+    /// A table that has other sources, too, keeps what these gave it.
+    fn command(&self, command: TableCommand) -> Option<RefreshPart> {
+        let event =
+            json!({"event_type": self.table.event, TABLE_MEMBER: self.table.name, CHANGE_MEMBER: command.name()});
+        self.table.is_only_source.then(|| RefreshPart::Command(format!("@{} {event}\n", self.came / 1_000_000)))
+    }
+
+    /// Makes a chunk of the part that was taken last.
+    pub fn decode(&mut self, chunk: Chunk, part: &RefreshPart) -> DecodedChunk {
+        match part {
+            RefreshPart::Rows(rows) => self.text.as_mut().expect("rows are of a text").decode(chunk, rows),
+            RefreshPart::Command(line) => {
+                let mut decoded = self.decoder.evt_of(&self.reading, chunk, line.as_bytes(), 0);
+                // Rows may have times of their own, long ago.
+                decoded.chunk.clocks.fill(NEVER);
+                DecodedChunk { records: 0, ..decoded }
+            }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! A text that has all rows of a table: a file, or the answer of a server.
+
+use crate::chunks::ChunkCutter;
+use rarog_dataflow::batch::Chunk;
+use rarog_dataflow::decode::{Decoder, TimeCarryChain, TopicReading, batch_offset_behind};
+use rarog_dataflow::rt::DecodedChunk;
+use rarog_dataflow::text::{TextChunk, TextFormat, TextSyntax};
+use std::io::{ErrorKind, Read};
+use std::sync::Arc;
+
+/// It is read part by part, and each part is decoded before the next one is asked for.
+pub struct TableText {
+    input: Box<dyn Read + Send>,
+    cutter: ChunkCutter,
+    decoder: Arc<Decoder>,
+    reading: Arc<TopicReading>,
+    times: TimeCarryChain,
+    /// `.evt`: offset of the last BATCH so far, ns.
+    batch: i64,
+    has_rows: bool,
+    /// Why the first record that is no row is none.
+    complaint: Option<String>,
+}
+
+impl TableText {
+    /// Its first rows have this event time if they tell none.
+    pub fn new(
+        input: impl Read + Send + 'static,
+        format: Option<TextFormat>,
+        (decoder, reading): (Arc<Decoder>, Arc<TopicReading>),
+        time: i64,
+    ) -> TableText {
+        let cutter = ChunkCutter::new(format, None, 0, None).with_columns(decoder.readings().columns());
+        let times = TimeCarryChain::starting_at(time);
+        TableText {
+            input: Box::new(input),
+            cutter,
+            decoder,
+            reading,
+            times,
+            batch: 0,
+            has_rows: false,
+            complaint: None,
+        }
+    }
+
+    /// The next records; `None`: all were given. Fails if the text cannot be read, or has records and not one is a row.
+    pub fn next_part(&mut self) -> Result<Option<TextChunk>, String> {
+        while !self.cutter.is_empty() {
+            if let Some(part) = self.cutter.cut(false, || None)? {
+                return Ok(Some(part));
+            }
+            match self.cutter.read_from(&mut self.input) {
+                Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error.to_string()),
+                _ => {}
+            }
+        }
+        self.complaint
+            .take()
+            .filter(|_| !self.has_rows)
+            .map_or(Ok(None), |why| Err(format!("none of its records is a row: {why}")))
+    }
+
+    /// What it was taken for, and the columns that it lacks; once.
+    pub fn remarks(&mut self) -> Vec<String> {
+        let Some(taken) = self.cutter.taken() else { return Vec::new() };
+        let missing =
+            self.cutter.form().and_then(|form| self.decoder.missing_columns(Some(&self.reading), &form.syntax));
+        std::iter::once(taken).chain(missing).collect()
+    }
+
+    /// Makes a chunk of a part.
+    pub fn decode(&mut self, chunk: Chunk, part: &TextChunk) -> DecodedChunk {
+        let decoded = self.decoder.text_of(&self.reading, chunk, part, (self.batch, &self.times.carry()));
+        if part.syntax == TextSyntax::Evt {
+            self.batch = batch_offset_behind(&part.text, self.batch);
+        }
+        self.has_rows |= decoded.records > decoded.no_reader;
+        let of_type = || (decoded.no_reader > 0).then(|| "they are of other event types".to_owned());
+        self.complaint =
+            self.complaint.take().or_else(|| decoded.dead.first().map(|dead| dead.detail.clone())).or_else(of_type);
+        decoded
+    }
+}

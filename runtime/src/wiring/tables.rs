@@ -1,0 +1,117 @@
+//! The ends of a plan that tables and `.enrich` have.
+
+use super::{EndpointName, PlannedConnection, Wiring};
+use crate::settings;
+use rarog_connectors::connector::{PlannedSource, Route};
+use rarog_connectors::mqtt::topic::overlap;
+use rarog_connectors::poll::{PollSetup, Polling};
+use rarog_connectors::request::RequestSetup;
+use rarog_lang::plan::{NodeId, Op, Plan, Subscription};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A table that reads a route.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TableRoute {
+    /// Its name.
+    pub name: Arc<str>,
+    /// Its node.
+    pub node: NodeId,
+    /// The event type of its rows.
+    pub event: Arc<str>,
+    /// The number of its `.from`.
+    pub subscription: u32,
+    /// How long its first rows are waited for; `None`: such a source has none.
+    pub load: Option<Duration>,
+    /// Has it no other `.from`?
+    pub is_only_source: bool,
+    /// Do its rows expire?
+    pub has_ttl: bool,
+    /// Is it a file that nobody has asked to be watched? A run of such files alone ends.
+    pub is_plain_file: bool,
+}
+
+/// Whom an `.enrich` asks.
+#[derive(Debug)]
+pub struct RequestEndpoint {
+    /// Its name.
+    pub name: EndpointName,
+    /// The `.enrich`.
+    pub node: NodeId,
+    /// How to open it.
+    pub setup: Box<dyn RequestSetup>,
+}
+
+fn duration(ns: i64) -> Duration {
+    Duration::from_nanos(ns.unsigned_abs())
+}
+
+/// How a `.from` fetches all rows of its table, if it does.
+pub fn poll_setup(plan: &Plan, of: &Subscription) -> Result<Option<Box<dyn PollSetup>>, String> {
+    let Some(table) = &of.table else { return Ok(None) };
+    let (kind, settings) = settings::of_use(&plan.connectors[of.connector as usize], &of.params)?;
+    let setup = kind.polled(&settings).transpose()?;
+    let given = of.params.iter().map(|(name, _)| &**name).find(|name| matches!(*name, "query" | "table"));
+    let in_vain = given.filter(|name| kind.declaration().parameter(name).is_none());
+    match in_vain.or(table.refresh.filter(|_| setup.is_none()).map(|_| "refresh")) {
+        Some(name) => Err(settings.wrong(format_args!("{name}: means nothing for this source; leave it out"))),
+        None => Ok(setup),
+    }
+}
+
+/// The source of such a `.from`, which has this number.
+pub(super) fn polled(plan: &Plan, number: usize) -> Result<Option<PlannedConnection>, String> {
+    let of = &plan.subscriptions[number];
+    let Some((setup, table)) = poll_setup(plan, of)?.zip(of.table.as_ref()) else { return Ok(None) };
+    let (kind, settings) = settings::of_use(&plan.connectors[of.connector as usize], &[])?;
+    let position_name = Some(format!("table {} from {}", table.table, settings.connector));
+    let routes = vec![Route { filter: String::new(), position_name, subscriptions: vec![number] }];
+    let setup = Box::new(Polling { setup, refresh: table.refresh.map(duration) });
+    Ok(Some((kind.declaration().name, PlannedSource { connector: settings.connector, setup, routes })))
+}
+
+/// The table that a `.from` stands in. `has_session`: a broker may have retained rows for it.
+pub(super) fn route(plan: &Plan, subscription: u32, has_session: bool) -> Option<TableRoute> {
+    let of = &plan.subscriptions[subscription as usize];
+    let given = of.table.as_ref()?;
+    let (node, name, table) = plan.tables().find(|(_, name, _)| **name == given.table)?;
+    let polled = poll_setup(plan, of).ok().flatten();
+    Some(TableRoute {
+        name: name.clone(),
+        node,
+        event: of.event.clone(),
+        subscription,
+        load: (has_session || polled.is_some()).then(|| duration(given.load)),
+        is_only_source: plan.subscriptions_of_table(node).count() == 1,
+        has_ttl: table.ttl.is_some(),
+        is_plain_file: given.refresh.is_none() && polled.is_some_and(|setup| setup.file().is_some()),
+    })
+}
+
+/// Whom a node asks, if it is an `.enrich`.
+pub fn request_endpoint(plan: &Plan, node: NodeId) -> Option<Result<RequestEndpoint, String>> {
+    let Op::Enrich(enrich) = &plan.nodes[node as usize].op else { return None };
+    Some(settings::of_use(&plan.connectors[enrich.connector as usize], &[]).and_then(|(kind, settings)| {
+        let name =
+            EndpointName { connector: settings.connector.clone(), kind: kind.declaration().name, comes_in: false };
+        Ok(RequestEndpoint { name, node, setup: kind.requests(&settings)? })
+    }))
+}
+
+impl Wiring {
+    /// Why its tables keep several replicas from running it, and the way out.
+    pub fn why_tables_need_one_replica(&self) -> Option<String> {
+        let mut of_ends = self.sources.iter().flat_map(|end| end.routes.iter().map(move |route| (end, route)));
+        let shared = of_ends.find_map(|(end, route)| {
+            let table = route.tables.first()?;
+            let mut of_streams = end.routes.iter().filter(|other| !other.is_for_tables());
+            of_streams.any(|other| overlap(&route.filter, &other.filter)).then_some(&table.name)
+        });
+        let why = |table| {
+            format!(
+                "each replica gets all messages of table {table}, and a stream reads these, too; give the table topics of its own"
+            )
+        };
+        self.plan.why_tables_need_one_replica().or_else(|| shared.map(why))
+    }
+}

@@ -1,0 +1,147 @@
+//! `rarog query`: which tables and views there are, and their rows.
+
+use super::answers::{Group, LocalPipeline};
+use super::call::{ClusterClient, GROUPS, PIPELINES, segment};
+use super::names;
+use super::show::{Document, print};
+use super::style::Style;
+use super::table::{aligned, table};
+use crate::args::QueryArgs;
+use crate::failure::Failure;
+use crate::look::printable::printable;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
+
+/// A table or a view.
+#[derive(Deserialize, Serialize)]
+struct TableAnswer {
+    #[serde(default)]
+    group: String,
+    table: String,
+    kind: String,
+    key: Vec<String>,
+    fields: Vec<String>,
+    pipeline: Option<String>,
+    /// Where its rows are asked for.
+    #[serde(skip)]
+    path: String,
+}
+
+#[derive(Deserialize, Serialize)]
+struct TableList {
+    tables: Vec<TableAnswer>,
+}
+
+impl Document for TableList {
+    const SCHEMA: &'static str = "rarog.tables/1";
+
+    fn text(&self, _: Style) -> String {
+        if self.tables.is_empty() {
+            return "No tables or views. A program declares one: table Devices = DeviceInfo.key(device_id)\n".into();
+        }
+        let row = |of: &TableAnswer| {
+            [&of.group, &of.table, &of.kind, &of.key.join(", "), of.pipeline.as_ref().unwrap_or(&of.group)]
+                .map(|cell| printable(cell).into_owned())
+        };
+        table(["GROUP", "NAME", "KIND", "KEY", "PIPELINE"], &self.tables.iter().map(row).collect::<Vec<_>>())
+    }
+}
+
+#[derive(Deserialize, Serialize)]
+struct RowsAnswer {
+    #[serde(flatten)]
+    of: TableAnswer,
+    loading: bool,
+    total: usize,
+    rows: Vec<Map<String, Value>>,
+}
+
+impl Document for RowsAnswer {
+    const SCHEMA: &'static str = "rarog.query/1";
+
+    fn text(&self, _: Style) -> String {
+        // Rows of an event that is not declared have fields of their own.
+        let others: BTreeSet<_> =
+            self.rows.iter().flat_map(Map::keys).filter(|name| !self.of.fields.contains(name)).collect();
+        let fields = || self.of.fields.iter().chain(others.iter().copied());
+        let cell = |value: Option<&Value>| match value {
+            None | Some(Value::Null) => "-".into(),
+            Some(Value::String(text)) => printable(text).into_owned(),
+            Some(other) => printable(&other.to_string()).into_owned(),
+        };
+        let rows: Vec<Vec<_>> =
+            self.rows.iter().map(|row| fields().map(|name| cell(row.get(name))).collect()).collect();
+        let head: Vec<_> = fields().map(|name| printable(name).into_owned()).collect();
+        let more = format!("{} of {} rows; --limit and --offset show others\n", rows.len(), self.total);
+        let notes = [
+            (rows.len() < self.total, more.as_str()),
+            (self.total == 0, "no rows\n"),
+            (self.loading, "tables are still being loaded\n"),
+        ];
+        notes.iter().filter(|(holds, _)| *holds).fold(aligned(&head, &rows), |text, (_, note)| text + note)
+    }
+}
+
+/// Runs the command; says whether the key, if one is asked for, has rows.
+pub fn query(args: &QueryArgs) -> Result<bool, Failure> {
+    let client = ClusterClient::of(&args.cluster)?;
+    if args.table.is_empty() {
+        print(&TableList { tables: tables(&client, None)? }, args.json);
+        return Ok(true);
+    }
+    let TableAnswer { group, path, .. } = meant(&client, &args.table.join("/"))?;
+    let key = match args.key.as_slice() {
+        [] => None,
+        [only] => Some(only.clone()),
+        parts => Some(json!(parts).to_string()),
+    };
+    let params = [
+        ("key", key),
+        ("pipeline", args.pipeline.clone()),
+        ("limit", Some(args.limit.to_string())),
+        ("offset", Some(args.offset.to_string())),
+    ];
+    let params: Vec<_> =
+        params.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", segment(&value?)))).collect();
+    let mut answer: RowsAnswer = client.get(&format!("{path}?{}", params.join("&")))?;
+    answer.of.group = group;
+    print(&answer, args.json);
+    Ok(args.key.is_empty() || answer.total > 0)
+}
+
+/// The table that `NAME` or `GROUP/NAME` means.
+fn meant(client: &ClusterClient, text: &str) -> Result<TableAnswer, Failure> {
+    let (group, name) = text.rsplit_once('/').map_or((None, text), |(group, name)| (Some(group), name));
+    let (mut found, others): (Vec<_>, Vec<_>) = tables(client, group)?.into_iter().partition(|of| of.table == name);
+    found.dedup_by(|a, b| a.path == b.path);
+    if found.len() > 1 {
+        let names: Vec<_> = found.iter().map(|of| format!("{}/{name}", of.group)).collect();
+        return Err(Failure::usage(format!("there are several tables {name}: say which of {}", names.join(", "))));
+    }
+    found.pop().ok_or_else(|| {
+        names::unknown("table or view", name, others.iter().map(|of| of.table.as_str()).collect::<BTreeSet<_>>())
+    })
+}
+
+/// Those of a group, or of all.
+fn tables(client: &ClusterClient, group: Option<&str>) -> Result<Vec<TableAnswer>, Failure> {
+    let of_group = |group: Group| (group.name, format!("/api/v1/groups/{}", group.id));
+    let of_pipeline = |of: LocalPipeline| (of.name, format!("{PIPELINES}/{}", of.id));
+    let owners: Vec<(String, String)> = match (group, client.is_of_worker()) {
+        (Some(name), true) => vec![(name.into(), names::place(client, name)?.path)],
+        (Some(name), false) => vec![of_group(names::group(client, name)?)],
+        (None, true) => client.all(PIPELINES, "pipelines")?.into_iter().map(of_pipeline).collect(),
+        (None, false) => client.all(GROUPS, "pipeline_groups")?.into_iter().map(of_group).collect(),
+    };
+    let mut tables = Vec::new();
+    for (group, path) in owners {
+        let listed = client.find::<TableList>(&format!("{path}/tables"))?.into_iter().flat_map(|list| list.tables);
+        tables.extend(listed.map(|of| TableAnswer {
+            group: group.clone(),
+            path: format!("{path}/tables/{}", segment(&of.table)),
+            ..of
+        }));
+    }
+    Ok(tables)
+}
