@@ -33,6 +33,6 @@ stage() {
     "$binary" completions bash > "$below/share/bash-completion/completions/rarog"
     "$binary" completions zsh > "$below/share/zsh/vendor-completions/_rarog"
     "$binary" completions fish > "$below/share/fish/vendor_completions.d/rarog.fish"
-    install -m 644 examples/* "$below/share/doc/rarog/examples"
+    find examples -type f -exec install -D -m 644 {} "$below/share/doc/rarog/{}" \;
     install -m 644 packaging/copyright "$below/share/doc/rarog/copyright"
 }

@@ -18,9 +18,15 @@ macro_rules! files {
     ($($name:literal),+) => { Example(&[$(($name, include_str!(concat!("../examples/", $name)))),+]) };
 }
 
-const EXAMPLES: [Example; 5] = [
+const EXAMPLES: [Example; 6] = [
     files!("hot.vpl", "hot.jsonl"),
     files!("visits.vpl", "visits.evt"),
+    files!(
+        "maintenance/program.vpl",
+        "maintenance/devices.csv",
+        "maintenance/input.jsonl",
+        "maintenance/expected.jsonl"
+    ),
     files!("sensors.vpl"),
     files!("relay.vpl"),
     files!("mistakes.vpl"),
@@ -31,7 +37,7 @@ const FOLDER: &str = "examples/";
 
 impl Example {
     fn name(&self) -> &'static str {
-        self.0[0].0.trim_end_matches(".vpl")
+        self.0[0].0.trim_end_matches("/program.vpl").trim_end_matches(".vpl")
     }
 
     /// A line of the comment that the program begins with.
@@ -50,8 +56,11 @@ impl Example {
             )));
         }
         for (path, (_, text)) in paths.iter().zip(self.0) {
-            let written =
-                File::create_new(path).and_then(|mut file| file.write_all(text.replace(FOLDER, "").as_bytes()));
+            let written = path
+                .parent()
+                .map_or(Ok(()), fs::create_dir_all)
+                .and_then(|()| File::create_new(path))
+                .and_then(|mut file| file.write_all(text.replace(FOLDER, "").as_bytes()));
             written.map_err(|error| Failure::usage(files::cannot_write(path, &error)))?;
         }
         Ok(())
@@ -61,7 +70,7 @@ impl Example {
 /// Writes an example, or lists them.
 pub fn main(args: &ExampleArgs) -> ExitCode {
     let Some(name) = &args.name else {
-        let line = |example: &Example| format!("{:<9} {}\n", example.name(), example.comment(0));
+        let line = |example: &Example| format!("{:<12} {}\n", example.name(), example.comment(0));
         let lines: String = EXAMPLES.iter().map(line).collect();
         stdout::print(&format!("{lines}\n`rarog example NAME` writes one into this folder.\n"));
         return ExitCode::SUCCESS;

@@ -8,7 +8,7 @@
 //! A stream's second `.enrich` is `Priced/2`.
 
 use crate::files;
-use rarog_dataflow::operators::{Answer, AnswerStatus};
+use rarog_dataflow::operators::{AnswerStatus, EnrichAnswer};
 use rarog_dataflow::table::TableExport;
 use rarog_lang::eval::text::write_json;
 use rarog_lang::plan::{Node, NodeId, Op, Plan};
@@ -22,7 +22,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// By key the answers, in the order in which they were needed.
-pub type RecordedAnswers = HashMap<Arc<str>, VecDeque<Answer>>;
+pub type RecordedAnswers = HashMap<Arc<str>, VecDeque<EnrichAnswer>>;
 
 /// What a file has for a plan.
 #[derive(Default)]
@@ -71,7 +71,7 @@ pub fn table_lines(name: Arc<str>, export: TableExport) -> impl Iterator<Item = 
 }
 
 /// The line of an answer, with its end.
-pub(crate) fn answer_line(enrich: &str, key: &Arc<str>, answer: &Answer) -> String {
+pub(crate) fn answer_line(enrich: &str, key: &Arc<str>, answer: &EnrichAnswer) -> String {
     let fields = answer.fields.clone().ok().and_then(|fields| {
         let mut json = String::new();
         write_json(&mut json, &Value::Map(fields));
@@ -110,8 +110,8 @@ impl RecordedNotes {
                     serde_json::from_str(rest).map_err(wrong)?;
                 let failure = || Err(error.unwrap_or_else(|| "there was no answer".into()));
                 let fields =
-                    fields.map_or_else(failure, |fields| Answer::of_json(fields.get().as_bytes(), wanted).fields);
-                notes.answers.entry(*node).or_default().entry(key).or_default().push_back(Answer {
+                    fields.map_or_else(failure, |fields| EnrichAnswer::of_json(fields.get().as_bytes(), wanted).fields);
+                notes.answers.entry(*node).or_default().entry(key).or_default().push_back(EnrichAnswer {
                     status,
                     latency_ms,
                     fields,

@@ -105,6 +105,8 @@ impl Recording {
                     if has_run {
                         self.breaks += 1;
                         self.write("# the pipeline was away: what came meanwhile is missing")?;
+                    } else {
+                        say_line!("rarog record: recording; Ctrl-C ends it");
                     }
                     has_run = true;
                     self.take_all(client, stream)?;

@@ -39,6 +39,7 @@ mod shown;
 mod states;
 mod stored;
 mod streams;
+mod tables;
 mod tour;
 
 use process::Finished;

@@ -33,7 +33,7 @@ pub enum AnswerStatus {
 
 /// What has come for a record.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Answer {
+pub struct EnrichAnswer {
     /// How it went.
     pub status: AnswerStatus,
     /// How long that took.
@@ -42,26 +42,26 @@ pub struct Answer {
     pub fields: Result<Arc<Map>, Arc<str>>,
 }
 
-impl Answer {
+impl EnrichAnswer {
     /// There is none.
-    pub fn error(why: &str) -> Answer {
-        Answer { status: AnswerStatus::Error, latency_ms: 0, fields: Err(why.into()) }
+    pub fn error(why: &str) -> EnrichAnswer {
+        EnrichAnswer { status: AnswerStatus::Error, latency_ms: 0, fields: Err(why.into()) }
     }
 
     /// These fields have come for an earlier record.
-    pub fn cached(fields: Arc<Map>) -> Answer {
-        Answer { status: AnswerStatus::Cached, latency_ms: 0, fields: Ok(fields) }
+    pub fn cached(fields: Arc<Map>) -> EnrichAnswer {
+        EnrichAnswer { status: AnswerStatus::Cached, latency_ms: 0, fields: Ok(fields) }
     }
 
     /// These fields of a JSON object.
-    pub fn of_json(json: &[u8], wanted: &[Arc<str>]) -> Answer {
+    pub fn of_json(json: &[u8], wanted: &[Arc<str>]) -> EnrichAnswer {
         let text =
             std::str::from_utf8(json).ok().filter(|text| serde_json::from_str::<serde_json::Value>(text).is_ok());
         let Some(Value::Map(all)) = text.map(|text| decode::read(text.trim())) else {
-            return Answer::error("the answer is no JSON object");
+            return EnrichAnswer::error("the answer is no JSON object");
         };
         let fields = wanted.iter().filter_map(|name| Some((name.clone(), all.get(name)?.clone()))).collect();
-        Answer { status: AnswerStatus::Ok, latency_ms: 0, fields: Ok(Arc::new(fields)) }
+        EnrichAnswer { status: AnswerStatus::Ok, latency_ms: 0, fields: Ok(Arc::new(fields)) }
     }
 
     fn status_name(&self) -> &'static str {
@@ -83,13 +83,13 @@ pub struct EnrichRequest {
     /// For each record its key as a text; `None`: null.
     pub keys: Vec<Option<Arc<str>>>,
     /// Takes an answer for each of them, on any thread.
-    pub reply: Box<dyn FnOnce(Vec<Answer>) + Send>,
+    pub reply: Box<dyn FnOnce(Vec<EnrichAnswer>) + Send>,
 }
 
 impl EnrichRequest {
     /// No record gets an answer.
     pub fn fail(self, why: &str) {
-        (self.reply)(vec![Answer::error(why); self.keys.len()]);
+        (self.reply)(vec![EnrichAnswer::error(why); self.keys.len()]);
     }
 }
 
@@ -99,7 +99,7 @@ pub struct Enrich {
     key: Kernel,
     fallback: Option<Kernel>,
     /// Of the chunks that are complete and not applied.
-    answers: VecDeque<Arc<OnceLock<Vec<Answer>>>>,
+    answers: VecDeque<Arc<OnceLock<Vec<EnrichAnswer>>>>,
 }
 
 impl Enrich {

@@ -59,7 +59,7 @@ mod waiting_records;
 mod window_input;
 mod window_rows;
 
-pub use enrich::{Answer, AnswerStatus, EnrichRequest};
+pub use enrich::{AnswerStatus, EnrichAnswer, EnrichRequest};
 pub use key::KeyEvaluator;
 pub use per_key::key_times;
 pub(crate) use view::View;

@@ -1,20 +1,21 @@
 //! Cut anywhere, by random records through every operator that has state: a run that is ended behind a barrier and gone on
 //! with by another one, with another number of workers, gives what one run without a cut gives, record for record.
 //!
-//! A state goes through bytes on its way. What operators mean is held elsewhere; here two runs are compared.
+//! A state goes through bytes on its way. What operators mean is held elsewhere, but for tables; here two runs are compared.
 //!
 //! `RAROG_PROGRAMS` is how many long inputs each program gets, `RAROG_SEED` a single one of them.
 
 mod random;
 mod replicas;
 mod run;
+mod tables;
 
 use proptest::prelude::*;
 use random::{Lines, lines, many_legs, waves};
 use run::{Part, run};
 
 /// Programs, at least one for each operator that has state, with and without keys and aggregates.
-const PROGRAMS: [(&str, &str); 24] = [
+const PROGRAMS: [(&str, &str); 27] = [
     ("limit", "stream S = A .limit(7) .emit(v: v)"),
     (
         "running",
@@ -101,6 +102,18 @@ const PROGRAMS: [(&str, &str); 24] = [
     (
         "by clocks of keys",
         "stream S = A .watermark(out_of_order: 2s, idle: 5s, per: k) .partition_by(k) .window(5s) .aggregate(n: count(), t: sum(v)) .emit(k: k, n: n, t: t)\nstream T = A as a -> B as b .within(6s) .partition_by(k) .watermark(out_of_order: 2s, per: k) .emit(k: k, a: a.v, b: b.v)\nstream U = A .watermark(per: k) .partition_by(k) .window(session: 3s) .aggregate(n: count()) .emit(k: k, n: n)",
+    ),
+    (
+        "tables that forget",
+        "table T = A .key(k) .delete_when(s == \"x\") .ttl(9s) .history(1s)\nstream S = B .lookup(T as t, on: k == t.k, outer: true) .emit(v, t)\nstream U = A .watermark(out_of_order: 2s) .lookup(T as t, on: k == t.k) .window(5s) .aggregate(n: sum(t.v)) .emit(n)\nstream C = T.changes() .emit(key, before, after)",
+    ),
+    (
+        "compacted changes",
+        "table T = A .key(k, s) .where(v > 4) .ttl(12s)\nview V = T .group_by(s) .aggregate(n: count(), t: sum(v)) .every(3s)\nstream S = V .emit(s, n, t)\nstream C = T.changes() .every(4s) .emit(key, before, after)",
+    ),
+    (
+        "tables of streams",
+        "stream W = A .partition_by(k) .window(3s) .aggregate(k: k, m: max(v))\ntable T = W .key(k)\nview V = T .aggregate(t: sum(m))\nstream S = B .lookup(T as t, on: k == t.k) .lookup(V as w) .emit(v, m: t.m, w)\nstream C = V.changes()\nstream P = C as a -> C where after.t > a.after.t as b .within(7s) .emit(a: a.after.t, b: b.after.t)",
     ),
 ];
 
@@ -216,6 +229,9 @@ cut! {
     absences: "absences",
     patterns: "patterns",
     by_clocks_of_keys: "by clocks of keys",
+    tables_that_forget: "tables that forget",
+    compacted_changes: "compacted changes",
+    tables_of_streams: "tables of streams",
 }
 
 /// Programs that keep the records of each key apart.

@@ -33,13 +33,18 @@ pub fn fixed(count: usize) -> Lines {
     (0..count).map(|index| line("A", index as i64 / 2, index % 6, index as i64 % 20, index % 4)).collect()
 }
 
-/// Records of many keys that come in waves: each is heard for a while, falls silent, and some come again.
-pub fn waves(seed: u64, count: usize) -> Lines {
+/// Numbers below the bounds that it is given.
+pub fn numbers(seed: u64) -> impl FnMut(u64) -> u64 {
     let mut state = seed.wrapping_mul(2).wrapping_add(1);
-    let mut below = |bound: u64| {
+    move |bound| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (state >> 33) % bound
-    };
+    }
+}
+
+/// Records of many keys that come in waves: each is heard for a while, falls silent, and some come again.
+pub fn waves(seed: u64, count: usize) -> Lines {
+    let mut below = numbers(seed);
     let mut seconds = 100;
     let record = |index: usize| {
         seconds += [0, 0, 0, 0, 0, 1, 1, 2][below(8) as usize] + if below(100) == 0 { 40 } else { 0 };

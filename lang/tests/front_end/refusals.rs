@@ -127,6 +127,11 @@ fn streams() {
 }
 
 #[test]
+fn tables() {
+    check("tables.vpl");
+}
+
+#[test]
 fn times() {
     check("times.vpl");
 }

@@ -13,7 +13,7 @@ use crate::wiring::tables::RequestEndpoint;
 use cache::AnswerCache;
 use rarog_connectors::failure_log::TroubleReport;
 use rarog_connectors::request::{Reply, RequestClient, RequestError};
-use rarog_dataflow::operators::{Answer, AnswerStatus, EnrichRequest};
+use rarog_dataflow::operators::{AnswerStatus, EnrichAnswer, EnrichRequest};
 use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::{NodeId, Op, Plan};
 use std::collections::{BTreeMap, HashMap};
@@ -46,16 +46,16 @@ struct CachedKeys {
 
 /// Each record that waits has a reference to it; it replies when the last one has gone.
 struct OpenRequest {
-    answers: Vec<OnceLock<Answer>>,
+    answers: Vec<OnceLock<EnrichAnswer>>,
     reply: Mutex<Option<AnswerHook>>,
 }
 
-type AnswerHook = Box<dyn FnOnce(Vec<Answer>) + Send>;
+type AnswerHook = Box<dyn FnOnce(Vec<EnrichAnswer>) + Send>;
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
         // Answers are missing only if requests were cancelled, with their pipeline.
-        let answers: Option<Vec<Answer>> = self.answers.iter_mut().map(OnceLock::take).collect();
+        let answers: Option<Vec<EnrichAnswer>> = self.answers.iter_mut().map(OnceLock::take).collect();
         lock(&self.reply).take().into_iter().zip(answers).for_each(|(reply, answers)| reply(answers));
     }
 }
@@ -118,10 +118,14 @@ impl Enrichment {
             let answer = recorded
                 .get_mut(key)
                 .and_then(|all| if all.len() > 1 { all.pop_front() } else { all.front().cloned() });
-            answer.unwrap_or_else(|| Answer::error("the recording has no answer for this key"))
+            answer.unwrap_or_else(|| EnrichAnswer::error("the recording has no answer for this key"))
         };
         (request.reply)(
-            request.keys.iter().map(|key| key.as_ref().map_or_else(|| Answer::error(NO_KEY), &mut next)).collect(),
+            request
+                .keys
+                .iter()
+                .map(|key| key.as_ref().map_or_else(|| EnrichAnswer::error(NO_KEY), &mut next))
+                .collect(),
         );
     }
 }
@@ -129,7 +133,7 @@ impl Enrichment {
 impl Enricher {
     fn ask(self: &Arc<Self>, client: &dyn RequestClient, EnrichRequest { chunk, keys, reply, .. }: EnrichRequest) {
         let (name, observers, all) = (self.name.clone(), self.observers.clone(), keys.clone());
-        let reply = move |answers: Vec<Answer>| {
+        let reply = move |answers: Vec<EnrichAnswer>| {
             let line =
                 |(key, answer): (&Option<Arc<str>>, _)| Some(recording::answer_line(&name, key.as_ref()?, answer));
             observers.answered(chunk, answers.len(), || all.iter().zip(&answers).filter_map(line).collect());
@@ -142,7 +146,7 @@ impl Enricher {
         let now = Instant::now();
         for (row, key) in keys.into_iter().enumerate() {
             match key {
-                None => _ = open.answers[row].set(Answer::error(NO_KEY)),
+                None => _ = open.answers[row].set(EnrichAnswer::error(NO_KEY)),
                 Some(key)
                     if self.cached.as_ref().is_some_and(|cached| lock(cached).serves(&key, (&open, row), now)) => {}
                 Some(key) => {
@@ -157,13 +161,13 @@ impl Enricher {
     }
 
     /// The answer for the record that has asked; others that wait for it get it, too.
-    fn replied(&self, key: Arc<str>, Reply { result, took }: Reply) -> Answer {
+    fn replied(&self, key: Arc<str>, Reply { result, took }: Reply) -> EnrichAnswer {
         let mut answer = match result {
-            Ok(json) => Answer::of_json(&json, &self.fields),
+            Ok(json) => EnrichAnswer::of_json(&json, &self.fields),
             Err(error @ RequestError::Timeout) => {
-                Answer { status: AnswerStatus::Timeout, ..Answer::error(&error.to_string()) }
+                EnrichAnswer { status: AnswerStatus::Timeout, ..EnrichAnswer::error(&error.to_string()) }
             }
-            Err(error) => Answer::error(&self.secrets.hidden(&error.to_string())),
+            Err(error) => EnrichAnswer::error(&self.secrets.hidden(&error.to_string())),
         };
         answer.latency_ms = u32::try_from(took.as_millis()).unwrap_or(u32::MAX);
         let Some(mut cached) = self.cached.as_ref().map(lock) else { return answer };
@@ -176,7 +180,7 @@ impl Enricher {
             );
         }
         drop(cached);
-        let again = answer.fields.clone().map_or_else(|_| answer.clone(), Answer::cached);
+        let again = answer.fields.clone().map_or_else(|_| answer.clone(), EnrichAnswer::cached);
         others.into_iter().for_each(|(open, row)| _ = open.answers[row].set(again.clone()));
         answer
     }
@@ -186,7 +190,7 @@ impl CachedKeys {
     /// Does a record get its answer without a request of its own? If not, it has to make one.
     fn serves(&mut self, key: &Arc<str>, (open, row): (&Arc<OpenRequest>, usize), now: Instant) -> bool {
         match (self.cache.get(key, now), self.asked.get_mut(key)) {
-            (Some(fields), _) => _ = open.answers[row].set(Answer::cached(fields)),
+            (Some(fields), _) => _ = open.answers[row].set(EnrichAnswer::cached(fields)),
             (None, Some(waiting)) => waiting.push((open.clone(), row)),
             (None, None) => return self.asked.insert(key.clone(), Vec::new()).is_some(),
         }

@@ -17,9 +17,13 @@ pub mod judge;
 pub mod observer;
 #[path = "../../support/ports.rs"]
 pub mod ports;
+#[path = "../../support/postgres.rs"]
+pub mod postgres;
 pub mod process;
 pub mod program;
 pub mod publisher;
+#[path = "../../support/redis.rs"]
+pub mod redis;
 pub mod relay;
 pub mod rest;
 pub mod sums;

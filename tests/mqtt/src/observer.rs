@@ -92,6 +92,16 @@ impl Observer {
         assert!(arrived, "{} of {count} messages arrived within {timeout:?}", self.count());
     }
 
+    /// Waits for the messages with these numbers; of each an array with the values of these members.
+    pub fn members(&self, numbers: std::ops::Range<usize>, names: &[&str], timeout: Duration) -> serde_json::Value {
+        self.wait_for(numbers.end, timeout);
+        self.seen()[numbers]
+            .iter()
+            .map(Seen::json)
+            .map(|all| names.iter().map(|name| all[name].clone()).collect::<Vec<_>>())
+            .collect()
+    }
+
     /// Waits until nothing has arrived for `quiet`.
     pub fn settle(&self, quiet: Duration) {
         let mut before = self.count();

@@ -71,7 +71,7 @@ pub struct Web {
 }
 
 impl Web {
-    /// Listens on a port, 0 for a free one.
+    /// Listens on a port, 0 for a free one. An answer is a status, and behind an empty line perhaps a body.
     pub fn start(port: u16, answer: impl Fn(usize) -> &'static str + Send + Sync + 'static) -> Web {
         Self::over(port, answer, |stream| Some(Box::new(stream)))
     }
@@ -145,7 +145,9 @@ fn answer_all(shared: &Shared, stream: Box<dyn Stream>) {
             requests.len() - 1
         };
         shared.arrived.notify_all();
-        let answer = format!("HTTP/1.1 {}\r\ncontent-length: 0\r\n\r\n", (shared.answer)(number));
+        let answer = (shared.answer)(number);
+        let (status, body) = answer.split_once("\n\n").unwrap_or((answer, ""));
+        let answer = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         if stream.get_mut().write_all(answer.as_bytes()).is_err() {
             return;
         }

@@ -20,6 +20,7 @@ mod state_faults;
 mod states;
 mod stores;
 mod surface;
+mod tables;
 mod windows;
 
 use rarog_mqtt_tests::cluster::{Load, Tally};

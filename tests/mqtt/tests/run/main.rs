@@ -1,8 +1,10 @@
 //! What `rarog run` does with its connectors, against a real broker.
 
 mod connectors;
+mod enrich;
 mod names;
 mod secrets;
+mod tables;
 mod topics;
 mod unusable;
 

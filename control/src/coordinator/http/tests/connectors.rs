@@ -109,7 +109,7 @@ async fn wrong_ones_are_refused_before_anything_is_stored() {
         (with("a", "mqtt", json!({})), "mqtt needs host"),
         (with("a", "mqtt", json!({"host": "h", "port": "many"})), "port takes a positive integer"),
         (with("a", "mqtt", json!({"host": "h".repeat(4097)})), "the limit is 4096"),
-        (with("a", "redis", json!({"url": "r"})), "redis is not supported yet"),
+        (with("a", "amqp", json!({"url": "r"})), "amqp is not supported yet"),
         (with("a", "mqtt", json!({"host": "h", "hosst": "h"})), "no parameter hosst"),
         (with("a", "mqtt", json!({"host": "h", "mqtt://u:hush@h": "h"})), "no parameter mqtt://***@h"),
     ] {

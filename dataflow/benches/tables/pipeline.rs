@@ -1,0 +1,122 @@
+//! A running pipeline that is given chunks and waited for.
+
+use crate::CHUNK;
+use parking_lot::Mutex;
+use rarog_dataflow::batch::Chunk;
+use rarog_dataflow::decode::{Decoder, TimeCarryChain};
+use rarog_dataflow::operators::ClockMode;
+use rarog_dataflow::rt::{
+    CompletedChunk, Counters, DeadRecord, DecodedChunk, Host, Intake, PipelineJob, PullResult, RunHandle, StartPoint,
+    WorkerThread,
+};
+use rarog_lang::plan::Plan;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+type Waker = Box<dyn Fn() + Send + Sync>;
+
+struct Ends {
+    queue: Mutex<VecDeque<PullResult>>,
+    wakers: Mutex<Vec<Waker>>,
+    /// For each chunk how many outputs it has caused.
+    outputs: Sender<usize>,
+}
+
+impl Intake for Ends {
+    fn pull(&self) -> PullResult {
+        self.queue.lock().pop_front().unwrap_or(PullResult::Pending)
+    }
+
+    fn on_data(&self, wake: Waker) {
+        self.wakers.lock().push(wake);
+    }
+}
+
+impl Host for Ends {
+    fn completed(&self, completed: CompletedChunk) {
+        self.outputs.send(completed.outputs.iter().map(|output| output.rows.len()).sum()).expect("it is waited for");
+    }
+    fn dead(&self, record: DeadRecord) {
+        panic!("every record is used: {record:?}");
+    }
+    fn print(&self, _: String) {}
+    fn log(&self, _: &str, _: String) {}
+}
+
+pub struct Pipeline {
+    ends: Arc<Ends>,
+    outputs: Receiver<usize>,
+    decoder: Decoder,
+    chunks: u64,
+    run: RunHandle,
+}
+
+pub fn thread() -> WorkerThread {
+    WorkerThread::start("bench").expect("a thread starts")
+}
+
+impl Pipeline {
+    pub fn start(thread: &WorkerThread, group: usize, text: &str) -> Pipeline {
+        let compiled = rarog_lang::compile::compile(text, &Default::default());
+        let plan = compiled.plan.unwrap_or_else(|| panic!("{text}: {:?}", compiled.diagnostics));
+        let plan = Arc::new(Plan { group: Some(group.to_string().into()), ..plan });
+        let (sender, outputs) = channel();
+        let ends = Arc::new(Ends { queue: Mutex::default(), wakers: Mutex::default(), outputs: sender });
+        let job = PipelineJob {
+            counters: Arc::new(Counters::new(&plan)),
+            plan: plan.clone(),
+            host: ends.clone(),
+            intake: ends.clone(),
+            clock_mode: ClockMode { sources: 1, replay: true },
+            start: StartPoint::default(),
+        };
+        Pipeline {
+            ends,
+            outputs,
+            decoder: Decoder::new(&plan),
+            chunks: 0,
+            run: thread.install(job).expect("it starts"),
+        }
+    }
+
+    /// The next chunks, of JSON lines.
+    pub fn decode(&mut self, lines: impl Iterator<Item = String>) -> Vec<DecodedChunk> {
+        let (mut lines, mut chunks) = (lines.peekable(), Vec::new());
+        while lines.peek().is_some() {
+            let text = lines.by_ref().take(CHUNK).collect::<Vec<_>>().join("\n");
+            chunks.push(self.decoder.lines(
+                Chunk { seq: self.chunks, ..Chunk::default() },
+                text.as_bytes(),
+                &TimeCarryChain::default().carry(),
+            ));
+            self.chunks += 1;
+        }
+        chunks
+    }
+
+    /// Waits until they are through; the number of outputs.
+    pub fn run(&self, chunks: Vec<DecodedChunk>) -> usize {
+        let count = chunks.len();
+        self.give(chunks.into_iter().map(|chunk| PullResult::Chunk(Box::new(move || chunk))));
+        self.outputs.iter().take(count).sum()
+    }
+
+    /// Both.
+    pub fn feed(&mut self, lines: impl Iterator<Item = String>) -> usize {
+        let chunks = self.decode(lines);
+        self.run(chunks)
+    }
+
+    fn give(&self, all: impl IntoIterator<Item = PullResult>) {
+        self.ends.queue.lock().extend(all);
+        self.ends.wakers.lock().iter().for_each(|wake| wake());
+    }
+}
+
+impl Drop for Pipeline {
+    fn drop(&mut self) {
+        self.give([PullResult::End]);
+        self.run.wait().expect("it ends");
+    }
+}

@@ -1,0 +1,135 @@
+//! Tables, lookups and views against a new computation after every change. Records delete and come back, come twice, have equal
+//! times and are out of order; runs are cut by checkpoints of both kinds, and go on with 1 to 4 workers.
+
+mod scenario;
+mod views;
+
+use crate::{number, random, run};
+use scenario::{EVENT, Scenario, Step, as_of};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use views::{Contents, Definition, TOTALS, VIEWS};
+
+/// Seeds for each of `RAROG_PROGRAMS`.
+const SEEDS: u64 = 60;
+
+const LOOKUPS: &str = "
+stream Outer = E .lookup(TA as a, on: k == a.k, outer: true) .emit(n, k: a.k, v: a.v)
+stream Chained = E .lookup(TA as a, on: k == a.k and a.v > 1) .lookup(TB as b, on: b.k == a.g) .emit(n, v: b.v)
+stream OfView = E .lookup(V0 as t, on: g == t.g) .emit(n, t)
+";
+
+/// As outputs are: without nulls. Floats are texts, so that they are read back as they were.
+fn comparable(value: Value) -> Value {
+    match value {
+        Value::Object(members) => members
+            .into_iter()
+            .filter(|(_, value)| !value.is_null())
+            .map(|(name, value)| (name, comparable(value)))
+            .collect(),
+        Value::Number(float) if float.is_f64() => format!("{:.12}", float.as_f64().unwrap()).into(),
+        other => other,
+    }
+}
+
+fn output(time: i64, data: Value) -> Value {
+    comparable(json!({"timestamp": jiff::Timestamp::from_second(time).unwrap().to_string(), "data": data}))
+}
+
+struct Change<'s> {
+    step: &'s Step,
+    key: Vec<Option<i64>>,
+    before: Option<Value>,
+    after: Option<Value>,
+}
+
+fn changes(steps: &[Step], definition: Definition) -> Vec<Change<'_>> {
+    let (mut changes, mut before) = (Vec::new(), Contents::new());
+    for step in steps {
+        let after = definition(&step.rows);
+        let keys: BTreeSet<_> =
+            before.keys().chain(after.keys()).filter(|key| before.get(*key) != after.get(*key)).collect();
+        changes.extend(keys.into_iter().map(|key| Change {
+            step,
+            key: key.clone(),
+            before: before.get(key).cloned(),
+            after: after.get(key).cloned(),
+        }));
+        before = after;
+    }
+    changes
+}
+
+/// The outputs of [`LOOKUPS`], in the order of their events.
+fn looked_up(scenario: &Scenario, steps: &[Step]) -> BTreeMap<String, Vec<Value>> {
+    let (mut outputs, of_view) = (BTreeMap::<String, Vec<Value>>::new(), changes(steps, views::by_group));
+    for (n, event) in scenario.records.iter().enumerate().filter(|(_, record)| record.of == EVENT) {
+        let mut put = |stream: &str, data: Option<Value>| {
+            outputs.entry(stream.into()).or_default().extend(data.map(|data| output(event.time, data)))
+        };
+        let a = scenario.look_up(n, 0, Some(event.k));
+        put("Outer", Some(json!({"n": n, "k": a.map(|a| a.k), "v": a.and_then(|a| a.v)})));
+        let b = a.filter(|a| a.v > Some(1)).and_then(|a| scenario.look_up(n, 1, a.g));
+        put("Chained", b.map(|b| json!({"n": n, "v": b.v})));
+        let (mut versions, mut since, seen) = (BTreeMap::new(), 0, scenario.seen_by(n));
+        for change in of_view.iter().filter(|change| change.key == [event.g] && change.step.records <= seen) {
+            since = change.step.time.max(since);
+            versions.insert(since, change.after.as_ref());
+        }
+        put("OfView", event.g.and(as_of(&versions, event.time)).map(|t| json!({"n": n, "t": t})));
+    }
+    outputs
+}
+
+/// Checks a seed; the streams that had outputs.
+fn check(seed: u64) -> Vec<String> {
+    let mut below = random::numbers(seed);
+    let scenario = Scenario::new(&mut below);
+    let (steps, mut text) = (scenario.steps(), scenario.declarations() + LOOKUPS);
+    let mut wanted = looked_up(&scenario, &steps);
+    for (number, (view, definition)) in VIEWS.iter().enumerate().filter(|(number, _)| *number == 0 || below(4) == 0) {
+        text += &format!(
+            "view V{number} = {}\nstream S{number} = V{number}.changes() .emit(before, after)\n",
+            view.replace("TOTALS", TOTALS)
+        );
+        let of = |change: Change<'_>| output(change.step.time, json!({"before": change.before, "after": change.after}));
+        wanted.insert(format!("S{number}"), changes(&steps, *definition).into_iter().map(of).collect());
+    }
+    let (lines, rows) = (scenario.lines(), [1, 3, 7, 16, 200][below(5) as usize]);
+    let legs: Vec<_> = (0..1 + below(4)).map(|_| (1 + below(1 + 50 / rows) as usize, 1 + below(4) as usize)).collect();
+    let ran = run::in_legs(
+        &run::plan(&text),
+        &lines,
+        rows as usize,
+        &legs,
+        Some(below(4) as usize).filter(|every| *every > 0),
+    );
+    assert_eq!(ran.dead, 0, "RAROG_SEED={seed}");
+    let mut got = BTreeMap::<String, Vec<Value>>::new();
+    for (_, line) in &ran.outputs {
+        let mut output: Value = serde_json::from_str(line).unwrap();
+        got.entry(output["event_type"].take().as_str().unwrap().into()).or_default().push(comparable(output));
+    }
+    for (stream, wanted) in &wanted {
+        let mut got = got.get(stream).cloned().unwrap_or_default();
+        got.sort_by_key(|output| output["data"]["n"].as_u64());
+        if let Some(place) = (0..got.len().max(wanted.len())).find(|place| got.get(*place) != wanted.get(*place)) {
+            panic!(
+                "RAROG_SEED={seed}: output {place} of {stream} is\n{}, not\n{}\n{text}{}",
+                json!(got.get(place)),
+                json!(wanted.get(place)),
+                lines.join("\n")
+            );
+        }
+    }
+    got.into_keys().collect()
+}
+
+#[test]
+fn tables_lookups_and_views_are_what_a_new_computation_gives() {
+    if let Some(seed) = number("RAROG_SEED") {
+        return drop(check(seed));
+    }
+    let streams: BTreeSet<String> = (0..SEEDS * number("RAROG_PROGRAMS").unwrap_or(1)).flat_map(check).collect();
+    assert_eq!(streams.len(), VIEWS.len() + LOOKUPS.matches("stream").count(), "only these had outputs: {streams:?}");
+}

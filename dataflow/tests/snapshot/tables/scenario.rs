@@ -1,0 +1,163 @@
+//! Random records for three tables and a stream, and what the tables have by the language's definition: always found anew among
+//! all records so far.
+
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The event types: those of the tables, and the one that looks up.
+const TYPES: [&str; 4] = ["A", "B", "C", "E"];
+/// Its place there.
+pub const EVENT: usize = 3;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Record {
+    pub of: usize,
+    /// In seconds.
+    pub time: i64,
+    pub k: i64,
+    pub g: Option<i64>,
+    pub v: Option<i64>,
+    pub gone: bool,
+}
+
+/// The rows of the three tables.
+pub type Rows = [Vec<Record>; 3];
+
+/// What the tables have after something has happened.
+pub struct Step {
+    /// So many records have come.
+    pub records: usize,
+    pub time: i64,
+    pub rows: Rows,
+}
+
+pub struct Scenario {
+    pub records: Vec<Record>,
+    ttls: [Option<i64>; 3],
+    /// `out_of_order` of the tables.
+    delay: i64,
+    is_declared: bool,
+}
+
+impl Scenario {
+    pub fn new(below: &mut impl FnMut(u64) -> u64) -> Scenario {
+        let mut below = |bound: i64| below(bound as u64) as i64;
+        let (keys, disorder, mut now) = (2 + below(8), 1 + below(3) * 4, 100);
+        let mut records: Vec<Record> = Vec::new();
+        for count in 0..20 + below(100) {
+            now += below(3) / 2 + if below(40) == 0 { 15 } else { 0 };
+            let [g, v] = [keys.min(4), 9].map(|bound| (below(7) > 0).then(|| below(bound)));
+            let new = Record {
+                of: [0, 0, 1, 1, 2, EVENT, EVENT][below(7) as usize],
+                time: now - below(disorder),
+                k: below(keys),
+                g,
+                v,
+                gone: below(5) == 0,
+            };
+            records.push(if count > 0 && below(8) == 0 {
+                records[(count - 1 - below(count.min(9))) as usize]
+            } else {
+                new
+            });
+        }
+        Scenario {
+            records,
+            ttls: [(); 3].map(|()| (below(3) == 0).then(|| 3 + below(15))),
+            delay: below(2) * (1 + below(5)),
+            is_declared: below(2) == 0,
+        }
+    }
+
+    /// The declarations of the tables `TA`, `TB` and `TC`.
+    pub fn declarations(&self) -> String {
+        let table = |(event, ttl): (&str, Option<i64>)| {
+            let declared = if self.is_declared {
+                format!("event {event} {{ k: int, g: int, v: int, gone: bool }}\n")
+            } else {
+                String::new()
+            };
+            let ttl = ttl.map(|ttl| format!(".ttl({ttl}s)")).unwrap_or_default();
+            format!(
+                "{declared}table T{event} = {event} .key(k) .delete_when(gone) .watermark(out_of_order: {}s) {ttl}\n",
+                self.delay
+            )
+        };
+        TYPES.into_iter().zip(self.ttls).map(table).collect()
+    }
+
+    /// Events that look up have their place as `n`.
+    pub fn lines(&self) -> Vec<String> {
+        let line = |(place, Record { of, time, k, g, v, gone }): (usize, &Record)| {
+            json!({"type": TYPES[*of], "ts": time * 1000, "k": k, "g": g, "v": v, "gone": gone, "n": (*of == EVENT).then_some(place)}).to_string()
+        };
+        self.records.iter().enumerate().map(line).collect()
+    }
+
+    fn watermark(&self, records: usize) -> i64 {
+        self.records[..records].iter().map(|record| record.time - self.delay).max().unwrap_or_default()
+    }
+
+    fn end(&self, record: &Record) -> Option<i64> {
+        Some(record.time + (*self.ttls.get(record.of)?)?)
+    }
+
+    fn is_row_at(&self, record: &Record, time: i64) -> bool {
+        !record.gone && self.end(record).is_none_or(|end| time < end)
+    }
+
+    /// By key and time what a table has got of so many records.
+    fn versions(&self, table: usize, records: usize) -> BTreeMap<(i64, i64), Record> {
+        self.records[..records]
+            .iter()
+            .filter(|record| record.of == table)
+            .map(|record| ((record.k, record.time), *record))
+            .collect()
+    }
+
+    fn rows(&self, records: usize, watermark: i64) -> Rows {
+        [0, 1, 2].map(|table| {
+            let newest: BTreeMap<i64, Record> =
+                self.versions(table, records).into_values().map(|record| (record.k, record)).collect();
+            newest.into_values().filter(|record| self.is_row_at(record, watermark)).collect()
+        })
+    }
+
+    /// One for each record, and before it for each time at which it lets rows expire.
+    pub fn steps(&self) -> Vec<Step> {
+        let ends: BTreeSet<i64> = self.records.iter().filter_map(|record| self.end(record)).collect();
+        let mut steps = Vec::new();
+        for (record, records) in self.records.iter().zip(1..) {
+            let [before, behind] = [records - 1, records].map(|records| self.watermark(records));
+            steps.extend(ends.range(before + 1..behind + 1).map(|&time| Step {
+                records,
+                time,
+                rows: self.rows(records - 1, time),
+            }));
+            steps.push(Step { records, time: record.time, rows: self.rows(records, behind) });
+        }
+        steps
+    }
+
+    /// So many records have come when the event at a place is looked up.
+    pub fn seen_by(&self, place: usize) -> usize {
+        let is_due = |records: &usize| self.delay == 0 || self.watermark(*records) > self.records[place].time;
+        (place + 1..self.records.len()).find(is_due).unwrap_or(self.records.len())
+    }
+
+    /// The row that it gets for a key.
+    pub fn look_up(&self, place: usize, table: usize, key: Option<i64>) -> Option<Record> {
+        let versions = self.versions(table, self.seen_by(place)).into_values().filter(|record| Some(record.k) == key);
+        let time = self.records[place].time;
+        as_of(&versions.map(|record| (record.time, (!record.gone).then_some(record))).collect(), time)
+            .filter(|row| self.is_row_at(row, time))
+    }
+}
+
+/// The last version that is not later than a time, else the first row.
+pub fn as_of<R: Clone>(versions: &BTreeMap<i64, Option<R>>, time: i64) -> Option<R> {
+    versions
+        .range(..=time)
+        .next_back()
+        .map_or_else(|| versions.values().flatten().next().cloned(), |(_, row)| row.clone())
+}
