@@ -54,10 +54,17 @@ pub trait PolledSource: Send + Sync {
 /// All rows of a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolledText {
-    /// The text; it may be empty.
+    /// The text. An empty one is taken for an accident.
     pub bytes: Bytes,
     /// What it is said to be.
     pub format: Option<LineFormat>,
+}
+
+impl PolledText {
+    /// Says that there are no rows.
+    pub(crate) fn no_rows() -> PolledText {
+        PolledText { bytes: Bytes::from_static(b"[]"), format: Some(LineFormat::Jsonl) }
+    }
 }
 
 /// A polled source among the others of a pipeline.

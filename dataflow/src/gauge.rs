@@ -107,9 +107,14 @@ impl Gauges {
         self.is_watched.store(true, Relaxed);
     }
 
+    /// Does somebody look?
+    pub(crate) fn is_watched(&self) -> bool {
+        self.is_watched.load(Relaxed)
+    }
+
     /// A node has given rows.
     pub(crate) fn show(&self, node: NodeId, rows: Option<&Rows>) {
-        let (true, Some(rows)) = (self.is_watched.load(Relaxed), rows) else { return };
+        let (true, Some(rows)) = (self.is_watched(), rows) else { return };
         let observers = self.observers.read().unwrap_or_else(PoisonError::into_inner);
         observers.iter().for_each(|observer| observer.see(node, rows));
         if observers.iter().any(|observer| observer.is_done()) {

@@ -109,6 +109,8 @@ pub struct Counters {
     pub unread: OnceLock<String>,
     /// Records that a lookup has left out, because its table had no row for them.
     pub no_row: AtomicU64,
+    /// Records for which an `.enrich` has got no answer.
+    pub no_answer: AtomicU64,
     /// Late records.
     pub late: AtomicU64,
     /// Windows, sessions and incomplete count windows that were open when the run was stopped.

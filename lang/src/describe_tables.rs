@@ -6,6 +6,7 @@ use crate::plan::{
     Changes, Enrich, Expr, JoinKind, Layout, LayoutId, Lookup, LookupWait, Node, NodeId, Op, Plan, Table, View,
     ViewStep,
 };
+use crate::value::Value;
 
 fn over<'p>(plan: &'p Plan, layout: Option<&'p Layout>) -> ExprNames<'p> {
     ExprNames { plan, layout, aggregate: None, parts: None }
@@ -21,9 +22,17 @@ fn list(parts: impl Iterator<Item = String>, between: &str) -> String {
 
 /// `table .key(…)`
 pub fn table(plan: &Plan, node: &Node, table: &Table) -> String {
-    let mut parts = vec![format!("table .key({})", list(table.key.iter().map(|part| part.name.to_string()), ", "))];
+    let kind = if table.is_view { "view" } else { "table" };
+    let mut parts = vec![format!("{kind} .key({})", list(table.key.iter().map(|part| part.name.to_string()), ", "))];
     let names = over(plan, input_layout(plan, node));
-    parts.extend(table.deletes.iter().map(|condition| format!(".delete_when({})", names.expr(condition))));
+    parts.extend(table.deletes.iter().map(|condition| match condition {
+        Expr::If(kept, a, b)
+            if [&**a, &**b] == [false, true].map(|deletes| Expr::Const(Value::Bool(deletes))).each_ref() =>
+        {
+            format!(".where({})", names.expr(kept))
+        }
+        _ => format!(".delete_when({})", names.expr(condition)),
+    }));
     parts.extend(table.ttl.map(|ttl| format!(".ttl({})", duration(ttl))));
     parts.join(" ")
 }

@@ -2,7 +2,7 @@
 
 use crate::chunks::ChunkCutter;
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::decode::{Decoder, TimeCarryChain, TopicReading, batch_offset_behind};
+use rarog_dataflow::decode::{Decoder, TimeCarry, TopicReading, batch_offset_behind};
 use rarog_dataflow::rt::DecodedChunk;
 use rarog_dataflow::text::{TextChunk, TextFormat, TextSyntax};
 use std::io::{ErrorKind, Read};
@@ -14,16 +14,15 @@ pub struct TableText {
     cutter: ChunkCutter,
     decoder: Arc<Decoder>,
     reading: Arc<TopicReading>,
-    times: TimeCarryChain,
+    time: i64,
     /// `.evt`: offset of the last BATCH so far, ns.
     batch: i64,
     has_rows: bool,
-    /// Why the first record that is no row is none.
     complaint: Option<String>,
 }
 
 impl TableText {
-    /// Its first rows have this event time if they tell none.
+    /// Its rows have this event time if they tell none.
     pub fn new(
         input: impl Read + Send + 'static,
         format: Option<TextFormat>,
@@ -31,17 +30,8 @@ impl TableText {
         time: i64,
     ) -> TableText {
         let cutter = ChunkCutter::new(format, None, 0, None).with_columns(decoder.readings().columns());
-        let times = TimeCarryChain::starting_at(time);
-        TableText {
-            input: Box::new(input),
-            cutter,
-            decoder,
-            reading,
-            times,
-            batch: 0,
-            has_rows: false,
-            complaint: None,
-        }
+
+        TableText { input: Box::new(input), cutter, decoder, reading, time, batch: 0, has_rows: false, complaint: None }
     }
 
     /// The next records; `None`: all were given. Fails if the text cannot be read, or has records and not one is a row.
@@ -55,10 +45,14 @@ impl TableText {
                 _ => {}
             }
         }
-        self.complaint
-            .take()
+        self.complaint()
             .filter(|_| !self.has_rows)
             .map_or(Ok(None), |why| Err(format!("none of its records is a row: {why}")))
+    }
+
+    /// Why the first record that is no row is none.
+    pub fn complaint(&self) -> Option<&str> {
+        self.complaint.as_deref()
     }
 
     /// What it was taken for, and the columns that it lacks; once.
@@ -71,7 +65,7 @@ impl TableText {
 
     /// Makes a chunk of a part.
     pub fn decode(&mut self, chunk: Chunk, part: &TextChunk) -> DecodedChunk {
-        let decoded = self.decoder.text_of(&self.reading, chunk, part, (self.batch, &self.times.carry()));
+        let decoded = self.decoder.text_of(&self.reading, chunk, part, (self.batch, &TimeCarry::fixed(self.time)));
         if part.syntax == TextSyntax::Evt {
             self.batch = batch_offset_behind(&part.text, self.batch);
         }

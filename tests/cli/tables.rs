@@ -34,3 +34,19 @@ fn a_table_is_given_another_file() {
     with("Devices", "none.csv").exits(2).says(&["table Devices", "none.csv"]);
     with("HotByTeam", "fans.csv").exits(2).says(&["computes its rows"]);
 }
+
+#[test]
+fn rows_of_an_undeclared_event_have_the_columns_that_are_read_and_their_own_times() {
+    let scratch = Scratch::new("table-columns");
+    scratch.file(
+        "p.vpl",
+        "table T = R .key(k) .ttl(1d)\nstream S = E .lookup(T as t, on: k == t.k) .emit(v: t.v, w: t.w)\n",
+    );
+    scratch.file("t.csv", "K,V,timestamp\n1,10,2025-06-01T00:00:00Z\n2,20,\n");
+    scratch.file("e.csv", "k,timestamp\n1,2026-01-01T00:00:00Z\n2,2026-01-01T00:00:00Z\n");
+    let table = format!("T={}", scratch.path("t.csv"));
+    let finished = rarog(&["run", &scratch.path("p.vpl"), "--input", &scratch.path("e.csv"), "--table", &table])
+        .exits(0)
+        .says(&["no column for w"]);
+    assert_eq!(finished.stdout, "{\"event_type\":\"S\",\"timestamp\":\"2026-01-01T00:00:00Z\",\"data\":{\"v\":20}}\n");
+}

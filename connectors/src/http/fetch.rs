@@ -118,6 +118,9 @@ impl TableOrigin for HttpTable {
         }
         let bytes = whole(body, TEXT_LIMIT_BYTES).await?;
         self.etag = head.headers.get(ETAG).cloned();
+        if head.status == StatusCode::NO_CONTENT {
+            return Ok(Some(PolledText::no_rows()));
+        }
         let of_path = || LineFormat::of_path(Path::new(self.target.url.target().split('?').next()?));
         Ok(Some(PolledText { bytes, format: self.format.or_else(|| declared_format(&head.headers)).or_else(of_path) }))
     }

@@ -85,6 +85,7 @@ impl TableOrigin for TableQuery {
         let mut connection = connect(&self.config, TEXT_LIMIT_BYTES).await?;
         let rows = connection.query(&self.sql, None).await.map_err(reason)?;
         connection.close().await;
-        Ok(Some(PolledText { bytes: rows?, format: Some(LineFormat::Jsonl) }))
+        let text = PolledText { bytes: rows?, format: Some(LineFormat::Jsonl) };
+        Ok(Some(if text.bytes.is_empty() { PolledText::no_rows() } else { text }))
     }
 }

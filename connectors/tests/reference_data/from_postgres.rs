@@ -91,7 +91,7 @@ fn tables_and_requests_outlast_a_restart() {
     server.start_again();
     assert!(keys.ask("k").is_ok());
     server.sql("DELETE FROM \"Rows\"");
-    table.wait_for_text("");
+    table.wait_for_text("[]");
 }
 
 #[test]

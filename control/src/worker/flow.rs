@@ -46,6 +46,10 @@ pub struct PipelineFlow {
     pub event_times: Vec<StreamClock>,
     /// How many rows its tables and views have.
     pub table_rows: Vec<(Arc<str>, usize)>,
+    /// Records that lookups have left out.
+    pub lookup_misses: u64,
+    /// Records for which `.enrich` has got no answer.
+    pub enrich_failures: u64,
 }
 
 /// What has passed an operator.

@@ -34,6 +34,16 @@ pub fn text(pipelines: &[RunningPipeline]) -> String {
             "Matches that the patterns of a stream have found.",
             pipelines.iter().flat_map(RunningPipeline::matches),
         ),
+        counter(
+            "rarog_lookup_misses_total",
+            "Records that lookups have left out, because there was no row for them.",
+            pipelines.iter().map(|it| (it.labels(&[]), it.flow.lookup_misses)),
+        ),
+        counter(
+            "rarog_enrich_failures_total",
+            "Records for which .enrich has got no answer.",
+            pipelines.iter().map(|it| (it.labels(&[]), it.flow.enrich_failures)),
+        ),
         gauge(
             "rarog_table_rows",
             "Rows of a table or view.",

@@ -168,7 +168,7 @@ impl Decoder {
             let (start, end) = refused.span;
             refused.into_dead(seq, &text.as_bytes()[start..end], invalid.get(&start))
         };
-        let times = (DefaultTime::Before(None), Some(carry));
+        let times = (carry.default_time, Some(carry));
         let chunk = match self.objects(chunk, (reading, &text), |_| None, times, dead) {
             Ok(decoded) => return decoded,
             Err(chunk) => *chunk,
@@ -233,7 +233,7 @@ impl Decoder {
                 let (original, invalid) = utf8(&part.text, |_| spans.clone());
                 let syntax = self.fitted(&part.syntax);
                 let translation = translate(&original, &spans, &syntax, |start| invalid.contains_key(&start));
-                let times = (DefaultTime::Before(None), Some(carry));
+                let times = (carry.default_time, Some(carry));
                 self.translated(reading, chunk, (&original, &invalid), translation, times)
             }
         };

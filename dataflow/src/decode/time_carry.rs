@@ -7,6 +7,7 @@
 //! Nobody waits for ever: a chunk waits only for the one before it, which was cut earlier and waits for nothing later; and
 //! a carry that is dropped without having been passed lets the next chunk go.
 
+use super::row_builder::DefaultTime;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 #[derive(Debug, Default)]
@@ -56,7 +57,7 @@ impl TimeCarryChain {
     pub fn carry(&mut self) -> TimeCarry {
         let after = Arc::new(CarriedTime::default());
         let before = std::mem::replace(&mut self.last, after.clone());
-        TimeCarry { before, after }
+        TimeCarry { before, after, default_time: DefaultTime::Before(None) }
     }
 
     /// The time of the last record up to here.
@@ -81,9 +82,19 @@ impl LastTime {
 pub struct TimeCarry {
     before: Arc<CarriedTime>,
     after: Arc<CarriedTime>,
+    pub(super) default_time: DefaultTime,
 }
 
 impl TimeCarry {
+    /// For a chunk whose records take nothing from each other: those without a time have this one, ns.
+    pub fn fixed(time: i64) -> TimeCarry {
+        TimeCarry {
+            before: TimeCarryChain::starting_at(time).last,
+            after: Arc::default(),
+            default_time: DefaultTime::At(time),
+        }
+    }
+
     /// Time of the last record before this chunk, ns; waits until it is known.
     pub(super) fn time_before(&self) -> i64 {
         self.before.wait()

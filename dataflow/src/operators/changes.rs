@@ -54,7 +54,7 @@ impl TableChanges {
     fn compacted(&mut self, every: i64, chunk: &Chunk, changes: &[RowChange]) -> Vec<RowChange> {
         let progress = self.watermark.over(chunk);
         self.watermark.pass(chunk);
-        for RowChange { pos, time, key, before, after } in changes.iter().cloned() {
+        for RowChange { pos, time, key, before, after, .. } in changes.iter().cloned() {
             let time = time.max(progress.before((pos >> phase::BITS) as usize));
             let end = time.saturating_add(every - time.rem_euclid(every));
             let end = self.intervals.last_key_value().map_or(end, |(latest, _)| end.max(*latest));
@@ -71,7 +71,14 @@ impl TableChanges {
                 net.into_iter().for_each(|(key, [_, after])| set(&mut self.rows, key, after));
                 net = self.rows.iter().map(|(key, row)| (key.clone(), [None, Some(row.clone())])).collect();
             }
-            results.extend(net.into_iter().map(|(key, [before, after])| RowChange { pos, time, key, before, after }));
+            results.extend(net.into_iter().map(|(key, [before, after])| RowChange {
+                pos,
+                time,
+                key,
+                before,
+                after,
+                is_first: false,
+            }));
             results[first..].sort_unstable_by(|a, b| compare_cells(&a.key, &b.key));
         }
         results

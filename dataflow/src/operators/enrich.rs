@@ -15,6 +15,7 @@ use rarog_lang::plan::{self, ColumnSource, NodeId};
 use rarog_lang::value::{Map, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 /// `enrich_status`
@@ -139,6 +140,8 @@ impl StatelessOperator for Enrich {
         let answers = self.answers.pop_front().expect("a chunk is announced before it is applied");
         let (rows, answers) = (ports.pop().flatten()?, answers.get().expect("it is applied when it is ready"));
         let fallback = self.fallback.as_mut().map(|fallback| context.eval(fallback, chunk, &rows));
+        let failed = answers.iter().filter(|answer| answer.fields.is_err()).count();
+        context.shared.counters.no_answer.fetch_add(failed as u64, Ordering::Relaxed);
         let mut kept = Vec::with_capacity(rows.len());
         for (row, answer) in answers.iter().enumerate() {
             match (&answer.fields, &fallback) {

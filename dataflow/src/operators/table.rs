@@ -1,6 +1,6 @@
 //! `table`: records become upserts and deletes, and time lets rows expire and versions be forgotten.
 //!
-//! Its rows have no columns, and tell no more than how much has changed: readers take changes out of the table.
+//! Readers take changes out of the table: its own records have values only while somebody looks at them.
 
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
@@ -9,10 +9,12 @@ use crate::column::{Column, from_values};
 use crate::kernel::Kernel;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::table::packed::{CellForm, NULL, PackedRows, cells};
+use crate::table::row_format::key_column;
 use crate::table::writer::{Refresh, TableWriter};
-use crate::table::{SharedTable, TableRows};
-use rarog_lang::plan::{self, CHANGE_MEMBER, Expr, Op, TABLE_MEMBER, TableCommand};
+use crate::table::{RowChange, SharedTable, TableRows};
+use rarog_lang::plan::{self, CHANGE_MEMBER, ColumnSource, Expr, Op, TABLE_MEMBER, TableCommand};
 use rarog_lang::value::Value;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The operator.
@@ -23,13 +25,22 @@ pub struct Table {
     required: Vec<Arc<str>>,
     fields: Vec<Kernel>,
     others: Option<Kernel>,
+    read_others: Vec<(Arc<str>, Kernel)>,
     /// Addressee, command, and whether a record deletes.
     meaning: [Kernel; 3],
-    refresh: Option<Refresh>,
+    refresh: Option<OpenRefresh>,
     /// By which rows expire.
     watermark: Watermark,
     /// The lowest of that and those of its lookups.
     of_lookups: Watermark,
+}
+
+/// A refresh that has begun.
+#[derive(Default, Serialize, Deserialize)]
+struct OpenRefresh {
+    rows: Refresh,
+    /// Had a record no key? If none has one, the content is something else than was expected.
+    has_keyless: bool,
 }
 
 /// What the records of a chunk ask for.
@@ -37,8 +48,18 @@ struct Updates {
     records: Rows,
     keys: PackedRows,
     rows: PackedRows,
-    /// The records that count; without a command they are upserts.
-    commands: Vec<(usize, Option<TableCommand>)>,
+    requests: Vec<RowRequest>,
+}
+
+/// What one of them does.
+struct RowRequest {
+    record: usize,
+    command: Option<TableCommand>,
+    /// By `.delete_when`.
+    deletes: bool,
+    has_key: bool,
+    /// Is it part of a refresh, if one has begun?
+    is_fetched: bool,
 }
 
 impl Table {
@@ -56,6 +77,7 @@ impl Table {
             required: table.key.iter().filter(|_| !table.is_view).map(|part| part.name.clone()).collect(),
             fields: table.fields.iter().map(|field| kernel(&field.value)).collect(),
             others: table.others.as_ref().map(kernel),
+            read_others: table.read_others.iter().map(|field| (field.name.clone(), kernel(&field.value))).collect(),
             meaning: [&table.addressee, &table.command, &table.deletes]
                 .map(|expr| kernel(expr.as_ref().unwrap_or(&null))),
             refresh: None,
@@ -67,66 +89,84 @@ impl Table {
     fn updates(&mut self, chunk: &Chunk, records: Rows, context: &OperatorContext) -> Updates {
         let eval = |kernel: &mut Kernel| context.eval(kernel, chunk, &records);
         let keys = PackedRows::of(&self.key.iter_mut().map(eval).collect::<Vec<_>>(), records.len(), CellForm::Key);
-        let others = self.others.as_mut().map(|others| only_fields(&eval(others)));
+        let read: Vec<_> = self.read_others.iter_mut().map(|(name, value)| (name.clone(), eval(value))).collect();
+        let others = self.others.as_mut().map(|others| only_fields(&eval(others), &read));
         let fields: Vec<Column> = self.fields.iter_mut().map(eval).chain(others).collect();
         let [addressees, names, deletes] = self.meaning.each_mut().map(eval);
-        let (table, mut commands) = (context.stream(), Vec::with_capacity(records.len()));
-        for row in 0..records.len() {
-            if matches!(addressees.get(row), Value::Str(name) if !name.is_empty() && name != table) {
-                continue;
-            }
-            let command = if let Value::Str(name) = names.get(row) { TableCommand::named(&name) } else { None };
-            let is_empty = command == Some(TableCommand::Delete);
-            let missing = self.required.iter().zip(cells(keys.get(row))).find(|(_, cell)| *cell == NULL);
-            match missing.filter(|_| command.is_none() || is_empty) {
-                None => commands
-                    .push((row, command.or((deletes.get(row) == Value::Bool(true)).then_some(TableCommand::Delete)))),
-                Some((part, _)) => {
-                    let detail = match is_empty {
-                        true => format!(
-                            "an empty message removes a row if its topic gives the key: topic: \"…/{{{part}}}\""
-                        ),
-                        false => format!("{part} is missing, and it is the key of table {table}"),
-                    };
-                    context.dead(("no_key", detail), chunk, (&records, context.input_layout(0)), row);
+        let (table, mut requests) = (context.stream(), Vec::with_capacity(records.len()));
+        for record in 0..records.len() {
+            let is_fetched = match addressees.get(record) {
+                Value::Str(name) if name == table => true,
+                Value::Str(name) if !name.is_empty() => continue,
+                _ => self.required.is_empty(),
+            };
+            let command = if let Value::Str(name) = names.get(record) { TableCommand::named(&name) } else { None };
+            let missing = self.required.iter().zip(cells(keys.get(record))).find(|(_, cell)| *cell == NULL);
+            let detail = missing.and_then(|(part, _)| match command {
+                Some(TableCommand::Begin | TableCommand::End | TableCommand::Merge) => None,
+                Some(TableCommand::Delete) => {
+                    Some(format!("an empty message removes a row if its topic gives the key: topic: \"…/{{{part}}}\""))
                 }
-            }
+                Some(TableCommand::Update) | None => {
+                    Some(format!("{part} is missing, and it is the key of table {table}"))
+                }
+            });
+            detail.into_iter().for_each(|detail| {
+                context.dead(("no_key", detail), chunk, (&records, context.input_layout(0)), record)
+            });
+            requests.push(RowRequest {
+                record,
+                command,
+                deletes: deletes.get(record) == Value::Bool(true),
+                has_key: missing.is_none(),
+                is_fetched,
+            });
         }
-        Updates { keys, rows: PackedRows::of(&fields, records.len(), CellForm::Exact), records, commands }
+        Updates { keys, rows: PackedRows::of(&fields, records.len(), CellForm::Exact), records, requests }
     }
 }
 
-/// Records without nulls, and without what they say to tables.
-fn only_fields(records: &Column) -> Column {
-    let fields = |mut record: Value| {
-        let is_field =
-            |name: &str, value: &Value| *value != Value::Null && name != TABLE_MEMBER && name != CHANGE_MEMBER;
-        if let Value::Map(members) = &mut record
-            && !members.iter().all(|(name, value)| is_field(name, value))
-        {
-            Arc::make_mut(members).retain(|name, value| is_field(name, value));
-        }
-        record
+/// Records with these fields, too, but without nulls and what they say to tables.
+fn only_fields(records: &Column, read: &[(Arc<str>, Column)]) -> Column {
+    let fields = |row: usize| {
+        let Value::Map(members) = records.get(row) else { return Value::Null };
+        let mut members = Arc::unwrap_or_clone(members);
+        members.extend(read.iter().map(|(name, values)| (name.clone(), values.get(row))));
+        members.retain(|name, value| *value != Value::Null && ![TABLE_MEMBER, CHANGE_MEMBER].contains(&&**name));
+        Value::Map(Arc::new(members))
     };
-    from_values((0..records.len()).map(|row| fields(records.get(row))).collect())
+    from_values((0..records.len()).map(fields).collect())
 }
 
 impl Updates {
-    fn write(&self, writer: &mut TableWriter<'_>, refresh: &mut Option<Refresh>, clocks: &mut TableClocks<'_>) {
-        for &(row, command) in &self.commands {
-            let (pos, time) = (self.records.pos[row], self.records.time[row]);
+    fn write(&self, writer: &mut TableWriter<'_>, refresh: &mut Option<OpenRefresh>, clocks: &mut TableClocks<'_>) {
+        for &RowRequest { record, command, deletes, has_key, is_fetched } in &self.requests {
+            let (pos, time) = (self.records.pos[record], self.records.time[record]);
             clocks.advance(writer, (pos >> phase::BITS) as usize);
-            let (key, content) = (self.keys.get(row), command.is_none().then(|| self.rows.get(row)));
-            match (command, refresh.as_mut()) {
-                (Some(TableCommand::Begin), _) => *refresh = Some(Refresh::default()),
-                (Some(TableCommand::End), _) => {
-                    refresh.take().into_iter().for_each(|all| writer.end_refresh(all, pos, time))
+            let (key, row) = (self.keys.get(record), self.rows.get(record));
+            match (command, refresh.as_mut().filter(|_| is_fetched)) {
+                (Some(TableCommand::Begin), _) => *refresh = Some(OpenRefresh::default()),
+                (Some(end @ (TableCommand::End | TableCommand::Merge)), _) => {
+                    let usable = refresh.take().filter(|of| !(of.has_keyless && of.rows.is_empty()));
+                    usable.into_iter().for_each(|of| writer.refresh(of.rows, end == TableCommand::End, pos, time));
                 }
-                (_, Some(refresh)) => writer.refresh(refresh, pos, key, time, content),
-                (_, None) => writer.put(pos, key, time, content),
+                (_, refresh) if !has_key => refresh.into_iter().for_each(|refresh| refresh.has_keyless = true),
+                (Some(TableCommand::Update), _) => writer.update(pos, key, time, row),
+                (Some(TableCommand::Delete), _) => writer.clear(pos, key, time),
+                (None, Some(refresh)) => refresh.rows.push((key.into(), time, (!deletes).then(|| row.into()))),
+                (None, None) if deletes => writer.put(pos, key, time, None),
+                (None, None) => writer.upsert(pos, key, time, row),
             }
         }
     }
+}
+
+/// `key`, `before` and `after` of changes.
+fn shown(table: &TableRows, changes: &[RowChange]) -> Vec<Column> {
+    let (before, after): (Vec<_>, Vec<_>) =
+        changes.iter().map(|of| (of.before.as_deref(), of.after.as_deref())).unzip();
+    let key = key_column(&table.table, &ColumnSource::Key, changes.iter().map(|change| &change.key));
+    key.into_iter().chain([before, after].map(|rows| table.format.column(&ColumnSource::Row(0), &rows))).collect()
 }
 
 /// Both watermarks over the records of a chunk.
@@ -187,21 +227,27 @@ impl Operator for Table {
             clocks.advance(writer, records);
         });
         let (pos, time) = changes.iter().map(|change| (change.pos, change.time)).unzip();
-        (!changes.is_empty()).then(|| Rows::new(pos, time, EventTypes::One(context.stream()), Vec::new()))
+        let columns = match context.shared.counters.gauges.is_watched() {
+            true => shown(&rows, &changes),
+            false => vec![Column::Null(changes.len()); context.layout().columns.len()],
+        };
+        (!changes.is_empty()).then(|| Rows::new(pos, time, EventTypes::One(context.stream()), columns))
     }
 
     fn state_version(&self) -> Option<u32> {
         Some(1)
     }
 
-    // A refresh that is under way begins anew with the run.
-    fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {
-        into.common(&(self.watermark.saved(), self.of_lookups.saved()));
+    fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
+        // A live run begins with a new refresh.
+        let refresh = self.refresh.as_ref().filter(|_| context.clock_mode.replay);
+        into.common(&(self.watermark.saved(), self.of_lookups.saved(), refresh));
         self.rows.write().save(into);
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {
-        let (watermark, of_lookups, table) = from.common()?;
+        let (watermark, of_lookups, refresh, table) = from.common()?;
+        self.refresh = refresh;
         self.watermark.restore(watermark);
         self.of_lookups.restore(of_lookups);
         self.rows.write().restore(table, from)

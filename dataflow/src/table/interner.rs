@@ -3,6 +3,7 @@
 use super::packed::{Packed, PackedRows};
 use crate::key_hash::hash_bytes;
 use hashbrown::HashTable;
+use std::hint::black_box;
 
 /// A number that nothing has.
 pub const NONE: u32 = 0;
@@ -63,13 +64,20 @@ impl Interner {
     pub fn find_all(&self, all: &PackedRows) -> Vec<u32> {
         let hashes: Vec<u64> = all.iter().map(hash_bytes).collect();
         let mut numbers: Vec<u32> = hashes.iter().map(|hash| self.find_by(*hash, |_| true)).collect();
-        let known: Vec<&[u8]> = numbers.iter().map(|number| &**self.get(*number)).collect();
-        for ((number, known), bytes) in numbers.iter_mut().zip(known).zip(all.iter()) {
-            if *number != NONE && known != bytes {
+        self.prefetch(&numbers);
+        for (number, bytes) in numbers.iter_mut().zip(all.iter()) {
+            if *number != NONE && **self.get(*number) != *bytes {
                 *number = self.find(bytes);
             }
         }
         numbers
+    }
+
+    /// Brings the bytes of these numbers into the cache, by loops so short that many of their reads overlap.
+    pub fn prefetch(&self, numbers: &[u32]) {
+        black_box(numbers.iter().fold(0, |all, number| all ^ self.entries[*number as usize].references));
+        let ends = |bytes: &[u8]| bytes.first().zip(bytes.last()).map_or(0, |(first, last)| first ^ last);
+        black_box(numbers.iter().fold(0, |all, number| all ^ ends(self.get(*number))));
     }
 
     /// One more reference to these bytes; their number.

@@ -49,6 +49,8 @@ pub(crate) struct RowChange {
     pub key: Packed,
     pub before: Option<Packed>,
     pub after: Option<Packed>,
+    /// Is it the first row of its key, which earlier events get, too?
+    pub is_first: bool,
 }
 
 /// A table for its operator and its readers.
@@ -95,7 +97,7 @@ impl TableRows {
         self.horizon
     }
 
-    /// Looks keys up, each behind a record and for an event time, and lets `read` take what it needs of the rows.
+    /// Looks keys up, each behind a record and for an event time, and lets `read` take what it needs of the rows. Records are in order.
     pub fn look_up<R>(
         &self,
         keys: &PackedRows,
@@ -108,15 +110,16 @@ impl TableRows {
             numbers.iter_mut().for_each(|number| *number = self.versions.newest_row(*number));
         } else {
             let newest: Vec<Option<Version>> = numbers.iter().map(|slot| self.versions.newest(*slot)).collect();
-            for (row, (number, newest)) in numbers.iter_mut().zip(newest).enumerate() {
+            let mut earlier = self.undo_log.rewinding(&self.versions);
+            for (row, (number, newest)) in numbers.iter_mut().zip(newest).enumerate().rev() {
                 let (stamp, time) = at(row);
                 let is_newest = self.undo_log.is_empty() && newest.is_none_or(|newest| newest.time <= time);
-                let version =
-                    if is_newest { newest } else { self.undo_log.version(&self.versions, *number, stamp, time) };
+                let version = if is_newest { newest } else { earlier(*number, stamp, time) };
                 let lasts = |version: &Version| self.versions.expiry.end(version.time).is_none_or(|end| time < end);
                 *number = version.filter(lasts).map_or(NONE, |version| version.row);
             }
         }
+        store.rows.prefetch(&numbers);
         read(numbers.iter().map(|row| (*row > DELETED).then(|| &**store.rows.get(*row))).collect())
     }
 
@@ -139,7 +142,7 @@ impl TableRows {
         let insertion = |slot| {
             let Version { time, row } = self.versions.current(slot)?;
             let (key, after) = (store.keys.get(slot).clone(), Some(store.rows.get(row).clone()));
-            Some(RowChange { pos: 0, time: shown_time(time), key, before: None, after })
+            Some(RowChange { pos: 0, time: shown_time(time), key, before: None, after, is_first: true })
         };
         self.versions.slots().filter_map(insertion).collect()
     }

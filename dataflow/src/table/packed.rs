@@ -5,7 +5,7 @@
 //! null, false, true    tag
 //! numbers, times       tag, 8 bytes
 //! short text           tag + length, bytes
-//! text, array, map     tag, length in 4 bytes, content; that of a map is name, value, name, value, …
+//! text, array, map     tag, length in 4 bytes, content; that of a map is name, value, name, value, … by name
 //! ```
 //! Invariant: checkpoints have these bytes, so tags never change; any bytes give some values, never a panic.
 
@@ -98,7 +98,14 @@ impl Ord for Packed {
     // Differential sorts and merges at many places.
     #[inline(never)]
     fn cmp(&self, other: &Packed) -> Ordering {
-        (**self).cmp(other)
+        // Inline bytes are filled up with zeros.
+        let words = |bytes: &[u8; INLINE_BYTES]| {
+            (bytes.first_chunk().copied().map(u128::from_be_bytes), bytes.last_chunk().copied().map(u64::from_be_bytes))
+        };
+        match (self, other) {
+            (Packed::Inline(m, a), Packed::Inline(n, b)) => (words(a), m).cmp(&(words(b), n)),
+            _ => (**self).cmp(other),
+        }
     }
 }
 
@@ -139,7 +146,7 @@ impl Packed {
 pub enum CellForm {
     /// So that it is read back as it is.
     Exact,
-    /// Alike for all that are the same key: `1.0` as `1`, the members of a map in order.
+    /// Alike for all that are the same key: `1.0` as `1`.
     Key,
 }
 
@@ -172,9 +179,7 @@ pub fn pack(into: &mut Vec<u8>, value: &Value, form: CellForm) {
         Value::Array(items) => pack_content(into, ARRAY, |into| items.iter().for_each(|item| pack(into, item, form))),
         Value::Map(map) => pack_content(into, MAP, |into| {
             let mut members: Vec<_> = map.iter().collect();
-            if form == CellForm::Key {
-                members.sort_unstable_by_key(|(name, _)| *name);
-            }
+            members.sort_unstable_by_key(|(name, _)| *name);
             for (name, value) in members {
                 pack_text(into, name.as_bytes());
                 pack(into, value, form);

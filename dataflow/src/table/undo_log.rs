@@ -4,7 +4,7 @@
 use super::interner::NONE;
 use super::versions::{DELETED, Version, Versions};
 use foldhash::fast::FixedState;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 /// A chunk, and a record in it.
 pub type RecordStamp = (u64, u32);
@@ -47,32 +47,90 @@ impl UndoLog {
         }
     }
 
-    /// The version for an event of this time behind a record: the last one that is not later, else the first row.
-    pub fn version(&self, versions: &Versions, slot: u32, stamp: RecordStamp, time: i64) -> Option<Version> {
-        let undos = self.0.get(&slot).map_or(&[][..], Vec::as_slice);
-        let undos = &undos[undos.partition_point(|undo| undo.stamp <= stamp)..];
-        let newest = undos.first().map_or_else(|| versions.newest(slot), |undo| undo.newest)?;
-        if newest.time <= time {
-            return Some(newest);
-        }
-        // Of several with one time the first counts: what the earliest change has replaced.
-        let olds = || undos.iter().map(|undo| undo.old);
-        let last = |upper: i64| {
-            let candidates = olds().filter(|old| old.time <= upper).chain(versions.at_or_before(slot, upper));
-            candidates.min_by_key(|version| std::cmp::Reverse(version.time))
-        };
-        let first = |lower: i64| {
-            olds()
-                .filter(|old| old.time >= lower)
-                .chain(versions.at_or_after(slot, lower))
-                .min_by_key(|version| version.time)
-        };
-        let search = |mut bound: i64, step: i64, nearest: &dyn Fn(i64) -> Option<Version>, skipped: u32| loop {
-            match nearest(bound)? {
-                version if version.row == NONE || version.row == skipped => bound = version.time.checked_add(step)?,
-                version => return Some(version),
+    /// Gives for a slot, a record and an event time the last version that is not later, else the first row. It has to be asked for
+    /// later records first.
+    pub fn rewinding<'t>(&'t self, versions: &'t Versions) -> impl FnMut(u32, RecordStamp, i64) -> Option<Version> {
+        let mut rewound: HashMap<u32, RewoundSlot<'_>, FixedState> = HashMap::default();
+        move |slot, stamp, time| {
+            let undos = self.0.get(&slot).map_or(&[][..], Vec::as_slice);
+            let first_unseen = undos.get(undos.partition_point(|undo| undo.stamp <= stamp));
+            let newest = first_unseen.map_or_else(|| versions.newest(slot), |undo| undo.newest)?;
+            match first_unseen {
+                _ if newest.time <= time => Some(newest),
+                None => RewoundSlot::new(versions, slot, &[]).version(stamp, time),
+                Some(_) => {
+                    rewound.entry(slot).or_insert_with(|| RewoundSlot::new(versions, slot, undos)).version(stamp, time)
+                }
             }
+        }
+    }
+}
+
+/// The versions of a slot while its changes are taken back.
+struct RewoundSlot<'t> {
+    versions: &'t Versions,
+    slot: u32,
+    /// Those that are still to be taken back.
+    undos: &'t [Undo],
+    /// By the times that changes have touched, the nearest versions before and after that none has.
+    untouched: BTreeMap<i64, [Option<Version>; 2]>,
+    /// The versions at these times.
+    touched: BTreeMap<i64, Version>,
+}
+
+impl<'t> RewoundSlot<'t> {
+    fn new(versions: &'t Versions, slot: u32, undos: &'t [Undo]) -> RewoundSlot<'t> {
+        let present = undos
+            .iter()
+            .filter_map(|undo| versions.at_or_before(slot, undo.old.time).filter(|of| of.time == undo.old.time));
+        let touched: BTreeMap<i64, Version> = present.map(|version| (version.time, version)).collect();
+        let mut this = RewoundSlot { versions, slot, undos, untouched: BTreeMap::new(), touched: BTreeMap::new() };
+        for &time in touched.keys() {
+            this.untouched.insert(time, [time.checked_sub(1).and_then(|time| this.untouched_until(time)), None]);
+        }
+        for &time in touched.keys().rev() {
+            let after = time.checked_add(1).and_then(|time| this.untouched_from(time));
+            this.untouched.entry(time).or_default()[1] = after;
+        }
+        RewoundSlot { touched, ..this }
+    }
+
+    fn untouched_until(&self, time: i64) -> Option<Version> {
+        let version = self.versions.at_or_before(self.slot, time)?;
+        self.untouched.get(&version.time).map_or(Some(version), |[before, _]| *before)
+    }
+
+    fn untouched_from(&self, time: i64) -> Option<Version> {
+        let version = self.versions.at_or_after(self.slot, time)?;
+        self.untouched.get(&version.time).map_or(Some(version), |[_, after]| *after)
+    }
+
+    fn version(&mut self, stamp: RecordStamp, time: i64) -> Option<Version> {
+        while let Some((Undo { old, .. }, earlier)) = self.undos.split_last().filter(|(last, _)| last.stamp > stamp) {
+            self.undos = earlier;
+            match old.row {
+                NONE => self.touched.remove(&old.time),
+                _ => self.touched.insert(old.time, *old),
+            };
+        }
+        let last = self
+            .touched
+            .range(..=time)
+            .rev()
+            .take(1)
+            .map(|(_, of)| *of)
+            .chain(self.untouched_until(time))
+            .max_by_key(|of| of.time);
+        let first = |time| {
+            self.touched
+                .range(time..)
+                .take(1)
+                .map(|(_, of)| *of)
+                .chain(self.untouched_from(time))
+                .min_by_key(|of| of.time)
         };
-        search(time, -1, &last, NONE).or_else(|| search(time, 1, &first, DELETED))
+        last.or_else(|| {
+            std::iter::successors(first(time), |of| first(of.time.checked_add(1)?)).find(|of| of.row != DELETED)
+        })
     }
 }

@@ -7,21 +7,15 @@ use super::packed::{Packed, compare_cells};
 use super::store::RowStore;
 use super::undo_log::Undo;
 use super::versions::{DELETED, Version};
-use super::{RowChange, TableRows, release, saved, shown_time};
+use super::{RowChange, TIMELESS, TableRows, release, saved, shown_time};
 use crate::batch::phase;
 use foldhash::fast::FixedState;
 use rarog_lang::limits::{HISTORY_NS, PAST_VERSIONS};
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
-/// All rows are coming that a table is to have. They count whatever their times are.
-#[derive(Default)]
-pub struct Refresh {
-    /// Keys whose row is one of them.
-    confirmed: HashSet<Packed, FixedState>,
-    /// Of other keys the latest that has come, which is older than what the table has.
-    older: HashMap<Packed, (i64, Option<Packed>), FixedState>,
-}
+/// All rows that a table is to have, while they come: key, time, and the row unless it is a removal.
+pub type Refresh = Vec<(Packed, i64, Option<Packed>)>;
 
 /// See the module's head.
 pub struct TableWriter<'t> {
@@ -95,45 +89,73 @@ impl TableWriter<'_> {
                 key: self.store.keys.get(slot).clone(),
                 before,
                 after,
+                is_first: newest.is_none(),
             });
         }
     }
 
-    /// The same within a refresh.
-    pub fn refresh(&mut self, refresh: &mut Refresh, pos: u64, key: &[u8], time: i64, row: Option<&[u8]>) {
-        let (slot, key) = (self.store.keys.find(key), Packed::from(key));
-        let newest = self.rows.versions.newest(slot).filter(|_| !refresh.confirmed.contains(&key));
-        if newest.is_some_and(|newest| time < newest.time) {
-            if refresh.older.get(&key).is_none_or(|(known, _)| *known <= time) {
-                refresh.older.insert(key, (time, row.map(Packed::from)));
+    /// The same for a row. A removal that had no time of its own gives way to it, however old it is.
+    pub fn upsert(&mut self, pos: u64, key: &[u8], time: i64, row: &[u8]) {
+        let has_untimed_removals = self.rows.table.deletes.is_none() && !self.rows.table.is_view;
+        let slot = if has_untimed_removals { self.store.keys.find(key) } else { NONE };
+        if self.rows.versions.newest(slot).is_some_and(|newest| newest.row == DELETED && newest.time > time) {
+            // The removal moves to the row's time, and what lies behind that goes.
+            self.store.keys.acquire(key);
+            self.set(pos, slot, Version { time, row: DELETED });
+            while let Some(later) = self.rows.versions.at_or_after(slot, time + 1) {
+                self.set(pos, slot, Version { row: NONE, ..later });
             }
-            return;
         }
-        let is_known = newest.is_some() && self.rows.table.ttl.is_none() && self.current(slot).as_deref() == row;
-        if !is_known {
-            self.put(pos, &key, time, row);
-        }
-        refresh.confirmed.insert(key);
+        self.put(pos, key, time, Some(row));
     }
 
-    /// A refresh is over at this time: rows that have not come go.
-    pub fn end_refresh(&mut self, mut refresh: Refresh, pos: u64, time: i64) {
-        let mut left = Vec::new();
-        for slot in self.rows.versions.slots() {
-            let key = self.store.keys.get(slot);
-            let Some(newest) = self.rows.versions.newest(slot).filter(|_| !refresh.confirmed.contains(key)) else {
-                continue;
-            };
-            let row = refresh.older.remove(key).and_then(|(_, row)| row);
-            if row.as_ref() != (newest.row != DELETED).then(|| self.store.rows.get(newest.row)) {
-                left.push((key.clone(), time.max(newest.time), row));
-            }
+    /// The same for a row that is not for earlier events, even if it is the first of its key.
+    pub fn update(&mut self, pos: u64, key: &[u8], time: i64, row: &[u8]) {
+        if self.rows.versions.newest(self.store.keys.find(key)).is_none() {
+            self.put(pos, key, TIMELESS, None);
         }
-        // Their keys were forgotten meanwhile.
-        let forgotten = refresh.older.into_iter().filter(|(key, _)| !refresh.confirmed.contains(key));
-        left.extend(forgotten.map(|(key, (_, row))| (key, time, row)));
-        left.sort_unstable_by(|a, b| compare_cells(&a.0, &b.0));
-        left.into_iter().for_each(|(key, time, row)| self.put(pos, &key, time, row.as_deref()));
+        self.put(pos, key, time, Some(row));
+    }
+
+    /// Removes the row of a key, whatever its time is.
+    pub fn clear(&mut self, pos: u64, key: &[u8], time: i64) {
+        let newest = self.rows.versions.newest(self.store.keys.find(key)).filter(|_| !self.rows.table.is_view);
+        self.put(pos, key, newest.map_or(time, |newest| newest.time.max(time)), None);
+    }
+
+    /// Takes a refresh of this time in one step. Its rows count whatever their times are; if it is complete, all others go.
+    pub fn refresh(&mut self, mut refresh: Refresh, is_complete: bool, pos: u64, time: i64) {
+        if is_complete {
+            let kept: HashSet<u32, FixedState> = refresh.iter().map(|(key, ..)| self.store.keys.find(key)).collect();
+            let gone = self
+                .rows
+                .versions
+                .slots()
+                .filter(|slot| !kept.contains(slot) && self.rows.versions.newest_row(*slot) != DELETED);
+            refresh.extend(gone.map(|slot| (self.store.keys.get(slot).clone(), time, None)));
+        }
+        refresh.sort_by(|a, b| compare_cells(&a.0, &b.0).then(a.1.cmp(&b.1)));
+        for versions in refresh.chunk_by(|a, b| a.0 == b.0) {
+            let (key, latest, row) = &versions[versions.len() - 1];
+            let newest = self.rows.versions.newest(self.store.keys.find(key));
+            let is_known =
+                newest.is_some_and(|of| row.as_ref() == (of.row != DELETED).then(|| self.store.rows.get(of.row)));
+            let (since, first) = (newest.map_or(TIMELESS, |newest| newest.time), self.changes.len());
+            if *latest < since && !is_known {
+                self.put(pos, key, time.max(since), row.as_deref());
+            } else if !is_known || self.rows.table.ttl.is_some() {
+                versions
+                    .iter()
+                    .filter(|(_, time, _)| *time >= since)
+                    .for_each(|(_, time, row)| self.put(pos, key, *time, row.as_deref()));
+            }
+            let net = self.changes.drain(first..).reduce(|first, last| RowChange {
+                time: last.time,
+                after: last.after,
+                ..first
+            });
+            self.changes.extend(net.filter(|net| net.before != net.after));
+        }
     }
 
     /// Lets rows expire in front of the record that brings the watermark here.
@@ -144,7 +166,14 @@ impl TableWriter<'_> {
         for (time, slot) in expired {
             let (key, before) = (self.store.keys.get(slot), self.store.rows.get(self.rows.versions.newest_row(slot)));
             let pos = (record as u64) << phase::BITS | phase::TIMER;
-            self.changed(RowChange { pos, time, key: key.clone(), before: Some(before.clone()), after: None });
+            self.changed(RowChange {
+                pos,
+                time,
+                key: key.clone(),
+                before: Some(before.clone()),
+                after: None,
+                is_first: false,
+            });
         }
     }
 

@@ -149,6 +149,9 @@ impl Parser<'_> {
                             self.bump();
                             input.on.push((word.span, self.bracketed_expr()?));
                         }
+                        "changes" | "lookup" => {
+                            return Err(self.fail("where, filter or on (anything else needs a stream of its own)"));
+                        }
                         _ => return Err(self.fail("where, filter or on")),
                     }
                 }

@@ -5,7 +5,7 @@
 //!                   └──────────────────┐
 //! Input ───────────────────────────► Lookup ──► Enrich ──► …
 //! ```
-//! An edge from a table carries no columns: its readers take rows out of the table itself.
+//! Readers take rows out of a table itself: the columns of its node are for those who look into a pipeline.
 
 use super::{Aggregate, Expr, InputId, JoinKind, Key, LayoutId, Node, NodeId, Op, Plan, Subscription};
 use crate::value::{Type, Value};
@@ -19,30 +19,38 @@ pub const CHANGE_MEMBER: &str = "@change";
 /// What `.enrich` adds beside the fields that it is asked for.
 pub const ENRICH_FIELDS: [&str; 2] = ["enrich_status", "enrich_latency_ms"];
 
-/// What a record asks of a table, if it is no row.
+/// What a record asks of a table, if it is no plain row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TableCommand {
+    /// Take it as a row that has not always been there, even if it is the first of its key.
+    Update,
     /// Remove the row of its key.
     Delete,
     /// All rows follow that the table is to have.
     Begin,
-    /// Remove those that have not come since.
+    /// Take those that have come since, and remove all others.
     End,
+    /// Take those that have come since; some may be missing.
+    Merge,
 }
 
 impl TableCommand {
     /// As [`CHANGE_MEMBER`] says it.
     pub fn name(self) -> &'static str {
         match self {
+            TableCommand::Update => "update",
             TableCommand::Delete => "delete",
             TableCommand::Begin => "begin",
             TableCommand::End => "end",
+            TableCommand::Merge => "merge",
         }
     }
 
     /// The one of this name.
     pub fn named(name: &str) -> Option<TableCommand> {
-        [TableCommand::Delete, TableCommand::Begin, TableCommand::End].into_iter().find(|of| of.name() == name)
+        [TableCommand::Update, TableCommand::Delete, TableCommand::Begin, TableCommand::End, TableCommand::Merge]
+            .into_iter()
+            .find(|of| of.name() == name)
     }
 }
 
@@ -55,6 +63,8 @@ pub struct Table {
     pub fields: Vec<TableField>,
     /// A map with fields that are not known, if there may be some.
     pub others: Option<Expr>,
+    /// Those of them that the program reads. They belong to rows even if records have them beside `data`.
+    pub read_others: Vec<TableField>,
     /// See [`TABLE_MEMBER`].
     pub addressee: Option<Expr>,
     /// The name of a [`TableCommand`], or null.

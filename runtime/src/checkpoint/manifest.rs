@@ -97,6 +97,12 @@ pub struct SourcePosition {
     /// Have the first rows of its table not all come?
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_loading: bool,
+    /// A hash of what the program says of the tables that have got their first rows from it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table_definitions: Option<u64>,
+    /// Have rows come with QoS 0, for which brokers keep nothing in sessions?
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_qos_0_rows: bool,
     /// Of a file what it is, if it is not lines in UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub form: Option<TextForm>,

@@ -415,6 +415,7 @@ impl LiveIntake {
                 lock(&self.clocks).ended(source);
             }
             for body in bodies {
+                self.note_qos(state, &body);
                 self.push(state, index as u32, body, now);
             }
             if state.next_ready().is_some() {

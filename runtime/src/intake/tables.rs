@@ -5,6 +5,7 @@ use super::{IntakeState, LiveIntake, ObservedRecords, lock, settle};
 use crate::delivery::progress::ChunkOrigin;
 use crate::source::{ChunkBody, OpenSource, PolledTable, RefreshPart};
 use rarog_connectors::connector::ConnectionState;
+use rarog_connectors::message::{Message, Qos};
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::rt::PullResult;
 use std::time::Instant;
@@ -42,6 +43,26 @@ impl LiveIntake {
             // Other inlets have their turn, and a chunk lets go on what lookups hold.
             (state.owes_chunk, state.dirty) = (true, true);
             self.hold(state);
+        }
+    }
+
+    /// This has come by an inlet.
+    pub(super) fn note_qos(&self, state: &mut IntakeState, body: &ChunkBody) {
+        let ChunkBody::Messages { sources, messages, .. } = body else { return };
+        for source in sources.iter() {
+            let position = state
+                .position
+                .sources
+                .get_mut(*source as usize)
+                .filter(|of| of.table_definitions.is_some() && !of.has_qos_0_rows);
+            let Some(position) = position else { continue };
+            let Some(Message { topic, .. }) = messages.iter().find(|message| message.qos == Qos::AtMostOnce) else {
+                continue;
+            };
+            position.has_qos_0_rows = true;
+            (self.parts.say)(&format!(
+                "warning: a row on {topic:?} came with QoS 0: while the pipeline is away, its table misses what is removed or not retained; publish rows with QoS 1"
+            ));
         }
     }
 

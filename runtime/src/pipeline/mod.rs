@@ -311,9 +311,23 @@ impl LivePipeline {
         &self.plan
     }
 
+    /// The ends without which it cannot work: a table that is loaded can do without its file or server.
+    pub fn needed_ends(&self) -> Vec<EndpointStatus> {
+        let is_needed = |inlet| self.intake.is_loading() || self.intake.polled_state(inlet).is_none();
+        let ends = self.ends().into_iter().enumerate();
+        ends.filter(|(place, _)| place.checked_sub(self.sinks.iter().count()).is_none_or(is_needed))
+            .map(|(_, end)| end)
+            .collect()
+    }
+
     /// The rows of its tables and views.
     pub fn tables(&self) -> &Tables {
         &self.counters.tables
+    }
+
+    /// Records that lookups have left out, and those for which `.enrich` has got no answer.
+    pub fn misses(&self) -> [u64; 2] {
+        [&self.counters.no_row, &self.counters.no_answer].map(|count| count.load(Ordering::Relaxed))
     }
 
     /// What its operators do.

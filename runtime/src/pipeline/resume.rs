@@ -50,7 +50,7 @@ impl LiveStart {
         LiveStart { position, ..LiveStart::default() }
     }
 
-    /// The sources whose tables do not go on with their rows, and so have to be loaded.
+    /// The sources whose tables are new or edited, and so have to be loaded.
     pub(super) fn loading_sources(&mut self, ends: &mut [SourceEndpoint]) -> Vec<LoadingSource> {
         let mut loading = Vec::new();
         for (inlet, end) in ends.iter_mut().enumerate() {
@@ -62,10 +62,13 @@ impl LiveStart {
                     continue;
                 };
                 let position = &mut self.position.sources[*source as usize];
+                let definitions = tables.iter().fold(0, |all, table| all ^ table.definition);
+                position.is_loading |=
+                    position.table_definitions.replace(definitions).is_some_and(|before| before != definitions);
                 position.is_loading |= tables.iter().any(|table| !self.start.has_state(table.node));
                 if position.is_loading {
                     loading.push(LoadingSource { source: *source, inlet, is_for_tables, table, limit });
-                } else {
+                } else if !position.has_qos_0_rows {
                     end.setup.skip_retained(filter);
                 }
             }

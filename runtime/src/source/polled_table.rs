@@ -3,7 +3,7 @@
 //! ```text
 //!  begin │ rows │ rows │ … │ end        the table removes what has not come between the two
 //! ```
-//! Invariant: a text that cannot be read has no end, and so removes nothing.
+//! Invariant: a text that cannot be read in full removes nothing.
 
 use crate::chunks::text_format;
 use crate::table_text::TableText;
@@ -95,6 +95,10 @@ impl PolledTable {
             if self.known.replace(hash) == Some(hash) && !self.table.has_ttl {
                 return None;
             }
+            if text.bytes.trim_ascii().is_empty() {
+                self.say_incomplete("it is empty (a header alone, or [], says that there are no rows)");
+                return None;
+            }
             // Lines of `.evt`, and so recordings, have milliseconds.
             self.came = now - now % 1_000_000;
             let read_by = (self.decoder.clone(), self.reading.clone());
@@ -109,10 +113,14 @@ impl PolledTable {
         if let Ok(Some(part)) = part {
             return Some(RefreshPart::Rows(part));
         }
+        let why = part.err().or_else(|| Some(format!("a record is no row: {}", text.complaint()?)));
         self.text = None;
-        part.inspect_err(|why| (self.say)(&format!("{why}; table {} keeps the rows that it has", self.table.name)))
-            .ok()?;
-        self.command(TableCommand::End)
+        why.iter().for_each(|why| self.say_incomplete(why));
+        self.command(if why.is_some() { TableCommand::Merge } else { TableCommand::End })
+    }
+
+    fn say_incomplete(&self, why: &str) {
+        (self.say)(&format!("warning: {why}; no row of table {} is removed", self.table.name));
     }
 
     /// A table that has other sources, too, keeps what these gave it.

@@ -6,6 +6,9 @@ use rarog_connectors::connector::{PlannedSource, Route};
 use rarog_connectors::mqtt::topic::overlap;
 use rarog_connectors::poll::{PollSetup, Polling};
 use rarog_connectors::request::RequestSetup;
+use rarog_lang::check::types;
+use rarog_lang::describe;
+use rarog_lang::hash::hash128;
 use rarog_lang::plan::{NodeId, Op, Plan, Subscription};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +26,8 @@ pub struct TableRoute {
     pub subscription: u32,
     /// How long its first rows are waited for; `None`: such a source has none.
     pub load: Option<Duration>,
+    /// A hash of what the program says of its rows.
+    pub definition: u64,
     /// Has it no other `.from`?
     pub is_only_source: bool,
     /// Do its rows expire?
@@ -76,7 +81,12 @@ pub(super) fn route(plan: &Plan, subscription: u32, has_session: bool) -> Option
     let given = of.table.as_ref()?;
     let (node, name, table) = plan.tables().find(|(_, name, _)| **name == given.table)?;
     let polled = poll_setup(plan, of).ok().flatten();
+    let own =
+        plan.nodes.iter().filter(|of| of.stream == plan.nodes[node as usize].stream && !matches!(of.op, Op::Input(_)));
+    let fields = table.fields.iter().map(|field| format!("{}: {}", field.name, types::name(&field.ty)));
+    let definition: Vec<String> = own.map(|node| describe::operator(plan, node)).chain(fields).collect();
     Some(TableRoute {
+        definition: hash128(format!("{name} {definition:?}").as_bytes()).0,
         name: name.clone(),
         node,
         event: of.event.clone(),

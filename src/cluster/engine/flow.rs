@@ -21,7 +21,10 @@ impl LiveEngine {
         let now = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);
         let pauses = live.checkpoint_pauses();
         let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        let [lookup_misses, enrich_failures] = live.misses();
         Some(PipelineFlow {
+            lookup_misses,
+            enrich_failures,
             plan: live.plan().clone(),
             at_ns: ns(BEGAN.elapsed()),
             events_in: live.records(),

@@ -369,10 +369,10 @@ impl PipelineSupervisor {
 
     /// Watches it until it is closed.
     async fn watch(&self, shared: &Arc<EngineShared>, open: &Arc<OpenPipeline>) -> WatchEnd {
-        let (began, mut ended) = (Instant::now(), false);
+        let (began, mut ended, mut has_left_out) = (Instant::now(), false, false);
         let failure = loop {
             // Whatever may change is noticed, but for the time that it takes to connect.
-            let is_connecting = !ended && self.phase() == Phase::Deploying;
+            let is_connecting = !ended && (self.phase() == Phase::Deploying || has_left_out);
             let connects_until = is_connecting.then(|| CONNECT_LIMIT.saturating_sub(began.elapsed()));
             // Nobody tells when the last output is confirmed.
             let limit = connects_until.into_iter().chain((!ended && open.ends_at_marker).then_some(LOOK)).min();
@@ -400,7 +400,10 @@ impl PipelineSupervisor {
                 _ = end(open).await;
                 break told;
             }
-            let ends = open.pipeline.ends();
+            // It has arrived, also if the server of a table is away. That is said a little later.
+            let all = open.pipeline.ends();
+            let ends = if began.elapsed() < CONNECT_LIMIT { open.pipeline.needed_ends() } else { all.clone() };
+            has_left_out = ends.len() < all.len();
             if phase::are_superseded(&ends) {
                 break end(open).await;
             }
@@ -458,7 +461,7 @@ impl PipelineSupervisor {
         let mut last = None;
         let state = loop {
             let told = self.wait(Some(LOOK), Some(SupervisorCommand::Release)).await;
-            let ends = open.pipeline.ends();
+            let ends = open.pipeline.needed_ends();
             if matches!(told, Some(SupervisorCommand::Stop(_))) || phase::are_superseded(&ends) {
                 return ReleaseEnd::Closed(end(open).await);
             }
@@ -575,7 +578,7 @@ enum ReleaseEnd {
 
 /// Why a pipeline cannot be released now. `ended`: all its inputs have.
 fn unfit(open: &OpenPipeline, ended: bool) -> Option<String> {
-    let ends = open.pipeline.ends();
+    let ends = open.pipeline.needed_ends();
     let is_busy = open.pipeline.unconfirmed() > 0 || phase::take_in(&ends);
     match phase::phase(&ends, &Phase::Running, Duration::ZERO) {
         Phase::Degraded { reason } if is_busy => Some(reason),

@@ -38,17 +38,23 @@ pub(super) async fn rows(
     let reading = rest.read().await;
     let (state, (_, group)) = (&reading.state, groups::find(&reading.state, &group)?);
     let mut known = tables(&rest, state, group);
-    if let Some(wanted) = query.pipeline.as_deref() {
+    let replica = query.pipeline.as_deref().filter(|name| name.contains('#'));
+    if let Some(wanted) = query.pipeline.as_deref().and_then(|name| name.split('#').next()) {
         group.spec.pipelines.iter().find(|spec| *spec.name == *wanted).ok_or_else(|| ApiError::no_pipeline(wanted))?;
         known.retain(|table| table.pipeline.as_deref() == Some(wanted));
     }
     let pipelines = known.iter().filter(|known| *known.table == name).filter_map(|known| known.pipeline.as_deref());
     let placements = pipelines
         .flat_map(|pipeline| taking(group, state, pipeline))
-        .map(|(key, of)| placement(key, of, state, rest.clock.now_ms()));
+        .map(|(key, of)| placement(key, of, state, rest.clock.now_ms()))
+        .filter(|of| replica.is_none_or(|name| of.pipeline_name == name));
     // One that waits for a connection has its rows all the same.
     let asked = placements.min_by_key(|of| (!matches!(of.status, PipelineStatus::Running), of.worker_id.is_empty()));
-    let asked = asked.ok_or_else(|| no_table(&name, &known))?;
+    let asked = asked.ok_or_else(|| {
+        replica
+            .filter(|_| known.iter().any(|of| *of.table == name))
+            .map_or_else(|| no_table(&name, &known), ApiError::no_pipeline)
+    })?;
     if asked.worker_id.is_empty() {
         return Err(ApiError::routing(format!(
             "no worker runs pipeline {}, which has table {name}",

@@ -22,7 +22,7 @@ pub enum TupleCell {
 pub type TupleUpdate = (Packed, u32, isize);
 
 /// Tuples as values without keys, and what their cells are.
-type Tuples<'scope> = (Pairs<'scope>, Vec<TupleCell>);
+type TupleCollection<'scope> = (Pairs<'scope>, Vec<TupleCell>);
 
 /// See the module's head.
 pub struct TableJoin {
@@ -37,7 +37,7 @@ impl TableJoin {
         let (mut nested, output) = (NestedWorker::new(), CapturedUpdates::default());
         let mut inputs: Vec<PairInput> = of_inputs.iter().map(|_| PairInput::new()).collect();
         let cells = nested.worker.dataflow(|scope| {
-            let mut rest: Vec<Tuples> =
+            let mut rest: Vec<TupleCollection> =
                 inputs.iter_mut().map(|input| input.to_collection(scope)).zip(of_inputs).collect();
             let mut joined = rest.remove(0);
             while !rest.is_empty() {
@@ -67,7 +67,11 @@ impl TableJoin {
     }
 }
 
-fn join<'scope>(kind: JoinKind, left: Tuples<'scope>, right: Tuples<'scope>) -> Tuples<'scope> {
+fn join<'scope>(
+    kind: JoinKind,
+    left: TupleCollection<'scope>,
+    right: TupleCollection<'scope>,
+) -> TupleCollection<'scope> {
     let compared: Vec<TupleCell> = left.1.iter().copied().filter(|cell| right.1.contains(cell)).collect();
     let [(left, left_cells), (right, right_cells)] = [left, right].map(|side| keyed(side, &compared));
     let both = |left: &Packed, right: &Packed| (Packed::default(), Packed::join(&[left, right]));
@@ -93,7 +97,7 @@ fn join<'scope>(kind: JoinKind, left: Tuples<'scope>, right: Tuples<'scope>) -> 
 }
 
 /// Tuples with these cells as their keys, and the others as their values.
-fn keyed<'scope>((tuples, all): Tuples<'scope>, key: &[TupleCell]) -> Tuples<'scope> {
+fn keyed<'scope>((tuples, all): TupleCollection<'scope>, key: &[TupleCell]) -> TupleCollection<'scope> {
     let others: Vec<TupleCell> = all.iter().copied().filter(|cell| !key.contains(cell)).collect();
     let places = [key, &others]
         .map(|cells| cells.iter().filter_map(|cell| all.iter().position(|of| of == cell)).collect::<Vec<_>>());

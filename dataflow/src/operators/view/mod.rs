@@ -171,8 +171,16 @@ impl View {
         // Of a key's row that goes and one that comes, the latter says all.
         updates.sort_by(|((a, x, _), m), ((b, y, _), n)| a.cmp(b).then_with(|| compare_cells(x, y)).then(n.cmp(m)));
         updates.dedup_by(|((a, x, _), _), ((b, y, _), _)| a == b && x == y);
+        let mut upserts = vec![None; turn.moments.len()];
+        for change in changes.iter().flat_map(|of| of.iter()).filter(|change| !change.is_first) {
+            upserts[turn.moment_of(change) as usize] = Some(TableCommand::Update);
+        }
         let record = |((moment, _, row), count): ViewUpdate| {
-            (turn.moments[moment as usize], (count < 0).then_some(TableCommand::Delete), row)
+            (
+                turn.moments[moment as usize],
+                if count < 0 { Some(TableCommand::Delete) } else { upserts[moment as usize] },
+                row,
+            )
         };
         updates.into_iter().map(record).collect()
     }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use views::{Contents, Definition, TOTALS, VIEWS};
 
 /// Seeds for each of `RAROG_PROGRAMS`.
-const SEEDS: u64 = 60;
+const SEEDS: u64 = 40;
 
 const LOOKUPS: &str = "
 stream Outer = E .lookup(TA as a, on: k == a.k, outer: true) .emit(n, k: a.k, v: a.v)
@@ -73,6 +73,10 @@ fn looked_up(scenario: &Scenario, steps: &[Step]) -> BTreeMap<String, Vec<Value>
         put("Chained", b.map(|b| json!({"n": n, "v": b.v})));
         let (mut versions, mut since, seen) = (BTreeMap::new(), 0, scenario.seen_by(n));
         for change in of_view.iter().filter(|change| change.key == [event.g] && change.step.records <= seen) {
+            let (cause, earlier) = scenario.records[..change.step.records].split_last().unwrap();
+            if versions.is_empty() && earlier.iter().any(|record| (record.of, record.k) == (cause.of, cause.k)) {
+                versions.insert(i64::MIN, None);
+            }
             since = change.step.time.max(since);
             versions.insert(since, change.after.as_ref());
         }

@@ -8,11 +8,12 @@ use super::shape::RecordShape;
 use crate::check::scope::TypedExpr;
 use crate::check::types;
 use crate::plan::{
-    Changes, ColumnDef, ColumnSource, ColumnSources, Enrich, Expr, Layout, LayoutId, Lookup, NodeId, Op, StreamId, View,
+    Changes, ColumnDef, ColumnSource, ColumnSources, Enrich, Expr, Layout, LayoutId, Lookup, NodeId, Op, StreamId,
+    TableField, View,
 };
 use crate::span::Span;
 use crate::value::Type;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// Index into the extensions of a [`Graph`].
@@ -195,6 +196,34 @@ impl Graph {
         match others {
             OtherFields::Of(before) if !was_needed => Some(before),
             _ => None,
+        }
+    }
+
+    /// What is read of rows whose fields are not declared is read of the records that they are made of.
+    pub(super) fn read_fields_of_rows(&mut self) {
+        let mut read = BTreeSet::new();
+        for of in &self.extensions {
+            let node = &self.nodes[of.node as usize];
+            for source in &of.columns.sources {
+                let ColumnSource::Field(row, name) = source else { continue };
+                let table =
+                    if matches!(node.op, Op::View(_)) { node.inputs.get(*row as usize) } else { node.inputs.last() };
+                read.extend(table.map(|table| (*table, name.clone())));
+            }
+        }
+        while let Some((node, name)) = read.pop_last() {
+            let Op::Table(table) = &self.nodes[node as usize].op else { continue };
+            let input = self.nodes[node as usize].inputs[0];
+            if table.others.is_none() || table.fields.iter().any(|field| field.name == name) {
+                continue;
+            }
+            if table.is_view {
+                read.insert((self.nodes[input as usize].inputs[0], name));
+            } else if let (Some(column), Op::Table(table)) =
+                (self.column(input, &name, &Type::Any), &mut self.nodes[node as usize].op)
+            {
+                table.read_others.push(TableField { name, ty: Type::Any, value: Expr::Column(column) });
+            }
         }
     }
 

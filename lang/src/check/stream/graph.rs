@@ -342,6 +342,7 @@ impl Graph {
     /// Gives merges, matches, rows and late records the columns of their inputs; readers stand behind what they read, so one
     /// way back is enough.
     pub fn finish(&mut self) {
+        self.read_fields_of_rows();
         for node in (0..count(self.nodes.len())).rev() {
             if let LayoutKind::Composite(composite) = self.kinds[self.layout_of(node) as usize]
                 && self.is_composite(composite, node)

@@ -1,10 +1,11 @@
 //! `table`: which records are its rows, their key, and what removes them.
 
 use super::chain::Chain;
+use super::graph::column;
 use super::shape::RecordShape;
 use super::sources::is_plain;
 use super::{Streams, delayed, id, near};
-use crate::ast::{Arg, AstExpr, AstOp, ChainKind, Ident, StepTarget, StreamDecl, StreamSource};
+use crate::ast::{Arg, AstExpr, AstOp, ChainKind, ExprKind, Ident, Item, StepTarget, StreamDecl, StreamSource};
 use crate::check::declared::Declarations;
 use crate::check::expression::{Expressions, Parameters};
 use crate::check::suggestion::did_you_mean;
@@ -119,7 +120,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let ast = self.asts[stream as usize];
         let typed = |field: &TableField| (field.name.clone(), field.ty.clone());
         let shape = RecordShape { fields: table.fields.iter().map(typed).collect(), open: table.others.is_some() };
-        let (key, layout) = (table.key.iter().map(typed).collect(), self.graph.closed(Vec::new()));
+        let of_changes = ["key", "before", "after"].map(|name| column(name.into(), Type::Any));
+        let (key, layout) = (table.key.iter().map(typed).collect(), self.graph.closed(of_changes.into()));
         let node = self.graph.add(Op::Table(table), vec![input], layout, stream, ast.name.span);
         let of = &mut self.streams[stream as usize];
         (of.node, of.clock) = (node, clock.clone());
@@ -187,6 +189,7 @@ impl Chain<'_, '_> {
 
     fn table_operator(&mut self, table: &mut Table, word: &Ident, args: &[Arg]) {
         match &*word.name {
+            "from" if self.names_stream(args) => {}
             "from" => self.from(word, args),
             "watermark" => self.watermark(word, args),
             "ttl" => table.ttl = duration(self.expressions, word, args),
@@ -204,6 +207,29 @@ impl Chain<'_, '_> {
                 None => {}
             },
         }
+    }
+
+    /// E0204 for a `.from` that names a stream.
+    fn names_stream(&mut self, args: &[Arg]) -> bool {
+        let [Arg { value: AstExpr { kind: ExprKind::Name(name), span }, .. }] = args else { return false };
+        let is_stream = self
+            .expressions
+            .declared()
+            .items()
+            .iter()
+            .any(|item| matches!(item, Item::Stream(of) if of.name.name == *name && of.name != self.ast.name));
+        let is_connector = self
+            .expressions
+            .declared()
+            .items()
+            .iter()
+            .any(|item| matches!(item, Item::Connector(of) if of.name.name == *name));
+        if is_stream && !is_connector {
+            let problem = Diagnostic::new("E0204", *span, format!("{name} is a stream, and .from needs a connector"));
+            self.expressions
+                .report(problem.help(format!("a table of it is: table {} = {name} .key(…)", self.ast.name.name)));
+        }
+        is_stream && !is_connector
     }
 
     /// In front of the key a condition says which records count, and behind it which rows stay.

@@ -3,7 +3,9 @@
 use crate::PATIENCE;
 use crate::commands::{ended, rarog};
 use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
+use rarog_mqtt_tests::ports::free_port;
 use rarog_mqtt_tests::redis::Redis;
+use rarog_mqtt_tests::web::Web;
 use rarog_mqtt_tests::{Observer, Process, Publisher, Seen};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -52,6 +54,10 @@ impl Plant {
         plant
     }
 
+    fn other_worker(&self) -> &'static str {
+        if self.cluster.place(0, "found").expect("it is placed").0 == "worker-1" { "worker-2" } else { "worker-1" }
+    }
+
     fn set_rows(&mut self, least: u64) {
         for id in 0..DEVICES {
             self.publisher.publish(
@@ -87,8 +93,7 @@ impl Plant {
 #[test]
 fn rows_come_along_wherever_a_pipeline_goes() {
     let mut plant = Plant::start(&found());
-    let worker =
-        if plant.cluster.wait_placed(0, "found", "", PATIENCE).0 == "worker-1" { "worker-2" } else { "worker-1" };
+    let worker = plant.other_worker();
     rarog(&plant.cluster, &["migrate", "found", "--to", worker, "--wait"]);
     plant.finds(1, 100);
 
@@ -106,6 +111,7 @@ fn rows_come_along_wherever_a_pipeline_goes() {
     let answer = plant.cluster.post_decided(0, &format!("{GROUPS}/plant/inject-batch"), &json!({"events_text": rows}));
     assert_eq!(answer.json()["events_sent"], DEVICES, "{answer}");
     plant.finds(7, 400);
+    plant.shows("Devices?key=0&pipeline=found%231", json!([{"id": 0, "site": "new", "most": 400}]));
     plant.shows("Sites", json!([{"site": "new", "n": DEVICES}]));
 }
 
@@ -161,17 +167,36 @@ fn a_recording_has_the_rows_and_the_answers() {
     assert_eq!(recorder.wait(PATIENCE).code(), Some(0), "{}", recorder.stderr());
     server.stop();
 
-    let mut again = Process::rarog(
-        &folder,
-        "again",
-        &["run", &format!("{case}/program.vpl"), "--input", &format!("{case}/input.evt")],
-    );
+    let mut again = Process::rarog(&folder, "again", &["test", &case]);
     assert_eq!(again.wait(PATIENCE).code(), Some(0), "{}", again.stderr());
     let names = ["round", "device", "most", "team", "enrich_status", "enrich_latency_ms"];
     let members = |line: &str| {
         json!(names.map(|name| serde_json::from_str::<Value>(line).expect("it is JSON")["data"][name].take()))
     };
-    let replayed: Value = again.stdout().lines().map(members).collect();
+    let expected = std::fs::read_to_string(format!("{case}/expected.jsonl")).expect("it was written");
+    let replayed: Value = expected.lines().map(members).collect();
     assert_eq!(replayed, plant.observer.members(DEVICES as usize..3 * DEVICES as usize, &names, PATIENCE));
     assert_eq!([0, 1, DEVICES as usize].map(|place| &replayed[place][3]), ["early", "none", "late"]);
+}
+
+#[test]
+fn a_pipeline_moves_while_the_server_of_its_table_fails() {
+    let port = free_port();
+    let _web = Web::start(port, |number| if number == 0 { "200 OK\n\n{\"site\":\"s0\"}" } else { "500 Broken" });
+    let table = format!(
+        "connector roster = http(url: \"http://127.0.0.1:{port}\")\ntable OnDuty = Shift .from(roster, refresh: 3s) .key(site)\n"
+    );
+    let plant = Plant::start(&(table + &found()));
+    let degraded = || {
+        wait_until("it is degraded", PATIENCE, || {
+            plant.cluster.place(0, "found").filter(|(_, status)| status == "degraded")
+        })
+        .0
+        .0
+    };
+    degraded();
+    let worker = plant.other_worker();
+    rarog(&plant.cluster, &["migrate", "found", "--to", worker, "--wait"]);
+    plant.shows("OnDuty", json!([{"site": "s0"}]));
+    assert_eq!(degraded(), worker);
 }

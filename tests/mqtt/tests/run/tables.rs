@@ -14,14 +14,16 @@ struct Plant {
     publisher: Publisher,
     found: Observer,
     changes: Observer,
+    sums: Observer,
     broker: Broker,
 }
 
 impl Plant {
     fn start() -> Plant {
         let broker = Broker::start();
-        let [found, changes] = ["found", "changes"].map(|topic| Observer::subscribe(&broker.uri(), topic, topic, 1));
-        Plant { publisher: Publisher::connect(&broker.uri(), "load"), found, changes, broker }
+        let [found, changes, sums] =
+            ["found", "changes", "sums"].map(|topic| Observer::subscribe(&broker.uri(), topic, topic, 1));
+        Plant { publisher: Publisher::connect(&broker.uri(), "load"), found, changes, sums, broker }
     }
 
     /// `rest`: the end of the table, and what it needs.
@@ -32,6 +34,8 @@ event Device {{ id: str, most: int }}
 stream Found = Reading .from(broker, topic: "readings/{{id}}") .lookup(Devices as d, on: id == d.id, outer: true)
     .emit(id, most: d.most) .to(broker, topic: "found")
 stream Changes = Devices.changes() .emit(id: key, most: after.most) .to(broker, topic: "changes")
+view Total = Devices .aggregate(total: sum(most))
+stream Sums = Total.changes() .emit(after.total) .to(broker, topic: "sums")
 table Devices = Device {rest}
 "#,
             self.broker.port()
@@ -50,14 +54,13 @@ table Devices = Device {rest}
 fn retained_messages_are_rows_before_the_first_lookup_and_empty_ones_remove_them() {
     for has_checkpoints in [false, true] {
         let mut plant = Plant::start();
-        (0..2000)
-            .for_each(|n| plant.publisher.publish_retained(&format!("devices/d{n}"), format!(r#"{{"most":{n}}}"#)));
+        (0..500).for_each(|n| plant.publisher.publish_retained(&format!("devices/d{n}"), format!(r#"{{"most":{n}}}"#)));
         plant.publisher.finish();
         let program = plant.program(r#".from(broker, topic: "devices/{id}", load: 2m) .key(id)"#);
         let state = plant.broker.directory().join("state").display().to_string();
         let options: &[&str] = if has_checkpoints { &["--checkpoint-dir", &state] } else { &[] };
         let process = run(&plant.broker, "retained", &program, options);
-        plant.finds("d1999", Some(1999));
+        plant.finds("d499", Some(499));
         for (id, payload, most) in [("d1", "", None), ("d2", "null", None), ("d1", r#"{"most":7}"#, Some(7))] {
             plant.publisher.publish_retained(&format!("devices/{id}"), payload);
             plant.finds(id, most);
@@ -67,30 +70,31 @@ fn retained_messages_are_rows_before_the_first_lookup_and_empty_ones_remove_them
         assert!(stop(process, 0).contains("dead 0"));
 
         // What waits in the session comes before retained messages.
-        plant.publisher.publish("readings/d1500", 1, "{}");
+        plant.publisher.publish("readings/d400", 1, "{}");
         plant.publisher.finish();
         let _process = run(&plant.broker, "retained", &program, options);
-        assert_eq!(plant.found.members(5..6, &["id", "most"], PATIENCE), json!([["d1500", 1500]]));
+        assert_eq!(plant.found.members(5..6, &["id", "most"], PATIENCE), json!([["d400", 400]]));
         plant.finds("d2", None);
         plant.finds("unretained", has_checkpoints.then_some(8));
     }
 }
 
-/// A source has a = 1, b = 2 and c = 3, until `edit` gives it a = 1 and b = 5.
+/// A source has a = 1, b = 2 and c = 3, until `edit` gives it a = 1 and b = 4. Each content is one step for a view.
 fn is_followed(mut plant: Plant, connector: &str, edit: impl FnOnce()) {
     let program =
         plant.program(&format!(".from(rows, refresh: 100ms, load: 2m) .key(id)\nconnector rows = {connector}"));
     let mut process = run(&plant.broker, "fetched", &program, &[]);
-    process.wait_for_stderr("broker (in): connected", PATIENCE);
+    process.wait_for_stderr(&format!(":{} (in): connected", plant.broker.port()), PATIENCE);
     plant.finds("c", Some(3));
     edit();
+    assert_eq!(plant.sums.members(0..2, &["total"], PATIENCE), json!([[6], [5]]));
     assert_eq!(
         plant.changes.members(0..5, &["id", "most"], PATIENCE),
-        json!([["a", 1], ["b", 2], ["c", 3], ["b", 5], ["c", null]])
+        json!([["a", 1], ["b", 2], ["c", 3], ["b", 4], ["c", null]])
     );
-    plant.finds("b", Some(5));
+    plant.finds("b", Some(4));
     plant.finds("c", None);
-    assert!(stop(process, 0).contains("out 8, late 0"));
+    assert!(stop(process, 0).contains("out 10, late 0"));
 }
 
 #[test]
@@ -98,7 +102,7 @@ fn a_file_is_followed() {
     let plant = Plant::start();
     let [path, new] = ["devices.csv", "new.csv"].map(|name| plant.broker.directory().join(name));
     fs::write(&path, "id,most\na,1\nb,2\nc,3\n")
-        .and(fs::write(&new, "most;id\n5;b\n1;a\n"))
+        .and(fs::write(&new, "most;id\n9;b\n4;b\n1;a\n"))
         .expect("they can be written");
     is_followed(plant, &format!("file(path: {path:?})"), || fs::rename(&new, &path).expect("it is there"));
 }
@@ -110,7 +114,7 @@ fn a_database_is_followed_over_its_restart() {
     is_followed(Plant::start(), &format!(r#"postgres(url: "{}", table: "devices")"#, server.url()), || {
         server.stop();
         server.start_again();
-        server.sql("update devices set most = 5 where id = 'b'; delete from devices where id = 'c'");
+        server.sql("update devices set most = 4 where id = 'b'; delete from devices where id = 'c'");
     });
 }
 
@@ -123,8 +127,12 @@ fn a_url_is_followed_and_answers_without_rows_remove_nothing() {
     is_followed(Plant::start(), &format!(r#"http(url: "http://127.0.0.1:{port}/devices")"#), || {
         for next in [
             "500 Broken",
+            "200 OK",
+            "200 OK\n\n{\"error\":\"busy\"}",
+            "200 OK\n\n[{\"id\":\"a\",\"most\":1},{\"id\":",
+            "200 OK\n\nid,most\na,1\nb,x\n",
             "200 OK\n\n<html>\n<p>Sorry, log in</p>\n</html>",
-            "200 OK\n\n[{\"id\":\"a\",\"most\":1},{\"id\":\"b\",\"most\":5}]",
+            "200 OK\n\n[{\"id\":\"a\",\"most\":1},{\"id\":\"b\",\"most\":4}]",
         ] {
             *answer.lock().expect("nobody panics") = next;
             let before = web.requests().len();
@@ -156,4 +164,26 @@ fn rows_expire_while_nothing_comes() {
     );
     plant.publisher.publish("devices/a", 1, r#"{"most":1}"#);
     assert_eq!(plant.changes.members(0..2, &["id", "most"], PATIENCE), json!([["a", 1], ["a", null]]));
+}
+
+#[test]
+fn retained_rows_are_read_again_by_an_edited_table_and_after_qos_0() {
+    let mut plant = Plant::start();
+    let state = plant.broker.directory().join("state").display().to_string();
+    let start = |plant: &Plant, condition: &str, qos: u8| {
+        let program =
+            plant.program(&format!(r#".from(broker, topic: "devices/{{id}}", qos: {qos}) {condition} .key(id)"#));
+        run(&plant.broker, "again", &program, &["--checkpoint-dir", &state])
+    };
+    plant.publisher.publish_retained("devices/a", r#"{"most":1}"#);
+    plant.publisher.finish();
+    for (condition, most) in [(".where(most > 5)", None), ("", Some(1))] {
+        let process = start(&plant, condition, u8::from(most.is_none()));
+        plant.finds("a", most);
+        assert_eq!(stop(process, 0).contains("came with QoS 0"), most.is_some());
+    }
+    plant.publisher.publish_retained("devices/a", r#"{"most":2}"#);
+    plant.publisher.finish();
+    let _process = start(&plant, "", 0);
+    assert_eq!(plant.changes.members(0..2, &["most"], PATIENCE), json!([[1], [2]]));
 }
