@@ -25,6 +25,7 @@ pub fn table(plan: &Plan, node: &Node, table: &Table) -> String {
     let kind = if table.is_view { "view" } else { "table" };
     let mut parts = vec![format!("{kind} .key({})", list(table.key.iter().map(|part| part.name.to_string()), ", "))];
     let names = over(plan, input_layout(plan, node));
+    parts.splice(..0, table.condition.iter().map(|condition| format!(".where({})", names.expr(condition))));
     parts.extend(table.deletes.iter().map(|condition| match condition {
         Expr::If(kept, a, b)
             if [&**a, &**b] == [false, true].map(|deletes| Expr::Const(Value::Bool(deletes))).each_ref() =>

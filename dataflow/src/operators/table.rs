@@ -28,6 +28,7 @@ pub struct Table {
     read_others: Vec<(Arc<str>, Kernel)>,
     /// Addressee, command, and whether a record deletes.
     meaning: [Kernel; 3],
+    condition: Option<Kernel>,
     refresh: Option<OpenRefresh>,
     /// By which rows expire.
     watermark: Watermark,
@@ -39,8 +40,8 @@ pub struct Table {
 #[derive(Default, Serialize, Deserialize)]
 struct OpenRefresh {
     rows: Refresh,
-    /// Had a record no key? If none has one, the content is something else than was expected.
-    has_keyless: bool,
+    /// If it has records: has one of them a key? If not, the content is something else than was expected.
+    has_keys: Option<bool>,
 }
 
 /// What the records of a chunk ask for.
@@ -58,6 +59,8 @@ struct RowRequest {
     /// By `.delete_when`.
     deletes: bool,
     has_key: bool,
+    /// By a `.where` in front of the key.
+    is_ignored: bool,
     /// Is it part of a refresh, if one has begun?
     is_fetched: bool,
 }
@@ -80,6 +83,7 @@ impl Table {
             read_others: table.read_others.iter().map(|field| (field.name.clone(), kernel(&field.value))).collect(),
             meaning: [&table.addressee, &table.command, &table.deletes]
                 .map(|expr| kernel(expr.as_ref().unwrap_or(&null))),
+            condition: table.condition.as_ref().map(kernel),
             refresh: None,
             watermark: context.watermark(),
             of_lookups: context.watermark_of(&clocks),
@@ -93,6 +97,7 @@ impl Table {
         let others = self.others.as_mut().map(|others| only_fields(&eval(others), &read));
         let fields: Vec<Column> = self.fields.iter_mut().map(eval).chain(others).collect();
         let [addressees, names, deletes] = self.meaning.each_mut().map(eval);
+        let counts = self.condition.as_mut().map(eval);
         let (table, mut requests) = (context.stream(), Vec::with_capacity(records.len()));
         for record in 0..records.len() {
             let is_fetched = match addressees.get(record) {
@@ -102,7 +107,9 @@ impl Table {
             };
             let command = if let Value::Str(name) = names.get(record) { TableCommand::named(&name) } else { None };
             let missing = self.required.iter().zip(cells(keys.get(record))).find(|(_, cell)| *cell == NULL);
-            let detail = missing.and_then(|(part, _)| match command {
+            let is_ignored =
+                command.is_none() && counts.as_ref().is_some_and(|counts| counts.get(record) != Value::Bool(true));
+            let detail = missing.filter(|_| !is_ignored).and_then(|(part, _)| match command {
                 Some(TableCommand::Begin | TableCommand::End | TableCommand::Merge) => None,
                 Some(TableCommand::Delete) => {
                     Some(format!("an empty message removes a row if its topic gives the key: topic: \"…/{{{part}}}\""))
@@ -119,6 +126,7 @@ impl Table {
                 command,
                 deletes: deletes.get(record) == Value::Bool(true),
                 has_key: missing.is_none(),
+                is_ignored,
                 is_fetched,
             });
         }
@@ -139,23 +147,38 @@ fn only_fields(records: &Column, read: &[(Arc<str>, Column)]) -> Column {
 }
 
 impl Updates {
-    fn write(&self, writer: &mut TableWriter<'_>, refresh: &mut Option<OpenRefresh>, clocks: &mut TableClocks<'_>) {
-        for &RowRequest { record, command, deletes, has_key, is_fetched } in &self.requests {
+    fn write(
+        &self,
+        writer: &mut TableWriter<'_>,
+        refresh: &mut Option<OpenRefresh>,
+        clocks: &mut TableClocks<'_>,
+        context: &OperatorContext,
+    ) {
+        for &RowRequest { record, command, deletes, has_key, is_ignored, is_fetched } in &self.requests {
             let (pos, time) = (self.records.pos[record], self.records.time[record]);
             clocks.advance(writer, (pos >> phase::BITS) as usize);
             let (key, row) = (self.keys.get(record), self.rows.get(record));
+            if let Some(OpenRefresh { has_keys, .. }) = refresh.as_mut().filter(|_| is_fetched && command.is_none()) {
+                *has_keys.get_or_insert(false) |= has_key;
+            }
             match (command, refresh.as_mut().filter(|_| is_fetched)) {
                 (Some(TableCommand::Begin), _) => *refresh = Some(OpenRefresh::default()),
-                (Some(end @ (TableCommand::End | TableCommand::Merge)), _) => {
-                    let usable = refresh.take().filter(|of| !(of.has_keyless && of.rows.is_empty()));
-                    usable.into_iter().for_each(|of| writer.refresh(of.rows, end == TableCommand::End, pos, time));
-                }
-                (_, refresh) if !has_key => refresh.into_iter().for_each(|refresh| refresh.has_keyless = true),
+                (Some(end @ (TableCommand::End | TableCommand::Merge)), _) => match refresh.take() {
+                    Some(OpenRefresh { has_keys: Some(false), .. }) => {
+                        let text = format!(
+                            "table {}: no record that was fetched has its key; no row is removed",
+                            context.stream()
+                        );
+                        context.shared.host.log("warn", text);
+                    }
+                    Some(OpenRefresh { rows, .. }) => writer.refresh(rows, end == TableCommand::End, pos, time),
+                    None => {}
+                },
+                _ if !has_key || is_ignored => {}
                 (Some(TableCommand::Update), _) => writer.update(pos, key, time, row),
-                (Some(TableCommand::Delete), _) => writer.clear(pos, key, time),
+                (Some(TableCommand::Delete), _) => writer.replace(pos, key, time, None),
                 (None, Some(refresh)) => refresh.rows.push((key.into(), time, (!deletes).then(|| row.into()))),
-                (None, None) if deletes => writer.put(pos, key, time, None),
-                (None, None) => writer.upsert(pos, key, time, row),
+                (None, None) => writer.put(pos, key, time, (!deletes).then_some(row)),
             }
         }
     }
@@ -223,7 +246,7 @@ impl Operator for Table {
             return None;
         }
         let changes = rows.write(chunk.seq, |writer| {
-            updates.iter().for_each(|updates| updates.write(writer, &mut self.refresh, &mut clocks));
+            updates.iter().for_each(|updates| updates.write(writer, &mut self.refresh, &mut clocks, context));
             clocks.advance(writer, records);
         });
         let (pos, time) = changes.iter().map(|change| (change.pos, change.time)).unzip();

@@ -1,11 +1,12 @@
 //! All versions of a table's rows, as records that give them to another table.
 
 use super::TableRows;
-use super::packed::{Packed, cells, unpack_key};
+use super::packed::Packed;
 use super::row_format::RowFormat;
 use super::versions::{DELETED, Version};
-use rarog_lang::plan::{CHANGE_MEMBER, TableCommand, TableField};
+use rarog_lang::plan::{CHANGE_MEMBER, TableCommand};
 use rarog_lang::value::Value;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 /// A copy that shares its bytes with the table.
@@ -14,7 +15,7 @@ pub struct TableExport {
     /// Time, key and row.
     versions: Vec<(i64, Packed, Option<Packed>)>,
     format: RowFormat,
-    key: Vec<TableField>,
+    time_field: Option<Arc<str>>,
 }
 
 impl TableExport {
@@ -26,24 +27,24 @@ impl TableExport {
         TableExport {
             versions: rows.versions.all().map(copy).collect(),
             format: rows.format.clone(),
-            key: rows.table.key.clone(),
+            time_field: rows.time_field.clone(),
         }
     }
 
     /// The records as maps, with their event times and in the order of these.
     pub fn records(mut self) -> impl Iterator<Item = (i64, Value)> + Send {
+        // A key may be computed from any fields, so a removal is told with one of its rows.
+        let rows: HashMap<Packed, Packed> =
+            self.versions.iter().filter_map(|(_, key, row)| Some((key.clone(), row.clone()?))).collect();
         self.versions.sort_unstable();
-        self.versions.into_iter().map(move |(time, key, row)| {
-            let deletion = || {
-                let key = self
-                    .key
-                    .iter()
-                    .zip(cells(&key))
-                    .map(|(part, cell)| (part.name.clone(), unpack_key(cell, &part.ty)));
-                let command = (CHANGE_MEMBER.into(), Value::Str(TableCommand::Delete.name().into()));
-                Value::Map(Arc::new(key.chain([command]).collect()))
-            };
-            (time, row.map_or_else(deletion, |row| self.format.map(&row)))
+        self.versions.into_iter().filter_map(move |(time, key, row)| {
+            let mut record = self.format.map(row.as_ref().or_else(|| rows.get(&key))?);
+            if let (Value::Map(members), None) = (&mut record, row) {
+                let members = Arc::make_mut(members);
+                members.retain(|name, _| Some(name) != self.time_field.as_ref());
+                members.insert(CHANGE_MEMBER.into(), Value::Str(TableCommand::Delete.name().into()));
+            }
+            Some((time, record))
         })
     }
 }

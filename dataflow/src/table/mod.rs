@@ -63,6 +63,8 @@ pub(crate) struct TableRows {
     store: SharedStore,
     versions: Versions,
     undo_log: UndoLog,
+    /// The field of its records that is their event time, unless that is part of the key.
+    time_field: Option<Arc<str>>,
     /// Without lookups nobody asks for the past.
     has_lookups: bool,
     /// Edges to operators that read it.
@@ -78,6 +80,7 @@ impl TableRows {
     pub fn new(plan: &Plan, node: NodeId, table: &Table) -> TableRows {
         let readers =
             || plan.nodes.iter().flat_map(|of| of.inputs.iter().filter(|input| **input == node).map(|_| &of.op));
+        let time_field = plan.input_of_table(node).and_then(|input| plan.inputs[input as usize].time_field.clone());
         let name = &plan.streams[plan.nodes[node as usize].stream as usize].name;
         TableRows {
             table: table.clone(),
@@ -85,6 +88,7 @@ impl TableRows {
             store: store::open(plan.group.as_ref(), name),
             versions: Versions::new(table.ttl),
             undo_log: UndoLog::default(),
+            time_field: time_field.filter(|name| table.key.iter().all(|part| part.name != *name)),
             has_lookups: readers().any(|op| matches!(op, Op::Lookup(_))),
             readers: readers().count(),
             unread: BTreeMap::new(),

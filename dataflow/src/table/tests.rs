@@ -8,8 +8,12 @@ use rarog_lang::value::Value;
 
 fn table(group: &str, history: &str) -> TableRows {
     let text = format!("table T = R.key(k){history}\nstream S = E.lookup(T as t, on: k == t.k).emit(k)\n");
+    table_of(group, &text)
+}
+
+fn table_of(group: &str, text: &str) -> TableRows {
     let plan =
-        Plan { group: Some(group.into()), ..compile(&text, &CompileOptions::default()).plan.expect("it compiles") };
+        Plan { group: Some(group.into()), ..compile(text, &CompileOptions::default()).plan.expect("it compiles") };
     let (node, _, table) = plan.tables().next().expect("it has a table");
     TableRows::new(&plan, node, table)
 }
@@ -50,6 +54,20 @@ fn pipelines_of_a_group_hold_a_row_once_and_each_sees_its_own() {
     let store = Arc::downgrade(&ahead.store);
     drop(ahead);
     assert_eq!(store.strong_count(), 0);
+}
+
+#[test]
+fn a_removal_is_exported_with_what_its_key_is_made_of_and_at_its_own_time() {
+    let text = "event R { name: str, at: timestamp }\ntable T = R.key(k: lower(name))\nstream S = E.lookup(T as t, on: k == t.k).emit(k)";
+    let (mut rows, cells) =
+        (table_of("export", text), [Value::Str("a".into()), Value::Str("A".into()), Value::Time(1)]);
+    let [key, name, at] = cells.map(|value| Packed::of(&value, CellForm::Exact));
+    rows.write(0, |writer| {
+        writer.put(1, &key, 1, Some(&Packed::join(&[&key, &name, &at])));
+        writer.put(1, &key, 2, None);
+    });
+    let (time, removal) = TableExport::of(&rows).records().nth(1).expect("there are two");
+    assert_eq!((time, removal), (2, crate::decode::read(r#"{"k":"a","name":"A","@change":"delete"}"#)));
 }
 
 #[test]

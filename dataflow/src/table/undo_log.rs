@@ -55,13 +55,12 @@ impl UndoLog {
             let undos = self.0.get(&slot).map_or(&[][..], Vec::as_slice);
             let first_unseen = undos.get(undos.partition_point(|undo| undo.stamp <= stamp));
             let newest = first_unseen.map_or_else(|| versions.newest(slot), |undo| undo.newest)?;
-            match first_unseen {
-                _ if newest.time <= time => Some(newest),
-                None => RewoundSlot::new(versions, slot, &[]).version(stamp, time),
-                Some(_) => {
-                    rewound.entry(slot).or_insert_with(|| RewoundSlot::new(versions, slot, undos)).version(stamp, time)
-                }
-            }
+            let known = Some(newest)
+                .filter(|newest| newest.time <= time)
+                .or_else(|| versions.at_or_before(slot, time).filter(|_| first_unseen.is_none()));
+            known.or_else(|| {
+                rewound.entry(slot).or_insert_with(|| RewoundSlot::new(versions, slot, undos)).version(stamp, time)
+            })
         }
     }
 }
@@ -76,6 +75,8 @@ struct RewoundSlot<'t> {
     untouched: BTreeMap<i64, [Option<Version>; 2]>,
     /// The versions at these times.
     touched: BTreeMap<i64, Version>,
+    /// There is no row before this time.
+    rows_from: i64,
 }
 
 impl<'t> RewoundSlot<'t> {
@@ -84,7 +85,14 @@ impl<'t> RewoundSlot<'t> {
             .iter()
             .filter_map(|undo| versions.at_or_before(slot, undo.old.time).filter(|of| of.time == undo.old.time));
         let touched: BTreeMap<i64, Version> = present.map(|version| (version.time, version)).collect();
-        let mut this = RewoundSlot { versions, slot, undos, untouched: BTreeMap::new(), touched: BTreeMap::new() };
+        let mut this = RewoundSlot {
+            versions,
+            slot,
+            undos,
+            untouched: BTreeMap::new(),
+            touched: BTreeMap::new(),
+            rows_from: i64::MIN,
+        };
         for &time in touched.keys() {
             this.untouched.insert(time, [time.checked_sub(1).and_then(|time| this.untouched_until(time)), None]);
         }
@@ -108,6 +116,9 @@ impl<'t> RewoundSlot<'t> {
     fn version(&mut self, stamp: RecordStamp, time: i64) -> Option<Version> {
         while let Some((Undo { old, .. }, earlier)) = self.undos.split_last().filter(|(last, _)| last.stamp > stamp) {
             self.undos = earlier;
+            if old.row > DELETED {
+                self.rows_from = self.rows_from.min(old.time);
+            }
             match old.row {
                 NONE => self.touched.remove(&old.time),
                 _ => self.touched.insert(old.time, *old),
@@ -129,8 +140,12 @@ impl<'t> RewoundSlot<'t> {
                 .chain(self.untouched_from(time))
                 .min_by_key(|of| of.time)
         };
-        last.or_else(|| {
-            std::iter::successors(first(time), |of| first(of.time.checked_add(1)?)).find(|of| of.row != DELETED)
-        })
+        if last.is_some() {
+            return last;
+        }
+        let row = std::iter::successors(first(self.rows_from), |of| first(of.time.checked_add(1)?))
+            .find(|of| of.row != DELETED);
+        self.rows_from = row.map_or(i64::MAX, |row| row.time);
+        row
     }
 }

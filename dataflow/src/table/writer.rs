@@ -67,60 +67,53 @@ impl TableWriter<'_> {
         self.rows
     }
 
-    /// A key has this row from a time on, or none.
+    /// A key has this row from a time on, or none, until its next version.
     pub fn put(&mut self, pos: u64, key: &[u8], time: i64, row: Option<&[u8]>) {
+        // Without `.delete_when` a removal had no time of its own, and gives way to any row.
+        let are_removals_untimed = self.rows.table.deletes.is_none();
+        self.add_version(pos, key, (time, row), |newest| newest.row == DELETED && are_removals_untimed);
+    }
+
+    /// The same in the place of all later versions.
+    pub fn replace(&mut self, pos: u64, key: &[u8], time: i64, row: Option<&[u8]>) {
+        self.add_version(pos, key, (time, row), |_| true);
+    }
+
+    /// `gives_way`: is asked of the newest version, if that is later.
+    fn add_version(
+        &mut self,
+        pos: u64,
+        key: &[u8],
+        (time, row): (i64, Option<&[u8]>),
+        gives_way: impl Fn(Version) -> bool,
+    ) {
         let slot = self.store.keys.acquire(key);
         let (newest, before) = (self.rows.versions.newest(slot), self.current(slot));
         let (is_view, has_lookups) = (self.rows.table.is_view, self.rows.has_lookups);
         let since = newest.filter(|_| is_view).map_or(time, |newest| newest.time.max(time));
-        if !has_lookups && newest.is_some_and(|newest| newest.time > since) {
+        let is_newest = newest.is_none_or(|newest| newest.time <= since || gives_way(newest));
+        if !has_lookups && !is_newest {
             return self.store.keys.release(slot);
         }
-        if let Some(newest) = newest.filter(|newest| !has_lookups && newest.time < since) {
-            self.set(pos, slot, Version { row: NONE, ..newest });
+        let goes = |other: &Version| is_newest && other.time > since || !has_lookups && other.time < since;
+        while let Some(other) = self.rows.versions.newest(slot).filter(goes) {
+            self.set(pos, slot, Version { row: NONE, ..other });
         }
         let row = row.map_or(DELETED, |row| self.store.rows.acquire(row));
         self.set(pos, slot, Version { time: since, row });
         let after = self.current(slot);
         if before != after {
-            self.changed(RowChange {
-                pos,
-                time: shown_time(time),
-                key: self.store.keys.get(slot).clone(),
-                before,
-                after,
-                is_first: newest.is_none(),
-            });
+            let (time, key) = (shown_time(time), self.store.keys.get(slot).clone());
+            self.changed(RowChange { pos, time, key, before, after, is_first: newest.is_none() });
         }
     }
 
-    /// The same for a row. A removal that had no time of its own gives way to it, however old it is.
-    pub fn upsert(&mut self, pos: u64, key: &[u8], time: i64, row: &[u8]) {
-        let has_untimed_removals = self.rows.table.deletes.is_none() && !self.rows.table.is_view;
-        let slot = if has_untimed_removals { self.store.keys.find(key) } else { NONE };
-        if self.rows.versions.newest(slot).is_some_and(|newest| newest.row == DELETED && newest.time > time) {
-            // The removal moves to the row's time, and what lies behind that goes.
-            self.store.keys.acquire(key);
-            self.set(pos, slot, Version { time, row: DELETED });
-            while let Some(later) = self.rows.versions.at_or_after(slot, time + 1) {
-                self.set(pos, slot, Version { row: NONE, ..later });
-            }
-        }
-        self.put(pos, key, time, Some(row));
-    }
-
-    /// The same for a row that is not for earlier events, even if it is the first of its key.
+    /// Puts a row that is not for earlier events, even if it is the first of its key.
     pub fn update(&mut self, pos: u64, key: &[u8], time: i64, row: &[u8]) {
         if self.rows.versions.newest(self.store.keys.find(key)).is_none() {
             self.put(pos, key, TIMELESS, None);
         }
         self.put(pos, key, time, Some(row));
-    }
-
-    /// Removes the row of a key, whatever its time is.
-    pub fn clear(&mut self, pos: u64, key: &[u8], time: i64) {
-        let newest = self.rows.versions.newest(self.store.keys.find(key)).filter(|_| !self.rows.table.is_view);
-        self.put(pos, key, newest.map_or(time, |newest| newest.time.max(time)), None);
     }
 
     /// Takes a refresh of this time in one step. Its rows count whatever their times are; if it is complete, all others go.
@@ -142,19 +135,17 @@ impl TableWriter<'_> {
                 newest.is_some_and(|of| row.as_ref() == (of.row != DELETED).then(|| self.store.rows.get(of.row)));
             let (since, first) = (newest.map_or(TIMELESS, |newest| newest.time), self.changes.len());
             if *latest < since && !is_known {
-                self.put(pos, key, time.max(since), row.as_deref());
+                self.replace(pos, key, time, row.as_deref());
             } else if !is_known || self.rows.table.ttl.is_some() {
                 versions
                     .iter()
                     .filter(|(_, time, _)| *time >= since)
                     .for_each(|(_, time, row)| self.put(pos, key, *time, row.as_deref()));
             }
-            let net = self.changes.drain(first..).reduce(|first, last| RowChange {
-                time: last.time,
-                after: last.after,
-                ..first
-            });
-            self.changes.extend(net.filter(|net| net.before != net.after));
+            let net = self.changes.drain(first..).reduce(|first, last| RowChange { after: last.after, ..first });
+            net.filter(|net| net.before != net.after)
+                .into_iter()
+                .for_each(|net| self.changed(RowChange { time, ..net }));
         }
     }
 

@@ -69,6 +69,8 @@ pub struct Table {
     pub addressee: Option<Expr>,
     /// The name of a [`TableCommand`], or null.
     pub command: Option<Expr>,
+    /// Records for which it is not true are ignored.
+    pub condition: Option<Expr>,
     /// True if a record removes the row of its key.
     pub deletes: Option<Expr>,
     /// How long a row lasts, ns.

@@ -132,14 +132,17 @@ impl PolledTable {
 
     /// Makes a chunk of the part that was taken last.
     pub fn decode(&mut self, chunk: Chunk, part: &RefreshPart) -> DecodedChunk {
-        match part {
+        let mut decoded = match part {
             RefreshPart::Rows(rows) => self.text.as_mut().expect("rows are of a text").decode(chunk, rows),
             RefreshPart::Command(line) => {
-                let mut decoded = self.decoder.evt_of(&self.reading, chunk, line.as_bytes(), 0);
-                // Rows may have times of their own, long ago.
-                decoded.chunk.clocks.fill(NEVER);
-                DecodedChunk { records: 0, ..decoded }
+                DecodedChunk { records: 0, ..self.decoder.evt_of(&self.reading, chunk, line.as_bytes(), 0) }
             }
+        };
+        if self.table.is_only_source {
+            // Behind its end the table is complete up to when the text came, whatever times its rows have.
+            decoded.chunk.clocks.fill(NEVER);
+            decoded.chunk.clocks.extend(self.text.is_none().then_some(self.came));
         }
+        decoded
     }
 }

@@ -4,14 +4,13 @@ use super::chain::Chain;
 use super::graph::column;
 use super::shape::RecordShape;
 use super::sources::is_plain;
-use super::{Streams, delayed, id, near};
+use super::{Streams, conjuncts, delayed, id, near};
 use crate::ast::{Arg, AstExpr, AstOp, ChainKind, ExprKind, Ident, Item, StepTarget, StreamDecl, StreamSource};
 use crate::check::declared::Declarations;
 use crate::check::expression::{Expressions, Parameters};
 use crate::check::suggestion::did_you_mean;
 use crate::diagnostic::Diagnostic;
-use crate::plan::{CHANGE_MEMBER, ClockTerm, Expr, NodeId, Op, StreamId, TABLE_MEMBER, Table, TableField, UnOp};
-use crate::span::Span;
+use crate::plan::{CHANGE_MEMBER, ClockTerm, Expr, NodeId, Op, StreamId, TABLE_MEMBER, Table, TableField};
 use crate::value::{Type, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -165,7 +164,7 @@ impl Chain<'_, '_> {
             table.command = Some(self.graph.table_member(self.record.node, CHANGE_MEMBER));
             table.addressee = Some(self.graph.table_member(self.record.node, TABLE_MEMBER));
         }
-        conditions.iter().for_each(|condition| self.table_condition(&mut table, condition, condition.span));
+        conditions.iter().for_each(|condition| self.table_condition(&mut table, condition));
         let mut is_understood = true;
         for op in &self.ast.ops {
             self.once(op);
@@ -203,7 +202,7 @@ impl Chain<'_, '_> {
             }
             name => match self.bind(word, &["condition"], 1, args).args[0] {
                 Some(arg) if name == "delete_when" => delete_when(table, self.condition(&arg.value)),
-                Some(arg) => self.table_condition(table, &arg.value, word.span),
+                Some(arg) => self.table_condition(table, &arg.value),
                 None => {}
             },
         }
@@ -233,18 +232,14 @@ impl Chain<'_, '_> {
     }
 
     /// In front of the key a condition says which records count, and behind it which rows stay.
-    fn table_condition(&mut self, table: &mut Table, condition: &AstExpr, span: Span) {
-        let not = |expr| Expr::Unary(UnOp::Not, Box::new(expr));
-        let condition = Box::new(self.condition(condition));
-        if !table.key.is_empty() {
+    fn table_condition(&mut self, table: &mut Table, condition: &AstExpr) {
+        let condition = self.condition(condition);
+        if table.key.is_empty() {
+            table.condition = conjuncts::all(table.condition.take().into_iter().chain([condition]));
+        } else {
             let [no, yes] = [false, true].map(|deletes| Box::new(Expr::Const(Value::Bool(deletes))));
-            return delete_when(table, Expr::If(condition, no, yes));
+            delete_when(table, Expr::If(Box::new(condition), no, yes));
         }
-        let condition = match table.command.clone() {
-            Some(command) => Expr::Or(condition, Box::new(not(Expr::IsNull(Box::new(command))))),
-            None => *condition,
-        };
-        self.pass(Op::Filter(condition), span);
     }
 
     /// Rows have all fields of their records, read or not, and those of the key.

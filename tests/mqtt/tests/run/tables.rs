@@ -187,3 +187,21 @@ fn retained_rows_are_read_again_by_an_edited_table_and_after_qos_0() {
     let _process = start(&plant, "", 0);
     assert_eq!(plant.changes.members(0..2, &["most"], PATIENCE), json!([[1], [2]]));
 }
+
+#[test]
+fn intervals_of_a_fetched_table_end_although_its_rows_are_old() {
+    let plant = Plant::start();
+    let [path, new] = ["devices.csv", "new.csv"].map(|name| plant.broker.directory().join(name));
+    let write = |rows: &str| {
+        fs::write(&new, format!("id,most,ts\n{rows}"))
+            .and_then(|()| fs::rename(&new, &path))
+            .expect("it can be written")
+    };
+    write("a,1,2023-01-01T00:00:00Z\nb,2,2023-01-02T00:00:00Z\n");
+    let program =
+        plant.program(&format!(".from(rows, refresh: 100ms) .key(id)\nconnector rows = file(path: {path:?})"));
+    let _process = run(&plant.broker, "old", &program.replace("Total.changes()", "Total.changes().every(100ms)"), &[]);
+    plant.sums.wait_for(1, PATIENCE);
+    write("b,2,2023-01-02T00:00:00Z\n");
+    assert_eq!(plant.sums.members(0..2, &["total"], PATIENCE), json!([[3], [2]]));
+}
