@@ -55,10 +55,12 @@ fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
 #[test]
 fn a_run_on_a_file_goes_on_behind_its_checkpoint() {
     let scratch = stored("stored-on-file");
-    let command = ["run", "operators.vpl", "--input", "input.jsonl", "--checkpoint-dir", "on-file"];
-    let finished = rarog_in(&scratch, &command).exits(0).says(&["goes on from checkpoint"]);
-    assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
-    assert_eq!(finished.stdout, scratch.read("on-file/rest.jsonl"));
+    for (program, folder) in [("operators.vpl", "on-file"), ("tables.vpl", "on-file-tables")] {
+        let command = ["run", program, "--input", "input.jsonl", "--checkpoint-dir", folder];
+        let finished = rarog_in(&scratch, &command).exits(0).says(&["goes on from checkpoint"]);
+        assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
+        assert_eq!(finished.stdout, scratch.read(&format!("{folder}/rest.jsonl")));
+    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::kernel::Kernel;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::table::packed::{CellForm, NULL, PackedRows, cells};
 use crate::table::row_format::key_column;
-use crate::table::writer::{Refresh, TableWriter};
+use crate::table::writer::TableWriter;
 use crate::table::{RowChange, SharedTable, TableRows};
 use rarog_lang::plan::{self, CHANGE_MEMBER, ColumnSource, Expr, Op, TABLE_MEMBER, TableCommand};
 use rarog_lang::value::Value;
@@ -39,7 +39,6 @@ pub struct Table {
 /// A refresh that has begun.
 #[derive(Default, Serialize, Deserialize)]
 struct OpenRefresh {
-    rows: Refresh,
     /// If it has records: has one of them a key? If not, the content is something else than was expected.
     has_keys: Option<bool>,
 }
@@ -158,26 +157,29 @@ impl Updates {
             let (pos, time) = (self.records.pos[record], self.records.time[record]);
             clocks.advance(writer, (pos >> phase::BITS) as usize);
             let (key, row) = (self.keys.get(record), self.rows.get(record));
-            if let Some(OpenRefresh { has_keys, .. }) = refresh.as_mut().filter(|_| is_fetched && command.is_none()) {
+            if let Some(OpenRefresh { has_keys }) = refresh.as_mut().filter(|_| is_fetched && command.is_none()) {
                 *has_keys.get_or_insert(false) |= has_key;
             }
             match (command, refresh.as_mut().filter(|_| is_fetched)) {
-                (Some(TableCommand::Begin), _) => *refresh = Some(OpenRefresh::default()),
+                (Some(TableCommand::Begin), _) => {
+                    writer.drop_staged();
+                    *refresh = Some(OpenRefresh::default());
+                }
                 (Some(end @ (TableCommand::End | TableCommand::Merge)), _) => match refresh.take() {
-                    Some(OpenRefresh { has_keys: Some(false), .. }) => {
+                    Some(OpenRefresh { has_keys: Some(false) }) => {
                         let text = format!(
                             "table {}: no record that was fetched has its key; no row is removed",
                             context.stream()
                         );
                         context.shared.host.log("warn", text);
                     }
-                    Some(OpenRefresh { rows, .. }) => writer.refresh(rows, end == TableCommand::End, pos, time),
+                    Some(_) => writer.refresh(end == TableCommand::End, pos, time),
                     None => {}
                 },
                 _ if !has_key || is_ignored => {}
                 (Some(TableCommand::Update), _) => writer.update(pos, key, time, row),
                 (Some(TableCommand::Delete), _) => writer.replace(pos, key, time, None),
-                (None, Some(refresh)) => refresh.rows.push((key.into(), time, (!deletes).then(|| row.into()))),
+                (None, Some(_)) => writer.stage(key, time, (!deletes).then_some(row)),
                 (None, None) => writer.put(pos, key, time, (!deletes).then_some(row)),
             }
         }
@@ -246,6 +248,9 @@ impl Operator for Table {
             return None;
         }
         let changes = rows.write(chunk.seq, |writer| {
+            if chunk.loading && !chunk.end {
+                writer.note_loading();
+            }
             updates.iter().for_each(|updates| updates.write(writer, &mut self.refresh, &mut clocks, context));
             clocks.advance(writer, records);
         });
@@ -265,7 +270,7 @@ impl Operator for Table {
         // A live run begins with a new refresh.
         let refresh = self.refresh.as_ref().filter(|_| context.clock_mode.replay);
         into.common(&(self.watermark.saved(), self.of_lookups.saved(), refresh));
-        self.rows.write().save(into);
+        self.rows.write().save(into, refresh.is_some());
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {

@@ -3,7 +3,7 @@
 use super::TableRows;
 use super::packed::Packed;
 use super::row_format::RowFormat;
-use super::versions::{DELETED, Version};
+use super::versions::Version;
 use rarog_lang::plan::{CHANGE_MEMBER, TableCommand};
 use rarog_lang::value::Value;
 use std::collections::HashMap;
@@ -21,9 +21,8 @@ pub struct TableExport {
 impl TableExport {
     pub(super) fn of(rows: &TableRows) -> TableExport {
         let store = rows.store.read();
-        let copy = |(slot, Version { time, row })| {
-            (time, store.keys.get(slot).clone(), (row != DELETED).then(|| store.rows.get(row).clone()))
-        };
+        let copy =
+            |(slot, version): (u32, Version)| (version.time, store.keys.get(slot).clone(), store.row(version).cloned());
         TableExport {
             versions: rows.versions.all().map(copy).collect(),
             format: rows.format.clone(),

@@ -29,7 +29,7 @@ use crate::clock::NEVER;
 use interner::NONE;
 use packed::{Packed, PackedRows};
 use parking_lot::RwLock;
-use rarog_lang::plan::{NodeId, Op, Plan, Table};
+use rarog_lang::plan::{LookupWait, NodeId, Op, Plan, Table};
 use row_format::RowFormat;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,10 +67,14 @@ pub(crate) struct TableRows {
     time_field: Option<Arc<str>>,
     /// Without lookups nobody asks for the past.
     has_lookups: bool,
+    /// Do all of them wait until tables are loaded?
+    do_lookups_wait: bool,
+    /// What has come of a refresh, with the slots.
+    staged: Vec<(u32, Version)>,
     /// Edges to operators that read it.
     readers: usize,
     /// By chunk that some of these have not taken: how many, and its changes.
-    unread: BTreeMap<u64, (usize, Arc<[RowChange]>)>,
+    unread: BTreeMap<u64, (usize, Arc<Vec<RowChange>>)>,
     /// Versions that ended until this time may be forgotten.
     horizon: i64,
 }
@@ -90,6 +94,8 @@ impl TableRows {
             undo_log: UndoLog::default(),
             time_field: time_field.filter(|name| table.key.iter().all(|part| part.name != *name)),
             has_lookups: readers().any(|op| matches!(op, Op::Lookup(_))),
+            do_lookups_wait: !readers().any(|op| matches!(op, Op::Lookup(of) if of.wait == LookupWait::Nothing)),
+            staged: Vec::new(),
             readers: readers().count(),
             unread: BTreeMap::new(),
             horizon: NEVER,
@@ -128,7 +134,7 @@ impl TableRows {
     }
 
     /// A reader is done with a chunk, but for its changes. Each says that once of each chunk.
-    pub fn pass(&mut self, chunk: u64) -> Arc<[RowChange]> {
+    pub fn pass(&mut self, chunk: u64) -> Arc<Vec<RowChange>> {
         let Some((left, changes)) = self.unread.get_mut(&chunk) else { return Arc::default() };
         let changes = changes.clone();
         *left -= 1;
@@ -158,6 +164,10 @@ fn shown_time(time: i64) -> i64 {
 }
 
 /// Each version refers to its key and its row.
+fn acquire(store: &mut RowStore, key: &[u8], time: i64, row: Option<&[u8]>) -> (u32, Version) {
+    (store.keys.acquire(key), Version { time, row: row.map_or(DELETED, |row| store.rows.acquire(row)) })
+}
+
 fn release(store: &mut RowStore, slot: u32, row: u32) {
     if row != NONE {
         store.keys.release(slot);
@@ -170,7 +180,10 @@ impl Drop for TableRows {
         if !store::close(&self.store) {
             let mut store = self.store.write();
             self.undo_log.forget(u64::MAX, |slot, row| release(&mut store, slot, row));
-            self.versions.all().for_each(|(slot, version)| release(&mut store, slot, version.row));
+            self.versions
+                .all()
+                .chain(self.staged.drain(..))
+                .for_each(|(slot, version)| release(&mut store, slot, version.row));
         }
     }
 }

@@ -3,8 +3,9 @@
 use super::interner::NONE;
 use super::packed::Packed;
 use super::row_format::RowFormat;
-use super::versions::{DELETED, Version};
-use super::{TableRows, release};
+use super::store::RowStore;
+use super::versions::Version;
+use super::{TableRows, acquire, release};
 use crate::key_hash::{check_bytes, hash_bytes};
 use crate::snapshot::{EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
 use serde::{Deserialize, Serialize};
@@ -16,7 +17,11 @@ pub struct SavedTable {
     format: RowFormat,
     expired: i64,
     horizon: i64,
+    staged: Vec<SavedVersion>,
 }
+
+/// Key, time and row.
+type SavedVersion = (Packed, i64, Option<Packed>);
 
 /// Names a version. Who has the key can tell the time.
 pub(super) fn id(key: &[u8], time: i64) -> EntryId {
@@ -25,16 +30,20 @@ pub(super) fn id(key: &[u8], time: i64) -> EntryId {
 
 impl TableRows {
     /// Writes a [`SavedTable`] into the common part, and the versions.
-    pub fn save(&mut self, into: &mut SnapshotWriter) {
+    pub fn save(&mut self, into: &mut SnapshotWriter, with_staged: bool) {
+        let store = self.store.read();
+        let staged = if with_staged { &self.staged[..] } else { &[] };
+        let staged =
+            staged.iter().map(|(slot, of)| (store.keys.get(*slot).clone(), of.time, store.row(*of).cloned())).collect();
         into.common(&SavedTable {
             format: self.format.clone(),
             expired: self.versions.expiry.reached(),
             horizon: self.horizon,
+            staged,
         });
-        let store = self.store.read();
-        self.versions.write_changed(into, |into, slot, Version { time, row }| {
+        self.versions.write_changed(into, |into, slot, version| {
             let key = store.keys.get(slot);
-            into.entry(id(key, time), &(key, time, (row != DELETED).then(|| store.rows.get(row))));
+            into.entry(id(key, version.time), &(key, version.time, store.row(version)));
         });
     }
 
@@ -51,11 +60,15 @@ impl TableRows {
             release(&mut store, slot, old);
         })?;
         let is_same = saved.format == self.format;
-        from.each(|(key, time, row): (Packed, i64, Option<Packed>)| {
+        let acquired = |store: &mut RowStore, (key, time, row): SavedVersion| {
             let row = row.map(|row| if is_same { row } else { self.format.converted(&saved.format, row) });
+            acquire(store, &key, time, row.as_deref())
+        };
+        self.staged.extend(saved.staged.into_iter().map(|version| acquired(&mut self.store.write(), version)));
+        from.each(|version| {
             let mut store = self.store.write();
-            let (slot, row) = (store.keys.acquire(&key), row.map_or(DELETED, |row| store.rows.acquire(&row)));
-            release(&mut store, slot, self.versions.set(slot, Version { time, row }));
+            let (slot, version) = acquired(&mut store, version);
+            release(&mut store, slot, self.versions.set(slot, version));
             Ok(())
         })?;
         self.versions.go_on_since(from.goes_on_since().filter(|_| is_same));

@@ -3,7 +3,9 @@
 //! Invariant: it says nothing of which rows a pipeline has, so no result depends on who else uses it. It goes with its last user.
 
 use super::interner::Interner;
+use super::packed::Packed;
 use super::pages::PagePool;
+use super::versions::{DELETED, Version};
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -16,6 +18,13 @@ pub struct RowStore {
     pub rows: Interner,
     pub row_pages: PagePool<u32>,
     pub time_pages: PagePool<i64>,
+}
+
+impl RowStore {
+    /// The row of a version, unless that is a removal.
+    pub fn row(&self, version: Version) -> Option<&Packed> {
+        (version.row != DELETED).then(|| self.rows.get(version.row))
+    }
 }
 
 /// A store and all who use it.

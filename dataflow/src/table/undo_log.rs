@@ -32,7 +32,7 @@ impl UndoLog {
 
     /// A version has changed.
     pub fn push(&mut self, slot: u32, undo: Undo) {
-        self.0.entry(slot).or_default().push(undo);
+        self.0.entry(slot).or_insert_with(|| Vec::with_capacity(1)).push(undo);
     }
 
     /// Nobody asks for this chunk or earlier ones any more. `gone` is told the slots and rows of the versions that these replaced.

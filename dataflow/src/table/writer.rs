@@ -7,15 +7,12 @@ use super::packed::{Packed, compare_cells};
 use super::store::RowStore;
 use super::undo_log::Undo;
 use super::versions::{DELETED, Version};
-use super::{RowChange, TIMELESS, TableRows, release, saved, shown_time};
+use super::{RowChange, TIMELESS, TableRows, acquire, release, saved, shown_time};
 use crate::batch::phase;
 use foldhash::fast::FixedState;
 use rarog_lang::limits::{HISTORY_NS, PAST_VERSIONS};
 use std::collections::HashSet;
 use std::sync::Arc;
-
-/// All rows that a table is to have, while they come: key, time, and the row unless it is a removal.
-pub type Refresh = Vec<(Packed, i64, Option<Packed>)>;
 
 /// See the module's head.
 pub struct TableWriter<'t> {
@@ -24,17 +21,25 @@ pub struct TableWriter<'t> {
     chunk: u64,
     changes: Vec<RowChange>,
     has_written: bool,
+    logs_undos: bool,
 }
 
 impl TableRows {
     /// Takes a chunk; what has changed by it.
-    pub fn write(&mut self, chunk: u64, write: impl FnOnce(&mut TableWriter<'_>)) -> Arc<[RowChange]> {
+    pub fn write(&mut self, chunk: u64, write: impl FnOnce(&mut TableWriter<'_>)) -> Arc<Vec<RowChange>> {
         let is_shared = Arc::strong_count(&self.store) > 1;
         let store = self.store.clone();
         let mut store = store.write();
-        let mut writer = TableWriter { rows: self, store: &mut store, chunk, changes: Vec::new(), has_written: false };
+        let mut writer = TableWriter {
+            logs_undos: self.has_lookups,
+            rows: self,
+            store: &mut store,
+            chunk,
+            changes: Vec::new(),
+            has_written: false,
+        };
         write(&mut writer);
-        let (changes, has_written): (Arc<[RowChange]>, _) = (writer.changes.into(), writer.has_written);
+        let (changes, has_written): (Arc<Vec<RowChange>>, _) = (writer.changes.into(), writer.has_written);
         if is_shared {
             self.versions.share(&mut store);
         }
@@ -116,36 +121,60 @@ impl TableWriter<'_> {
         self.put(pos, key, time, Some(row));
     }
 
-    /// Takes a refresh of this time in one step. Its rows count whatever their times are; if it is complete, all others go.
-    pub fn refresh(&mut self, mut refresh: Refresh, is_complete: bool, pos: u64, time: i64) {
+    /// No lookup goes on with this chunk or an earlier one, unless it waits for nothing.
+    pub fn note_loading(&mut self) {
+        self.logs_undos &= !self.rows.do_lookups_wait;
+    }
+
+    /// Keeps a version until its refresh is over.
+    pub fn stage(&mut self, key: &[u8], time: i64, row: Option<&[u8]>) {
+        self.rows.staged.push(acquire(self.store, key, time, row));
+    }
+
+    /// Forgets these.
+    pub fn drop_staged(&mut self) {
+        std::mem::take(&mut self.rows.staged)
+            .into_iter()
+            .for_each(|(slot, version)| release(self.store, slot, version.row));
+    }
+
+    /// Takes these in one step of this time. They count whatever their times are; if they are complete, all other rows go.
+    pub fn refresh(&mut self, is_complete: bool, pos: u64, time: i64) {
+        let mut staged = std::mem::take(&mut self.rows.staged);
         if is_complete {
-            let kept: HashSet<u32, FixedState> = refresh.iter().map(|(key, ..)| self.store.keys.find(key)).collect();
-            let gone = self
-                .rows
-                .versions
-                .slots()
-                .filter(|slot| !kept.contains(slot) && self.rows.versions.newest_row(*slot) != DELETED);
-            refresh.extend(gone.map(|slot| (self.store.keys.get(slot).clone(), time, None)));
-        }
-        refresh.sort_by(|a, b| compare_cells(&a.0, &b.0).then(a.1.cmp(&b.1)));
-        for versions in refresh.chunk_by(|a, b| a.0 == b.0) {
-            let (key, latest, row) = &versions[versions.len() - 1];
-            let newest = self.rows.versions.newest(self.store.keys.find(key));
-            let is_known =
-                newest.is_some_and(|of| row.as_ref() == (of.row != DELETED).then(|| self.store.rows.get(of.row)));
-            let (since, first) = (newest.map_or(TIMELESS, |newest| newest.time), self.changes.len());
-            if *latest < since && !is_known {
-                self.replace(pos, key, time, row.as_deref());
-            } else if !is_known || self.rows.table.ttl.is_some() {
-                versions
-                    .iter()
-                    .filter(|(_, time, _)| *time >= since)
-                    .for_each(|(_, time, row)| self.put(pos, key, *time, row.as_deref()));
+            let kept: HashSet<u32, FixedState> = staged.iter().map(|(slot, _)| *slot).collect();
+            let versions = &self.rows.versions;
+            for slot in versions.slots().filter(|slot| !kept.contains(slot) && versions.newest_row(*slot) != DELETED) {
+                let key = self.store.keys.get(slot).clone();
+                staged.push(acquire(self.store, &key, time, None));
             }
+        }
+        staged.sort_by_key(|(slot, version)| (*slot, version.time));
+        let mut changes = Vec::new();
+        for versions in staged.chunk_by(|a, b| a.0 == b.0) {
+            let first = self.changes.len();
+            self.refresh_key(versions, pos, time);
             let net = self.changes.drain(first..).reduce(|first, last| RowChange { after: last.after, ..first });
-            net.filter(|net| net.before != net.after)
-                .into_iter()
-                .for_each(|net| self.changed(RowChange { time, ..net }));
+            changes.extend(net.filter(|net| net.before != net.after));
+        }
+        changes.sort_unstable_by(|a, b| compare_cells(&a.key, &b.key));
+        self.changes.reserve(changes.len());
+        changes.into_iter().for_each(|net| self.changed(RowChange { time, ..net }));
+        self.rows.staged = staged;
+        self.drop_staged();
+    }
+
+    /// The staged versions of one slot, in order.
+    fn refresh_key(&mut self, versions: &[(u32, Version)], pos: u64, time: i64) {
+        let (slot, latest) = versions[versions.len() - 1];
+        let newest = self.rows.versions.newest(slot).unwrap_or(Version { time: TIMELESS, row: NONE });
+        let key = self.store.keys.get(slot).clone();
+        if latest.time < newest.time && latest.row != newest.row {
+            self.replace(pos, &key, time, self.store.row(latest).cloned().as_deref());
+        } else if latest.row != newest.row || self.rows.table.ttl.is_some() {
+            for (_, version) in versions.iter().filter(|(_, version)| version.time >= newest.time) {
+                self.put(pos, &key, version.time, self.store.row(*version).cloned().as_deref());
+            }
         }
     }
 
@@ -191,7 +220,7 @@ impl TableWriter<'_> {
             self.rows.versions.note_gone(|| saved::id(self.store.keys.get(slot), version.time));
         }
         self.has_written = true;
-        match self.rows.has_lookups {
+        match self.logs_undos {
             true => {
                 self.rows.undo_log.push(slot, Undo { stamp: (self.chunk, (pos >> phase::BITS) as u32), old, newest })
             }

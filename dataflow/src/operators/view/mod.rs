@@ -44,7 +44,7 @@ pub struct View {
     /// Each with the layout in front of it.
     stages: Vec<(ViewStage, Layout)>,
     /// By input the rows that the run begins with, until its first chunk.
-    first: Option<Vec<Arc<[RowChange]>>>,
+    first: Option<Vec<Arc<Vec<RowChange>>>>,
 }
 
 enum ViewStage {
@@ -149,7 +149,7 @@ impl View {
     }
 
     /// What these changes of each input ask of the view's table: moment by moment, in the order of keys.
-    fn update(&mut self, changes: &[Arc<[RowChange]>], turn: &ViewTurn<'_>) -> Vec<ViewRecord> {
+    fn update(&mut self, changes: &[Arc<Vec<RowChange>>], turn: &ViewTurn<'_>) -> Vec<ViewRecord> {
         let mut tuples: Vec<(usize, TupleUpdate)> = Vec::new();
         for (port, (input, changes)) in self.inputs.iter_mut().zip(changes).enumerate() {
             let of_input = changes.chunks(SLICE_ROWS).filter_map(|changes| input.tuples(&self.plan, changes, turn));
