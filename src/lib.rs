@@ -16,6 +16,7 @@ mod example;
 mod failure;
 mod files;
 mod generate;
+mod inspection;
 mod look;
 mod pipeline_metrics;
 mod program;

@@ -1,7 +1,9 @@
 //! From a running pipeline to the numbers that the control plane knows: of `rarog run --metrics` and of workers alike.
 
+use crate::inspection::flow;
 use rarog_connectors::connector::{ConnectionError, ConnectionState};
-use rarog_control::model::ids::{PipelineKey, Uuid};
+use rarog_control::model::ids::{EpochNumber, PipelineKey, Uuid};
+use rarog_control::model::redaction::without_url_secrets;
 use rarog_control::wire::{ConnectorHealth, PipelineMetrics};
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::status::EndpointStatus;
@@ -9,11 +11,15 @@ use std::collections::BTreeMap;
 
 /// What a pipeline of `rarog run` does.
 pub fn of_run(pipeline: &LivePipeline) -> PipelineMetrics {
-    read(pipeline, PipelineKey::new(Uuid::nil(), pipeline.name(), 0), &|_, _| 0)
+    read(pipeline, (PipelineKey::new(Uuid::nil(), pipeline.name(), 0), 0), &|_, _| 0)
 }
 
 /// What a pipeline does. `silence`: for how many seconds a connector that has got so many messages so far has got no more.
-pub fn read(pipeline: &LivePipeline, key: PipelineKey, silence: &dyn Fn(&str, u64) -> u64) -> PipelineMetrics {
+pub fn read(
+    pipeline: &LivePipeline,
+    (key, epoch): (PipelineKey, EpochNumber),
+    silence: &dyn Fn(&str, u64) -> u64,
+) -> PipelineMetrics {
     PipelineMetrics {
         pipeline: key,
         events_in: pipeline.records(),
@@ -23,7 +29,13 @@ pub fn read(pipeline: &LivePipeline, key: PipelineKey, silence: &dyn Fn(&str, u6
         checkpoint_bytes: pipeline.checkpoint_bytes(),
         // That is known to who has fetched it.
         restored: None,
+        load: flow::load(pipeline, epoch),
     }
+}
+
+/// What is wrong with a connector that is not connected.
+pub fn why_away(away: &ConnectorHealth) -> String {
+    format!("{}: {}", away.connector_name, away.last_error.as_deref().unwrap_or("not connected so far"))
 }
 
 /// How connectors are: both ends of one count as one.
@@ -49,7 +61,7 @@ fn health(ends: &[EndpointStatus], silence: &dyn Fn(&str, u64) -> u64) -> Vec<Co
             ConnectionState::Failed(error) => Some(Some(error.to_string())),
         };
         of_name.connected &= error.is_none();
-        of_name.last_error = of_name.last_error.take().or(error.flatten());
+        of_name.last_error = of_name.last_error.take().or(error.flatten().map(|error| without_url_secrets(&error)));
         of_name.messages_received += end.received;
         of_name.messages_sent += end.sent;
         of_name.messages_maybe_repeated += end.maybe_repeated;

@@ -17,10 +17,12 @@ use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 
-/// Compiles a program; diagnostics go to stderr. `live`: its connectors are to be opened.
-pub fn compile(program: &Path, connectors: &ConnectorArgs, live: bool) -> Result<Plan, ExitCode> {
+/// Compiles a program, and gives its text as well; diagnostics go to stderr. `live`: its connectors are to be opened.
+pub fn compile(program: &Path, connectors: &ConnectorArgs, live: bool) -> Result<(Plan, Arc<str>), ExitCode> {
     let mut compiled = front_end(program, connectors)?;
+    let text = compiled.sources.first().map(|source| source.text.as_str().into()).unwrap_or_default();
     let unopened: Vec<Diagnostic> = compiled.plan.iter().filter(|_| live).flat_map(ends::unopened).collect();
     if !unopened.is_empty() {
         compiled.plan = None;
@@ -28,7 +30,7 @@ pub fn compile(program: &Path, connectors: &ConnectorArgs, live: bool) -> Result
         compiled.diagnostics.sort_by_key(|diagnostic| diagnostic.span);
     }
     say_once(&mut compiled.diagnostics, "W0504");
-    plan(compiled)
+    Ok((plan(compiled)?, text))
 }
 
 /// Leaves the first of the warnings of a code: a run says it once, `check` shows all places.

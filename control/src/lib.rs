@@ -19,11 +19,13 @@ pub mod coordinator;
 mod damaged_file;
 pub mod http_client;
 pub mod model;
+pub mod overview;
 pub mod raft;
 pub mod seams;
 #[cfg(test)]
 #[path = "../../tests/support/silent_port.rs"]
 mod silent_port;
 pub mod state_changes;
+pub mod units;
 pub mod wire;
 pub mod worker;

@@ -187,6 +187,30 @@ pub struct PipelineMetrics {
     /// What this placement had to read, if nobody had prepared it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<RestoredState>,
+    /// Earlier versions do not say.
+    #[serde(default)]
+    pub load: PipelineLoad,
+}
+
+/// What a pipeline costs, and how far it is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PipelineLoad {
+    /// When all its metrics were read, by a clock of its process that never goes back and begins above 0.
+    pub at_ms: u64,
+    /// The placement that has counted them.
+    pub epoch: EpochNumber,
+    /// Time that its operators have worked.
+    pub busy_us: u64,
+    /// How far its event time is behind the time of day; `None`: nothing waits for event time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lag_ms: Option<i64>,
+    /// What its operators held when that was last measured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state_bytes: Option<u64>,
+    /// Unix time and size of the last checkpoint that this placement has stored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<(u64, u64)>,
 }
 
 /// A checkpoint that a placement has begun with.

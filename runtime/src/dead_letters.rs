@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// Samples that are shown per reason when there is no file.
 const SAMPLES_PER_REASON: u64 = 3;
@@ -155,6 +155,7 @@ pub struct DeadLetters {
     file: DeadFile,
     reporter: Reporter,
     reasons: Mutex<BTreeMap<&'static str, ReasonSum>>,
+    copies: OnceLock<Arc<dyn DeadLetterStore>>,
 }
 
 /// The dead letters of one reason.
@@ -166,7 +167,12 @@ struct ReasonSum {
 impl DeadLetters {
     /// None so far.
     pub fn new(file: DeadFile, reporter: Reporter) -> DeadLetters {
-        DeadLetters { file, reporter, reasons: Mutex::default() }
+        DeadLetters { file, reporter, reasons: Mutex::default(), copies: OnceLock::new() }
+    }
+
+    /// Gives each one to a store as well, from now on. There is one at most.
+    pub fn copy_to(&self, store: Arc<dyn DeadLetterStore>) {
+        self.copies.get_or_init(|| store);
     }
 
     /// Takes one.
@@ -180,6 +186,7 @@ impl DeadLetters {
             sum.count += 1;
             sum.count
         };
+        self.copies.get().iter().for_each(|copies| copies.add(record, place));
         if let DeadFile::Store(store) = &self.file {
             store.add(record, place);
         } else if let Some(mut open) = self.file.lock() {

@@ -1,7 +1,7 @@
 //! What a run tells of a pipeline: results, dead letters, lines of `.print` and `.log`, the summary.
 
 use crate::checkpoint::Checkpoints;
-use crate::dead_letters::{DeadFile, DeadLetters, RecordOrigin};
+use crate::dead_letters::{DeadFile, DeadLetterStore, DeadLetters, RecordOrigin};
 use crate::reporter::{Reporter, abbreviated};
 use crate::results::{ResultFormat, Results};
 use crate::secrets::Secrets;
@@ -69,6 +69,11 @@ impl RunReport {
     /// Takes the results of a chunk.
     pub fn completed(&self, completed: &CompletedChunk) {
         self.results().take(completed);
+    }
+
+    /// Gives each dead letter to a store as well.
+    pub fn copy_dead_letters(&self, store: Arc<dyn DeadLetterStore>) {
+        self.dead.copy_to(store);
     }
 
     /// Takes a dead letter, and where it came in.

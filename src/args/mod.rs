@@ -314,6 +314,9 @@ pub struct DemoArgs {
     /// Sensor readings per second [default: 1000, with --cluster 2000]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     pub rate: Option<u64>,
+    /// Serve its pages here: a port of this machine, or HOST:PORT [default: 9180, or a free port if that one is taken]
+    #[arg(long, value_name = "ADDR", conflicts_with = "cluster")]
+    pub ui_address: Option<String>,
 }
 
 /// Arguments of `example`.

@@ -66,6 +66,7 @@ Examples:
   rarog run totals.vpl --input big.jsonl --output none --workers 2
   rarog run hot.vpl --connector broker=mqtt://localhost:1883 --name hot
   rarog run hot.vpl cold.vpl                 two pipelines side by side, live
+  rarog run hot.vpl --ui                     and a page to watch it at http://127.0.0.1:9180/
   rarog run hot.vpl --metrics 9090           and numbers for Prometheus at http://127.0.0.1:9090/metrics
 
 Without --input the programs are live: their connectors are opened, and Ctrl-C ends the run with a summary.";
@@ -127,6 +128,15 @@ pub struct RunArgs {
     /// Offer /metrics (Prometheus), /health and /ready here: a port of this machine, or HOST:PORT; 0 takes a free one
     #[arg(long, value_name = "ADDR", conflicts_with = "input")]
     pub metrics: Option<String>,
+    /// Serve pages that show what the run does, at http://127.0.0.1:9180/, or on a free port if that one is taken
+    #[arg(long, conflicts_with = "input")]
+    pub ui: bool,
+    /// Serve them here: a port of this machine, or HOST:PORT; 0 takes a free one
+    #[arg(long, value_name = "ADDR", conflicts_with = "input")]
+    pub ui_address: Option<String>,
+    /// The key that the pages ask for; in the environment RAROG_UI_KEY
+    #[arg(long, value_name = "KEY", env = "RAROG_UI_KEY", hide_env = true, hide_env_values = true)]
+    pub ui_key: Option<String>,
     /// End with code 0 also if not one event could be used: for tests, which compare the dead letters
     #[arg(long, hide = true, requires = "input")]
     pub accept_unusable: bool,
@@ -189,6 +199,9 @@ impl From<SimulateArgs> for RunArgs {
             connect_timeout: None,
             eval_steps: EVAL_STEPS,
             metrics: None,
+            ui: false,
+            ui_address: None,
+            ui_key: None,
             accept_unusable: false,
             batch_rows: None,
             show_events: args.verbose,

@@ -3,13 +3,14 @@
 use super::answers::shown;
 use super::call::ClusterClient;
 use super::names::{self, PipelineUrl};
-use super::rates::{RateSampler, growth, percent, short, size, span};
+use super::rates::{RateSampler, growth};
 use super::show::{Document, print, watch};
 use super::style::Style;
 use super::table::table;
 use crate::args::{GraphArgs, GraphFormat};
 use crate::failure::Failure;
 use crate::stdout;
+use rarog_control::units::{percent, short, size, span};
 use rarog_lang::graph::Drawing;
 use serde::Serialize;
 use serde_json::Value;

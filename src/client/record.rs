@@ -5,11 +5,11 @@
 use super::call::ClusterClient;
 use super::logs::{EventStreamParser, MISSED, PAUSE, ServerSentEvent};
 use super::names::{self, PipelineUrl};
-use super::style::counted;
 use crate::args::RecordArgs;
 use crate::failure::Failure;
 use crate::{cases, exit, files, stdout};
 use rarog_control::http_client::StreamedResponse;
+use rarog_control::units::counted;
 use serde_json::Value;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;

@@ -3,11 +3,11 @@
 use super::answers::because;
 use super::call::ClusterClient;
 use super::names::{self, PipelineUrl};
-use super::rates::span;
 use super::show::{Document, print};
 use super::style::Style;
 use crate::args::WhyStalledArgs;
 use crate::failure::Failure;
+use rarog_control::units::span;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

@@ -2,12 +2,12 @@
 
 use super::call::ClusterClient;
 use super::names::{self, PipelineUrl};
-use super::rates::size;
 use crate::args::{CheckpointArgs, RestoreArgs};
 use crate::failure::Failure;
 use crate::{files, stdout};
 use axum::http::Method;
 use rarog_control::seams::private;
+use rarog_control::units::size;
 use rarog_control::worker::{RestoredOperators, StateDocument};
 use serde::Deserialize;
 use serde_json::json;

@@ -1,14 +1,15 @@
 //! `rarog status`: is everything all right, and if not: what, since when, and what to do.
 
-use super::answers::{CoordinatorAnswer, Group, HealthAnswer, LocalPipeline, RaftAnswer, WorkerAnswer, because};
+use super::answers::{Group, HealthAnswer, LocalPipeline, RaftAnswer, WorkerAnswer, because};
 use super::call::{ClusterClient, GROUPS, PIPELINES, WORKERS};
 use super::list::raft;
-use super::rates::size;
 use super::show::{Document, print, show};
-use super::style::{Style, counted};
+use super::style::Style;
 use super::wait::{PollResult, until};
 use crate::args::StatusArgs;
 use crate::failure::Failure;
+use rarog_control::overview::{Moment, Problem};
+use rarog_control::units::{counted, size};
 use serde::Serialize;
 
 /// Shows it, or waits until all is well.
@@ -39,7 +40,7 @@ struct ClusterStatus {
     pipelines: usize,
     /// What is stored of the state of all pipelines.
     stored_state: StoredState,
-    problems: Vec<ClusterProblem>,
+    problems: Vec<Problem>,
     under_way: Vec<String>,
     /// Servers that ask nobody for a key.
     without_key: Vec<String>,
@@ -78,14 +79,6 @@ impl StoredState {
     }
 }
 
-/// Something that does not pass by itself, or not soon.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-struct ClusterProblem {
-    what: String,
-    since: Option<String>,
-    to_do: String,
-}
-
 fn look(client: &ClusterClient) -> Result<ClusterStatus, Failure> {
     let health: HealthAnswer = client.get("/health")?;
     if client.is_of_worker() {
@@ -100,8 +93,7 @@ fn look(client: &ClusterClient) -> Result<ClusterStatus, Failure> {
 /// One worker without its cluster.
 fn judge_alone(health: &HealthAnswer, pipelines: &[LocalPipeline]) -> ClusterStatus {
     let troubled = pipelines.iter().filter(|it| !["running", "deploying", "moving"].contains(&it.status.as_str()));
-    let problems: Vec<ClusterProblem> =
-        troubled.map(|it| of_pipeline(&it.name, &it.status, &it.reason, None)).collect();
+    let problems: Vec<Problem> = troubled.map(|it| of_pipeline(&it.name, &it.status, &it.reason, None)).collect();
     let under_way = pipelines.iter().filter(|it| ["deploying", "moving"].contains(&it.status.as_str()));
     ClusterStatus {
         ok: problems.is_empty(),
@@ -120,8 +112,7 @@ fn judge(health: &HealthAnswer, raft: &RaftAnswer, workers: &[WorkerAnswer], gro
     let mut problems = of_coordinators(raft);
     problems.extend(workers.iter().filter_map(of_worker));
     if !workers.iter().any(|worker| worker.status == "ready") {
-        let to_do = "start one: rarog server --coordinator URL";
-        problems.push(ClusterProblem { what: "no worker is ready".into(), since: None, to_do: to_do.into() });
+        problems.push(Problem::no_worker());
     }
     let mut under_way = Vec::new();
     let draining = workers.iter().filter(|worker| ["draining", "registering"].contains(&worker.status.as_str()));
@@ -132,7 +123,7 @@ fn judge(health: &HealthAnswer, raft: &RaftAnswer, workers: &[WorkerAnswer], gro
             match placement.status.as_str() {
                 "running" => {}
                 "moving" | "deploying" => under_way.push(format!("pipeline {name} is {}", placement.status)),
-                status => problems.push(of_pipeline(&name, status, &placement.reason, placement.since.clone())),
+                status => problems.push(of_pipeline(&name, status, &placement.reason, placement.since.as_deref())),
             }
         }
     }
@@ -151,41 +142,21 @@ fn judge(health: &HealthAnswer, raft: &RaftAnswer, workers: &[WorkerAnswer], gro
     }
 }
 
-fn of_coordinators(raft: &RaftAnswer) -> Vec<ClusterProblem> {
-    let problem = |what: String, to_do: &str| ClusterProblem { what, since: None, to_do: to_do.into() };
-    let mut problems = Vec::new();
-    if raft.leader_id.is_none() {
-        let to_do = "pipelines run on, and nothing can be changed: start the coordinators that are away; if their disks \
-                     are lost, see `rarog members recover --help`";
-        problems.push(problem("the coordinators have no leader".into(), to_do));
-    }
-    problems.extend(raft.problem.iter().map(|it| problem(format!("a coordinator says: {it}"), "see its log")));
-    let away = |node: &&CoordinatorAnswer| node.answers == Some(false);
-    problems.extend(raft.nodes.iter().filter(away).map(|node| {
-        let to_do = "start it again: one more that is lost may leave the cluster without a majority";
-        problem(format!("coordinator {} at {} does not answer", node.id, node.address), to_do)
-    }));
+fn of_coordinators(raft: &RaftAnswer) -> Vec<Problem> {
+    let mut problems = Vec::from_iter(raft.leader_id.is_none().then(Problem::no_leader));
+    problems.extend(raft.problem.as_deref().map(Problem::of_consensus));
+    let away = raft.nodes.iter().filter(|node| node.answers == Some(false));
+    problems.extend(away.map(|node| Problem::coordinator_away(node.id, &node.address)));
     problems
 }
 
-fn of_worker(worker: &WorkerAnswer) -> Option<ClusterProblem> {
-    let reason = because(worker.reason.as_deref());
-    (worker.status == "unhealthy").then(|| ClusterProblem {
-        what: format!("worker {} is unhealthy{reason}", worker.id),
-        since: worker.since.clone(),
-        to_do: format!("start it again; if it will not come back: rarog workers rm {}", worker.id),
-    })
+fn of_worker(worker: &WorkerAnswer) -> Option<Problem> {
+    let problem = || Problem::worker_unhealthy(&worker.id, &because(worker.reason.as_deref()));
+    (worker.status == "unhealthy").then(|| problem().since(worker.since.as_deref().and_then(Moment::parse)))
 }
 
-fn of_pipeline(name: &str, status: &str, reason: &Option<String>, since: Option<String>) -> ClusterProblem {
-    let reason = because(reason.as_deref());
-    let (is, to_do) = match status {
-        "failed" => {
-            ("has failed".into(), "change its program: `rarog get pipeline` shows it, `rarog apply` replaces it")
-        }
-        _ => (format!("is {status}"), "it goes on by itself when what it lacks is back"),
-    };
-    ClusterProblem { what: format!("pipeline {name} {is}{reason}"), since, to_do: to_do.into() }
+fn of_pipeline(name: &str, status: &str, reason: &Option<String>, since: Option<&str>) -> Problem {
+    Problem::of_pipeline(name, status, &because(reason.as_deref())).since(since.and_then(Moment::parse))
 }
 
 impl Document for ClusterStatus {
@@ -207,7 +178,7 @@ impl Document for ClusterStatus {
             count => format!("{}: {there_is}\n", style.bad(&counted(count, "problem"))),
         };
         text += &self.stored_state.text();
-        for ClusterProblem { what, since, to_do } in &self.problems {
+        for Problem { what, since, to_do, .. } in &self.problems {
             let since = since.as_ref().map(|since| format!("  since {since}\n")).unwrap_or_default();
             text += &format!("\n{}\n{since}  {to_do}\n", style.strong(what));
         }

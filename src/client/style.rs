@@ -77,11 +77,6 @@ pub fn unified(old: &str, new: &str) -> String {
     TextDiff::from_lines(old, new).unified_diff().context_radius(AROUND).missing_newline_hint(false).to_string()
 }
 
-/// `1 worker`, `2 workers`.
-pub fn counted(count: usize, word: &str) -> String {
-    format!("{count} {word}{}", if count == 1 { "" } else { "s" })
-}
-
 /// Characters that are seen of a text: colours take no room.
 pub fn width(text: &str) -> usize {
     let pieces = text.split('\x1b').enumerate();

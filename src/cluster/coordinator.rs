@@ -9,6 +9,7 @@ use rarog_control::coordinator::{Coordinator, CoordinatorConfig};
 use rarog_control::model::ids::CoordinatorId;
 use rarog_control::raft::Timings;
 use rarog_control::seams::{Seams, real};
+use rarog_ui::UiSettings;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -39,7 +40,10 @@ async fn until_stopped(args: &CoordinatorArgs, config: CoordinatorConfig) -> Res
     let folder = args.raft_data_dir.clone().unwrap_or_else(default);
     let seams = real::seams(&folder).map_err(|error| cannot_start(&error))?;
     let seams = Seams { net: tls::of_coordinator(&args.tls)?, ..seams };
-    let coordinator = Coordinator::start(config, seams).await.map_err(|error| cannot_start(&error))?;
+    let pages =
+        UiSettings { keys: config.keys.clone(), origins: config.origins(), is_secure: args.tls.tls_cert.is_some() };
+    let coordinator = Coordinator::start_with(config, seams, |rest| rarog_ui::beside(rest, pages)).await;
+    let coordinator = coordinator.map_err(|error| cannot_start(&error))?;
     let given_up = tokio::select! {
         () = stop.notified() => None,
         why = coordinator.until_given_up() => Some(why),

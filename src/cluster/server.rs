@@ -19,11 +19,13 @@ use rarog_control::api::server::serve;
 use rarog_control::model::ids::{Uuid, WorkerId};
 use rarog_control::model::secret::Secret;
 use rarog_control::model::state::Capacity;
+use rarog_control::overview::Overview;
 use rarog_control::seams::real::FolderDisk;
 use rarog_control::seams::{Listener, Seams, real};
 use rarog_control::worker::standalone::Standalone;
 use rarog_control::worker::{Membership, NoCluster, PlacedPipeline, Queues, WorkerApi};
 use rarog_lang::eval::interpreter::set_eval_steps;
+use rarog_ui::UiSettings;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -91,7 +93,12 @@ async fn serve_until_stopped(args: &ServerArgs) -> Result<(), Failure> {
         let listener = listen(&seams, &args.bind, args.metrics_port, "--metrics-port").await?;
         tokio::spawn(serve(listener, worker.clone().metrics_routes(), closed.clone(), ANSWERS));
     }
-    let serving = tokio::spawn(serve(listener, worker.routes(handover), closed, ANSWERS));
+    let overview = Overview::new(worker.clone(), seams.clock.clone());
+    let is_secure = args.tls.tls_cert.is_some();
+    let pages = UiSettings { keys: worker.keys.clone(), origins: worker.origins.clone(), is_secure };
+    let served = rarog_ui::beside(worker.routes(handover.and(overview.routes())), pages);
+    let serving = tokio::spawn(serve(listener, served, closed, ANSWERS));
+    tokio::spawn(overview.keep_observing());
     tracing::info!(worker = name, %address, folder = %folder.display(), "the worker is up");
     let ended = match &agent {
         Some(agent) => tokio::select! {
@@ -219,7 +226,7 @@ fn worker(
         standalone,
         membership,
         keys,
-        rate: RateLimit::new(args.rate_limit),
+        rate: Arc::new(RateLimit::new(args.rate_limit)),
         origins: PageOrigins { allowed: args.cors_origins.clone(), advertised: args.advertise_address.clone() },
         queues: Queues::new(args.max_queue_depth),
         clock: seams.clock.clone(),
@@ -238,6 +245,7 @@ impl Membership for ClusterMembership {
             pipeline: placed.order.pipeline.clone(),
             id: placed.order.id,
             epoch: placed.order.epoch,
+            replicas: placed.order.replicas,
             group_name: placed.order.group_name.clone(),
             source: placed.order.source.clone(),
             plan: placed.order.plan.clone(),

@@ -10,11 +10,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Where filtered readings go.
-pub const OUTPUT: &str = "e2e/output";
+pub const OUTPUT: &str = "sensors/hot";
 /// Where alerts go.
-pub const ALERTS: &str = "demo/alerts";
+pub const ALERTS: &str = "alerts/overheating";
 /// Between two lines of rates.
 const BEAT: Duration = Duration::from_secs(1);
+/// After so many of them it is said again where the pages are.
+const REMINDER_BEATS: u64 = 5;
 /// Messages taken at once.
 const TAKE: usize = 4096;
 /// A wait for messages.
@@ -34,23 +36,25 @@ pub struct BoardCounts {
 /// A subscription to both topics.
 pub struct Board {
     source: MqttSource,
+    /// Where the pages are: alerts push that off the screen.
+    invitation: String,
 }
 
 impl Board {
     /// Subscribes.
-    pub fn open(mqtt: MqttConfig, timeout: Duration) -> Result<Board, String> {
+    pub fn open(mqtt: MqttConfig, timeout: Duration, invitation: String) -> Result<Board, String> {
         let topics = [OUTPUT, ALERTS].map(String::from);
         let source =
             MqttSource::start(SourceConfig::new(mqtt, topics), || {}, None).map_err(|error| error.to_string())?;
         source.wait_connected(timeout).map_err(|error| error.to_string())?;
-        Ok(Board { source })
+        Ok(Board { source, invitation })
     }
 
     /// Shows what comes until it is told to stop and nothing more comes.
     pub fn show(&self, published: &AtomicU64, stop: &AtomicBool) -> Result<BoardCounts, String> {
         let mut seen = BoardCounts::default();
         let mut beat = RateInterval::default();
-        let mut next = Instant::now() + BEAT;
+        let (mut next, mut beats) = (Instant::now() + BEAT, 0_u64);
         loop {
             let stopping = stop.load(Ordering::Acquire);
             let messages = self.source.receive(TAKE, WAIT).map_err(|error| error.to_string())?;
@@ -59,7 +63,10 @@ impl Board {
             }
             self.source.acknowledge(messages.iter().map(|message| message.receipt));
             if Instant::now() >= next {
-                next += BEAT;
+                (next, beats) = (next + BEAT, beats + 1);
+                if beats % REMINDER_BEATS == 0 {
+                    say_line!("{}", self.invitation);
+                }
                 say_line!("{}", beat.line(published.load(Ordering::Acquire), &seen));
             }
             if stopping && messages.is_empty() {

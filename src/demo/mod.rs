@@ -1,8 +1,8 @@
-//! `rarog demo`: broker, sensors, pipelines and a board that shows alerts, all in this process and offline.
+//! `rarog demo`: broker, sensors, pipelines, their pages and a board that shows alerts, all in this process and offline.
 //!
 //! ```text
-//! sensors ──► e2e/input/1 ──► filter ─────────► e2e/output ──┐
-//!                        └──► window, alert ──► demo/alerts ─┴─► board
+//! sensors ──► sensors/temperature ──► hot-readings ──► sensors/hot ──► overheating ──► alerts/overheating
+//!                                                           └──────────────► board ◄──────────┘
 //! ```
 //! Everything goes over MQTT through the broker, with the connectors that any live run has; nothing takes a short cut.
 
@@ -14,7 +14,9 @@ mod sensors;
 use crate::args::{ConnectorArgs, DemoArgs};
 use crate::failure::Failure;
 use crate::program;
+use crate::run::live::RunPorts;
 use crate::run::progress_bar::on_stderr;
+use crate::run::ui::UiListener;
 use crate::run::{NamedPlan, live, signals};
 use board::Board;
 use rarog_connectors::mqtt::{Address, MqttConfig};
@@ -31,12 +33,13 @@ use std::sync::mpsc::channel;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// The program: what the demonstration demonstrates.
-const PROGRAM: &str = include_str!("demo.vpl");
+/// The programs, by name: what the demonstration demonstrates.
+const PROGRAMS: [(&str, &str); 2] =
+    [("hot-readings", include_str!("hot-readings.vpl")), ("overheating", include_str!("overheating.vpl"))];
 /// Readings per second if nobody says.
 const RATE: u64 = 1000;
 /// Where sensors publish.
-const INPUT: &str = "e2e/input/1";
+const INPUT: &str = "sensors/temperature";
 /// How long the broker has to come up.
 const START: Duration = Duration::from_secs(10);
 /// The time that the last readings have to come through before the pipelines are stopped.
@@ -66,19 +69,24 @@ struct DemoThreads {
 
 fn run(args: &DemoArgs) -> Result<(), Failure> {
     let port = broker::start().map_err(Failure::failed)?;
-    let connectors = ConnectorArgs { urls: vec![format!("mqtt_1=mqtt://127.0.0.1:{port}")] };
-    let plan = program::compile_text("demo.vpl", PROGRAM, &connectors)
-        .map_err(|_| Failure::failed("the program of the demonstration does not compile"))?;
-    say_line!("{PROGRAM}");
+    let connectors = ConnectorArgs { urls: vec![format!("broker=mqtt://127.0.0.1:{port}")] };
+    let compile = |(name, text): (&str, &str)| {
+        let plan = program::compile_text(&format!("{name}.vpl"), text, &connectors)
+            .map_err(|_| Failure::failed("a program of the demonstration does not compile"))?;
+        say_line!("{text}");
+        Ok(NamedPlan { name: name.into(), plan: Arc::new(plan), source: text.into() })
+    };
+    let pipelines = PROGRAMS.into_iter().map(compile).collect::<Result<Vec<_>, Failure>>()?;
+    let ui = UiListener::listen("rarog demo", args.ui_address.as_deref(), None)?;
     say_line!("broker on 127.0.0.1:{port}, {} readings/s on {INPUT}; Ctrl-C ends", args.rate.unwrap_or(RATE));
     let (output, dead) = (ResultFormat::None, DeadFile::default());
     let context = RunContext { output, dead, reporter: on_stderr(), stop: Arc::default(), secrets: Secrets::of_run() };
     signals::stop_by(&context.stop, &context.reporter)?;
-    let board = Board::open(mqtt(port, "board"), START).map_err(Failure::failed)?;
+    let board = Board::open(mqtt(port, "board"), START, ui.invitation()).map_err(Failure::failed)?;
     let began = Instant::now();
     let beside = start_beside(board, mqtt(port, "sensors"), args, &context.stop);
-    let pipeline = NamedPlan { name: "demo".into(), plan: Arc::new(plan) };
-    let ended = live::run_in(&context, PipelineOptions::default(), 1, vec![pipeline], None);
+    let options = PipelineOptions { several: true, ..PipelineOptions::default() };
+    let ended = live::run_in(&context, options, 1, pipelines, RunPorts { metrics: None, ui: Some(ui) });
     context.stop.request();
     let seconds = began.elapsed().as_secs_f64();
     let sensors = joined(beside.sensors);

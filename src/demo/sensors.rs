@@ -1,4 +1,5 @@
-//! Sensors that publish readings: each warms up and cools down in its own time.
+//! Sensors that publish readings: each warms up and cools down in its own time. One has a loose contact, so that there are dead
+//! letters to look at.
 
 use rarog_connectors::message::{Output, Qos};
 use rarog_connectors::mqtt::{MqttConfig, MqttSink, SinkConfig};
@@ -14,6 +15,10 @@ const SENSORS: u64 = 20;
 const BEAT: Duration = Duration::from_millis(1);
 /// The time that sensor 0 takes to warm up and cool down; the others take longer.
 const SWING_SECONDS: f64 = 12.0;
+/// The sensor with the loose contact, when it first has no value, and how often after that.
+const LOOSE: u64 = 13;
+const FIRST_FAULT: Duration = Duration::from_millis(700);
+const BETWEEN_FAULTS: Duration = Duration::from_secs(20);
 /// How long the broker has to take what was published last.
 const FLUSH: Duration = Duration::from_secs(5);
 
@@ -28,14 +33,16 @@ pub fn publish(
     let sink = MqttSink::start(SinkConfig::new(mqtt), |_| {}, None).map_err(|error| error.to_string())?;
     let topic: Arc<str> = topic.into();
     let began = Instant::now();
-    let mut seq = 0;
+    let (mut seq, mut next_fault) = (0, FIRST_FAULT);
     while !stop.load(Ordering::Acquire) {
         let elapsed = began.elapsed();
         let due = (elapsed.as_secs_f64() * rate as f64) as u64;
         while seq < due && !stop.load(Ordering::Acquire) {
+            let has_value = seq % SENSORS != LOOSE || elapsed < next_fault;
+            next_fault = if has_value { next_fault } else { elapsed + BETWEEN_FAULTS };
             let output = Output {
                 topic: topic.clone(),
-                payload: reading(seq, elapsed).into(),
+                payload: reading(seq, elapsed, has_value).into(),
                 rarog_id: "".into(),
                 qos: Qos::AtLeastOnce,
                 retain: false,
@@ -52,16 +59,16 @@ pub fn publish(
 }
 
 /// A reading: where its sensor is on its way up or down, and a little noise.
-fn reading(seq: u64, elapsed: Duration) -> String {
+fn reading(seq: u64, elapsed: Duration, has_value: bool) -> String {
     let sensor = seq % SENSORS;
     let period = SWING_SECONDS + sensor as f64;
     let swing = (elapsed.as_secs_f64() / period * TAU + sensor as f64).sin();
     let noise = seq.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 59;
     let tenths = 480.0 + 300.0 * swing + noise as f64;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
+    let temperature = if has_value { format!("{:.1}", tenths / 10.0) } else { r#""no contact""#.into() };
     format!(
-        r#"{{"event_type":"SensorReading","sensor_id":"s{sensor}","temperature":{:.1},"seq":{seq},"ts":{now}}}"#,
-        tenths / 10.0
+        r#"{{"event_type":"SensorReading","sensor_id":"s{sensor}","temperature":{temperature},"seq":{seq},"ts":{now}}}"#
     )
 }
 
@@ -72,7 +79,7 @@ mod tests {
     #[test]
     fn some_sensors_are_hot_and_some_are_not() {
         let temperatures = (0..2000).map(|seq| {
-            let reading = reading(seq, Duration::from_millis(seq * 10));
+            let reading = reading(seq, Duration::from_millis(seq * 10), true);
             let reading: serde_json::Value = serde_json::from_str(&reading).expect("a reading is JSON");
             reading["temperature"].as_f64().expect("a number")
         });

@@ -1,8 +1,9 @@
 //! A live run: programs on their connectors, until it is stopped or all its inputs have ended.
 
-use super::metrics::MetricsListener;
+use super::listener::RunListener;
 use super::progress_bar::on_stderr;
-use super::{NamedPlan, checkpoints, signals};
+use super::ui::{UiListener, WatchedPipeline};
+use super::{NamedPlan, checkpoints, metrics, signals};
 use crate::args::{OutputFormat, RunArgs};
 use crate::failure::Failure;
 use rarog_connectors::client_identity::ClientIdentity;
@@ -48,7 +49,11 @@ pub fn run(
             ));
         }
     }
-    let metrics = args.metrics.as_deref().map(MetricsListener::listen).transpose()?;
+    let metrics = args.metrics.as_deref().map(|address| RunListener::listen("--metrics", address)).transpose()?;
+    let has_ui = args.ui || args.ui_address.is_some();
+    let ui = has_ui
+        .then(|| UiListener::listen("rarog run", args.ui_address.as_deref(), args.ui_key.as_deref()))
+        .transpose()?;
     signals::stop_by(&context.stop, &context.reporter)?;
     let options = PipelineOptions {
         stands_by: false,
@@ -61,7 +66,15 @@ pub fn run(
         notice: None,
         successor: Some(successor),
     };
-    run_in(&context, options, args.workers, pipelines, metrics)
+    run_in(&context, options, args.workers, pipelines, RunPorts { metrics, ui })
+}
+
+/// Where a run is to answer.
+pub struct RunPorts {
+    /// `--metrics`.
+    pub metrics: Option<RunListener>,
+    /// `--ui`.
+    pub ui: Option<UiListener>,
 }
 
 /// A program that runs.
@@ -69,6 +82,8 @@ struct StartedPipeline {
     name: String,
     pipeline: Arc<LivePipeline>,
     run: PipelineRun,
+    /// If there are pages.
+    watched: Option<Arc<WatchedPipeline>>,
 }
 
 /// Runs programs in given surroundings until they are stopped or all inputs have ended.
@@ -77,20 +92,22 @@ pub fn run_in(
     options: PipelineOptions,
     width: u16,
     pipelines: Vec<NamedPlan>,
-    metrics: Option<MetricsListener>,
+    ports: RunPorts,
 ) -> Result<(), Failure> {
     let (workers, began, several) = (WorkerPool::new(), Instant::now(), pipelines.len() > 1);
     let mut started = Vec::new();
     for pipeline in pipelines {
         let name = pipeline.name.clone();
-        let of_name = start(&workers, context, &options, width, pipeline);
+        let of_name = start(&workers, context, &options, (width, ports.ui.is_some()), pipeline);
         started.push(of_name.map_err(|message| Failure::usage(format!("{name}: {message}")))?);
     }
     let open: Vec<Arc<LivePipeline>> = started.iter().map(|started| started.pipeline.clone()).collect();
     let weak: Vec<Weak<LivePipeline>> = open.iter().map(Arc::downgrade).collect();
     let stop_waiting = move || weak.iter().filter_map(Weak::upgrade).for_each(|pipeline| pipeline.give_up());
     signals::limit_stopping(&context.stop, started.iter().map(|of| of.run.end().clone()).collect(), stop_waiting);
-    let _offered = metrics.map(|metrics| metrics.offer(open.clone(), &context.reporter)).transpose()?;
+    let _metrics = ports.metrics.map(|port| metrics::offer(port, open.clone(), &context.reporter)).transpose()?;
+    let watched = started.iter().filter_map(|started| started.watched.clone()).collect();
+    let _pages = ports.ui.map(|port| port.offer(watched, &context.reporter)).transpose()?;
     open.iter().for_each(|pipeline| ticker::look_after(&pipeline.intake()));
     let failures = wait(started, context, several);
     let written = context.dead.flush().map_err(Failure::usage);
@@ -109,8 +126,8 @@ fn start(
     workers: &WorkerPool,
     context: &RunContext,
     options: &PipelineOptions,
-    width: u16,
-    NamedPlan { name, plan }: NamedPlan,
+    (width, is_watched): (u16, bool),
+    NamedPlan { name, plan, source }: NamedPlan,
 ) -> Result<StartedPipeline, String> {
     let client = ClientIdentity { successor: options.successor.clone(), ..ClientIdentity::of_run(&name) };
     let mut wiring = wire(&client, &context.secrets, &plan)?;
@@ -119,19 +136,21 @@ fn start(
     }
     let begun = resume::begin(options.checkpoints.as_ref(), &name, &mut wiring, options.several, &context.reporter)?;
     let (pipeline, job) = LivePipeline::open(&name, wiring, begun, context, options)?;
+    let watched = is_watched.then(|| Arc::new(WatchedPipeline::new(pipeline.clone(), source)));
     let opened = OpenedPipeline { job, stop: pipeline.stop.clone() };
     let run = workers.start(opened, width).map_err(|error| error.to_string())?;
-    Ok(StartedPipeline { name, pipeline, run })
+    Ok(StartedPipeline { name, pipeline, run, watched })
 }
 
 /// Waits until all programs have ended. Each is closed when it ends: one that has failed is not to hold its connections while
 /// others go on.
 fn wait(started: Vec<StartedPipeline>, context: &RunContext, several: bool) -> Vec<Failure> {
-    let wait = |StartedPipeline { name, pipeline, run }: StartedPipeline| {
+    let wait = |StartedPipeline { name, pipeline, run, watched }: StartedPipeline| {
         let ended = signals::ended(&name, run.wait(), &context.stop, &context.reporter);
         pipeline.close(None);
         let of_engine = ended.err();
         let failure = pipeline.failure().map(Failure::from).or(of_engine);
+        watched.iter().for_each(|watched| watched.ended(failure.as_ref().map(|failure| &*failure.message)));
         if let (Some(failure), true) = (&failure, several) {
             // The run ends with the last of them, which may be never.
             context.reporter.report(&format!("rarog run: {name} has ended: {}", failure.message));

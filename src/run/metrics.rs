@@ -1,5 +1,6 @@
 //! `--metrics`: what a live run does, for Prometheus and for health checks, under the names that `rarog server` has.
 
+use super::listener::{RunListener, RunServer};
 use crate::failure::Failure;
 use crate::pipeline_metrics;
 use axum::extract::State;
@@ -8,65 +9,30 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use rarog_control::api::error::ApiError;
-use rarog_control::api::server::serve;
-use rarog_control::seams::real::TcpNet;
-use rarog_control::seams::{Listener, Net};
-use rarog_control::wire::{ConnectorHealth, WorkerMetrics as Counted};
+use rarog_control::wire::WorkerMetrics as Counted;
 use rarog_control::worker::metrics::{lost_at_kill, of_pipelines};
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::reporter::Reporter;
 use serde_json::{Value, json};
 use std::sync::Arc;
-use std::thread;
-use std::time::{Duration, Instant};
-use tokio::runtime::{Builder, Runtime};
-use tokio::sync::watch;
-
-/// A port that is taken, before there is anything to tell.
-pub struct MetricsListener {
-    runtime: Runtime,
-    listener: Box<dyn Listener>,
-}
-
-/// Goes on until it is dropped.
-pub struct MetricsServer {
-    _running: watch::Sender<bool>,
-}
+use std::time::Instant;
 
 struct ShownPipelines {
     pipelines: Vec<Arc<LivePipeline>>,
     began: Instant,
 }
 
-impl MetricsListener {
-    /// Listens on a port of this machine, or on `HOST:PORT`.
-    pub fn listen(address: &str) -> Result<MetricsListener, Failure> {
-        let whole = if address.contains(':') { address.to_owned() } else { format!("127.0.0.1:{address}") };
-        let runtime = Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| Failure::failed(format!("cannot start: {error}")))?;
-        let listener = runtime.block_on(TcpNet.listen(&whole)).map_err(|error| {
-            Failure::usage(format!("cannot listen on {whole}: {error}; give --metrics another port, or HOST:PORT"))
-        })?;
-        Ok(MetricsListener { runtime, listener })
-    }
-
-    /// Tells of these pipelines from now on.
-    pub fn offer(self, pipelines: Vec<Arc<LivePipeline>>, reporter: &Reporter) -> Result<MetricsServer, Failure> {
-        let MetricsListener { runtime, listener } = self;
-        let address = listener.address().map_err(|error| Failure::failed(error.to_string()))?;
-        reporter.report(&format!("metrics at http://{address}/metrics"));
-        let (running, ended) = watch::channel(false);
-        let router = Router::new()
-            .route("/metrics", get(metrics))
-            .route("/health", get(health))
-            .route("/ready", get(ready))
-            .fallback(no_such_path)
-            .with_state(Arc::new(ShownPipelines { pipelines, began: Instant::now() }));
-        let serving = move || runtime.block_on(serve(listener, router, ended, Duration::ZERO));
-        let started = thread::Builder::new().name("metrics".into()).spawn(serving);
-        started.map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))?;
-        Ok(MetricsServer { _running: running })
-    }
+/// Tells of these pipelines from now on.
+pub fn offer(
+    listener: RunListener,
+    pipelines: Vec<Arc<LivePipeline>>,
+    reporter: &Reporter,
+) -> Result<RunServer, Failure> {
+    reporter.report(&format!("metrics at http://{}/metrics", listener.address));
+    let router =
+        Router::new().route("/metrics", get(metrics)).route("/health", get(health)).route("/ready", get(ready));
+    listener
+        .serve(router.fallback(no_such_path).with_state(Arc::new(ShownPipelines { pipelines, began: Instant::now() })))
 }
 
 type MetricsState = State<Arc<ShownPipelines>>;
@@ -100,14 +66,10 @@ fn pipelines(shown: &ShownPipelines) -> (Vec<Value>, bool) {
             None => "running",
         };
         all_run &= status == "running";
-        json!({"name": pipeline.name(), "status": status, "reason": away.map(why)})
+        json!({"name": pipeline.name(), "status": status, "reason": away.map(pipeline_metrics::why_away)})
     };
     let pipelines = shown.pipelines.iter().map(pipeline).collect();
     (pipelines, all_run)
-}
-
-fn why(away: &ConnectorHealth) -> String {
-    format!("{}: {}", away.connector_name, away.last_error.as_deref().unwrap_or("not connected so far"))
 }
 
 /// The process answers: whatever its brokers do, it need not be started again.

@@ -1,11 +1,13 @@
 //! `rarog run`: programs on a file, on standard input, or live on their connectors.
 
+mod listener;
 pub mod live;
 mod metrics;
 mod on_file;
 pub mod progress_bar;
 mod session_guard;
 pub mod signals;
+pub mod ui;
 
 use crate::args::RunArgs;
 use crate::failure::{Failure, exit_code};
@@ -25,6 +27,8 @@ pub struct NamedPlan {
     pub name: String,
     /// What it does.
     pub plan: Arc<Plan>,
+    /// Its text, without what it imports.
+    pub source: Arc<str>,
 }
 
 /// Runs programs.
@@ -130,14 +134,18 @@ fn known_event(plan: &Plan, event: &str) -> Result<Arc<str>, ExitCode> {
 /// Compiles every program before any of them runs.
 fn compile(args: &RunArgs, programs: &[PathBuf], names: Vec<String>) -> Result<Vec<NamedPlan>, ExitCode> {
     let compile = |path: &Path| {
-        let mut plan = program::compile(path, &args.connectors, args.input.is_none())?;
+        let (mut plan, source) = program::compile(path, &args.connectors, args.input.is_none())?;
         if let Some(event) = &args.event {
             plan.untyped_event = Some(known_event(&plan, event)?);
         }
         // The programs of a run are one group.
         plan.group = Some("".into());
-        Ok(Arc::new(plan))
+        Ok((Arc::new(plan), source))
     };
-    let plans: Vec<Result<Arc<Plan>, ExitCode>> = programs.iter().map(|path| compile(path)).collect();
-    names.into_iter().zip(plans).map(|(name, plan)| Ok(NamedPlan { name, plan: plan? })).collect()
+    let plans: Vec<Result<_, ExitCode>> = programs.iter().map(|path| compile(path)).collect();
+    names
+        .into_iter()
+        .zip(plans)
+        .map(|(name, compiled)| compiled.map(|(plan, source)| NamedPlan { name, plan, source }))
+        .collect()
 }

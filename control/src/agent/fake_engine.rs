@@ -188,6 +188,7 @@ impl Engine for FakeEngine {
             connectors: Vec::new(),
             checkpoint_bytes: 0,
             restored: None,
+            load: Default::default(),
         };
         WorkerMetrics {
             events_processed: 0,

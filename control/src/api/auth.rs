@@ -211,7 +211,7 @@ fn shown_key(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// Do only programs of this machine reach an address, `host:port`?
-fn is_loopback(address: &str) -> bool {
+pub fn is_loopback(address: &str) -> bool {
     address.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback())
 }
 

@@ -130,6 +130,12 @@ mod tests {
     }
 
     #[test]
+    fn no_two_shapes_have_one_name() {
+        let names = include_str!("shapes.json").lines().filter(|line| line.starts_with("  \""));
+        assert_eq!(names.count(), SHAPES.len());
+    }
+
+    #[test]
     fn shapes_are_written_like_what_they_describe() {
         let shape =
             json!({"replicas?": "uint 1..64, how many", "home": "uint?", "names": ["string"], "of": {"*": "Page"}});

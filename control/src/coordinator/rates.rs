@@ -73,6 +73,7 @@ mod tests {
                 connectors: Vec::new(),
                 checkpoint_bytes: 0,
                 restored: None,
+                load: Default::default(),
             }]
         };
         let start = Instant::now();

@@ -16,8 +16,10 @@ use crate::api::server;
 use crate::compile::{ConnectorRules, ProgramCompiler};
 use crate::http_client::HttpClient;
 use crate::model::ids::CoordinatorId;
+use crate::overview::Overview;
 use crate::raft::{self, Consensus, Flush, RaftConfig, Timings};
 use crate::seams::Seams;
+use axum::Router;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
@@ -60,6 +62,11 @@ pub struct CoordinatorConfig {
 }
 
 impl CoordinatorConfig {
+    /// Whose pages may call.
+    pub fn origins(&self) -> PageOrigins {
+        PageOrigins { allowed: self.cors_origins.clone(), advertised: self.peers.get(&self.node).cloned() }
+    }
+
     /// A cluster of one with the usual times, open to everybody.
     pub fn alone(listen: &str) -> CoordinatorConfig {
         CoordinatorConfig {
@@ -122,6 +129,15 @@ pub struct Coordinator {
 impl Coordinator {
     /// Starts one with what is on its disk. It serves when this returns; whether it is ready says `/ready`.
     pub async fn start(config: CoordinatorConfig, seams: Seams) -> Result<Coordinator, StartError> {
+        Coordinator::start_with(config, seams, |rest| rest).await
+    }
+
+    /// The same; it serves what `around` makes of its REST interface.
+    pub async fn start_with(
+        config: CoordinatorConfig,
+        seams: Seams,
+        around: impl FnOnce(Router) -> Router,
+    ) -> Result<Coordinator, StartError> {
         check(&config)?;
         let failed = |source| StartError::Listen { address: config.listen.clone(), source };
         let listener = seams.net.listen(&config.listen).await.map_err(failed)?;
@@ -129,6 +145,7 @@ impl Coordinator {
         let consensus = Consensus::start(raft_config(&config, &seams, &address), seams.clone()).await?;
         let coordinator_key = config.keys.admin().cloned();
         let deadlines = Deadlines { ping: config.ping_deadline, heartbeat: config.heartbeat_timeout };
+        let origins = config.origins();
         let (compiler, http) =
             (Arc::new(ProgramCompiler::new(config.connector_rules)), HttpClient::new(seams.net.clone()));
         let gateway = gateway(&config, &seams, &consensus, compiler.clone(), deadlines);
@@ -158,7 +175,7 @@ impl Coordinator {
             compiler,
             keys: config.keys,
             rate: RateLimit::new(config.rate_limit),
-            origins: PageOrigins { allowed: config.cors_origins, advertised: config.peers.get(&config.node).cloned() },
+            origins,
             heartbeat_interval_s: config.heartbeat_interval.as_secs().max(1),
             http,
             clock: seams.clock,
@@ -168,10 +185,13 @@ impl Coordinator {
             turn: AtomicU64::new(0),
         });
         let (stop, stopped) = watch::channel(false);
-        let serving = tokio::spawn(server::serve(listener, router(rest, others), stopped, SHUTDOWN_GRACE));
+        let overview = Overview::new(rest.clone(), rest.clock.clone());
+        let served = around(router(rest, others.and(overview.routes())));
+        let serving = tokio::spawn(server::serve(listener, served, stopped, SHUTDOWN_GRACE));
         let mut states = consensus.watch();
         let loops = vec![
             tokio::spawn(async move { reporter.post_all().await }),
+            tokio::spawn(overview.keep_observing()),
             tokio::spawn(async move { leader_loop.run().await }),
             tokio::spawn(async move {
                 while states.changed().await.is_ok() {

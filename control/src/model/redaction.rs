@@ -62,17 +62,34 @@ pub fn program(source: &str) -> String {
     let secret = secret_tokens(&tokens, &lines, text);
     let (mut shown, mut from) = (String::with_capacity(source.len()), 0);
     for (index, token) in tokens.iter().enumerate() {
+        let written = text(token);
+        shown += &comments(source.get(from..token.start as usize).unwrap_or_default());
+        from = from.max(token.end as usize);
         if !matches!(token.kind, TokenKind::Str | TokenKind::Error) {
+            shown += written;
             continue;
         }
-        let written = text(token);
         let quote = written.chars().next().filter(|c| ['"', '\''].contains(c)).map(String::from).unwrap_or_default();
         let is_secret = secret.contains(&index) && !is_variable(written.trim_matches(['"', '\'']));
-        shown += &source[from..token.start as usize];
         shown += &if is_secret { format!("{quote}{HIDDEN}{quote}") } else { without_url_secrets(written) };
-        from = token.end as usize;
     }
-    shown + &source[from..]
+    shown + &comments(&source[from..])
+}
+
+/// What stands between two tokens. People put lines that they do not need any more into comments: there a line ends where a text is
+/// given to a secret parameter.
+fn comments(between: &str) -> String {
+    let line = |line: &str| {
+        let given = SECRET_PARAMS.iter().flat_map(|name| line.match_indices(name)).filter_map(|(at, name)| {
+            let value = line[at + name.len()..].trim_start().strip_prefix([':', '='])?.trim_start();
+            value.starts_with(['"', '\'', '{']).then_some(line.len() - value.len())
+        });
+        match given.min() {
+            Some(at) => without_url_secrets(&line[..at]) + HIDDEN + &line[line.trim_end().len()..],
+            None => without_url_secrets(line),
+        }
+    };
+    if between.trim().is_empty() { between.into() } else { between.split_inclusive('\n').map(line).collect() }
 }
 
 /// The tokens of all expressions that are given to secret parameters, and of the constants and functions that these name.
@@ -180,6 +197,9 @@ mod tests {
         assert_eq!(program(functions), functions.replace("\"S\"", "\"***\""));
         let webhook = "stream S = E\n    .alert(webhook: \"https://hooks.example/T0/S\", message: \"hot\")\n";
         assert_eq!(program(webhook), webhook.replace("T0/S", "***"));
+        let old = "# connector c = mqtt(url: \"mqtt://u:S@h\", password: \"S\")\r\nstream S = E // token = 'S'\n# The password: ask.";
+        let shown = "# connector c = mqtt(url: \"mqtt://***@h\", password: ***\r\nstream S = E // token = ***\n# The password: ask.";
+        assert_eq!(program(old), shown, "comments have secrets, too");
         let fields = "event Login:\n    password: str\n    token: str\nstream S = Login\n    .where(token == \"a\")\n";
         assert_eq!(program(fields), fields, "fields of events are no secrets");
     }

@@ -2,6 +2,7 @@
 //!
 //! All counts grow from the start of a placement: whoever wants rates reads twice and divides by what `at_ns` has grown.
 
+use super::inspection::LocalState;
 use super::{CallDurations, FoundRows, OutputWatch, RowRequest, WorkerApi, logs};
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
@@ -110,11 +111,15 @@ pub trait FlowObserver: Send + Sync {
 pub struct RecordFilter {
     /// Those of a stream, or of an event type; `None`: all that come in.
     pub stream: Option<String>,
+    /// Those that an operator gives, by its id in the graph, in place of those of a stream.
+    pub operator: Option<u32>,
     /// Only those for which this expression is true.
     #[serde(rename = "where")]
     pub condition: Option<String>,
     /// One of so many.
     pub sample: Option<u64>,
+    /// So many a second at the most, if that is fewer than anybody gets; the others are counted as missed.
+    pub per_second: Option<u32>,
     /// All that come in, as they came: lines that bring them in again. Nothing else counts then.
     #[serde(default)]
     pub raw: bool,
@@ -139,11 +144,11 @@ impl PipelineFlow {
 
 /// Records as they pass, as server-sent events.
 pub(super) async fn tap(
-    State(worker): State<Arc<WorkerApi>>,
+    State(local): LocalState,
     PathParams(id): PathParams<String>,
     QueryParams(glance): QueryParams<RecordFilter>,
 ) -> Result<impl IntoResponse, ApiError> {
-    let watch = worker.insight.look(&worker.find(&id)?.key(), &glance).ok_or_else(|| ApiError::no_pipeline(&id))?;
+    let watch = local.insight().look(&local.key(&id)?, &glance).ok_or_else(|| ApiError::no_pipeline(&id))?;
     watch.map(logs::stream).map_err(ApiError::bad_request)
 }
 

@@ -2,7 +2,7 @@
 //! between them.
 
 use super::flow::{OperatorFlow, PipelineFlow};
-use crate::model::redaction::without_url_secrets;
+use crate::model::redaction;
 use rarog_lang::describe;
 use rarog_lang::plan::{Node, NodeId, Op, OperatorKind, Plan};
 use serde_json::{Value, json};
@@ -49,6 +49,7 @@ pub fn graph(plan: &Plan, flow: Option<&PipelineFlow>) -> Value {
         "sinks": of_kind(|place| matches!(place, GraphPlace::Sink(_))),
         "operators": (0..).zip(&plan.nodes).map(|(id, node)| operator(plan, id, node, flow)).collect::<Vec<_>>(),
         "event_times": flow.map(|flow| &flow.event_times),
+        "events_in": flow.map(|flow| flow.events_in),
         "at_ns": flow.map(|flow| flow.at_ns),
     })
 }
@@ -126,9 +127,9 @@ fn metrics(plan: &Plan, place: GraphPlace, nodes: &[NodeId], flow: Option<&Pipel
     })
 }
 
-/// What an operator does, in one line, without what is secret in URLs of webhooks.
+/// What an operator does, in one line, without secrets.
 fn operation(plan: &Plan, node: &Node) -> String {
-    without_url_secrets(&describe::operator(plan, node))
+    redaction::program(&redaction::without_url_secrets(&describe::operator(plan, node)))
 }
 
 fn operator(plan: &Plan, id: NodeId, node: &Node, flow: Option<&PipelineFlow>) -> Value {
@@ -137,7 +138,8 @@ fn operator(plan: &Plan, id: NodeId, node: &Node, flow: Option<&PipelineFlow>) -
         _ => plan.streams.get(node.stream as usize).map(|stream| &*stream.name),
     };
     json!({
-        "id": id, "stream": stream, "operation": operation(plan, node), "inputs": node.inputs,
+        "id": id, "stream": stream, "kind": node.op.properties().kind.name(), "operation": operation(plan, node),
+        "waits_for_watermark": node.op.waits_for_watermark(), "inputs": node.inputs,
         "metrics": flow.and_then(|flow| flow.operators.get(id as usize)),
     })
 }

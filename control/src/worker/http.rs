@@ -2,7 +2,7 @@
 
 use super::operators::{self, RunningPipeline};
 use super::standalone::{DeployError, StandalonePipeline, key};
-use super::{PlacedPipeline, WorkerApi, graph, metrics};
+use super::{FlowObserver, Letters, LocalPipelines, OutputLogs, PlacedPipeline, WorkerApi, metrics, observation};
 use crate::agent::engine::{InjectedRecord, Refused};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
@@ -10,7 +10,6 @@ use crate::api::limits::{BATCH_BODY_BYTES, PROGRAM_BYTES, check_name};
 use crate::api::page::Page;
 use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
 use crate::model::redaction;
-use crate::model::state::Phase;
 use crate::wire::PipelineMetrics;
 use axum::Json;
 use axum::extract::State;
@@ -63,13 +62,38 @@ impl WorkerApi {
         }
     }
 
-    fn measured(&self) -> BTreeMap<PipelineKey, PipelineMetrics> {
+    pub(super) fn measured(&self) -> BTreeMap<PipelineKey, PipelineMetrics> {
         let metrics = self.engine.metrics();
         metrics.pipelines.into_iter().map(|of| (of.pipeline.clone(), of)).collect()
     }
 
     fn uptime_s(&self, since_ms: u64) -> u64 {
         self.clock.now_ms().saturating_sub(since_ms) / 1000
+    }
+}
+
+impl LocalPipelines for WorkerApi {
+    fn key(&self, id: &str) -> Result<PipelineKey, ApiError> {
+        Ok(self.find(id)?.key())
+    }
+
+    fn plan(&self, id: &str) -> Result<Arc<Plan>, ApiError> {
+        match self.find(id)? {
+            FoundPipeline::Own(_, deployed) => self.standalone.plan(&deployed).map_err(|error| refused(id, error)),
+            FoundPipeline::OfCluster(placed) => Ok(placed.plan),
+        }
+    }
+
+    fn outputs(&self) -> &dyn OutputLogs {
+        &*self.outputs
+    }
+
+    fn insight(&self) -> &dyn FlowObserver {
+        &*self.insight
+    }
+
+    fn letters(&self) -> &dyn Letters {
+        &*self.letters
     }
 }
 
@@ -100,26 +124,13 @@ impl FoundPipeline {
             false => redaction::program(source),
         };
         let (status, reason) = match self {
-            FoundPipeline::Own(..) => match worker.engine.phase(&self.key()) {
-                Some(phase) => of_phase(&phase),
-                None => ("failed", Some("it has ended; the log says why".into())),
-            },
-            FoundPipeline::OfCluster(placed) => of_phase(&placed.phase),
+            FoundPipeline::Own(..) => observation::status(worker.engine.phase(&self.key()).as_ref()),
+            FoundPipeline::OfCluster(placed) => observation::status(Some(&placed.phase)),
         };
         json!({
             "id": id, "name": name, "status": status, "reason": reason, "source": source,
             "uptime_secs": worker.uptime_s(since_ms), "scope_level": scope, "read_only": scope == "cluster",
         })
-    }
-}
-
-fn of_phase(phase: &Phase) -> (&'static str, Option<String>) {
-    match phase {
-        Phase::Deploying | Phase::Standby => ("deploying", None),
-        Phase::Running => ("running", None),
-        Phase::Degraded { reason } => ("degraded", Some(reason.clone())),
-        Phase::Released | Phase::Stranded { .. } => ("moving", None),
-        Phase::Failed { reason } => ("failed", Some(reason.clone())),
     }
 }
 
@@ -280,21 +291,6 @@ pub(super) async fn pipeline_metrics(
         "output_events_emitted": of.map_or(0, |of| of.events_out),
         "connector_health": connectors,
     })))
-}
-
-pub(super) async fn topology(
-    State(worker): WorkerState,
-    PathParams(id): PathParams<String>,
-) -> Result<Json<Value>, ApiError> {
-    let found = worker.find(&id)?;
-    if let Some(flow) = worker.insight.flow(&found.key()) {
-        return Ok(Json(graph::graph(&flow.plan, Some(&flow))));
-    }
-    let plan: Arc<Plan> = match &found {
-        FoundPipeline::Own(_, deployed) => worker.standalone.plan(deployed).map_err(|error| refused(&id, error))?,
-        FoundPipeline::OfCluster(placed) => placed.plan.clone(),
-    };
-    Ok(Json(graph::graph(&plan, None)))
 }
 
 pub(super) async fn usage(State(worker): WorkerState) -> Json<Value> {

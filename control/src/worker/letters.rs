@@ -3,7 +3,8 @@
 //! They are asked for by the id of their pipeline, and stay when that moves on. What is sent again is cleared when everything that
 //! it causes at once is put out, so a worker that dies meanwhile repeats it.
 
-use super::WorkerApi;
+use super::LocalPipelines;
+use super::inspection::LocalState;
 use crate::agent::engine::Refused;
 use crate::api::error::ApiError;
 use crate::api::extract::{OptionalJsonBody, PathParams, QueryParams};
@@ -213,15 +214,13 @@ pub trait Letters: Send + Sync {
     fn send_again(&self, pipeline: &PipelineKey, letters: Vec<Letter>) -> Pending<'static, Result<u64, Refused>>;
 }
 
-type LettersState = State<Arc<WorkerApi>>;
-
 /// Does something that waits for the disk.
 async fn on_disk<T: Send + 'static>(
-    worker: &Arc<WorkerApi>,
+    local: &Arc<dyn LocalPipelines>,
     act: impl FnOnce(&dyn Letters) -> io::Result<T> + Send + 'static,
 ) -> Result<T, ApiError> {
-    let letters = worker.letters.clone();
-    let done = tokio::task::spawn_blocking(move || act(&*letters)).await;
+    let local = local.clone();
+    let done = tokio::task::spawn_blocking(move || act(local.letters())).await;
     done.unwrap_or_else(|_| Err(io::Error::other("it has met an error of rarog itself"))).map_err(|error| {
         let message = format!("cannot read or change the dead letters on this worker: {error}");
         ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "storage_error", message)
@@ -234,26 +233,26 @@ fn id_of(text: &str) -> Result<Uuid, ApiError> {
 }
 
 pub(super) async fn list(
-    State(worker): LettersState,
+    State(local): LocalState,
     PathParams(id): PathParams<String>,
     QueryParams(selection): QueryParams<Selection>,
 ) -> Result<Json<LetterPage>, ApiError> {
     selection.check()?;
     let (id, limit) = (id_of(&id)?, selection.limit.unwrap_or(PAGE_DEFAULT));
     let selection = Selection { limit: Some(limit), ..selection };
-    let mut found = on_disk(&worker, move |letters| letters.find(id, &selection)).await?;
+    let mut found = on_disk(&local, move |letters| letters.find(id, &selection)).await?;
     found.entries = found.entries.into_iter().map(Letter::shown).collect();
     Ok(Json(found))
 }
 
 pub(super) async fn clear(
-    State(worker): LettersState,
+    State(local): LocalState,
     PathParams(id): PathParams<String>,
     QueryParams(selection): QueryParams<Selection>,
 ) -> Result<Json<Value>, ApiError> {
     selection.check()?;
     let id = id_of(&id)?;
-    let cleared = on_disk(&worker, move |letters| letters.clear(id, &selection)).await?;
+    let cleared = on_disk(&local, move |letters| letters.clear(id, &selection)).await?;
     Ok(Json(json!({"cleared": cleared})))
 }
 
@@ -267,29 +266,29 @@ pub(super) struct ResendRequest {
 }
 
 pub(super) async fn replay(
-    State(worker): LettersState,
+    State(local): LocalState,
     PathParams(id): PathParams<String>,
     OptionalJsonBody(again): OptionalJsonBody<ResendRequest, BATCH_BODY_BYTES>,
 ) -> Result<Json<Replayed>, ApiError> {
-    let (key, ResendRequest { entries, selection }) = (worker.find(&id)?.key(), again.unwrap_or_default());
+    let (key, ResendRequest { entries, selection }) = (local.key(&id)?, again.unwrap_or_default());
     if let Some(entries) = entries {
         let (replayed, last_id) = (entries.len() as u64, entries.last().map_or(0, |letter| letter.id));
-        let dead_again = send(&worker, &key, entries).await?;
+        let dead_again = send(&*local, &key, entries).await?;
         return Ok(Json(Replayed { replayed, dead_again, last_id, has_more: false }));
     }
     let (id, selection) = (id_of(&id)?, selection.to_send());
     let wanted = selection.clone();
-    let LetterPage { entries, has_more, .. } = on_disk(&worker, move |letters| letters.find(id, &wanted)).await?;
+    let LetterPage { entries, has_more, .. } = on_disk(&local, move |letters| letters.find(id, &wanted)).await?;
     let Some(last_id) = entries.last().map(|letter| letter.id) else { return Ok(Json(Replayed::default())) };
     let replayed = entries.len() as u64;
-    let dead_again = send(&worker, &key, entries).await?;
+    let dead_again = send(&*local, &key, entries).await?;
     let sent = Selection { until: Some(last_id), limit: None, ..selection };
-    on_disk(&worker, move |letters| letters.clear(id, &sent)).await?;
+    on_disk(&local, move |letters| letters.clear(id, &sent)).await?;
     Ok(Json(Replayed { replayed, dead_again, last_id, has_more }))
 }
 
-async fn send(worker: &WorkerApi, key: &PipelineKey, letters: Vec<Letter>) -> Result<u64, ApiError> {
-    worker.letters.send_again(key, letters).await.map_err(|refused| match refused {
+async fn send(local: &dyn LocalPipelines, key: &PipelineKey, letters: Vec<Letter>) -> Result<u64, ApiError> {
+    local.letters().send_again(key, letters).await.map_err(|refused| match refused {
         Refused::Unknown(key) => ApiError::no_pipeline(&key.name),
         other => ApiError::new(StatusCode::CONFLICT, "not_accepted", other.to_string()),
     })

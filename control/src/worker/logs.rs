@@ -2,15 +2,17 @@
 //!
 //! Nobody is waited for: a reader that does not keep up is told how much it has missed.
 
-use super::WorkerApi;
+use super::inspection::LocalState;
 use crate::api::error::ApiError;
 use crate::api::extract::PathParams;
 use crate::model::ids::PipelineKey;
 use crate::seams::Pending;
+use axum::Json;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use futures_util::stream::unfold;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -34,14 +36,41 @@ pub trait OutputWatch: Send {
 pub trait OutputLogs: Send + Sync {
     /// Begins to watch one; `None`: it is not here.
     fn watch(&self, pipeline: &PipelineKey) -> Option<Box<dyn OutputWatch>>;
+
+    /// What one has put out last; nothing if it does not run.
+    fn latest(&self, _pipeline: &PipelineKey) -> LatestResults {
+        LatestResults::default()
+    }
+}
+
+/// What a pipeline has put out last, since it began to run where it does.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LatestResults {
+    /// Of all streams that give results.
+    pub streams: Vec<StreamResults>,
+}
+
+/// The same of one stream.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamResults {
+    /// Its name.
+    pub stream: String,
+    /// Lines of JSON Lines, the newest last; of very long ones the beginning.
+    pub results: Vec<String>,
+}
+
+pub(super) async fn latest(
+    State(local): LocalState,
+    PathParams(id): PathParams<String>,
+) -> Result<Json<LatestResults>, ApiError> {
+    Ok(Json(local.outputs().latest(&local.key(&id)?)))
 }
 
 pub(super) async fn logs(
-    State(worker): State<Arc<WorkerApi>>,
+    State(local): LocalState,
     PathParams(id): PathParams<String>,
 ) -> Result<impl IntoResponse, ApiError> {
-    let key = worker.find(&id)?.key();
-    worker.outputs.watch(&key).map(stream).ok_or_else(|| ApiError::no_pipeline(&id))
+    local.outputs().watch(&local.key(&id)?).map(stream).ok_or_else(|| ApiError::no_pipeline(&id))
 }
 
 /// An answer that goes on for as long as there is something to see.

@@ -99,6 +99,7 @@ mod tests {
             connectors: vec![connector],
             checkpoint_bytes: 0,
             restored: None,
+            load: Default::default(),
         }
     }
 

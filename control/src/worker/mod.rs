@@ -9,9 +9,11 @@ mod exposition;
 mod flow;
 mod graph;
 mod http;
+mod inspection;
 pub mod letters;
 mod logs;
 pub mod metrics;
+mod observation;
 mod operators;
 mod queues;
 mod routes;
@@ -23,8 +25,9 @@ pub(crate) mod tables;
 
 pub use exposition::CallDurations;
 pub use flow::{CheckpointPauses, FlowObserver, OperatorFlow, PipelineFlow, RecordFilter, StreamClock};
+pub use inspection::LocalPipelines;
 pub use letters::{Letter, Letters};
-pub use logs::{LogItem, OutputLogs, OutputWatch};
+pub use logs::{LatestResults, LogItem, OutputLogs, OutputWatch, StreamResults};
 pub use queues::Queues;
 pub use states::{PipelineStates, RestoredOperators, StateDocument};
 pub use tables::{FoundRows, RowRequest};
@@ -54,6 +57,8 @@ pub struct PlacedPipeline {
     pub id: Uuid,
     /// The placement.
     pub epoch: EpochNumber,
+    /// Among how many replicas records are divided, this one included.
+    pub replicas: u16,
     /// Its group, for people.
     pub group_name: String,
     /// VPL.
@@ -110,7 +115,7 @@ pub struct WorkerApi {
     /// Who may call.
     pub keys: ApiKeys,
     /// How often one address may change something.
-    pub rate: RateLimit,
+    pub rate: Arc<RateLimit>,
     /// Whose pages may call.
     pub origins: PageOrigins,
     /// How many injected events may wait for a pipeline.
@@ -122,9 +127,11 @@ pub struct WorkerApi {
 }
 
 impl WorkerApi {
-    /// Its routes, with those by which other workers reach this one.
+    /// Its routes, with its overview and those by which other workers reach this one.
     pub fn routes(self: Arc<Self>, others: RouteTable) -> axum::Router {
-        routes::guarded(RouteTable::new(routes::routes(), self.clone()).and(others).described(TITLE), self)
+        let own =
+            RouteTable::new(routes::routes(), self.clone()).and(RouteTable::new(inspection::routes(), self.clone()));
+        routes::guarded(own.and(others).described(TITLE), self.keys.clone(), self.origins.clone(), self.rate.clone())
     }
 
     /// `/metrics` alone, for a port of its own.
@@ -133,9 +140,17 @@ impl WorkerApi {
     }
 }
 
+/// The part of the interface that only looks into pipelines, with `others`: for a process that is no worker.
+pub fn inspection_routes(pipelines: Arc<dyn LocalPipelines>, others: RouteTable, keys: ApiKeys) -> axum::Router {
+    let served = RouteTable::new(inspection::routes(), pipelines).and(others).described("rarog run");
+    routes::guarded(served, keys, PageOrigins::default(), Arc::new(RateLimit::new(0)))
+}
+
 /// What workers offer, as an OpenAPI document.
 pub fn openapi() -> Value {
-    api::openapi(TITLE, routes::routes().into_iter().map(|route| route.call))
+    let own = routes::routes().into_iter().map(|route| route.call);
+    let inspection = inspection::routes().into_iter().map(|route| route.call);
+    api::openapi(TITLE, own.chain(inspection).chain(crate::overview::calls()))
 }
 
 #[cfg(test)]

@@ -1,12 +1,14 @@
-//! All that a worker offers, which role each call needs, and what every request passes first.
+//! What a worker offers beside [`super::inspection`], which role each call needs, and what every request passes first.
 
+use super::http::usage;
 use super::http::{deploy, event, events, health, list, pipeline_metrics, prometheus, ready, reload, remove, show};
-use super::http::{topology, usage};
-use super::{WorkerApi, flow, letters, logs, states, tables};
+use super::{WorkerApi, flow, states};
 use crate::api::auth::Access::{self, Open};
+use crate::api::auth::ApiKeys;
 use crate::api::auth::Role::{Operator, Viewer};
-use crate::api::cors;
+use crate::api::cors::{self, PageOrigins};
 use crate::api::error::ApiError;
+use crate::api::limits::RateLimit;
 use crate::api::server::ClientAddress;
 use crate::api::{
     AccessRules, ApiRoute, ResponseBody, RouteTable, below, delete, get, no_such_method, no_such_path, post,
@@ -52,28 +54,6 @@ pub fn routes() -> Vec<ApiRoute<Arc<WorkerApi>>> {
             .says("What a pipeline has done")
             .gives(200, "PipelineMetrics")
             .fails(&[404]),
-        get("/pipelines/{id}/topology", Viewer, topology)
-            .says("The operators of a pipeline, and what they do")
-            .gives(200, "Graph")
-            .fails(&[404]),
-        get("/pipelines/{id}/logs", Viewer, logs::logs)
-            .says("What a pipeline puts out, as it comes")
-            .answers(200, ResponseBody::Events)
-            .fails(&[404]),
-        get("/pipelines/{id}/tap", Viewer, flow::tap)
-            .says("Records as they pass through a pipeline")
-            .asks("Glance")
-            .answers(200, ResponseBody::Events)
-            .fails(&[404]),
-        get("/pipelines/{id}/tables", Viewer, tables::list)
-            .says("The tables and views of a pipeline")
-            .gives(200, "Tables")
-            .fails(&[404, 409]),
-        get("/pipelines/{id}/tables/{name}", Viewer, tables::rows)
-            .says("Rows of a table or view, as they are at one moment")
-            .asks("RowQuery")
-            .gives(200, "Rows")
-            .fails(&[404, 409]),
         get("/flows", Viewer, flow::flows).says("What each pipeline does at the moment").gives(200, "Flows"),
         get("/usage", Viewer, usage).says("What this worker has done, and what it may").gives(200, "Usage"),
         post("/pipelines/{id}/checkpoint", Operator, states::checkpoint)
@@ -85,21 +65,6 @@ pub fn routes() -> Vec<ApiRoute<Arc<WorkerApi>>> {
             .takes("Restore")
             .gives(200, "Restored")
             .fails(&[404, 409, 504]),
-        get("/pipelines/{id}/dlq", Viewer, letters::list)
-            .says("Dead letters: records that could not be used")
-            .asks("Selection")
-            .gives(200, "Letters")
-            .fails(&[404, 500]),
-        delete("/pipelines/{id}/dlq", Operator, letters::clear)
-            .says("Clear dead letters")
-            .asks("Selection")
-            .gives(200, "Cleared")
-            .fails(&[404, 500]),
-        post("/pipelines/{id}/dlq/replay", Operator, letters::replay)
-            .says("Send dead letters again")
-            .may_take("Again")
-            .gives(200, "Replayed")
-            .fails(&[404, 409, 500]),
     ];
     let mut routes = below("/api/v1", own);
     routes.extend([
@@ -120,33 +85,34 @@ pub fn metrics_routes(worker: Arc<WorkerApi>) -> Router {
 }
 
 /// What every request passes first, and what is said where nothing is.
-pub fn guarded(served: RouteTable, worker: Arc<WorkerApi>) -> Router {
-    let gate = RouteAccess { worker, rules: served.rules() };
+pub fn guarded(served: RouteTable, keys: ApiKeys, origins: PageOrigins, rate: Arc<RateLimit>) -> Router {
+    let gate = RouteAccess { keys, origins, rate, rules: served.rules() };
     let router = served.into_router().fallback(no_such_path).method_not_allowed_fallback(no_such_method);
     router.layer(from_fn_with_state(Arc::new(gate), pass))
 }
 
 /// What the gate goes by.
 struct RouteAccess {
-    worker: Arc<WorkerApi>,
+    keys: ApiKeys,
+    origins: PageOrigins,
+    rate: Arc<RateLimit>,
     rules: AccessRules,
 }
 
 async fn pass(State(gate): State<Arc<RouteAccess>>, request: Request, next: Next) -> Response {
-    let worker = &gate.worker;
-    cors::around(&worker.origins, request, async |request| {
+    cors::around(&gate.origins, request, async |request| {
         let access = gate.rules.access(&request);
         let changes = ![Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method());
         // Other workers are not limited: their load does not depend on strangers.
         if changes && access != Access::Servers {
             let peer = request.extensions().get::<ClientAddress>().map_or("", |peer| peer.ip());
-            if let Err(wait) = worker.rate.take(peer, Instant::now()) {
+            if let Err(wait) = gate.rate.take(peer, Instant::now()) {
                 return ApiError::rate_limited(wait).into_response();
             }
         }
         let headers = request.headers();
-        let is_admitted = worker.origins.check_name(access, &worker.keys, headers);
-        match is_admitted.and_then(|()| worker.keys.admit(access, headers)) {
+        let is_admitted = gate.origins.check_name(access, &gate.keys, headers);
+        match is_admitted.and_then(|()| gate.keys.admit(access, headers)) {
             Ok(()) => next.run(request).await,
             Err(error) => error.into_response(),
         }

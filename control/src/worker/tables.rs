@@ -1,6 +1,7 @@
 //! The tables and views of a pipeline, and their rows.
 
-use super::WorkerApi;
+use super::LocalPipelines;
+use super::inspection::LocalState;
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
 use axum::Json;
@@ -93,24 +94,24 @@ fn not_running() -> ApiError {
     ApiError::new(StatusCode::CONFLICT, "not_running", "the pipeline does not run at the moment")
 }
 
-fn tables(worker: &WorkerApi, id: &str) -> Result<Vec<TableView>, ApiError> {
-    let flow = worker.insight.counts(&worker.find(id)?.key()).ok_or_else(not_running)?;
+fn tables(local: &dyn LocalPipelines, id: &str) -> Result<Vec<TableView>, ApiError> {
+    let flow = local.insight().counts(&local.key(id)?).ok_or_else(not_running)?;
     Ok(TableView::all(&flow.plan, None))
 }
 
 pub(super) async fn list(
-    State(worker): State<Arc<WorkerApi>>,
+    State(local): LocalState,
     PathParams(id): PathParams<String>,
 ) -> Result<Json<Value>, ApiError> {
-    Ok(Json(json!({"tables": tables(&worker, &id)?})))
+    Ok(Json(json!({"tables": tables(&*local, &id)?})))
 }
 
 pub(super) async fn rows(
-    State(worker): State<Arc<WorkerApi>>,
+    State(local): LocalState,
     PathParams((id, name)): PathParams<(String, String)>,
     QueryParams(query): QueryParams<RowQuery>,
 ) -> Result<Json<Value>, ApiError> {
-    let (pipeline, known) = (worker.find(&id)?.key(), tables(&worker, &id)?);
+    let (pipeline, known) = (local.key(&id)?, tables(&*local, &id)?);
     let table = known.iter().find(|known| *known.table == name).ok_or_else(|| no_table(&name, &known))?;
     let limit = query.limit.unwrap_or(DEFAULT_ROWS);
     if !(1..=MOST_ROWS).contains(&limit) {
@@ -120,7 +121,7 @@ pub(super) async fn rows(
     let (request, mut answer) =
         (RowRequest { table: table.table.clone(), key, offset: query.offset.unwrap_or(0), limit }, json!(table));
     let look = move || {
-        let found = worker.insight.rows(&pipeline, &request).ok_or_else(not_running)?;
+        let found = local.insight().rows(&pipeline, &request).ok_or_else(not_running)?;
         let found = found.map_err(|why| ApiError::bad_request(format!("table {name}: {why}")))?;
         (answer["total"], answer["loading"]) = (found.total.into(), found.is_loading.into());
         answer["rows"] = found.rows.iter().map(as_json).collect();

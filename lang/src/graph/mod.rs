@@ -1,6 +1,7 @@
 //! A plan drawn: as text for a terminal, as boxes and arrows, as JSON.
 
 mod drawing;
+pub mod layout;
 mod picture;
 
 pub use drawing::Drawing;

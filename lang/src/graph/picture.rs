@@ -1,7 +1,7 @@
-//! Boxes and arrows as SVG, legible on light and dark pages: each box stands right of all that it reads, as near to their height
-//! as there is room.
+//! Boxes and arrows as SVG, legible on light and dark pages.
 
 use super::Drawing;
+use super::layout::{self, EDGE, Rectangle, folded};
 use std::fmt::Write;
 
 /// A character of the font, and a line of it.
@@ -9,10 +9,6 @@ const LETTER: f64 = 8.4;
 const LINE: f64 = 18.0;
 /// From the top of a line to the feet of its letters.
 const FOOT: f64 = 13.5;
-/// Between a box and its text, and around everything.
-const EDGE: f64 = 10.0;
-/// Between two boxes, one below the other.
-const BELOW: f64 = 16.0;
 /// Between two columns, beside what stands at the arrows.
 const BESIDE: f64 = 48.0;
 /// Characters of a line in a box.
@@ -24,22 +20,8 @@ rect{fill:#f6f8fa;stroke:#59636e}path{fill:none;stroke:#59636e}marker path{fill:
 @media(prefers-color-scheme:dark){text{fill:#f0f6fc}rect{fill:#151b23;stroke:#9198a1}path{stroke:#9198a1}\
 marker path,.n{fill:#9198a1}}";
 
-#[derive(Clone, Copy, Debug, Default)]
-struct Rectangle {
-    x: f64,
-    y: f64,
-    width: f64,
-    height: f64,
-}
-
-impl Rectangle {
-    fn middle(&self) -> f64 {
-        self.y + self.height / 2.0
-    }
-}
-
 pub(super) fn svg(drawing: &Drawing) -> String {
-    let fold = |lines: &Vec<String>| lines.iter().flat_map(|line| folded(line)).collect();
+    let fold = |lines: &Vec<String>| lines.iter().flat_map(|line| folded(line, WIDTH)).collect();
     let texts: Vec<Vec<String>> = drawing.boxes.iter().map(fold).collect();
     let places = places(&texts, drawing);
     let end = |of: fn(&Rectangle) -> f64| places.iter().map(of).fold(0.0, f64::max) + EDGE;
@@ -83,72 +65,13 @@ fn arrow(svg: &mut String, from: &Rectangle, to: &Rectangle, note: &str) {
 
 /// Where the boxes stand.
 fn places(texts: &[Vec<String>], drawing: &Drawing) -> Vec<Rectangle> {
-    let columns = columns(texts.len(), &drawing.arrows);
     let letters = |text: &str| text.chars().count() as f64 * LETTER;
     let notes = drawing.arrows.iter().map(|(_, _, note)| letters(note)).fold(0.0, f64::max);
-    let mut places = vec![Rectangle::default(); texts.len()];
-    let mut left = EDGE;
-    for column in 0..=columns.iter().copied().max().unwrap_or(0) {
-        let here = (0..texts.len()).filter(|index| columns[*index] == column);
-        let mut wishes: Vec<(f64, usize)> =
-            here.map(|index| (height_of_inputs(&places, drawing, index), index)).collect();
-        wishes.sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
-        let (mut top, mut widest) = (EDGE, 0.0_f64);
-        for (middle, index) in wishes {
-            let height = texts[index].len() as f64 * LINE + EDGE;
-            let width = texts[index].iter().map(|line| letters(line)).fold(0.0, f64::max) + 2.0 * EDGE;
-            let y = top.max(middle - height / 2.0);
-            places[index] = Rectangle { x: left, y, width, height };
-            (top, widest) = (y + height + BELOW, widest.max(width));
-        }
-        left += widest + BESIDE + notes;
-    }
-    places
-}
-
-/// The middle of all that a box reads.
-fn height_of_inputs(places: &[Rectangle], drawing: &Drawing, index: usize) -> f64 {
-    let inputs = drawing.arrows.iter().filter(|(_, to, _)| *to == index);
-    let middles: Vec<f64> = inputs.map(|(from, ..)| places[*from].middle()).collect();
-    middles.iter().sum::<f64>() / middles.len().max(1) as f64
-}
-
-/// For each box the number of arrows on the longest way to it; what reads nothing stands beside its first reader.
-fn columns(count: usize, arrows: &[(usize, usize, String)]) -> Vec<usize> {
-    let mut columns = vec![0; count];
-    // Without circles no way is longer.
-    for _ in 0..count {
-        let before = columns.clone();
-        arrows.iter().for_each(|(from, to, _)| columns[*to] = columns[*to].max(columns[*from] + 1));
-        if columns == before {
-            break;
-        }
-    }
-    for source in (0..count).filter(|index| !arrows.iter().any(|(_, to, _)| to == index)) {
-        let readers = arrows.iter().filter(|(from, ..)| *from == source).map(|(_, to, _)| columns[*to]);
-        columns[source] = readers.min().map_or(0, |nearest| nearest - 1);
-    }
-    columns
-}
-
-/// A text in lines that are not too long, broken between words where that can be.
-fn folded(text: &str) -> Vec<String> {
-    let mut lines = vec![String::new()];
-    for word in text.split(' ') {
-        let letters: Vec<char> = word.chars().collect();
-        for (part, piece) in letters.chunks(WIDTH - 2).enumerate() {
-            let piece: String = piece.iter().collect();
-            let last = lines.last_mut().expect("there is always a line");
-            let is_full = last.chars().count() + 1 + piece.chars().count() > WIDTH;
-            if part == 0 && (last.is_empty() || !is_full) {
-                *last += if last.is_empty() { "" } else { " " };
-                *last += &piece;
-            } else {
-                lines.push(format!("  {piece}"));
-            }
-        }
-    }
-    lines
+    let size = |lines: &Vec<String>| {
+        (lines.iter().map(|line| letters(line)).fold(0.0, f64::max) + 2.0 * EDGE, lines.len() as f64 * LINE + EDGE)
+    };
+    let arrows: Vec<(usize, usize)> = drawing.arrows.iter().map(|(from, to, _)| (*from, *to)).collect();
+    layout::rightwards(&texts.iter().map(size).collect::<Vec<_>>(), &arrows, BESIDE + notes)
 }
 
 fn escaped(text: &str) -> String {
@@ -162,9 +85,9 @@ mod tests {
     #[test]
     fn long_texts_are_folded_between_words() {
         let text = "Sums .partition_by(sensor_id) .window(10s) .aggregate(n: count())";
-        assert_eq!(folded(text), ["Sums .partition_by(sensor_id) .window(10s)", "  .aggregate(n: count())"]);
-        assert_eq!(folded(&"x".repeat(50)), ["x".repeat(42), format!("  {}", "x".repeat(8))]);
-        assert_eq!(folded(""), [""]);
+        assert_eq!(folded(text, WIDTH), ["Sums .partition_by(sensor_id) .window(10s)", "  .aggregate(n: count())"]);
+        assert_eq!(folded(&"x".repeat(50), WIDTH), ["x".repeat(42), format!("  {}", "x".repeat(8))]);
+        assert_eq!(folded("", WIDTH), [""]);
     }
 
     #[test]

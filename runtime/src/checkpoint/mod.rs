@@ -104,7 +104,7 @@ pub struct Checkpoints {
     last: Mutex<Option<FinalCheckpoint>>,
     /// What the next one adds to, if others find them.
     chain: Mutex<CheckpointChain>,
-    /// Bytes of all that the last of these has, also of what it shares with earlier ones.
+    /// Bytes of all that the last one has, also of what it shares with earlier ones.
     bytes: AtomicU64,
     /// Barriers whose checkpoints are not put together so far, in order.
     barriers: Mutex<VecDeque<u64>>,
@@ -130,8 +130,8 @@ pub struct Checkpoints {
     has_lost_output: AtomicBool,
     /// Why the last one could not be stored.
     failure: Mutex<Option<PipelineError>>,
-    /// At least one was stored.
-    stored: AtomicBool,
+    /// When the last one was stored.
+    stored: Mutex<Option<SystemTime>>,
     /// Since when one is ready to be stored, and none was.
     uncovered: Mutex<Option<Instant>>,
     on_stored: Mutex<Option<OnStored>>,
@@ -316,7 +316,7 @@ impl Checkpoints {
             is_closed: AtomicBool::new(false),
             has_lost_output: AtomicBool::new(false),
             failure: Mutex::default(),
-            stored: AtomicBool::new(false),
+            stored: Mutex::default(),
             uncovered: Mutex::default(),
             on_stored: Mutex::default(),
             on_output_lost: Mutex::default(),
@@ -530,7 +530,10 @@ impl Checkpoints {
         };
         match &self.target {
             CheckpointTarget::Folder(store) => {
-                let stored = store.put(&checkpoint).map(drop).map_err(|error| error.to_string());
+                let stored = store
+                    .put(&checkpoint)
+                    .map(|bytes| self.bytes.store(bytes, Ordering::Relaxed))
+                    .map_err(|error| error.to_string());
                 if self.writer.cut && stored.is_ok() && !is_end {
                     std::process::exit(CUT);
                 }
@@ -576,8 +579,8 @@ impl Checkpoints {
         } else {
             // What came up to a copy waits for the next one.
             self.is_missing.fetch_or(is_copy, Ordering::AcqRel);
-            self.stored.fetch_or(is_stored, Ordering::AcqRel);
             if is_stored {
+                *lock(&self.stored) = Some(SystemTime::now());
                 *lock(&self.uncovered) = None;
             }
             if is_stored && is_shared {
@@ -682,7 +685,12 @@ impl Checkpoints {
 
     /// Was one stored by this run?
     pub fn has_stored(&self) -> bool {
-        self.stored.load(Ordering::Acquire)
+        lock(&self.stored).is_some()
+    }
+
+    /// When the last one was stored, and its size.
+    pub fn last_stored(&self) -> Option<(SystemTime, u64)> {
+        Some(((*lock(&self.stored))?, self.bytes()))
     }
 }
 

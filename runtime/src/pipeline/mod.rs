@@ -8,6 +8,7 @@ pub mod status;
 pub mod watch;
 
 use crate::checkpoint::{Checkpoints, FinalCheckpoint, PauseSummary, SinkOutputs, StandardOutput};
+use crate::dead_letters::DeadLetterStore;
 use crate::delivery::output_id::ProducerIdentity;
 use crate::delivery::progress::DeliveryProgress;
 use crate::enrichment::Enrichment;
@@ -35,7 +36,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::oneshot;
 
 /// How often it is looked whether a wait is over.
@@ -306,6 +307,11 @@ impl LivePipeline {
         self.host.observe(observer);
     }
 
+    /// Gives its dead letters to a store, beside where they go anyway; before its dataflow starts.
+    pub fn copy_dead_letters(&self, store: Arc<dyn DeadLetterStore>) {
+        self.report.copy_dead_letters(store);
+    }
+
     /// The plan that runs.
     pub fn plan(&self) -> &Arc<Plan> {
         &self.plan
@@ -466,6 +472,11 @@ impl LivePipeline {
     /// Bytes that its next placement has to read.
     pub fn checkpoint_bytes(&self) -> u64 {
         self.checkpoints.as_ref().map_or(0, |checkpoints| checkpoints.bytes())
+    }
+
+    /// When it has last stored a checkpoint, and the size of that.
+    pub fn last_checkpoint(&self) -> Option<(SystemTime, u64)> {
+        self.checkpoints.as_ref()?.last_stored()
     }
 
     /// For how long it has stood still for its checkpoints.

@@ -3,13 +3,14 @@
 use crate::client::answers::{ConnectorAnswer, Group, WantedPipeline};
 use crate::client::names::base;
 use crate::client::project::{DeployGroup, known_connectors};
-use crate::client::style::{counted, unified};
+use crate::client::style::unified;
 use crate::failure::Failure;
 use rarog_control::model::group_request::PipelineRequest;
 use rarog_control::model::redaction;
 use rarog_control::model::settings::{ByteSize, CheckpointInterval, StateSetting};
 use rarog_control::model::spec::{ConnectorSpec, PipelineSpec};
 use rarog_control::state_changes::{self, StatefulOperator};
+use rarog_control::units::counted;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Plan;
 use serde::Serialize;

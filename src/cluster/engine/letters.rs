@@ -1,6 +1,7 @@
 //! The dead letters of the pipelines that an engine has, or had.
 
 use super::LiveEngine;
+use crate::inspection::inject;
 use rarog_control::agent::engine::Refused;
 use rarog_control::model::ids::{PipelineKey, Uuid};
 use rarog_control::seams::Pending;
@@ -20,10 +21,6 @@ impl Letters for LiveEngine {
 
     fn send_again(&self, pipeline: &PipelineKey, letters: Vec<Letter>) -> Pending<'static, Result<u64, Refused>> {
         let supervisor = self.0.supervisor(pipeline).ok_or_else(|| Refused::Unknown(pipeline.clone()));
-        let answer = supervisor.and_then(|supervisor| supervisor.send_again(letters));
-        Box::pin(async move {
-            let ended = |_| Refused::Cannot("it has ended before all was through".into());
-            answer?.await.map(|caused| caused.dead).map_err(ended)
-        })
+        inject::dead_again(supervisor.and_then(|supervisor| supervisor.send_again(letters)))
     }
 }

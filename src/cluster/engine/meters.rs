@@ -3,9 +3,8 @@
 use super::EngineShared;
 use super::supervisor::PipelineSupervisor;
 use crate::pipeline_metrics;
-use rarog_control::model::redaction::without_url_secrets;
 use rarog_control::model::state::Phase;
-use rarog_control::wire::{PipelineMetrics, WorkerMetrics};
+use rarog_control::wire::{PipelineLoad, PipelineMetrics, WorkerMetrics};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -26,11 +25,7 @@ fn of_pipeline(supervisor: &PipelineSupervisor) -> PipelineMetrics {
     match supervisor.open() {
         Some(open) => {
             let silence = |connector: &str, received| open.silence(connector, received).as_secs();
-            let mut metrics = pipeline_metrics::read(&open.pipeline, supervisor.pipeline.clone(), &silence);
-            for error in metrics.connectors.iter_mut().filter_map(|connector| connector.last_error.as_mut()) {
-                *error = without_url_secrets(error);
-            }
-            metrics
+            pipeline_metrics::read(&open.pipeline, (supervisor.pipeline.clone(), supervisor.epoch), &silence)
         }
         None => PipelineMetrics {
             pipeline: supervisor.pipeline.clone(),
@@ -40,6 +35,7 @@ fn of_pipeline(supervisor: &PipelineSupervisor) -> PipelineMetrics {
             connectors: Vec::new(),
             checkpoint_bytes: 0,
             restored: None,
+            load: PipelineLoad { epoch: supervisor.epoch, ..PipelineLoad::default() },
         },
     }
 }

@@ -10,11 +10,8 @@
 
 mod checkpoints;
 mod dead_letters;
-mod event_time;
-mod flow;
-mod inject;
 mod letters;
-mod logs;
+mod looks;
 mod memory;
 mod meters;
 mod monitor;
@@ -22,19 +19,15 @@ mod open;
 mod order;
 mod ownership_permit;
 mod phase;
-mod probe;
-mod recording;
 pub mod replica;
 mod session_remover;
 mod state_budget;
 mod states;
 mod supervisor;
-mod tap;
-mod watch;
 
 pub use dead_letters::DeadLetterFolders;
 
-use logs::Logs;
+use crate::inspection::logs::Logs;
 use memory::MemoryLimit;
 use rarog_connectors::access::AccessPolicy;
 use rarog_control::agent::engine::{

@@ -3,8 +3,8 @@
 use super::checkpoints::{initial_state, shared_content, stored_content};
 use super::ownership_permit::OwnershipPermit;
 use super::supervisor::PipelineSupervisor;
-use super::tap::Tap;
 use super::{EngineShared, order};
+use crate::inspection::tap::Tap;
 use rarog_connectors::mqtt::Permit;
 use rarog_control::agent::copies::SegmentId;
 use rarog_control::agent::engine::{

@@ -8,12 +8,12 @@
 //! a broker or takes long is done on other threads. Invariant: [`EngineEvent::Stopped`] is sent once, when all
 //! connections are gone.
 
-use super::inject::{self, CausedAnswer};
 use super::monitor::{LONG_TURN, OVERDUE};
 use super::open::{OpenPipeline, open};
 use super::phase::{self, CONNECT_LIMIT};
 use super::state_budget::{BudgetVerdict, StateBudget, StateSizes};
 use super::{EngineShared, PIPELINES_LIMIT};
+use crate::inspection::inject::{self, CausedAnswer};
 use rarog_connectors::connector::ConnectionState;
 use rarog_control::agent::engine::{Assignment, EngineEvent, InjectedRecord, Refused, ReleasedState, StopMode};
 use rarog_control::model::ids::{EpochNumber, PipelineKey};

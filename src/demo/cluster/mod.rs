@@ -61,6 +61,7 @@ fn run(args: &DemoArgs) -> Result<bool, Failure> {
     if !stage.form(&stop)? {
         return Ok(true);
     }
+    say_line!("watch it in a browser, at any coordinator: {}/", stage.urls.join("/ "));
     let time = Duration::from_secs(args.seconds.unwrap_or(SECONDS));
     let traffic = Traffic::connect(stage.port).map_err(Failure::failed)?;
     let show = DemoRun { traffic, time, faults: Mutex::default(), places: Mutex::default() };

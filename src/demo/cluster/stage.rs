@@ -40,7 +40,8 @@ pub struct DemoCluster {
     broker: ChildProcess,
     /// The port of the broker.
     pub port: u16,
-    urls: Vec<String>,
+    /// Where the coordinators are.
+    pub urls: Vec<String>,
     _folder: Folder,
 }
 

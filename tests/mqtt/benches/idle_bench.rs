@@ -9,11 +9,11 @@
 use rarog_mqtt_tests::bench::rate::processor_seconds;
 use rarog_mqtt_tests::cluster::wait_until;
 use rarog_mqtt_tests::ports::free_port;
+use rarog_mqtt_tests::process::lift_file_limit;
 use rarog_mqtt_tests::rest::Rest;
 use rarog_mqtt_tests::{Broker, Process, Settings, program};
 use serde_json::json;
 use std::fs;
-use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -63,20 +63,6 @@ fn main() {
     let until_running = until_running.as_secs_f64();
     println!("| until all run | {until_running:.1} s | | {:.1} ms |", each(until_running * 1e3));
     println!("| answer to a deployment | | | p50 {:.1} ms, p99 {:.1} ms, max {:.1} ms |", at(0.5), at(0.99), at(1.0));
-}
-
-/// Broker and worker may open as many files as this user can allow them: they have the limits of this process.
-fn lift_file_limit() {
-    let own = std::process::id().to_string();
-    let limit = |arguments: &[&str]| Command::new("prlimit").args(["--pid", &own]).args(arguments).output();
-    let hard = limit(&["--nofile", "--output", "HARD", "--noheadings"]).expect("prlimit is there, of util-linux");
-    let hard = String::from_utf8_lossy(&hard.stdout).trim().to_owned();
-    let lifted = limit(&[&format!("--nofile={hard}:{hard}")]).expect("it was there before");
-    assert!(
-        lifted.status.success(),
-        "cannot raise the limit of open files: {}",
-        String::from_utf8_lossy(&lifted.stderr)
-    );
 }
 
 /// What a process has of the machine.

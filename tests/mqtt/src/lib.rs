@@ -12,6 +12,7 @@
 
 pub mod bench;
 pub mod broker;
+pub mod browser;
 pub mod cluster;
 pub mod judge;
 pub mod observer;

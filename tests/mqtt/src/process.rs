@@ -113,3 +113,17 @@ fn binary() -> PathBuf {
     let found = beside.into_iter().find(|path| path.exists());
     found.unwrap_or_else(|| panic!("there is no rarog beside {}: build it with `cargo build`", own.display()))
 }
+
+/// Brokers and workers may open as many files as this user can allow them: they have the limits of this process.
+pub fn lift_file_limit() {
+    let own = std::process::id().to_string();
+    let limit = |arguments: &[&str]| Command::new("prlimit").args(["--pid", &own]).args(arguments).output();
+    let hard = limit(&["--nofile", "--output", "HARD", "--noheadings"]).expect("prlimit is there, of util-linux");
+    let hard = String::from_utf8_lossy(&hard.stdout).trim().to_owned();
+    let lifted = limit(&[&format!("--nofile={hard}:{hard}")]).expect("it was there before");
+    assert!(
+        lifted.status.success(),
+        "cannot raise the limit of open files: {}",
+        String::from_utf8_lossy(&lifted.stderr)
+    );
+}

@@ -8,7 +8,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use serde_json::Value;
 use std::fmt;
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
@@ -154,12 +154,27 @@ pub fn exchange(
     // A server may refuse a body by its length and close before it has read it: the answer counts.
     let sent = stream.write_all(body);
     let mut bytes = Vec::new();
-    match stream.read_to_end(&mut bytes) {
+    match read_answer(stream, &mut bytes) {
         Ok(_) => {}
         Err(error) if bytes.is_empty() => return Err(sent.err().unwrap_or(error)),
         Err(_) => {}
     }
     parse(&bytes).ok_or_else(|| io::Error::other("the answer is no HTTP"))
+}
+
+/// Reads until the connection ends, or an answer has the length that it has said: not every server closes when it is asked to.
+fn read_answer(stream: &mut impl Read, bytes: &mut Vec<u8>) -> io::Result<()> {
+    let mut stream = BufReader::new(stream);
+    let mut length = u64::MAX;
+    loop {
+        let begins = bytes.len();
+        stream.read_until(b'\n', bytes)?;
+        match String::from_utf8_lossy(&bytes[begins..]).trim().to_lowercase().split_once(':') {
+            Some(("content-length", said)) => length = said.trim().parse().unwrap_or(length),
+            _ if bytes.len() <= begins + 2 => return stream.take(length).read_to_end(bytes).map(drop),
+            _ => {}
+        }
+    }
 }
 
 fn parse(bytes: &[u8]) -> Option<Answer> {

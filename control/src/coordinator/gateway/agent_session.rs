@@ -154,7 +154,9 @@ impl<'a> AgentSession<'a> {
     async fn run(mut self, mut stream: SplitStream<WebSocket>, state: Arc<ClusterState>) -> String {
         let mut states = self.gateway.parts.consensus.watch();
         states.mark_changed();
-        let mut looks = interval(self.gateway.config.deadlines.ping / LOOKS_PER_DEADLINE);
+        // Pings are sent at these looks, too.
+        let config = &self.gateway.config;
+        let mut looks = interval((config.deadlines.ping / LOOKS_PER_DEADLINE).min(config.ping_interval / 2));
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut pinged: Option<Instant> = None;
         if let Err(reason) = self.welcome(state) {

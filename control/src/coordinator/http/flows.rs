@@ -1,6 +1,6 @@
-//! What pipelines do where they run, as their workers count it: the operators of one, and all of them, a line each.
+//! What pipelines do where they run, as their workers count it: the operators and the latest results of one, and all of them, a line each.
 
-use super::views::{PlacementView, label, newest, placements};
+use super::views::{PlacementView, label, newest, placement, placements};
 use super::worker_call::WorkerCall;
 use super::{RestContext, RestState, groups};
 use crate::api::error::ApiError;
@@ -21,21 +21,42 @@ pub(super) fn place(
     name: &str,
 ) -> Result<PlacementView, ApiError> {
     let (_, group) = groups::find(state, group)?;
-    let place = newest(group).position(|(key, pipeline)| label(key, pipeline) == name);
-    let place = place.ok_or_else(|| ApiError::no_pipeline(name))?;
-    Ok(placements(group, state, rest.clock.now_ms()).swap_remove(place))
+    let found = newest(group).find(|(key, pipeline)| name.starts_with(&*key.name) && label(key, pipeline) == name);
+    let (key, pipeline) = found.ok_or_else(|| ApiError::no_pipeline(name))?;
+    Ok(placement(key, pipeline, state, rest.clock.now_ms()))
 }
 
 pub(super) async fn operators(
     State(rest): RestState,
-    PathParams((group, name)): PathParams<(String, String)>,
+    PathParams(names): PathParams<(String, String)>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
+    ask(&rest, names, "topology", &headers).await
+}
+
+pub(super) async fn results(
+    State(rest): RestState,
+    PathParams(names): PathParams<(String, String)>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    ask(&rest, names, "results", &headers).await
+}
+
+/// Hands on what the worker of a pipeline says of it.
+async fn ask(
+    rest: &RestContext,
+    (group, name): (String, String),
+    what: &str,
+    headers: &HeaderMap,
+) -> Result<Response, ApiError> {
     let reading = rest.read().await;
-    let placement = place(&rest, &reading.state, &group, &name)?;
-    let path = format!("/api/v1/pipelines/{}/topology", placement.pipeline_id);
-    let graph = WorkerCall::get(&path, &headers).ask(&rest, &reading.state, &placement.worker_id).await?;
-    Ok(reading.answer(graph))
+    let placement = place(rest, &reading.state, &group, &name)?;
+    if placement.worker_id.is_empty() {
+        return Err(ApiError::routing(format!("no worker runs pipeline {name}")));
+    }
+    let path = format!("/api/v1/pipelines/{}/{what}", placement.pipeline_id);
+    let answer = WorkerCall::get(&path, headers).ask(rest, &reading.state, &placement.worker_id).await?;
+    Ok(reading.answer(answer))
 }
 
 /// Each worker is asked once. Of those that do not answer it is said why.

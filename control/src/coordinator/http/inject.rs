@@ -4,7 +4,7 @@
 //! it is the one to which the value of the key belongs, or each in its turn. A row of a table goes to every replica of
 //! every pipeline that has the table.
 
-use super::views::{PipelineStatus, PlacementView, newest, placement};
+use super::views::{PlacementView, newest, placement};
 use super::worker_call::WorkerCall;
 use super::{RestContext, RestState, answer, groups};
 use crate::api::error::ApiError;
@@ -12,6 +12,7 @@ use crate::api::extract::{JsonBody, PathParams};
 use crate::model::ids::PipelineKey;
 use crate::model::spec::{GroupSpec, PipelineSpec};
 use crate::model::state::{ClusterState, PipelineGroup, PipelineState};
+use crate::overview::answers::PipelineStatus;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;

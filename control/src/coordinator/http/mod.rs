@@ -17,6 +17,7 @@ mod letters;
 mod logs;
 mod metrics;
 mod migrations;
+mod observation;
 pub(crate) mod programs;
 mod raft;
 mod request_guard;
@@ -163,7 +164,7 @@ impl RestContext {
     }
 }
 
-/// The whole interface; `others` are sockets and consensus.
+/// The whole interface; `others` are sockets, consensus and the overview.
 pub fn router(rest: Arc<RestContext>, others: RouteTable) -> Router {
     let routes = RouteTable::new(routes::routes(), rest.clone()).and(others).described(TITLE);
     let guard = request_guard::RequestGuard { rest, rules: routes.rules() };
@@ -174,7 +175,7 @@ pub fn router(rest: Arc<RestContext>, others: RouteTable) -> Router {
 /// What coordinators offer, as an OpenAPI document.
 pub fn openapi() -> Value {
     let own = routes::routes().into_iter().map(|route| route.call);
-    api::openapi(TITLE, own.chain(crate::raft::calls_of_people()))
+    api::openapi(TITLE, own.chain(crate::raft::calls_of_people()).chain(crate::overview::calls()))
 }
 
 /// An answer with a status.

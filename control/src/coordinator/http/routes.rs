@@ -134,6 +134,10 @@ fn of_pipelines() -> Routes {
             .says("What a pipeline puts out, as it comes")
             .answers(200, ResponseBody::Events)
             .fails(&[404, 502]),
+        get("/pipelines/{group}/{pipeline}/results", Viewer, flows::results)
+            .says("The latest results of each stream of a pipeline")
+            .gives(200, "LatestResults")
+            .fails(&[404, 502]),
         get("/pipelines/{group}/{pipeline}/tap", Viewer, logs::tap)
             .says("Records as they pass through a pipeline")
             .asks("Glance")

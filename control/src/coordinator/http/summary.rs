@@ -1,9 +1,10 @@
 //! The cluster at a glance: sums, what pipelines do, and whether the number of workers fits.
 
-use super::views::{moment, newest, placements};
+use super::views::{newest, placements};
 use super::{RestContext, RestState};
 use crate::model::ids::WorkerId;
 use crate::model::state::{ClusterState, WorkerRecord, WorkerStatus};
+use crate::overview::Moment;
 use axum::extract::State;
 use axum::response::Response;
 use serde_json::{Value, json};
@@ -103,7 +104,7 @@ pub(super) async fn scaling(State(rest): RestState) -> Response {
         "reason": reason,
         "avg_pipelines_per_worker": average,
         "total_pipelines": pipelines,
-        "timestamp": moment(rest.clock.now_ms()),
+        "timestamp": Moment(rest.clock.now_ms()),
     }))
 }
 

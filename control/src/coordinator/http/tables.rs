@@ -1,13 +1,14 @@
 //! The tables and views of a group. Rows are asked of the worker of a pipeline that has the table.
 
 use super::inject::taking;
-use super::views::{PipelineStatus, placement};
+use super::views::placement;
 use super::worker_call::WorkerCall;
 use super::{RestContext, RestState, groups};
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
 use crate::model::spec::PipelineSpec;
 use crate::model::state::{ClusterState, PipelineGroup};
+use crate::overview::answers::PipelineStatus;
 use crate::worker::tables::{RowQuery, TableView, no_table};
 use axum::extract::State;
 use axum::http::{HeaderMap, Uri};

@@ -1,13 +1,14 @@
 //! Where everything runs, and the operators of a running group.
 
 use super::restore_times::RestoreTimes;
-use super::views::{CheckpointView, PipelineStatus, PlacementView, placements};
+use super::views::{CheckpointView, PlacementView, placements};
 use super::worker_call::WorkerCall;
 use super::{RestState, groups};
 use crate::api::error::ApiError;
 use crate::api::extract::PathParams;
 use crate::model::ids::Uuid;
 use crate::model::state::{ClusterState, WorkerStatus};
+use crate::overview::answers::PipelineStatus;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;

@@ -12,7 +12,8 @@ use crate::model::spec::{PipelineSpec, RouteSpec};
 use crate::model::state::{
     ClusterState, MigrationStatus, Phase, PipelineGroup, PipelineState, WorkerRecord, WorkerStatus,
 };
-use rarog_lang::eval::text::write_time;
+use crate::overview::Moment;
+use crate::overview::answers::PipelineStatus;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,24 +22,6 @@ const PATIENCE_MS: u64 = 5_000;
 
 /// Replicas that hand their state over for longer than this are probably hindered, ms.
 const TAKEOVER_PATIENCE_MS: u64 = 15_000;
-
-/// What a pipeline, or a group, is doing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum PipelineStatus {
-    /// It is ordered, and has not run before.
-    Deploying,
-    /// It takes records.
-    Running,
-    /// Another worker is about to take it over.
-    Moving,
-    /// It does not take records for a reason that may pass.
-    Degraded,
-    /// Of a group: some pipelines run and some have failed.
-    PartiallyRunning,
-    /// An error of its own ended it.
-    Failed,
-}
 
 /// A pipeline as it is shown.
 #[derive(Clone, Debug, Serialize)]
@@ -56,8 +39,8 @@ pub struct PlacementView {
     /// Why, if it does not run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Since when, RFC 3339; it never ran: `None`.
-    pub since: Option<String>,
+    /// Since when; it never ran: `None`.
+    pub since: Option<Moment>,
     /// What became of the state that was there before, if that is not all of it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
@@ -71,8 +54,8 @@ pub struct PlacementView {
 /// A checkpoint as it is shown.
 #[derive(Clone, Debug, Serialize)]
 pub struct CheckpointView {
-    /// When it was committed, RFC 3339.
-    at: String,
+    /// When it was committed.
+    at: Moment,
     /// How long ago that is.
     age_ms: u64,
     /// Its size.
@@ -125,8 +108,8 @@ pub struct WorkerView {
     status: WorkerStatus,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
-    /// Since when it has this status, RFC 3339.
-    since: String,
+    /// Since when it has this status.
+    since: Moment,
     pipelines_running: usize,
     max_pipelines: u32,
     cpu_cores: u32,
@@ -197,13 +180,6 @@ impl PipelineSpecView {
     }
 }
 
-/// A Unix time as people and programs read it.
-pub fn moment(unix_ms: u64) -> String {
-    let mut text = String::new();
-    write_time(&mut text, i64::try_from(unix_ms).unwrap_or(i64::MAX).saturating_mul(1_000_000));
-    text
-}
-
 impl WorkerView {
     /// Of a worker.
     pub fn of(id: &WorkerId, worker: &WorkerRecord, state: &ClusterState, health: &ClusterHealth) -> WorkerView {
@@ -215,7 +191,7 @@ impl WorkerView {
             address: worker.address.clone(),
             status: worker.status,
             reason: worker.reason.clone(),
-            since: moment(worker.since_ms),
+            since: Moment(worker.since_ms),
             pipelines_running: if worker.protocol > 0 { assigned_pipelines.len() } else { reported },
             max_pipelines: worker.capacity.max_pipelines,
             cpu_cores: worker.capacity.cpu_cores,
@@ -244,10 +220,12 @@ pub fn label(key: &PipelineKey, pipeline: &PipelineState) -> String {
 
 /// The newest incarnation of each pipeline, in the order of the spec.
 pub fn newest(group: &PipelineGroup) -> impl Iterator<Item = (&PipelineKey, &PipelineState)> {
+    let id = group.pipelines.keys().next().map(|key| key.group).unwrap_or_default();
     group.spec.pipelines.iter().flat_map(move |spec| {
-        let of_spec = move || group.pipelines.iter().filter(move |(key, _)| key.name == spec.name);
-        let incarnation = of_spec().map(|(key, _)| key.incarnation).max();
-        of_spec().filter(move |(key, _)| Some(key.incarnation) == incarnation)
+        let key = |incarnation, replica| PipelineKey { group: id, name: spec.name.clone(), incarnation, replica };
+        let last = group.pipelines.range(key(0, 0)..=key(u64::MAX, u16::MAX)).next_back();
+        let incarnation = last.map_or(0, |(key, _)| key.incarnation);
+        group.pipelines.range(key(incarnation, 0)..=key(incarnation, u16::MAX))
     })
 }
 
@@ -259,10 +237,6 @@ pub fn placements(group: &PipelineGroup, state: &ClusterState, now_ms: u64) -> V
 /// One of them.
 pub fn placement(key: &PipelineKey, pipeline: &PipelineState, state: &ClusterState, now_ms: u64) -> PlacementView {
     let (worker, status, reason) = standing(key, pipeline, state, now_ms);
-    let since_ms = pipeline.placement.as_ref().map(|placement| {
-        let of_worker = state.workers.get(&placement.worker).filter(|_| status == PipelineStatus::Degraded);
-        of_worker.map_or(0, |worker| worker.since_ms).max(placement.since_ms)
-    });
     PlacementView {
         pipeline_name: label(key, pipeline),
         worker_id: worker.map_or_else(String::new, ToString::to_string),
@@ -270,11 +244,11 @@ pub fn placement(key: &PipelineKey, pipeline: &PipelineState, state: &ClusterSta
         pipeline_id: pipeline.id,
         status,
         reason,
-        since: since_ms.map(moment),
+        since: since_ms(pipeline, status, state).map(Moment),
         note: pipeline.placement.as_ref().and_then(|placement| placement.note.clone()),
         epoch: pipeline.epoch,
         checkpoint: state.checkpoints.get(key).map(|checkpoint| CheckpointView {
-            at: moment(checkpoint.at_ms),
+            at: Moment(checkpoint.at_ms),
             age_ms: now_ms.saturating_sub(checkpoint.at_ms),
             bytes: checkpoint.bytes,
             copies: checkpoint.copies.iter().map(ToString::to_string).collect(),
@@ -283,7 +257,15 @@ pub fn placement(key: &PipelineKey, pipeline: &PipelineState, state: &ClusterSta
     }
 }
 
-fn standing<'s>(
+/// Since when a pipeline has this status, Unix time; `None`: it never ran.
+pub fn since_ms(pipeline: &PipelineState, status: PipelineStatus, state: &ClusterState) -> Option<u64> {
+    let placement = pipeline.placement.as_ref()?;
+    let of_worker = state.workers.get(&placement.worker).filter(|_| status == PipelineStatus::Degraded);
+    Some(of_worker.map_or(0, |worker| worker.since_ms).max(placement.since_ms))
+}
+
+/// Where a pipeline runs or ran until now, what it is doing, and why if it does not run.
+pub fn standing<'s>(
     key: &PipelineKey,
     pipeline: &'s PipelineState,
     state: &ClusterState,

@@ -10,19 +10,19 @@
 
 mod segment;
 
+use crate::inspection::letter;
 use rarog_control::model::ids::Uuid;
 use rarog_control::seams::private;
 use rarog_control::worker::letters::{Letter, LetterPage, ReasonCount, Selection, add};
-use rarog_dataflow::decode::MESSAGE_BYTES;
 use rarog_dataflow::rt::DeadRecord;
-use rarog_runtime::dead_letters::{DeadLetterStore, RecordOrigin, hex};
+use rarog_runtime::dead_letters::{DeadLetterStore, RecordOrigin};
 use segment::Segment;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// Parts that a full folder has.
 const SEGMENTS: u64 = 64;
@@ -121,10 +121,8 @@ impl DeadLetterFolder {
             let (segment, last_id) = self.go_on()?;
             (inner.segment, inner.last_id) = (segment, last_id.max(inner.last_id));
         }
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let micros = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
-        let id = micros.max(inner.last_id + 1);
-        let line = segment::line(&Letter { id, timestamp: segment::moment(id), ..letter });
+        let letter = letter::numbered(letter, inner.last_id);
+        let (id, line) = (letter.id, segment::line(&letter));
         let fits =
             |segment: &Segment| segment.bytes == 0 || segment.bytes + line.len() as u64 <= self.limit_bytes / SEGMENTS;
         if !inner.segment.as_ref().is_some_and(fits) {
@@ -174,7 +172,7 @@ impl DeadLetterFolder {
             if total + needed <= self.limit_bytes {
                 break;
             }
-            segment::each(path, |letter, _| add(&mut dropped, &segment::sum(&letter)))?;
+            segment::each(path, |letter, _| add(&mut dropped, &letter::sum(&letter)))?;
             // Counted first: a kill between the two counts them twice, and does not hide them.
             segment::replace(&self.folder.join(DROPPED), &serde_json::to_vec(&dropped)?)?;
             fs::remove_file(path)?;
@@ -221,7 +219,7 @@ impl DeadLetterFolder {
             segment::each(&path, |letter, line| {
                 found.total += 1;
                 found.last_id = found.last_id.max(letter.id);
-                add(&mut found.reasons, &segment::sum(&letter));
+                add(&mut found.reasons, &letter::sum(&letter));
                 if !selection.takes(letter.id, &letter.reason) {
                     return;
                 }
@@ -271,29 +269,11 @@ impl DeadLetterFolder {
 
 impl DeadLetterStore for DeadLetterFolder {
     fn add(&self, record: &DeadRecord, place: &RecordOrigin) {
-        DeadLetterFolder::add(self, letter(record, place));
+        DeadLetterFolder::add(self, letter::of(record, place));
     }
 
     fn flush(&self) -> Result<(), String> {
         DeadLetterFolder::flush(self)
-    }
-}
-
-/// A dead letter as it is stored and shown.
-fn letter(record: &DeadRecord, place: &RecordOrigin) -> Letter {
-    let raw = &record.raw[..record.raw.len().min(MESSAGE_BYTES)];
-    let text = |text: &Option<Arc<str>>| text.as_ref().map(ToString::to_string);
-    Letter {
-        reason: record.reason.into(),
-        detail: record.detail.clone(),
-        connector: text(&place.connector),
-        topic: text(&place.topic),
-        position: record.position,
-        stream: text(&record.stream),
-        raw: String::from_utf8_lossy(raw).into_owned(),
-        raw_hex: hex(raw),
-        raw_bytes: (raw.len() < record.raw.len()).then_some(record.raw.len() as u64),
-        ..Letter::default()
     }
 }
 

@@ -4,8 +4,7 @@
 
 use memchr::memchr_iter;
 use rarog_control::seams::private;
-use rarog_control::worker::letters::{Letter, ReasonCount};
-use rarog_lang::eval::text::write_time;
+use rarog_control::worker::letters::Letter;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -53,12 +52,6 @@ impl Segment {
     }
 }
 
-/// A letter, counted.
-pub fn sum(letter: &Letter) -> ReasonCount {
-    let (first, last) = (letter.timestamp.clone(), letter.timestamp.clone());
-    ReasonCount { reason: letter.reason.clone(), count: 1, first, last }
-}
-
 /// Is this the name of one?
 pub fn is_one(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == EXTENSION)
@@ -89,13 +82,6 @@ pub fn line(letter: &Letter) -> Vec<u8> {
     let mut line = serde_json::to_vec(letter).expect("texts and numbers can be written");
     line.push(b'\n');
     line
-}
-
-/// The time that an id is, RFC 3339.
-pub fn moment(micros: u64) -> String {
-    let mut text = String::new();
-    write_time(&mut text, i64::try_from(micros).unwrap_or(i64::MAX).saturating_mul(1000));
-    text
 }
 
 /// Writes a file anew: whoever reads sees the old one or the new one.

@@ -211,7 +211,7 @@ fn worker() -> Arc<WorkerApi> {
             .expect("the folder can be read"),
         membership: Arc::new(NoCluster),
         keys: ApiKeys::none(),
-        rate: RateLimit::new(0),
+        rate: Arc::new(RateLimit::new(0)),
         origins: PageOrigins::default(),
         queues: Queues::new(1000),
         clock: Arc::new(StillClock),

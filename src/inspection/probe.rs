@@ -92,20 +92,28 @@ struct LookReader {
 
 /// How many records a reader may be shown now.
 struct ReaderQuota {
+    per_second: f64,
     left: f64,
     at: Instant,
 }
 
 impl ReaderQuota {
-    fn new() -> ReaderQuota {
-        ReaderQuota { left: SHOWN_PER_SECOND, at: Instant::now() }
+    /// For a reader who may want fewer than anybody gets.
+    fn new(wanted: Option<u32>) -> ReaderQuota {
+        let per_second = wanted.map_or(SHOWN_PER_SECOND, |wanted| f64::from(wanted).clamp(1.0, SHOWN_PER_SECOND));
+        ReaderQuota { per_second, left: per_second, at: Instant::now() }
+    }
+
+    /// A pause is over.
+    fn renew(&mut self) {
+        (self.left, self.at) = (SHOWN_AT_ONCE.min(self.per_second * PAUSE.as_secs_f64() + self.left), Instant::now());
     }
 
     /// May it be shown one more?
     fn take(&mut self) -> bool {
         let passed = self.at.elapsed();
         self.at += passed;
-        self.left = (self.left + passed.as_secs_f64() * SHOWN_PER_SECOND).min(SHOWN_PER_SECOND);
+        self.left = (self.left + passed.as_secs_f64() * self.per_second).min(self.per_second);
         let is_left = self.left >= 1.0;
         self.left -= f64::from(u8::from(is_left));
         is_left
@@ -118,9 +126,15 @@ struct NodeDisplay {
     conditions: Vec<RecordCondition>,
 }
 
-/// Begins to look at what comes in, or at one stream; says what is wrong with a request.
+/// Begins to look at what comes in, or at one stream or operator; says what is wrong with a request.
 pub fn look(plan: &Plan, gauges: &Gauges, glance: &RecordFilter) -> Result<Box<dyn OutputWatch>, String> {
-    let nodes = nodes(plan, glance.stream.as_deref())?;
+    let nodes = match glance.operator {
+        Some(operator) if operator as usize >= plan.nodes.len() => {
+            return Err(format!("the pipeline has no operator {operator}; its graph has {}", plan.nodes.len()));
+        }
+        Some(operator) => vec![operator],
+        None => nodes(plan, glance.stream.as_deref())?,
+    };
     let shown = nodes.iter().map(|&node| {
         let layout = &plan.layouts[plan.nodes[node as usize].layout as usize];
         let conditions = glance.condition.as_deref().map_or(Ok(Vec::new()), |text| conditions(text, layout));
@@ -129,8 +143,7 @@ pub fn look(plan: &Plan, gauges: &Gauges, glance: &RecordFilter) -> Result<Box<d
     let shown = shown.collect::<Result<_, String>>()?;
     let ((sender, batches), unseen) = (channel(BEHIND_LIMIT), Arc::<SkippedRecords>::default());
     gauges.watch(Arc::new(Probe { nodes, batches: sender, unseen: unseen.clone() }));
-    let sample = glance.sample.unwrap_or(1).max(1);
-    Ok(Box::new(LookReader::new(batches, unseen, shown, sample)))
+    Ok(Box::new(LookReader::new(batches, unseen, shown, glance)))
 }
 
 /// The nodes whose records are meant: all inputs, or those of a stream or an event type.
@@ -200,9 +213,9 @@ impl LookReader {
         batches: Receiver<(NodeId, Rows)>,
         unseen: Arc<SkippedRecords>,
         shown: BTreeMap<NodeId, NodeDisplay>,
-        sample: u64,
+        glance: &RecordFilter,
     ) -> LookReader {
-        let allowance = ReaderQuota::new();
+        let (sample, allowance) = (glance.sample.unwrap_or(1).max(1), ReaderQuota::new(glance.per_second));
         LookReader { batches, unseen, told: None, shown, sample, passed: 0, at_hand: None, allowance }
     }
 
@@ -235,7 +248,7 @@ impl LookReader {
         sleep(PAUSE).await;
         self.pass_over();
         self.unseen.is_pausing.store(false, Ordering::Relaxed);
-        self.allowance = ReaderQuota { left: SHOWN_AT_ONCE, at: Instant::now() };
+        self.allowance.renew();
     }
 
     fn pass_over(&mut self) {
@@ -307,7 +320,12 @@ mod tests {
     }
 
     fn glance(stream: Option<&str>, condition: Option<&str>, sample: Option<u64>) -> RecordFilter {
-        RecordFilter { stream: stream.map(String::from), condition: condition.map(String::from), sample, raw: false }
+        RecordFilter {
+            stream: stream.map(String::from),
+            condition: condition.map(String::from),
+            sample,
+            ..RecordFilter::default()
+        }
     }
 
     fn watcher(glance: &RecordFilter) -> (LookReader, Probe) {
@@ -319,8 +337,7 @@ mod tests {
         let shown = BTreeMap::from([(ids[0], NodeDisplay { encoder: Encoder::new(layout), conditions })]);
         let ((batches, receiver), unseen) = (channel(BEHIND_LIMIT), Arc::<SkippedRecords>::default());
         let probe = Probe { nodes: ids, batches, unseen: unseen.clone() };
-        let sample = glance.sample.unwrap_or(1);
-        (LookReader::new(receiver, unseen, shown, sample), probe)
+        (LookReader::new(receiver, unseen, shown, glance), probe)
     }
 
     fn t_of(line: &str) -> i64 {
@@ -365,11 +382,27 @@ mod tests {
         assert_eq!(t_of(&next), 7);
     }
 
+    #[tokio::test]
+    async fn a_reader_may_want_fewer() {
+        let (mut watcher, probe) = watcher(&RecordFilter { per_second: Some(2), ..RecordFilter::default() });
+        probe.see(probe.nodes[0], &rows(0, 1000));
+        let mut shown = 0;
+        let missed = loop {
+            match watcher.next().await {
+                Some(LogItem::Line(_)) => shown += 1,
+                Some(LogItem::Missed(count)) => break count,
+                None => panic!("the pipeline runs"),
+            }
+        };
+        assert!((2..100).contains(&shown) && shown + missed == 1000, "{shown} shown, {missed} missed");
+    }
+
     #[test]
     fn requests_that_are_wrong_are_answered_with_what_there_is() {
         let (plan, gauges) = (plan(), Gauges::default());
         for (glance, said) in [
             (glance(Some("Hto"), None, None), "it has Hot, Reading"),
+            (RecordFilter { operator: Some(99), ..RecordFilter::default() }, "no operator 99"),
             (glance(None, Some("x > 1"), None), "x is no field"),
             (glance(None, Some("t >"), None), "cannot be used"),
             (glance(None, Some("t > 1).limit(3"), None), "cannot be used"),

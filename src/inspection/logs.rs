@@ -4,9 +4,11 @@
 //! entry is not even made.
 
 use rarog_control::model::ids::PipelineKey;
+use rarog_control::seams::Pending;
+use rarog_control::worker::{LogItem, OutputWatch};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use tokio::sync::broadcast;
+use tokio::sync::broadcast::{self, error::RecvError};
 
 /// Entries that a reader may be behind.
 const BEHIND_LIMIT: usize = 256;
@@ -26,7 +28,8 @@ impl LogSender {
         _ = self.0.get().map(|sender| sender.send(entry.into()));
     }
 
-    fn subscribe(&self) -> broadcast::Receiver<Arc<str>> {
+    /// Entries from now on.
+    pub fn subscribe(&self) -> broadcast::Receiver<Arc<str>> {
         self.0.get_or_init(|| broadcast::channel(BEHIND_LIMIT).0).subscribe()
     }
 }
@@ -53,5 +56,24 @@ impl Logs {
     /// The pipeline is gone.
     pub fn forget(&self, pipeline: &PipelineKey) {
         self.lock().remove(pipeline);
+    }
+}
+
+/// Entries as the REST interface takes them.
+pub fn watch(entries: broadcast::Receiver<Arc<str>>) -> Box<dyn OutputWatch> {
+    Box::new(LogSubscriber(entries))
+}
+
+struct LogSubscriber(broadcast::Receiver<Arc<str>>);
+
+impl OutputWatch for LogSubscriber {
+    fn next(&mut self) -> Pending<'_, Option<LogItem>> {
+        Box::pin(async {
+            match self.0.recv().await {
+                Ok(line) => Some(LogItem::Line(line)),
+                Err(RecvError::Lagged(missed)) => Some(LogItem::Missed(missed)),
+                Err(RecvError::Closed) => None,
+            }
+        })
     }
 }

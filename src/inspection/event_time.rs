@@ -18,6 +18,14 @@ pub fn of_streams(plan: &Plan, sources: &[ClockStatus], now: i64) -> Vec<StreamC
     streams.into_iter().map(|stream| of_stream(plan, stream, sources, now)).collect()
 }
 
+/// How far the one of these streams is behind that is most behind.
+pub fn lag_ms(plan: &Plan, sources: &[ClockStatus], now: i64) -> Option<i64> {
+    let waiting = plan.nodes.iter().filter(|node| node.op.waits_for_watermark());
+    let slowest =
+        waiting.filter_map(|node| watermark(plan, &plan.streams[node.stream as usize].clock, sources).0).min()?;
+    Some(now.saturating_sub(slowest) / 1_000_000)
+}
+
 fn of_stream(plan: &Plan, stream: u32, sources: &[ClockStatus], now: i64) -> StreamClock {
     let stream = &plan.streams[stream as usize];
     let (watermark, holder) = watermark(plan, &stream.clock, sources);
@@ -121,6 +129,7 @@ mod tests {
             let [both] = times.as_slice() else { panic!("only the join waits: {times:?}") };
             assert_eq!((both.watermark.as_deref(), both.held_by.as_deref()), (watermark, held_by), "{sources:?}");
             assert_eq!((&*both.stream, both.held_ms), ("Both", held_ms));
+            assert_eq!(lag_ms(&plan, &sources, 160 * SECOND), both.lag_ms);
         }
     }
 }

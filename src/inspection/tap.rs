@@ -1,22 +1,26 @@
 //! Passes the outputs of a pipeline to users who watch it, and to callers who have injected events and wait for the
-//! outputs that these cause.
+//! outputs that these cause. Keeps the last few of each stream.
 //!
-//! Invariants: it never blocks, and it encodes nothing while nobody watches or waits.
+//! Invariants: it never blocks, and it encodes only those few while nobody watches or waits.
 
+use super::latest_results::RecentLines;
 use super::logs::LogSender;
 use rarog_control::agent::engine::InjectedRecord;
+use rarog_control::worker::{LatestResults, StreamResults};
 use rarog_dataflow::encode::Encoder;
 use rarog_dataflow::rt::{CompletedChunk, DeadRecord, OutputRows};
-use rarog_lang::plan::Plan;
+use rarog_lang::plan::{NodeId, Plan};
 use rarog_runtime::pipeline::host::OutputObserver;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// See the module's head.
 pub struct Tap {
     /// By node; the nodes whose rows are outputs of the pipeline.
     encoders: Vec<Option<Encoder>>,
     log: LogSender,
+    /// By the same nodes, with the names of their streams.
+    latest: Mutex<BTreeMap<NodeId, (Arc<str>, RecentLines)>>,
     /// By chunk, who waits for what it causes, and how many dead letters it has caused so far.
     expected: Mutex<BTreeMap<u64, (CausedHook, u64)>>,
 }
@@ -39,7 +43,26 @@ impl Tap {
         let encoder = |node: &rarog_lang::plan::Node| {
             node.op.gives_results().then(|| Encoder::new(&plan.layouts[node.layout as usize]))
         };
-        Tap { encoders: plan.nodes.iter().map(encoder).collect(), log, expected: Mutex::default() }
+        let giving = (0..).zip(&plan.nodes).filter(|(_, node)| node.op.gives_results());
+        let latest =
+            giving.map(|(id, node)| (id, (plan.streams[node.stream as usize].name.clone(), RecentLines::default())));
+        let latest = Mutex::new(latest.collect());
+        Tap { encoders: plan.nodes.iter().map(encoder).collect(), log, latest, expected: Mutex::default() }
+    }
+
+    /// What was put out last.
+    pub fn latest(&self) -> LatestResults {
+        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let streams =
+            latest.values().map(|(stream, lines)| StreamResults { stream: stream.to_string(), results: lines.lines() });
+        LatestResults { streams: streams.collect() }
+    }
+
+    fn remember(&self, OutputRows { node, rows }: &OutputRows) {
+        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        if let (Some(encoder), Some((_, lines))) = (&self.encoders[*node as usize], latest.get_mut(node)) {
+            lines.take(encoder, rows);
+        }
     }
 
     fn expected(&self) -> MutexGuard<'_, BTreeMap<u64, (CausedHook, u64)>> {
@@ -82,6 +105,7 @@ impl Tap {
 
 impl OutputObserver for Tap {
     fn completed(&self, completed: &CompletedChunk) {
+        completed.outputs.iter().for_each(|output| self.remember(output));
         if self.log.is_watched() {
             completed.outputs.iter().for_each(|output| self.log(output));
         }

@@ -5,8 +5,8 @@
 
 use super::tap::{Caused, Tap};
 use rarog_control::agent::engine::{InjectedRecord, Refused};
+use rarog_control::seams::Pending;
 use rarog_control::worker::Letter;
-
 use rarog_runtime::intake::{CHUNK_ROWS, InjectionTarget, LiveIntake, ReinjectedMessage};
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::source::ChunkBody;
@@ -69,6 +69,14 @@ pub fn send_again(pipeline: &LivePipeline, tap: &Arc<Tap>, letters: Vec<Letter>)
         }
     };
     let_in(&pipeline.intake(), tap, letters.into_iter().map(again).collect())
+}
+
+/// How many dead letters those that were sent again have become, when all is through.
+pub fn dead_again(answer: Result<CausedAnswer, Refused>) -> Pending<'static, Result<u64, Refused>> {
+    Box::pin(async move {
+        let ended = |_| Refused::Cannot("it has ended before all was through".into());
+        answer?.await.map(|caused| caused.dead).map_err(ended)
+    })
 }
 
 fn let_in(intake: &LiveIntake, tap: &Arc<Tap>, messages: Vec<ReinjectedMessage>) -> Result<CausedAnswer, Refused> {

@@ -1,0 +1,127 @@
+//! The cluster as this coordinator knows it, for the overview.
+
+use super::RestContext;
+use super::views::{label, newest, since_ms, standing};
+use crate::coordinator::liveness_report::ClusterHealth;
+use crate::model::ids::{PipelineKey, Uuid, WorkerId};
+use crate::model::redaction::without_passwords;
+use crate::model::state::{ClusterState, Migration, MigrationReason, MigrationStatus, WorkerRecord, WorkerStatus};
+use crate::overview::answers::{Activity, CheckpointSummary, CoordinatorSummary, ServerKind, WorkerSummary};
+use crate::overview::{Moment, Observation, ObservedMove, ObservedPipeline, OverviewSource, Problem};
+use crate::raft::{ClusterMember, RaftMetrics};
+use crate::wire::PipelineMetrics;
+use rarog_lang::plan::Plan;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A leader that has not reached a majority for so long leads nobody.
+const QUORUM: Duration = Duration::from_secs(2);
+
+impl OverviewSource for RestContext {
+    fn observe(&self) -> Observation {
+        let (state, health, mut raft) = (self.state(), self.monitor.health(), self.consensus.raft_metrics());
+        raft.current_leader = raft.current_leader.filter(|_| self.consensus.has_quorum_within(QUORUM));
+        let coordinator = |member: &ClusterMember| CoordinatorSummary {
+            id: member.node,
+            address: member.url.clone(),
+            is_leader: raft.current_leader == Some(member.node),
+            is_current: member.node == raft.id,
+            is_heard: raft.current_leader.map(|_| health.coordinators.contains_key(&member.node)),
+        };
+        let coordinators: Vec<CoordinatorSummary> = raft.membership.iter().map(coordinator).collect();
+        Observation {
+            kind: ServerKind::Coordinator,
+            name: format!("coordinator {}", raft.id),
+            has_key: !self.keys.is_open(),
+            problems: problems(&raft, &coordinators, &state),
+            coordinators,
+            workers: state.workers.iter().map(worker).collect(),
+            pipelines: pipelines(&state, &health, self.clock.now_ms()),
+            moves: state.migrations.iter().filter_map(|(id, of)| moved(*id, of, &state)).collect(),
+            registered: state.connectors.values().map(|connector| connector.spec.redacted()).collect(),
+        }
+    }
+
+    fn plan(&self, pipeline: &ObservedPipeline) -> Option<Arc<Plan>> {
+        Some(self.compiler.compile(&pipeline.source, &self.state().connectors).ok()?.plan.clone())
+    }
+}
+
+fn problems(raft: &RaftMetrics, coordinators: &[CoordinatorSummary], state: &ClusterState) -> Vec<Problem> {
+    let mut problems = Vec::from_iter(raft.current_leader.is_none().then(Problem::no_leader));
+    problems.extend(raft.problem.as_deref().map(Problem::of_consensus));
+    let away = coordinators.iter().filter(|of| of.is_heard == Some(false) && !of.is_current);
+    problems.extend(away.map(|of| Problem::coordinator_away(of.id, &of.address)));
+    let unhealthy = state.workers.iter().filter(|(_, worker)| worker.status == WorkerStatus::Unhealthy);
+    problems.extend(unhealthy.map(|(id, worker)| {
+        let because = worker.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        Problem::worker_unhealthy(id.as_str(), &because).since(Some(Moment(worker.since_ms)))
+    }));
+    problems
+        .extend((!state.workers.values().any(|worker| worker.status == WorkerStatus::Ready)).then(Problem::no_worker));
+    problems
+}
+
+fn worker((id, worker): (&WorkerId, &WorkerRecord)) -> WorkerSummary {
+    WorkerSummary {
+        id: id.to_string(),
+        address: without_passwords(&worker.address),
+        status: worker.status,
+        since: Moment(worker.since_ms),
+        pipeline_count: 0,
+        pipelines: Vec::new(),
+        activity: Activity::default(),
+    }
+}
+
+fn pipelines(state: &ClusterState, health: &ClusterHealth, now_ms: u64) -> Vec<ObservedPipeline> {
+    let heard = health.workers.iter().filter(|(_, worker)| !worker.silent);
+    let counted =
+        heard.flat_map(|(id, worker)| worker.metrics.pipelines.iter().map(move |of| ((id, &of.pipeline), of)));
+    let counted: HashMap<(&WorkerId, &PipelineKey), &PipelineMetrics> = counted.collect();
+    let mut pipelines = Vec::new();
+    for group in state.groups.values() {
+        let sources: HashMap<&str, &Arc<str>> =
+            group.spec.pipelines.iter().map(|spec| (&*spec.name, &spec.source)).collect();
+        pipelines.extend(newest(group).map(|(key, pipeline)| {
+            let (worker, status, reason) = standing(key, pipeline, state, now_ms);
+            ObservedPipeline {
+                id: pipeline.id,
+                group: group.spec.name.clone(),
+                name: label(key, pipeline),
+                source: sources.get(&*key.name).map(|source| Arc::clone(source)).unwrap_or_default(),
+                deployed: Moment(group.created_ms),
+                epoch: pipeline.epoch,
+                worker: worker.map(ToString::to_string),
+                status,
+                reason,
+                since: since_ms(pipeline, status, state).map(Moment),
+                note: pipeline.placement.as_ref().and_then(|placement| placement.note.clone()),
+                checkpoint: state.checkpoints.get(key).map(|checkpoint| CheckpointSummary {
+                    at: Moment(checkpoint.at_ms),
+                    bytes: checkpoint.bytes,
+                    copies: checkpoint.copies.iter().map(ToString::to_string).collect(),
+                }),
+                metrics: worker.and_then(|worker| counted.get(&(worker, key))).map(|metrics| (*metrics).clone()),
+            }
+        }));
+    }
+    pipelines
+}
+
+fn moved(id: Uuid, migration: &Migration, state: &ClusterState) -> Option<ObservedMove> {
+    let (at, pipeline) = (Moment(migration.ended_ms?), state.pipeline(&migration.pipeline)?.id);
+    let from = migration.source.as_ref().map(|source| format!(" from {source}")).unwrap_or_default();
+    let why = match migration.reason {
+        MigrationReason::Failover => "failover",
+        MigrationReason::Rebalance => "to spread the load",
+        MigrationReason::Drain => "the worker is being emptied",
+        MigrationReason::Manual => "on request",
+    };
+    let what = match &migration.status {
+        MigrationStatus::Failed { reason } => format!("could not move{from} to {}: {reason}", migration.target),
+        _ => format!("moved{from} to {} ({why})", migration.target),
+    };
+    Some(ObservedMove { id, pipeline, at, what })
+}

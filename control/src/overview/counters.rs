@@ -1,0 +1,87 @@
+//! From the counters of one placement to what it does per second.
+//!
+//! Counters arrive late and at an uneven pace, so a rate is taken over the clock of who counts. Invariant: no rate spans two
+//! placements.
+
+use super::answers::Activity;
+use crate::wire::PipelineMetrics;
+use std::collections::VecDeque;
+
+/// A rate is taken over so long, if there are readings for that: windows give their results in bursts.
+const SPAN_MS: u64 = 3_900;
+
+/// A reading counts for so long if no newer one comes; longer if they come more rarely.
+const STALE_MS: u64 = 3_500;
+
+/// The last readings of a placement.
+#[derive(Debug, Default)]
+pub(super) struct CounterWindow {
+    readings: VecDeque<CounterReading>,
+    /// When the last one came, Unix time.
+    came_ms: u64,
+}
+
+#[derive(Debug)]
+struct CounterReading {
+    at_ms: u64,
+    events_in: u64,
+    events_out: u64,
+    busy_us: u64,
+    lag_ms: Option<i64>,
+    /// Received and sent, by connector.
+    messages: Vec<[u64; 2]>,
+}
+
+impl CounterWindow {
+    /// Takes what was heard last, which may be what it has already.
+    pub fn take(&mut self, metrics: &PipelineMetrics, now_ms: u64) {
+        // Workers of earlier versions do not say when they have counted.
+        let at_ms = if metrics.load.at_ms == 0 { now_ms } else { metrics.load.at_ms };
+        if let Some(last) = self.readings.back() {
+            if last.at_ms == at_ms {
+                return;
+            }
+            let went_back = at_ms < last.at_ms || metrics.events_in < last.events_in;
+            if went_back || last.messages.len() != metrics.connectors.len() {
+                self.readings.clear();
+            }
+        }
+        self.came_ms = now_ms;
+        self.readings.push_back(CounterReading {
+            at_ms,
+            events_in: metrics.events_in,
+            events_out: metrics.events_out,
+            busy_us: metrics.load.busy_us,
+            lag_ms: metrics.load.lag_ms,
+            messages: metrics.connectors.iter().map(|of| [of.messages_received, of.messages_sent]).collect(),
+        });
+        while self.readings.get(1).is_some_and(|second| at_ms - second.at_ms >= SPAN_MS) {
+            self.readings.pop_front();
+        }
+    }
+
+    /// How fast a counter grows; `None` without two readings, the last of them new.
+    fn rate(&self, now_ms: u64, counter: impl Fn(&CounterReading) -> u64) -> Option<f64> {
+        let (first, last) = (self.readings.front()?, self.readings.back()?);
+        let pace_ms = last.at_ms - self.readings.iter().nth_back(1)?.at_ms;
+        let is_known = now_ms.saturating_sub(self.came_ms) < STALE_MS.max(pace_ms.saturating_mul(2));
+        is_known.then(|| counter(last).saturating_sub(counter(first)) as f64 * 1e3 / (last.at_ms - first.at_ms) as f64)
+    }
+
+    /// What it does, without its dead letters.
+    pub fn activity(&self, now_ms: u64) -> Option<Activity> {
+        Some(Activity {
+            events_in_per_second: self.rate(now_ms, |it| it.events_in)?,
+            events_out_per_second: self.rate(now_ms, |it| it.events_out)?,
+            cpu: self.rate(now_ms, |it| it.busy_us)? / 1e6,
+            lag_ms: self.readings.back()?.lag_ms,
+            dead_letters_last_hour: 0,
+        })
+    }
+
+    /// Messages per second that a connector receives and sends, by its place in the metrics.
+    pub fn messages(&self, connector: usize, now_ms: u64) -> [f64; 2] {
+        let count = |reading: &CounterReading, way: usize| reading.messages.get(connector).map_or(0, |of| of[way]);
+        [0, 1].map(|way| self.rate(now_ms, |reading| count(reading, way)).unwrap_or(0.0))
+    }
+}

@@ -1,0 +1,38 @@
+//! A time of day in answers.
+
+use rarog_lang::eval::text::write_time;
+use rarog_lang::eval::time::parse_rfc3339;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use std::fmt;
+
+/// Unix time, ms. Written as RFC 3339.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Moment(pub u64);
+
+impl Moment {
+    /// Reads RFC 3339, from 1970 on.
+    pub fn parse(text: &str) -> Option<Moment> {
+        u64::try_from(parse_rfc3339(text.as_bytes())? / 1_000_000).ok().map(Moment)
+    }
+}
+
+impl fmt::Display for Moment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut text = String::new();
+        write_time(&mut text, i64::try_from(self.0).unwrap_or(i64::MAX).saturating_mul(1_000_000));
+        f.write_str(&text)
+    }
+}
+
+impl Serialize for Moment {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Moment {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Moment, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        Moment::parse(&text).ok_or_else(|| de::Error::custom(format!("{text} is no time of RFC 3339")))
+    }
+}

@@ -1,0 +1,155 @@
+//! What a program is about, what it reads and writes, and which connectors and tables it has. Without its secrets.
+
+use super::connectors::address;
+use crate::model::redaction;
+use rarog_lang::eval::text::to_text;
+use rarog_lang::plan::{Op, Plan};
+use rarog_lang::value::Value;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Characters of what a program is about, and of each of its ends.
+const TEXT_CHARS: usize = 240;
+
+/// Ends that are named of each kind; more are counted.
+const ENDS: usize = 6;
+
+/// See the module's head.
+#[derive(Debug, Default)]
+pub(super) struct ProgramOutline {
+    /// The text, without secrets.
+    pub source: String,
+    pub about: String,
+    pub reads: Vec<String>,
+    pub writes: Vec<String>,
+    pub is_stateful: bool,
+    pub connectors: Vec<ConnectorOutline>,
+    pub tables: Vec<TableOutline>,
+}
+
+/// A connector that a program uses.
+#[derive(Debug)]
+pub(super) struct ConnectorOutline {
+    pub name: String,
+    pub kind: String,
+    pub address: String,
+    /// Does `.enrich` alone use it?
+    pub is_on_request: bool,
+}
+
+/// A table or view of a program.
+#[derive(Debug)]
+pub(super) struct TableOutline {
+    pub name: String,
+    pub is_view: bool,
+    pub key: Vec<String>,
+}
+
+impl ProgramOutline {
+    /// Of a program; one that does not compile any more has no plan.
+    pub fn of(source: &str, plan: Option<&Plan>) -> ProgramOutline {
+        let source = redaction::program(source);
+        let about = about(&source);
+        let Some(plan) = plan else { return ProgramOutline { source, about, ..ProgramOutline::default() } };
+        let tables = plan.tables().map(|(_, name, table)| TableOutline {
+            name: name.to_string(),
+            is_view: table.is_view,
+            key: table.key.iter().map(|field| field.name.to_string()).collect(),
+        });
+        ProgramOutline {
+            source,
+            about,
+            reads: few(plan.subscriptions.iter().map(|of| end(plan, of.connector, &of.params))),
+            writes: few(plan.nodes.iter().filter_map(|node| match &node.op {
+                Op::Send { connector, params, .. } => Some(end(plan, *connector, params)),
+                Op::Alert { webhook: Some(url), .. } => Some(redaction::without_url_secrets(url)),
+                _ => None,
+            })),
+            is_stateful: plan.remembers_records(),
+            connectors: connectors(plan),
+            tables: tables.collect(),
+        }
+    }
+}
+
+/// The first paragraph of the comment with which a program begins.
+fn about(source: &str) -> String {
+    let lines = source.trim_start_matches('\u{feff}').trim_start().lines().map(str::trim);
+    let comments = lines.map_while(|line| line.strip_prefix('#').or_else(|| line.strip_prefix("//")));
+    let texts = comments.map(|comment| comment.trim_start_matches(['#', '/', '=', '-']).trim());
+    let paragraph = texts.skip_while(|text| text.is_empty()).take_while(|text| !text.is_empty());
+    shortened(paragraph.collect::<Vec<_>>().join(" "))
+}
+
+fn shortened(text: String) -> String {
+    text.char_indices().nth(TEXT_CHARS).map(|(end, _)| format!("{}…", &text[..end])).unwrap_or(text)
+}
+
+/// `plant: sensors/#`
+fn end(plan: &Plan, connector: u32, params: &[(Arc<str>, Value)]) -> String {
+    let Some(connector) = plan.connectors.get(connector as usize) else { return String::new() };
+    let topic = params.iter().chain(&connector.params).find(|(name, _)| &**name == "topic");
+    shortened(
+        topic
+            .map_or_else(|| connector.name.to_string(), |(_, topic)| format!("{}: {}", connector.name, to_text(topic))),
+    )
+}
+
+/// The first different ones, and how many more there are.
+fn few(ends: impl Iterator<Item = String>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    let mut ends: Vec<String> = ends.filter(|end| seen.insert(end.clone())).collect();
+    if ends.len() > ENDS {
+        ends.truncate(ENDS - 1);
+        ends.push(format!("and {} more", seen.len() - ends.len()));
+    }
+    ends
+}
+
+fn connectors(plan: &Plan) -> Vec<ConnectorOutline> {
+    let mut connected: BTreeSet<u32> = plan.subscriptions.iter().map(|of| of.connector).collect();
+    let mut asked = BTreeSet::new();
+    for node in &plan.nodes {
+        match &node.op {
+            Op::Send { connector, .. } => _ = connected.insert(*connector),
+            Op::Enrich(enrich) => _ = asked.insert(enrich.connector),
+            _ => {}
+        }
+    }
+    let outline = |index: &u32| {
+        let connector = plan.connectors.get(*index as usize)?;
+        let param =
+            |wanted: &str| connector.params.iter().find(|(name, _)| **name == *wanted).map(|(_, of)| to_text(of));
+        Some(ConnectorOutline {
+            name: connector.name.to_string(),
+            kind: connector.kind.to_string(),
+            address: address(param),
+            is_on_request: !connected.contains(index),
+        })
+    };
+    connected.union(&asked).filter_map(outline).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_is_about_what_its_first_comment_says() {
+        for (source, expected) in [
+            ("# Hot\n# sensors.\n#\n# More\nstream A = B", "Hot sensors."),
+            ("\u{feff}\r\n// ====\r\n// Hot\r\n// ====\r\n", "Hot"),
+            ("# One\n\n# Two\n", "One"),
+            ("stream A = B # no\n# no", ""),
+        ] {
+            assert_eq!(about(source), expected, "{source:?}");
+        }
+        assert_eq!(about(&format!("# {}", "ä".repeat(999))).chars().count(), TEXT_CHARS + 1);
+    }
+
+    #[test]
+    fn many_ends_are_counted() {
+        assert_eq!(few(["a", "b", "a"].map(String::from).into_iter()), ["a", "b"]);
+        assert_eq!(few((0..9).map(|end| end.to_string())), ["0", "1", "2", "3", "4", "and 4 more"]);
+    }
+}

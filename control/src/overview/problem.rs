@@ -1,0 +1,81 @@
+//! What can be wrong, and what to do then, in the words of `rarog status` and of the overview.
+
+use super::Moment;
+use crate::model::ids::Uuid;
+use serde::{Deserialize, Serialize};
+
+/// Something that does not pass by itself, or not soon.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Problem {
+    /// What is wrong.
+    pub what: String,
+    /// Since when, if that is known.
+    pub since: Option<Moment>,
+    /// The way out.
+    pub to_do: String,
+    /// The pipeline that has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pipeline_id: Option<Uuid>,
+    /// Stays the same while it lasts, also if its reason changes.
+    #[serde(skip)]
+    pub(super) subject: String,
+}
+
+impl Problem {
+    /// `subject`, and behind it the reason, which begins with a colon unless it is empty.
+    fn new(subject: String, because: &str, to_do: impl Into<String>) -> Problem {
+        Problem { what: format!("{subject}{because}"), since: None, to_do: to_do.into(), pipeline_id: None, subject }
+    }
+
+    /// The same with its beginning.
+    pub fn since(self, since: Option<Moment>) -> Problem {
+        Problem { since, ..self }
+    }
+
+    /// There is no majority of coordinators.
+    pub fn no_leader() -> Problem {
+        let to_do = "pipelines run on, and nothing can be changed: start the coordinators that are away; if their disks \
+                     are lost, see `rarog members recover --help`";
+        Problem::new("the coordinators have no leader".into(), "", to_do)
+    }
+
+    /// Something keeps a coordinator from taking part.
+    pub fn of_consensus(what: &str) -> Problem {
+        Problem::new("a coordinator says".into(), &format!(": {what}"), "see its log")
+    }
+
+    /// A coordinator is away.
+    pub fn coordinator_away(id: u64, address: &str) -> Problem {
+        let to_do = "start it again: one more that is lost may leave the cluster without a majority";
+        Problem::new(format!("coordinator {id} at {address} does not answer"), "", to_do)
+    }
+
+    /// A worker reaches no coordinator.
+    pub fn no_coordinator() -> Problem {
+        let to_do = "pipelines run on, and nothing can be changed: see whether the coordinators run, and whether this worker \
+                     reaches them; its log has the reason";
+        Problem::new("no coordinator is connected".into(), "", to_do)
+    }
+
+    /// Nobody could run a pipeline.
+    pub fn no_worker() -> Problem {
+        Problem::new("no worker is ready".into(), "", "start one: rarog server --coordinator URL")
+    }
+
+    /// A worker is gone, hangs or is cut off. `because`: `: reason`, or nothing.
+    pub fn worker_unhealthy(id: &str, because: &str) -> Problem {
+        let to_do = format!("start it again; if it will not come back: rarog workers rm {id}");
+        Problem::new(format!("worker {id} is unhealthy"), because, to_do)
+    }
+
+    /// A pipeline has a status in which it does not work. `because`: `: reason`, or nothing.
+    pub fn of_pipeline(name: &str, status: &str, because: &str) -> Problem {
+        let (is, to_do) = match status {
+            "failed" => {
+                ("has failed".into(), "change its program: `rarog get pipeline` shows it, `rarog apply` replaces it")
+            }
+            _ => (format!("is {status}"), "it goes on by itself when what it lacks is back"),
+        };
+        Problem::new(format!("pipeline {name} {is}"), because, to_do)
+    }
+}

@@ -1,0 +1,286 @@
+//! The calls of the overview, and how each is answered from the last snapshot.
+
+use super::answers::{Activity, History, PipelineDetail, PipelineLetterCount, PipelineStatus, PipelineSummary};
+use super::answers::{ProgramText, ServerKind, StatusSummary, TableSummary, WorkerSummary};
+use super::outline::ProgramOutline;
+use super::tracker::{PipelineSnapshot, Snapshot};
+use super::{Overview, Problem, connectors};
+use crate::api::auth::Role::Viewer;
+use crate::api::error::ApiError;
+use crate::api::extract::{PathParams, QueryParams};
+use crate::api::page::Page;
+use crate::api::{ApiRoute, CLUSTER_BASE, below, get};
+use crate::model::ids::Uuid;
+use axum::Json;
+use axum::extract::State;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Where the calls begin, at every kind of server.
+pub const OVERVIEW_BASE: &str = "/api/v1/overview";
+
+/// Problems that are told; more are counted.
+const PROBLEMS: usize = 20;
+
+/// Pipelines that are named for a worker, and for their dead letters.
+const NAMED: usize = 5;
+
+type OverviewState = State<Arc<Overview>>;
+
+pub(super) fn routes() -> Vec<ApiRoute<Arc<Overview>>> {
+    let routes = vec![
+        get("", Viewer, status).says("Is all well, what flows, and which servers there are").gives(200, "Overview"),
+        get("/history", Viewer, history)
+            .says("Rates, lag and dead letters of the last hour, and what has happened in it")
+            .gives(200, "History"),
+        get("/pipelines", Viewer, pipelines)
+            .says("Pipelines with their rates; those with a problem come first")
+            .asks("PipelineQuery")
+            .gives(200, "PipelineList"),
+        get("/pipelines/{id}", Viewer, pipeline)
+            .says("One pipeline, with its checkpoint, connectors and tables")
+            .gives(200, "PipelineDetail")
+            .fails(&[404]),
+        get("/pipelines/{id}/history", Viewer, pipeline_history)
+            .says("The last hour of one pipeline")
+            .gives(200, "History")
+            .fails(&[404]),
+        get("/pipelines/{id}/program", Viewer, program)
+            .says("The program of a pipeline, without its secrets")
+            .gives(200, "Program")
+            .fails(&[404]),
+        get("/connectors", Viewer, all_connectors)
+            .says("Connectors: state, rates, and the last error with its way out")
+            .asks("Page")
+            .gives(200, "ConnectorList"),
+        get("/tables", Viewer, all_tables)
+            .says("The tables and views of all pipelines")
+            .asks("Page")
+            .gives(200, "TableList"),
+    ];
+    below(OVERVIEW_BASE, routes)
+}
+
+impl Overview {
+    fn outline<'p>(&self, of: &'p PipelineSnapshot) -> &'p ProgramOutline {
+        of.outline.get_or_init(|| ProgramOutline::of(&of.observed.source, self.source.plan(&of.observed).as_deref()))
+    }
+
+    fn summary(&self, kind: ServerKind, of: &PipelineSnapshot) -> PipelineSummary {
+        let (observed, outline) = (&of.observed, self.outline(of));
+        PipelineSummary {
+            id: observed.id,
+            name: observed.full_name(),
+            path: match kind {
+                ServerKind::Coordinator => format!("{CLUSTER_BASE}/pipelines/{}/{}", observed.group, in_url(of)),
+                ServerKind::Worker | ServerKind::Run => format!("/api/v1/pipelines/{}", observed.id),
+            },
+            about: outline.about.clone(),
+            reads: outline.reads.clone(),
+            writes: outline.writes.clone(),
+            worker_id: observed.worker.clone(),
+            status: observed.status,
+            reason: observed.reason.clone(),
+            since: observed.since,
+            activity: of.activity,
+            state_bytes: observed.metrics.as_ref().and_then(|metrics| metrics.load.state_bytes),
+            checkpoint: observed.checkpoint.clone(),
+        }
+    }
+
+    fn tables<'p>(&self, kind: ServerKind, of: &'p PipelineSnapshot) -> impl Iterator<Item = TableSummary> + use<'p> {
+        self.outline(of).tables.iter().map(move |table| TableSummary {
+            table: table.name.clone(),
+            is_view: table.is_view,
+            key: table.key.clone(),
+            pipeline: of.observed.named(),
+            path: match kind {
+                ServerKind::Coordinator => {
+                    format!("/api/v1/groups/{}/tables/{}?pipeline={}", of.observed.group, table.name, in_url(of))
+                }
+                ServerKind::Worker | ServerKind::Run => {
+                    format!("/api/v1/pipelines/{}/tables/{}", of.observed.id, table.name)
+                }
+            },
+        })
+    }
+}
+
+/// Of the characters in the name of a pipeline of a cluster only that before its replica means something there.
+fn in_url(pipeline: &PipelineSnapshot) -> String {
+    pipeline.observed.name.replace('#', "%23")
+}
+
+fn find<'s>(snapshot: &'s Snapshot, id: &str) -> Result<&'s PipelineSnapshot, ApiError> {
+    let wanted = Uuid::parse_str(id).ok();
+    snapshot.pipelines.iter().find(|of| Some(of.observed.id) == wanted).ok_or_else(|| ApiError::no_pipeline(id))
+}
+
+fn problem(kind: ServerKind, PipelineSnapshot { observed, .. }: &PipelineSnapshot) -> Option<Problem> {
+    observed.status.is_problem().then(|| {
+        let because = observed.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        let mut problem = Problem::of_pipeline(&observed.full_name(), observed.status.name(), &because);
+        if (kind, observed.status) == (ServerKind::Run, PipelineStatus::Failed) {
+            problem.to_do = "mend what the reason names, and start the run again".into();
+        }
+        Problem { pipeline_id: Some(observed.id), ..problem.since(observed.since) }
+    })
+}
+
+async fn status(State(overview): OverviewState) -> Json<StatusSummary> {
+    let Snapshot { at, server, pipelines, activity } = &*overview.snapshot();
+    let count = |is: fn(PipelineStatus) -> bool| pipelines.iter().filter(|of| is(of.observed.status)).count();
+    let problems = server.problems.iter().cloned().chain(pipelines.iter().filter_map(|of| problem(server.kind, of)));
+    let mut with_letters: Vec<&PipelineSnapshot> = pipelines.iter().filter(|of| of.dead_letters.0 > 0).collect();
+    with_letters.sort_by_key(|of| Reverse(of.dead_letters.0));
+    let letters = |of: &&PipelineSnapshot| {
+        let (count, last) = of.dead_letters;
+        PipelineLetterCount { pipeline: of.observed.named(), count, last }
+    };
+    Json(StatusSummary {
+        at: *at,
+        kind: server.kind,
+        name: server.name.clone(),
+        version: env!("CARGO_PKG_VERSION").into(),
+        has_key: server.has_key,
+        problem_count: server.problems.len() + count(PipelineStatus::is_problem),
+        problems: problems.take(PROBLEMS).collect(),
+        pipeline_count: pipelines.len(),
+        under_way: count(|status| matches!(status, PipelineStatus::Deploying | PipelineStatus::Moving)),
+        activity: *activity,
+        with_dead_letters: with_letters.iter().take(NAMED).map(letters).collect(),
+        coordinators: server.coordinators.clone(),
+        workers: workers(server.workers.clone(), pipelines),
+    })
+}
+
+/// Gives workers their pipelines.
+fn workers(mut workers: Vec<WorkerSummary>, pipelines: &[PipelineSnapshot]) -> Vec<WorkerSummary> {
+    let mut by_name: BTreeMap<String, &mut WorkerSummary> = workers.iter_mut().map(|of| (of.id.clone(), of)).collect();
+    for PipelineSnapshot { observed, activity, .. } in pipelines {
+        let Some(worker) = observed.worker.as_ref().and_then(|name| by_name.get_mut(name)) else { continue };
+        worker.pipeline_count += 1;
+        worker.activity += activity.unwrap_or_default();
+        if worker.pipelines.len() < NAMED {
+            worker.pipelines.push(observed.named());
+        }
+    }
+    workers
+}
+
+async fn history(State(overview): OverviewState) -> Json<History> {
+    Json(overview.tracker.lock().history(None).unwrap_or_default())
+}
+
+async fn pipeline_history(
+    State(overview): OverviewState,
+    PathParams(id): PathParams<String>,
+) -> Result<Json<History>, ApiError> {
+    let history = Uuid::parse_str(&id).ok().and_then(|id| overview.tracker.lock().history(Some(id)));
+    history.map(Json).ok_or_else(|| ApiError::no_pipeline(&id))
+}
+
+/// By what pipelines are sorted; by numbers the highest come first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PipelineOrder {
+    /// Events that come in.
+    #[default]
+    In,
+    /// Results.
+    Out,
+    /// Processors.
+    Cpu,
+    /// How far event time is behind.
+    Lag,
+    /// Dead letters of the last hour.
+    Dead,
+    /// Their names.
+    Name,
+}
+
+#[derive(Deserialize)]
+struct PipelineQuery {
+    #[serde(default)]
+    sort: PipelineOrder,
+    #[serde(default)]
+    filter: String,
+    worker: Option<String>,
+}
+
+async fn pipelines(
+    State(overview): OverviewState,
+    QueryParams(page): QueryParams<Page>,
+    QueryParams(PipelineQuery { sort, filter, worker }): QueryParams<PipelineQuery>,
+) -> Result<Json<Value>, ApiError> {
+    let (snapshot, filter) = (overview.snapshot(), filter.trim().to_lowercase());
+    let is_meant = |PipelineSnapshot { observed, .. }: &&PipelineSnapshot| {
+        (filter.is_empty() || observed.full_name().to_lowercase().contains(&filter))
+            && (worker.is_none() || observed.worker == worker)
+    };
+    let rank = |of: &PipelineSnapshot| {
+        let Activity { events_in_per_second, events_out_per_second, cpu, lag_ms, .. } = of.activity.unwrap_or_default();
+        // Only the first digits count: lines do not swap places with every reading.
+        let rough = |number: f64| (number.max(1e-9).ln() * 25.0).round() as i64;
+        Reverse(match sort {
+            PipelineOrder::In => rough(events_in_per_second),
+            PipelineOrder::Out => rough(events_out_per_second),
+            PipelineOrder::Cpu => rough(cpu),
+            PipelineOrder::Lag => lag_ms.unwrap_or(i64::MIN),
+            PipelineOrder::Dead => of.dead_letters.0 as i64,
+            PipelineOrder::Name => 0,
+        })
+    };
+    let mut meant: Vec<&PipelineSnapshot> = snapshot.pipelines.iter().filter(is_meant).collect();
+    // The snapshot is in the order of names.
+    meant.sort_by_cached_key(|of| (!of.observed.status.is_problem(), rank(of)));
+    page.of("pipelines", meant.into_iter(), |of| overview.summary(snapshot.server.kind, of)).map(Json)
+}
+
+async fn pipeline(
+    State(overview): OverviewState,
+    PathParams(id): PathParams<String>,
+) -> Result<Json<PipelineDetail>, ApiError> {
+    let snapshot = overview.snapshot();
+    let (of, kind) = (find(&snapshot, &id)?, snapshot.server.kind);
+    let outline = overview.outline(of);
+    Ok(Json(PipelineDetail {
+        at: snapshot.at,
+        pipeline: overview.summary(kind, of),
+        problem: problem(kind, of),
+        note: of.observed.note.clone(),
+        is_stateful: outline.is_stateful,
+        dead_letters: of.observed.metrics.as_ref().map_or(0, |metrics| metrics.dead_letters),
+        connectors: connectors::summaries([(of, outline)].into_iter(), &[]),
+        tables: overview.tables(kind, of).collect(),
+    }))
+}
+
+async fn program(
+    State(overview): OverviewState,
+    PathParams(id): PathParams<String>,
+) -> Result<Json<ProgramText>, ApiError> {
+    let snapshot = overview.snapshot();
+    Ok(Json(ProgramText { source: overview.outline(find(&snapshot, &id)?).source.clone() }))
+}
+
+async fn all_connectors(
+    State(overview): OverviewState,
+    QueryParams(page): QueryParams<Page>,
+) -> Result<Json<Value>, ApiError> {
+    let snapshot = overview.snapshot();
+    let pipelines = snapshot.pipelines.iter().map(|of| (of, overview.outline(of)));
+    page.of("connectors", connectors::summaries(pipelines, &snapshot.server.registered).into_iter(), |it| it).map(Json)
+}
+
+async fn all_tables(
+    State(overview): OverviewState,
+    QueryParams(page): QueryParams<Page>,
+) -> Result<Json<Value>, ApiError> {
+    let snapshot = overview.snapshot();
+    let tables: Vec<_> = snapshot.pipelines.iter().flat_map(|of| overview.tables(snapshot.server.kind, of)).collect();
+    page.of("tables", tables.into_iter(), |it| it).map(Json)
+}

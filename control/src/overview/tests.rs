@@ -1,0 +1,310 @@
+//! The calls of the overview on a server whose observations and clock the test sets. Every answer is held to the document.
+
+use super::answers::{CoordinatorSummary, PipelineStatus, ServerKind, WorkerSummary};
+use super::*;
+use crate::api::{conformance, openapi};
+use crate::model::ids::{PipelineKey, Uuid};
+use crate::model::spec::ConnectorSpec;
+use crate::model::state::WorkerStatus;
+use crate::wire::{ConnectorHealth, PipelineLoad, PipelineMetrics};
+use axum::body::Body;
+use axum::http::Request;
+use http_body_util::BodyExt;
+use rarog_lang::plan::Plan;
+use serde_json::{Value, json};
+use tower::ServiceExt;
+
+const START_MS: u64 = 1_800_000_000_000;
+
+const PROGRAM: &str = "# Hot ones.\nconnector plant = mqtt(url: \"mqtt://u:SECRET@h:1\")\n\
+    stream Hot = Reading\n    .from(plant, topic: \"in\")\n    .to(plant, topic: \"out\")\ntable Last = Hot\n    .key(id)\n";
+
+/// What is observed next, and when.
+struct Staged(Mutex<(Observation, u64)>);
+
+impl OverviewSource for Staged {
+    fn observe(&self) -> Observation {
+        self.0.lock().0.clone()
+    }
+
+    fn plan(&self, pipeline: &ObservedPipeline) -> Option<Arc<Plan>> {
+        rarog_lang::compile::compile(&pipeline.source, &Default::default()).plan.map(Arc::new)
+    }
+}
+
+impl Clock for Staged {
+    fn now_ms(&self) -> u64 {
+        self.0.lock().1
+    }
+}
+
+struct Watched(Arc<Staged>, Arc<Overview>);
+
+fn pipeline(number: u128) -> ObservedPipeline {
+    let connector = ConnectorHealth {
+        connector_name: "plant".into(),
+        connector_type: "mqtt".into(),
+        connected: true,
+        last_error: None,
+        messages_received: 0,
+        messages_sent: 0,
+        messages_maybe_repeated: 0,
+        seconds_since_last_message: 0,
+    };
+    let metrics = PipelineMetrics {
+        pipeline: PipelineKey::new(Uuid::nil(), "p", 0),
+        events_in: 0,
+        events_out: 0,
+        dead_letters: 0,
+        connectors: vec![connector],
+        checkpoint_bytes: 0,
+        restored: None,
+        load: PipelineLoad { at_ms: 1, epoch: 1, ..PipelineLoad::default() },
+    };
+    ObservedPipeline {
+        id: Uuid::from_u128(number),
+        group: "g".into(),
+        name: format!("p#{number}"),
+        source: PROGRAM.into(),
+        deployed: Moment(START_MS),
+        worker: Some("w".into()),
+        status: PipelineStatus::Running,
+        metrics: Some(metrics),
+        ..ObservedPipeline::default()
+    }
+}
+
+fn metrics(observation: &mut Observation, place: usize) -> &mut PipelineMetrics {
+    observation.pipelines[place].metrics.as_mut().expect("it is heard")
+}
+
+/// Each pipeline takes ten events a second for each of its number, and puts out one, over so many ms by its own clock.
+fn work(observation: &mut Observation, ms: u64) {
+    for (number, metrics) in (1..).zip(observation.pipelines.iter_mut().filter_map(|of| of.metrics.as_mut())) {
+        metrics.load.at_ms += ms;
+        metrics.load.busy_us += ms * 100;
+        metrics.events_in += number * ms / 100;
+        metrics.connectors[0].messages_received = metrics.events_in;
+        metrics.events_out = metrics.events_in / 10;
+    }
+}
+
+impl Watched {
+    fn new(pipelines: u128) -> Watched {
+        let (id, address) = ("w".to_owned(), "http://w".to_owned());
+        let worker = WorkerSummary {
+            id,
+            address: address.clone(),
+            status: WorkerStatus::Ready,
+            since: Moment(START_MS),
+            pipeline_count: 0,
+            pipelines: Vec::new(),
+            activity: Default::default(),
+        };
+        let spare = ConnectorSpec {
+            name: "spare".into(),
+            connector_type: "console".into(),
+            params: [].into(),
+            description: None,
+        };
+        let first = Observation {
+            kind: ServerKind::Coordinator,
+            coordinators: vec![CoordinatorSummary {
+                id: 1,
+                address,
+                is_leader: true,
+                is_current: true,
+                is_heard: Some(true),
+            }],
+            workers: vec![worker],
+            pipelines: (1..=pipelines).map(pipeline).collect(),
+            registered: vec![spare],
+            ..Observation::default()
+        };
+        let staged = Arc::new(Staged(Mutex::new((first, START_MS))));
+        Watched(staged.clone(), Overview::new(staged.clone(), staged))
+    }
+
+    /// A second passes, in which this changes.
+    fn second(&self, change: impl FnOnce(&mut Observation)) {
+        let mut staged = self.0.0.lock();
+        change(&mut staged.0);
+        staged.1 += 1000;
+        drop(staged);
+        self.1.observe();
+    }
+
+    async fn get(&self, below: &str) -> Value {
+        let path = format!("{OVERVIEW_BASE}{below}");
+        let request = Request::get(&path).body(Body::empty()).expect("it is a request");
+        let Ok(response) = self.1.routes().into_router().oneshot(request).await;
+        let status = response.status().as_u16();
+        let body: Value =
+            serde_json::from_slice(&response.into_body().collect().await.expect("a body").to_bytes()).expect("JSON");
+        conformance::check(&openapi("", calls()), ("GET", path.split('?').next().unwrap_or_default()), status, &body);
+        assert!(!body.to_string().contains("SECRET"), "{body}");
+        body
+    }
+
+    async fn timeline(&self, below: &str) -> Vec<String> {
+        let history: answers::History =
+            serde_json::from_value(self.get(&format!("{below}/history")).await).expect("its own type");
+        history
+            .timeline
+            .iter()
+            .map(|entry| format!("{} {:?} {}", (entry.at.0 - START_MS) / 1000, entry.kind, entry.what))
+            .collect()
+    }
+}
+
+fn of(number: u128) -> String {
+    format!("/pipelines/{}", Uuid::from_u128(number))
+}
+
+#[tokio::test]
+async fn rates_go_by_the_clock_of_who_counts_and_end_when_nothing_is_heard() {
+    let watched = Watched::new(2);
+    assert_eq!(watched.get(&of(1)).await["pipeline"]["activity"], Value::Null);
+    for ms in [700, 1300, 0, 2000, 1000] {
+        watched.second(|observation| work(observation, ms));
+        let status = watched.get("").await;
+        assert_eq!(
+            (&status["activity"]["events_in_per_second"], &status["activity"]["cpu"]),
+            (&json!(30.0), &json!(0.2)),
+            "{ms}"
+        );
+        assert_eq!(status["workers"][0]["activity"], status["activity"]);
+    }
+    let connectors = watched.get("/connectors").await["connectors"].take();
+    let shown = |place: usize| {
+        ["name", "address", "state", "received_per_second", "pipeline_count"].map(|it| connectors[place][it].clone())
+    };
+    assert_eq!(
+        json!([shown(0), shown(1)]),
+        json!([["plant", "mqtt://***@h:1", "connected", 30.0, 2], ["spare", "", "unused", 0.0, 0]])
+    );
+    assert_eq!(watched.get("/history").await["events_in_per_second"], json!([30.0, 30.0, 30.0]));
+    (0..4).for_each(|_| watched.second(|_| ()));
+    assert_eq!(watched.get(&of(1)).await["pipeline"]["activity"], Value::Null);
+    assert_eq!(watched.get("").await["activity"]["events_in_per_second"], 0.0);
+}
+
+#[tokio::test]
+async fn dead_letters_add_up_over_placements_and_rates_do_not_span_them() {
+    let watched = Watched::new(1);
+    watched.second(|observation| {
+        work(observation, 1000);
+        metrics(observation, 0).dead_letters = 2;
+    });
+    watched.second(|observation| {
+        work(observation, 1000);
+        let next = metrics(observation, 0);
+        (next.load.epoch, next.dead_letters, next.events_in) = (2, 3, 9000);
+    });
+    assert_eq!(watched.get(&of(1)).await["pipeline"]["activity"], Value::Null);
+    watched.second(|observation| work(observation, 1000));
+    let status = watched.get("").await;
+    assert_eq!(
+        (&status["activity"]["events_in_per_second"], &status["with_dead_letters"][0]["count"]),
+        (&json!(10.0), &json!(5))
+    );
+    assert_eq!(
+        watched.timeline("").await,
+        ["0 Deployment g/p#1: deployed", "1 Fault g/p#1: events could not be used, and became dead letters"]
+    );
+}
+
+#[tokio::test]
+async fn what_happens_to_many_pipelines_is_one_entry_and_what_passes_at_once_is_none() {
+    let watched = Watched::new(30);
+    watched.second(|observation| observation.problems = vec![Problem::no_leader()]);
+    assert_eq!(watched.get("").await["problem_count"], 0);
+    watched.second(|observation| {
+        observation.coordinators[0].id = 2;
+        observation.problems = vec![Problem::worker_unhealthy("w", ": gone").since(Some(Moment(START_MS + 2000)))];
+        observation
+            .pipelines
+            .iter_mut()
+            .for_each(|of| (of.status, of.reason) = (PipelineStatus::Degraded, Some("why".into())));
+    });
+    let status = watched.get("").await;
+    assert_eq!((&status["problem_count"], status["problems"].as_array().map(Vec::len)), (&json!(31), Some(20)));
+    assert_eq!(
+        (&status["problems"][1]["what"], &status["problems"][1]["since"]),
+        (&json!("pipeline g/p#1 is degraded: why"), &json!(Moment(START_MS + 2000)))
+    );
+    watched.second(|observation| {
+        observation.problems.clear();
+        observation.pipelines.iter_mut().for_each(|of| of.status = PipelineStatus::Running);
+        let moved = |of: &ObservedPipeline| ObservedMove {
+            id: of.id,
+            pipeline: of.id,
+            at: Moment(START_MS + 3000),
+            what: "moved".into(),
+        };
+        observation.moves = observation.pipelines.iter().map(moved).collect();
+    });
+    watched.second(|observation| {
+        observation.pipelines[0].source = "# Other".into();
+        observation.pipelines.truncate(29);
+    });
+    let all = "g/p#1, g/p#2, g/p#3 and 27 more";
+    let expected = [
+        format!("0 Deployment {all}: deployed"),
+        "2 Fault worker w is unhealthy: gone".into(),
+        "2 Move coordinator 2 leads in place of coordinator 1".into(),
+        format!("2 Fault {all}: degraded: why"),
+        "3 Recovery resolved: worker w is unhealthy".into(),
+        format!("3 Recovery {all}: running again"),
+        format!("3 Move {all}: moved"),
+        "4 Deployment g/p#1: program changed".into(),
+        "4 Deployment g/p#30: deleted".into(),
+    ];
+    assert_eq!(watched.timeline("").await, expected);
+    assert_eq!(
+        watched.timeline(&of(7)).await,
+        expected[..7].iter().map(|entry| entry.replace(all, "g/p#7")).collect::<Vec<_>>()
+    );
+    assert_eq!(watched.get(&of(1)).await["pipeline"]["about"], "Other");
+    assert_eq!(watched.get(&format!("{}/history", of(30))).await["code"], "pipeline_not_found");
+    (0..3601).for_each(|_| watched.second(|_| ()));
+    assert_eq!(watched.timeline("").await, [""; 0]);
+}
+
+#[tokio::test]
+async fn lists_begin_with_trouble_and_say_where_the_rest_is() {
+    let watched = Watched::new(3);
+    watched.second(|observation| {
+        work(observation, 1000);
+        observation.pipelines[1].status = PipelineStatus::Degraded;
+        let connector = &mut metrics(observation, 1).connectors[0];
+        (connector.connected, connector.last_error) = (false, Some("Connection refused".into()));
+    });
+    for (query, expected) in [
+        ("", json!(["g/p#2", "g/p#3", "g/p#1"])),
+        ("sort=name", json!(["g/p#2", "g/p#1", "g/p#3"])),
+        ("limit=1&offset=1", json!(["g/p#3"])),
+        ("filter=G/P%231", json!(["g/p#1"])),
+        ("worker=other", json!([])),
+    ] {
+        let list = watched.get(&format!("/pipelines?{query}")).await;
+        assert_eq!(
+            list["pipelines"].as_array().into_iter().flatten().map(|of| of["name"].clone()).collect::<Value>(),
+            expected,
+            "{query}"
+        );
+    }
+    assert_eq!(watched.get("/pipelines?sort=colour").await["code"], "bad_request");
+    let detail = watched.get(&of(2)).await;
+    let shown = ["path", "about", "reads", "writes"].map(|member| &detail["pipeline"][member]);
+    assert_eq!(json!(shown), json!(["/api/v1/cluster/pipelines/g/p%232", "Hot ones.", ["plant: in"], ["plant: out"]]));
+    assert_eq!(watched.get("/tables").await["tables"][1]["path"], "/api/v1/groups/g/tables/Last?pipeline=p%232");
+    assert_eq!(watched.get(&format!("{}/program", of(2))).await["source"], PROGRAM.replace("u:SECRET", "***"));
+    assert_eq!(watched.get("/connectors").await["connectors"][0]["state"], "disconnected");
+    watched.second(|observation| *metrics(observation, 1) = metrics(observation, 0).clone());
+    let connector = watched.get("/connectors").await["connectors"][0].take();
+    assert_eq!(
+        (&connector["state"], &connector["last_error"]["what"]),
+        (&json!("connected"), &json!("Connection refused"))
+    );
+}

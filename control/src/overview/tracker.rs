@@ -1,0 +1,265 @@
+//! Compares each observation with those before it: that gives rates, the history, and what has happened.
+//!
+//! Pure: time is an argument. Invariant: nothing is kept of a pipeline that is gone but its entries in the timeline.
+
+use super::answers::{Activity, CheckpointSummary, History, PipelineName, PipelineStatus, ServerKind, TimelineKind};
+use super::counters::CounterWindow;
+use super::outline::ProgramOutline;
+use super::series::Series;
+use super::timeline::Timeline;
+use super::{Moment, Observation, ObservedMove, ObservedPipeline, Problem};
+use crate::model::ids::{CoordinatorId, EpochNumber, Uuid};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+
+/// A problem of servers that does not say when it began counts after so long: elections and restarts pass sooner.
+const PATIENCE_MS: u64 = 1_500;
+
+/// Dead letters after so long without any are an entry in the timeline.
+const QUIET_MS: u64 = 300_000;
+
+/// The last observation, with what follows from earlier ones.
+#[derive(Debug, Default)]
+pub(super) struct Snapshot {
+    pub at: Moment,
+    /// Without its pipelines and moves; its problems say since when.
+    pub server: Observation,
+    /// In the order of their names.
+    pub pipelines: Vec<PipelineSnapshot>,
+    pub activity: Activity,
+}
+
+/// A pipeline in a snapshot.
+#[derive(Debug)]
+pub(super) struct PipelineSnapshot {
+    pub observed: ObservedPipeline,
+    pub activity: Option<Activity>,
+    /// Of the last hour: how many, and when the last was counted.
+    pub dead_letters: (u64, Moment),
+    /// Messages per second in and out, in the order of the connectors in its metrics.
+    pub messages: Vec<[f64; 2]>,
+    /// By connector, its last error and when that was last seen.
+    pub errors: BTreeMap<String, (String, Moment)>,
+    /// Made for whoever asks first, and kept while the program stays.
+    pub outline: Arc<OnceLock<ProgramOutline>>,
+}
+
+/// See the module's head.
+pub(super) struct Tracker {
+    pub snapshot: Arc<Snapshot>,
+    began: Moment,
+    pipelines: BTreeMap<Uuid, TrackedPipeline>,
+    series: Series,
+    timeline: Timeline,
+    /// By subject, those of servers: since when, and whether the timeline has it.
+    problems: BTreeMap<String, (Moment, bool)>,
+    moves: BTreeSet<Uuid>,
+    leader: Option<CoordinatorId>,
+}
+
+struct TrackedPipeline {
+    name: PipelineName,
+    source: Arc<str>,
+    outline: Arc<OnceLock<ProgramOutline>>,
+    epoch: EpochNumber,
+    status: (PipelineStatus, Moment),
+    /// Has the timeline said that it has a problem, and not that this is over?
+    has_problem: bool,
+    /// The placement whose counters were heard last. For a moment that is not the newest.
+    counting_epoch: EpochNumber,
+    counters: CounterWindow,
+    /// As its placement has counted them; `None`: it ran before this process, and was not heard so far.
+    dead_letters: Option<u64>,
+    last_dead_letter: Option<Moment>,
+    errors: BTreeMap<String, (String, Moment)>,
+    series: Series,
+}
+
+impl Tracker {
+    /// One that has seen this.
+    pub fn new(first: Observation, now_ms: u64) -> Tracker {
+        let mut tracker = Tracker {
+            snapshot: Arc::default(),
+            began: Moment(now_ms),
+            pipelines: BTreeMap::new(),
+            series: Series::new(now_ms),
+            timeline: Timeline::default(),
+            problems: BTreeMap::new(),
+            moves: BTreeSet::new(),
+            leader: None,
+        };
+        tracker.take(first, now_ms);
+        tracker
+    }
+
+    /// Takes the next observation.
+    pub fn take(&mut self, mut server: Observation, now_ms: u64) {
+        let now = Moment(now_ms);
+        self.follow_problems(&mut server.problems, now);
+        self.follow_leader(&server, now);
+        let mut before = std::mem::take(&mut self.pipelines);
+        let (mut pipelines, mut all, mut dead_letters) = (Vec::new(), None::<Activity>, 0);
+        for mut observed in std::mem::take(&mut server.pipelines) {
+            let mut tracked = before.remove(&observed.id).unwrap_or_else(|| self.meet(&observed, server.kind, now));
+            tracked.follow(&mut observed, &mut self.timeline, now);
+            dead_letters += tracked.count(&observed, &mut self.timeline, now);
+            let snapshot = tracked.snapshot(observed, now);
+            snapshot.activity.into_iter().for_each(|activity| *all.get_or_insert_default() += activity);
+            self.pipelines.insert(snapshot.observed.id, tracked);
+            pipelines.push(snapshot);
+        }
+        pipelines.sort_by(|a, b| (&a.observed.group, &a.observed.name).cmp(&(&b.observed.group, &b.observed.name)));
+        let gone = if server.kind == ServerKind::Coordinator { "deleted" } else { "left this worker" };
+        for tracked in before.into_values() {
+            self.timeline.add(now, TimelineKind::Deployment, Some(tracked.name), gone);
+        }
+        self.follow_moves(std::mem::take(&mut server.moves));
+        self.timeline.trim(now_ms);
+        // Pipelines that are not heard do nothing that anybody knows of; before the first rates there is nothing to say.
+        let all = all.or((now_ms > self.began.0 + PATIENCE_MS).then(Activity::default));
+        self.series.add(now_ms, all.as_ref(), dead_letters);
+        let activity = Activity { dead_letters_last_hour: self.series.dead_letters(), ..all.unwrap_or_default() };
+        self.snapshot = Arc::new(Snapshot { at: now, server, pipelines, activity });
+    }
+
+    /// Of everything, or of a pipeline; `None`: there is no such pipeline.
+    pub fn history(&self, pipeline: Option<Uuid>) -> Option<History> {
+        let series = match pipeline {
+            Some(id) => &self.pipelines.get(&id)?.series,
+            None => &self.series,
+        };
+        Some(History { timeline: self.timeline.entries(pipeline), ..series.history(self.snapshot.at) })
+    }
+
+    /// A pipeline is seen for the first time.
+    fn meet(&mut self, observed: &ObservedPipeline, kind: ServerKind, now: Moment) -> TrackedPipeline {
+        // A cluster knows when a group was deployed, not when a pipeline was added to it.
+        let is_new = now.0 > self.began.0 + 4 * PATIENCE_MS || observed.deployed >= self.began;
+        let at = if is_new && observed.deployed.0 + 4 * PATIENCE_MS < now.0 { now } else { observed.deployed };
+        let what = if kind == ServerKind::Coordinator { "deployed" } else { "started" };
+        self.timeline.add(at, TimelineKind::Deployment, Some(observed.named()), what);
+        TrackedPipeline {
+            name: observed.named(),
+            source: observed.source.clone(),
+            outline: Arc::default(),
+            epoch: observed.epoch,
+            status: (observed.status, now),
+            has_problem: false,
+            counting_epoch: 0,
+            counters: CounterWindow::default(),
+            dead_letters: (is_new || kind != ServerKind::Coordinator).then_some(0),
+            last_dead_letter: None,
+            errors: BTreeMap::new(),
+            series: Series::new(now.0),
+        }
+    }
+
+    /// Gives problems of servers their beginning, and leaves out those that may pass.
+    fn follow_problems(&mut self, problems: &mut Vec<Problem>, now: Moment) {
+        let mut before = std::mem::take(&mut self.problems);
+        problems.retain_mut(|problem| {
+            let (since, is_said) = before.remove(&problem.subject).unwrap_or((problem.since.unwrap_or(now), false));
+            let counts = is_said || problem.since.is_some() || now.0 >= since.0 + PATIENCE_MS;
+            if counts && !is_said {
+                self.timeline.add(since, TimelineKind::Fault, None, &problem.what);
+            }
+            problem.since = Some(since);
+            self.problems.insert(problem.subject.clone(), (since, counts));
+            counts
+        });
+        for (subject, _) in before.into_iter().filter(|(_, (_, is_said))| *is_said) {
+            self.timeline.add(now, TimelineKind::Recovery, None, &format!("resolved: {subject}"));
+        }
+    }
+
+    fn follow_leader(&mut self, server: &Observation, now: Moment) {
+        let Some(leader) = server.coordinators.iter().find(|coordinator| coordinator.is_leader) else { return };
+        if let Some(before) = self.leader.replace(leader.id).filter(|before| *before != leader.id) {
+            let what = format!("coordinator {} leads in place of coordinator {before}", leader.id);
+            self.timeline.add(now, TimelineKind::Move, None, &what);
+        }
+    }
+
+    fn follow_moves(&mut self, moves: Vec<ObservedMove>) {
+        let known = std::mem::replace(&mut self.moves, moves.iter().map(|of| of.id).collect());
+        for ObservedMove { at, pipeline, what, .. } in moves.iter().filter(|of| !known.contains(&of.id)) {
+            if let Some(tracked) = self.pipelines.get(pipeline) {
+                self.timeline.add(*at, TimelineKind::Move, Some(tracked.name.clone()), what);
+            }
+        }
+    }
+}
+
+impl TrackedPipeline {
+    /// Notes changes of its program and status.
+    fn follow(&mut self, observed: &mut ObservedPipeline, timeline: &mut Timeline, now: Moment) {
+        if !Arc::ptr_eq(&self.source, &observed.source) {
+            if self.source != observed.source {
+                timeline.add(now, TimelineKind::Deployment, Some(observed.named()), "program changed");
+                self.outline = Arc::default();
+            }
+            self.source = observed.source.clone();
+        }
+        // A new placement may have other connectors under the same names.
+        if std::mem::replace(&mut self.epoch, observed.epoch) != observed.epoch {
+            self.outline = Arc::default();
+        }
+        let is_changed = self.status.0 != observed.status;
+        if is_changed {
+            self.status = (observed.status, now);
+        }
+        let since = *observed.since.get_or_insert(self.status.1);
+        if observed.status.is_problem() && (is_changed || !self.has_problem) {
+            let because = observed.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+            let what = format!("{}{because}", observed.status.name());
+            timeline.add(since, TimelineKind::Fault, Some(observed.named()), &what);
+            self.has_problem = true;
+        } else if observed.status == PipelineStatus::Running && std::mem::take(&mut self.has_problem) {
+            timeline.add(now, TimelineKind::Recovery, Some(observed.named()), "running again");
+        }
+    }
+
+    /// Takes its counters; how many dead letters are new.
+    fn count(&mut self, observed: &ObservedPipeline, timeline: &mut Timeline, now: Moment) -> u64 {
+        let mut dead_letters = 0;
+        if let Some(metrics) = &observed.metrics {
+            if std::mem::replace(&mut self.counting_epoch, metrics.load.epoch) != metrics.load.epoch {
+                (self.counters, self.dead_letters) = (CounterWindow::default(), self.dead_letters.map(|_| 0));
+            }
+            self.counters.take(metrics, now.0);
+            let before = self.dead_letters.replace(metrics.dead_letters).unwrap_or(metrics.dead_letters);
+            dead_letters = metrics.dead_letters.checked_sub(before).unwrap_or(metrics.dead_letters);
+            for connector in &metrics.connectors {
+                if let Some(error) = &connector.last_error {
+                    self.errors.insert(connector.connector_name.clone(), (error.clone(), now));
+                }
+            }
+        }
+        if dead_letters > 0 && self.last_dead_letter.replace(now).is_none_or(|last| last.0 + QUIET_MS < now.0) {
+            let what = "events could not be used, and became dead letters";
+            timeline.add(now, TimelineKind::Fault, Some(observed.named()), what);
+        }
+        self.series.add(now.0, self.activity(observed, now).as_ref(), dead_letters);
+        dead_letters
+    }
+
+    fn activity(&self, observed: &ObservedPipeline, now: Moment) -> Option<Activity> {
+        let activity = self.counters.activity(now.0).filter(|_| observed.metrics.is_some())?;
+        Some(Activity { dead_letters_last_hour: self.series.dead_letters(), ..activity })
+    }
+
+    fn snapshot(&self, mut observed: ObservedPipeline, now: Moment) -> PipelineSnapshot {
+        let stored = observed.metrics.as_ref().and_then(|metrics| metrics.load.checkpoint);
+        let own = stored.map(|(at_ms, bytes)| CheckpointSummary { at: Moment(at_ms), bytes, copies: Vec::new() });
+        observed.checkpoint = observed.checkpoint.take().or(own);
+        let connectors = observed.metrics.as_ref().map_or(0, |metrics| metrics.connectors.len());
+        PipelineSnapshot {
+            activity: self.activity(&observed, now),
+            dead_letters: (self.series.dead_letters(), self.last_dead_letter.unwrap_or_default()),
+            messages: (0..connectors).map(|connector| self.counters.messages(connector, now.0)).collect(),
+            errors: self.errors.clone(),
+            outline: self.outline.clone(),
+            observed,
+        }
+    }
+}

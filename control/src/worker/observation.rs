@@ -1,0 +1,78 @@
+//! What runs on this worker, for the overview.
+
+use super::standalone::key;
+use super::{LocalPipelines, WorkerApi};
+use crate::model::state::Phase;
+use crate::overview::answers::{PipelineStatus, ServerKind};
+use crate::overview::{Moment, Observation, ObservedPipeline, OverviewSource, Problem};
+use rarog_lang::plan::Plan;
+use std::sync::Arc;
+
+/// What a pipeline is doing, and why if it does not run. One without a phase is gone.
+pub(super) fn status(phase: Option<&Phase>) -> (PipelineStatus, Option<String>) {
+    match phase {
+        Some(Phase::Deploying | Phase::Standby) => (PipelineStatus::Deploying, None),
+        Some(Phase::Running) => (PipelineStatus::Running, None),
+        Some(Phase::Degraded { reason }) => (PipelineStatus::Degraded, Some(reason.clone())),
+        Some(Phase::Released | Phase::Stranded { .. }) => (PipelineStatus::Moving, None),
+        Some(Phase::Failed { reason }) => (PipelineStatus::Failed, Some(reason.clone())),
+        None => (PipelineStatus::Failed, Some("it has ended; the log says why".into())),
+    }
+}
+
+impl OverviewSource for WorkerApi {
+    fn observe(&self) -> Observation {
+        let (mut measured, mut pipelines) = (self.measured(), Vec::new());
+        for (id, deployed) in self.standalone.all() {
+            let key = key(id, &deployed);
+            let (status, reason) = status(self.engine.phase(&key).as_ref());
+            pipelines.push(ObservedPipeline {
+                id,
+                name: deployed.name.to_string(),
+                source: deployed.source,
+                deployed: Moment(deployed.since_ms),
+                epoch: deployed.epoch,
+                status,
+                reason,
+                metrics: measured.remove(&key),
+                ..ObservedPipeline::default()
+            });
+        }
+        let mut placed = self.membership.placed();
+        // While the number of replicas changes two incarnations have one id.
+        placed.sort_by_key(|of| (of.id, std::cmp::Reverse(of.pipeline.incarnation)));
+        placed.dedup_by_key(|of| of.id);
+        for placed in placed {
+            let (status, reason) = status(Some(&placed.phase));
+            let name = &placed.pipeline.name;
+            pipelines.push(ObservedPipeline {
+                id: placed.id,
+                group: placed.group_name,
+                name: if placed.replicas > 1 {
+                    format!("{name}#{}", placed.pipeline.replica)
+                } else {
+                    name.to_string()
+                },
+                source: placed.source,
+                deployed: Moment(placed.since_ms),
+                epoch: placed.epoch,
+                status,
+                reason,
+                metrics: measured.remove(&placed.pipeline),
+                ..ObservedPipeline::default()
+            });
+        }
+        Observation {
+            kind: ServerKind::Worker,
+            name: format!("worker {}", self.name),
+            has_key: !self.keys.is_open(),
+            problems: Vec::from_iter((!self.membership.is_connected()).then(Problem::no_coordinator)),
+            pipelines,
+            ..Observation::default()
+        }
+    }
+
+    fn plan(&self, pipeline: &ObservedPipeline) -> Option<Arc<Plan>> {
+        LocalPipelines::plan(self, &pipeline.id.to_string()).ok()
+    }
+}

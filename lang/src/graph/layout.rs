@@ -1,0 +1,99 @@
+//! Where the boxes of a graph stand: each behind all that it reads, as near to their middle as there is room.
+
+/// Around everything, and between a box and its text.
+pub const EDGE: f64 = 10.0;
+/// Between two boxes of one column.
+const APART: f64 = 16.0;
+
+/// The place of a box.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Rectangle {
+    /// Its left side.
+    pub x: f64,
+    /// Its top.
+    pub y: f64,
+    /// Its width.
+    pub width: f64,
+    /// Its height.
+    pub height: f64,
+}
+
+impl Rectangle {
+    pub(super) fn middle(&self) -> f64 {
+        self.y + self.height / 2.0
+    }
+}
+
+/// For boxes of these widths and heights whose arrows point right, with so much room for the arrows between two columns.
+pub fn rightwards(sizes: &[(f64, f64)], arrows: &[(usize, usize)], room: f64) -> Vec<Rectangle> {
+    let columns = columns(sizes.len(), arrows);
+    let mut places = vec![Rectangle::default(); sizes.len()];
+    let mut left = EDGE;
+    for column in 0..=columns.iter().copied().max().unwrap_or(0) {
+        let here = (0..sizes.len()).filter(|index| columns[*index] == column);
+        let mut wishes: Vec<(f64, usize)> =
+            here.map(|index| (height_of_inputs(&places, arrows, index), index)).collect();
+        wishes.sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
+        let (mut top, mut widest) = (EDGE, 0.0_f64);
+        for (middle, index) in wishes {
+            let (width, height) = sizes[index];
+            let y = top.max(middle - height / 2.0);
+            places[index] = Rectangle { x: left, y, width, height };
+            (top, widest) = (y + height + APART, widest.max(width));
+        }
+        left += widest + room;
+    }
+    places
+}
+
+/// The same with arrows that point down.
+pub fn downwards(sizes: &[(f64, f64)], arrows: &[(usize, usize)], room: f64) -> Vec<Rectangle> {
+    let turned: Vec<(f64, f64)> = sizes.iter().map(|(width, height)| (*height, *width)).collect();
+    let back = |Rectangle { x, y, width, height }| Rectangle { x: y, y: x, width: height, height: width };
+    rightwards(&turned, arrows, room).into_iter().map(back).collect()
+}
+
+/// The middle of all that a box reads.
+fn height_of_inputs(places: &[Rectangle], arrows: &[(usize, usize)], index: usize) -> f64 {
+    let inputs = arrows.iter().filter(|(_, to)| *to == index);
+    let middles: Vec<f64> = inputs.map(|(from, _)| places[*from].middle()).collect();
+    middles.iter().sum::<f64>() / middles.len().max(1) as f64
+}
+
+/// For each box the number of arrows on the longest way to it; what reads nothing stands beside its first reader.
+fn columns(count: usize, arrows: &[(usize, usize)]) -> Vec<usize> {
+    let mut columns = vec![0; count];
+    // Without circles no way is longer.
+    for _ in 0..count {
+        let before = columns.clone();
+        arrows.iter().for_each(|(from, to)| columns[*to] = columns[*to].max(columns[*from] + 1));
+        if columns == before {
+            break;
+        }
+    }
+    for source in (0..count).filter(|index| !arrows.iter().any(|(_, to)| to == index)) {
+        let readers = arrows.iter().filter(|(from, _)| *from == source).map(|(_, to)| columns[*to]);
+        columns[source] = readers.min().map_or(0, |nearest| nearest - 1);
+    }
+    columns
+}
+
+/// A text in lines of so many characters, broken between words where that can be.
+pub fn folded(text: &str, width: usize) -> Vec<String> {
+    let mut lines = vec![String::new()];
+    for word in text.split(' ') {
+        let letters: Vec<char> = word.chars().collect();
+        for (part, piece) in letters.chunks(width - 2).enumerate() {
+            let piece: String = piece.iter().collect();
+            let last = lines.last_mut().expect("there is always a line");
+            let is_full = last.chars().count() + 1 + piece.chars().count() > width;
+            if part == 0 && (last.is_empty() || !is_full) {
+                *last += if last.is_empty() { "" } else { " " };
+                *last += &piece;
+            } else {
+                lines.push(format!("  {piece}"));
+            }
+        }
+    }
+    lines
+}

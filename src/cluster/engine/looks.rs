@@ -1,0 +1,46 @@
+//! Lets the worker's REST interface look into the pipelines of an engine.
+
+use super::LiveEngine;
+use crate::inspection::{flow, logs};
+use rarog_control::model::ids::PipelineKey;
+use rarog_control::worker::{
+    FlowObserver, FoundRows, LatestResults, OutputLogs, OutputWatch, PipelineFlow, RecordFilter, RowRequest,
+};
+use rarog_dataflow::rt::Gauges;
+use rarog_runtime::pipeline::LivePipeline;
+use std::sync::Arc;
+
+impl LiveEngine {
+    fn live(&self, pipeline: &PipelineKey) -> Option<Arc<LivePipeline>> {
+        self.0.supervisor(pipeline)?.pipeline()
+    }
+}
+
+impl FlowObserver for LiveEngine {
+    fn flow(&self, pipeline: &PipelineKey) -> Option<PipelineFlow> {
+        Some(flow::read(&*self.live(pipeline)?, Gauges::read))
+    }
+
+    fn counts(&self, pipeline: &PipelineKey) -> Option<PipelineFlow> {
+        Some(flow::read(&*self.live(pipeline)?, Gauges::counts))
+    }
+
+    fn rows(&self, pipeline: &PipelineKey, request: &RowRequest) -> Option<Result<FoundRows, String>> {
+        flow::rows(&*self.live(pipeline)?, request)
+    }
+
+    fn look(&self, pipeline: &PipelineKey, glance: &RecordFilter) -> Option<Result<Box<dyn OutputWatch>, String>> {
+        Some(flow::look(&*self.live(pipeline)?, glance))
+    }
+}
+
+impl OutputLogs for LiveEngine {
+    fn watch(&self, pipeline: &PipelineKey) -> Option<Box<dyn OutputWatch>> {
+        self.subscribe(pipeline).map(logs::watch)
+    }
+
+    fn latest(&self, pipeline: &PipelineKey) -> LatestResults {
+        let open = self.0.supervisor(pipeline).and_then(|supervisor| supervisor.open());
+        open.map(|open| open.tap.latest()).unwrap_or_default()
+    }
+}

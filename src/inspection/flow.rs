@@ -1,0 +1,85 @@
+//! What a pipeline that runs does: its counters, the rows of its tables, and records as they pass.
+
+use super::{event_time, probe, recording};
+use rarog_control::wire::PipelineLoad;
+use rarog_control::worker::{
+    CallDurations, CheckpointPauses, FoundRows, OperatorFlow, OutputWatch, PipelineFlow, RecordFilter, RowRequest,
+};
+use rarog_dataflow::rt::{Gauges, OperatorCounts};
+use rarog_dataflow::table::QueryResult;
+use rarog_runtime::pipeline::LivePipeline;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+/// What the clock of flows counts from.
+static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+fn unix_ns() -> i64 {
+    i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos()).unwrap_or(i64::MAX)
+}
+
+/// Of all its operators, which are read with `counts`.
+pub fn read(live: &LivePipeline, counts: fn(&Gauges) -> Vec<OperatorCounts>) -> PipelineFlow {
+    let pauses = live.checkpoint_pauses();
+    let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+    let [lookup_misses, enrich_failures] = live.misses();
+    PipelineFlow {
+        lookup_misses,
+        enrich_failures,
+        plan: live.plan().clone(),
+        at_ns: ns(BEGAN.elapsed()),
+        events_in: live.records(),
+        events_out: live.outputs(),
+        dead_letters: live.dead_letters(),
+        checkpoint_pauses: CheckpointPauses {
+            spent: CallDurations { times: pauses.times, ns: ns(pauses.sum) },
+            median_ns: ns(pauses.median),
+            p99_ns: ns(pauses.p99),
+        },
+        operators: counts(live.gauges()).iter().map(operator).collect(),
+        table_rows: live
+            .plan()
+            .tables()
+            .filter_map(|(node, name, _)| Some((name.clone(), live.tables().count(node)?)))
+            .collect(),
+        event_times: event_time::of_streams(live.plan(), &live.intake().clock_statuses(), unix_ns()),
+    }
+}
+
+/// The sums that go to coordinators, of a placement with this epoch. No state is weighed for them.
+pub fn load(live: &LivePipeline, epoch: u64) -> PipelineLoad {
+    let operators = live.gauges().counts();
+    let unix_ms = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+    PipelineLoad {
+        at_ms: BEGAN.elapsed().as_millis() as u64 + 1,
+        epoch,
+        busy_us: operators.iter().map(|of| of.busy_ns).sum::<u64>() / 1000,
+        lag_ms: event_time::lag_ms(live.plan(), &live.intake().clock_statuses(), unix_ns()),
+        state_bytes: operators.iter().filter_map(|of| of.state_bytes).reduce(|sum, more| sum + more),
+        checkpoint: live.last_checkpoint().map(|(at, bytes)| (unix_ms(at), bytes)),
+    }
+}
+
+/// Rows of one of its tables; `None`: it has no such table so far.
+pub fn rows(live: &LivePipeline, request: &RowRequest) -> Option<Result<FoundRows, String>> {
+    let (node, ..) = live.plan().tables().find(|(_, name, _)| **name == request.table)?;
+    let is_loading = live.intake().is_loading();
+    let found = live.tables().query(node, &request.key, request.offset, request.limit)?;
+    Some(found.map(|QueryResult { rows, total }| FoundRows { rows, total, is_loading }))
+}
+
+/// Begins to show records as they pass.
+pub fn look(live: &LivePipeline, glance: &RecordFilter) -> Result<Box<dyn OutputWatch>, String> {
+    if glance.raw { Ok(recording::record(&live.intake())) } else { probe::look(live.plan(), live.gauges(), glance) }
+}
+
+fn operator(passed: &OperatorCounts) -> OperatorFlow {
+    OperatorFlow {
+        events_received: passed.taken,
+        events_emitted: passed.given,
+        batches: passed.chunks,
+        processing_time_ns: passed.busy_ns,
+        queue_time_ns: passed.waited_ns,
+        state_bytes: passed.state_bytes,
+    }
+}

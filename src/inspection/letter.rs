@@ -1,0 +1,47 @@
+//! A dead letter as it is kept for those who look at it, on a worker's disk or in the memory of a run.
+
+use rarog_control::worker::letters::{Letter, ReasonCount};
+use rarog_dataflow::decode::MESSAGE_BYTES;
+use rarog_dataflow::rt::DeadRecord;
+use rarog_lang::eval::text::write_time;
+use rarog_runtime::dead_letters::{RecordOrigin, hex};
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// Of a record, without id and time.
+pub fn of(record: &DeadRecord, place: &RecordOrigin) -> Letter {
+    let raw = &record.raw[..record.raw.len().min(MESSAGE_BYTES)];
+    let text = |text: &Option<Arc<str>>| text.as_ref().map(ToString::to_string);
+    Letter {
+        reason: record.reason.into(),
+        detail: record.detail.clone(),
+        connector: text(&place.connector),
+        topic: text(&place.topic),
+        position: record.position,
+        stream: text(&record.stream),
+        raw: String::from_utf8_lossy(raw).into_owned(),
+        raw_hex: hex(raw),
+        raw_bytes: (raw.len() < record.raw.len()).then_some(record.raw.len() as u64),
+        ..Letter::default()
+    }
+}
+
+/// A letter, counted.
+pub fn sum(letter: &Letter) -> ReasonCount {
+    let (first, last) = (letter.timestamp.clone(), letter.timestamp.clone());
+    ReasonCount { reason: letter.reason.clone(), count: 1, first, last }
+}
+
+/// The same with the time of day, and an id behind that of the letter before it.
+pub fn numbered(letter: Letter, last_id: u64) -> Letter {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let id = u64::try_from(now.as_micros()).unwrap_or(u64::MAX).max(last_id + 1);
+    Letter { id, timestamp: moment(id), ..letter }
+}
+
+/// The time that an id is, RFC 3339.
+fn moment(micros: u64) -> String {
+    let mut text = String::new();
+    write_time(&mut text, i64::try_from(micros).unwrap_or(i64::MAX).saturating_mul(1000));
+    text
+}

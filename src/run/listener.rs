@@ -1,0 +1,52 @@
+//! A port on which a run answers HTTP, from a thread of its own.
+
+use crate::failure::Failure;
+use axum::Router;
+use rarog_control::api::server::serve;
+use rarog_control::seams::real::TcpNet;
+use rarog_control::seams::{Listener, Net};
+use std::thread;
+use std::time::Duration;
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::watch;
+
+/// A port that is taken, before there is anything to tell.
+pub struct RunListener {
+    runtime: Runtime,
+    listener: Box<dyn Listener>,
+    /// `host:port`.
+    pub address: String,
+}
+
+/// Goes on until it is dropped.
+pub struct RunServer {
+    _running: watch::Sender<bool>,
+}
+
+impl RunListener {
+    /// Listens on a port of this machine, or on `HOST:PORT`, as an option says.
+    pub fn listen(option: &str, address: &str) -> Result<RunListener, Failure> {
+        let whole = if address.contains(':') { address.to_owned() } else { format!("127.0.0.1:{address}") };
+        let runtime = Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| Failure::failed(format!("cannot start: {error}")))?;
+        let listener = runtime.block_on(TcpNet.listen(&whole)).map_err(|error| {
+            Failure::usage(format!("cannot listen on {whole}: {error}; give {option} another port, or HOST:PORT"))
+        })?;
+        let address = listener.address().map_err(|error| Failure::failed(error.to_string()))?;
+        Ok(RunListener { runtime, listener, address })
+    }
+
+    /// Has something done beside the answers, for as long as they are given.
+    pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.runtime.spawn(work);
+    }
+
+    /// Answers from now on.
+    pub fn serve(self, router: Router) -> Result<RunServer, Failure> {
+        let (RunListener { runtime, listener, .. }, (running, ended)) = (self, watch::channel(false));
+        let serving = move || runtime.block_on(serve(listener, router, ended, Duration::ZERO));
+        let started = thread::Builder::new().name("http".into()).spawn(serving);
+        started.map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))?;
+        Ok(RunServer { _running: running })
+    }
+}

@@ -1,0 +1,59 @@
+//! `--ui`: the pages of a live run, and the part of a worker's REST interface that they read.
+
+mod pipelines;
+mod recent_letters;
+
+pub use pipelines::WatchedPipeline;
+
+use super::listener::{RunListener, RunServer};
+use crate::failure::Failure;
+use pipelines::RunPipelines;
+use rarog_control::api::auth::{ApiKeys, is_loopback};
+use rarog_control::api::cors::PageOrigins;
+use rarog_control::overview::Overview;
+use rarog_control::seams::real::SystemClock;
+use rarog_control::worker::inspection_routes;
+use rarog_runtime::reporter::Reporter;
+use rarog_ui::UiSettings;
+use std::sync::Arc;
+
+/// Taken if it is free and no other one is asked for. It is none of those that coordinators and workers take.
+const PORT: &str = "9180";
+
+/// The port of the pages, before there is anything to show.
+pub struct UiListener {
+    listener: RunListener,
+    keys: ApiKeys,
+    name: String,
+}
+
+impl UiListener {
+    /// For a run with this name: at an address, or else on the usual port or any free one.
+    pub fn listen(name: &str, address: Option<&str>, key: Option<&str>) -> Result<UiListener, Failure> {
+        let keys = key.map_or(Ok(ApiKeys::none()), |key| ApiKeys::none().with_admin(key));
+        let keys =
+            keys.map_err(|error| Failure::usage(format!("--ui-key (in the environment RAROG_UI_KEY): {error}")))?;
+        let listen = |address| RunListener::listen("--ui-address", address);
+        let listener = address.map_or_else(|| listen(PORT).or_else(|_| listen("0")), listen)?;
+        Ok(UiListener { listener, keys, name: name.into() })
+    }
+
+    /// Says where the pages are.
+    pub fn invitation(&self) -> String {
+        format!("watch it in a browser: http://{}/", self.listener.address)
+    }
+
+    /// Shows these pipelines from now on.
+    pub fn offer(self, pipelines: Vec<Arc<WatchedPipeline>>, reporter: &Reporter) -> Result<RunServer, Failure> {
+        reporter.report(&self.invitation());
+        let UiListener { listener, keys, name } = self;
+        if keys.is_open() && !is_loopback(&listener.address) {
+            reporter.report("warning: other machines reach the pages, and can read all events there; give --ui-key");
+        }
+        let pipelines = Arc::new(RunPipelines { name, has_key: !keys.is_open(), pipelines });
+        let overview = Overview::new(pipelines.clone(), Arc::new(SystemClock));
+        let rest = inspection_routes(pipelines, overview.routes(), keys.clone());
+        listener.spawn(overview.keep_observing());
+        listener.serve(rarog_ui::beside(rest, UiSettings { keys, origins: PageOrigins::default(), is_secure: false }))
+    }
+}

@@ -1,0 +1,194 @@
+//! The pipelines of a run, as the REST interface and the overview see those of a worker.
+
+use super::recent_letters::RecentLetters;
+use crate::inspection::logs::LogSender;
+use crate::inspection::tap::Tap;
+use crate::inspection::{flow, inject, logs};
+use crate::pipeline_metrics;
+use rarog_control::agent::engine::Refused;
+use rarog_control::api::error::ApiError;
+use rarog_control::model::ids::{PipelineKey, Uuid};
+use rarog_control::model::redaction::without_url_secrets;
+use rarog_control::overview::answers::{PipelineStatus, ServerKind};
+use rarog_control::overview::{Moment, Observation, ObservedPipeline, OverviewSource};
+use rarog_control::seams::real::SystemClock;
+use rarog_control::seams::{Clock, Pending};
+use rarog_control::worker::letters::{Letter, LetterPage, Letters, Selection};
+use rarog_control::worker::{
+    FlowObserver, FoundRows, LatestResults, LocalPipelines, OutputLogs, OutputWatch, PipelineFlow, RecordFilter,
+    RowRequest,
+};
+use rarog_dataflow::rt::Gauges;
+use rarog_lang::plan::Plan;
+use rarog_runtime::pipeline::LivePipeline;
+use std::io;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// For so long a pipeline may connect without being called degraded, ms.
+const CONNECT_MS: u64 = 2_000;
+
+/// An operator that takes longer for a part of the input is said, and so is a checkpoint that cannot be stored for longer.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// A pipeline of a run with what is kept for those who look.
+pub struct WatchedPipeline {
+    live: Arc<LivePipeline>,
+    source: Arc<str>,
+    began: Moment,
+    tap: Arc<Tap>,
+    log: LogSender,
+    letters: Arc<RecentLetters>,
+    /// Once it has ended: why, if it has failed.
+    end: OnceLock<Option<String>>,
+}
+
+impl WatchedPipeline {
+    /// Of a pipeline whose dataflow has not started so far, and its program.
+    pub fn new(live: Arc<LivePipeline>, source: Arc<str>) -> WatchedPipeline {
+        let (log, letters) = (LogSender::default(), Arc::<RecentLetters>::default());
+        let tap = Arc::new(Tap::new(live.plan(), log.clone()));
+        live.observe(tap.clone());
+        live.copy_dead_letters(letters.clone());
+        WatchedPipeline { live, source, began: Moment(SystemClock.now_ms()), tap, log, letters, end: OnceLock::new() }
+    }
+
+    /// It has ended, and why if it has failed.
+    pub fn ended(&self, failure: Option<&str>) {
+        self.end.get_or_init(|| failure.map(without_url_secrets));
+        self.tap.close();
+    }
+
+    fn observe(&self, id: Uuid) -> ObservedPipeline {
+        let metrics = pipeline_metrics::of_run(&self.live);
+        let away = metrics.connectors.iter().find(|connector| !connector.connected).map(pipeline_metrics::why_away);
+        let trouble = || self.live.long_turn(PATIENCE).or_else(|| self.live.overdue_checkpoint(PATIENCE));
+        let (status, reason) = match (self.end.get(), away) {
+            (Some(Some(failure)), _) => (PipelineStatus::Failed, Some(failure.clone())),
+            (Some(None), _) => (PipelineStatus::Ended, None),
+            (None, Some(_)) if SystemClock.now_ms() < self.began.0 + CONNECT_MS => (PipelineStatus::Deploying, None),
+            (None, away) => away
+                .or_else(trouble)
+                .map_or((PipelineStatus::Running, None), |why| (PipelineStatus::Degraded, Some(why))),
+        };
+        ObservedPipeline {
+            id,
+            name: self.live.name().into(),
+            source: self.source.clone(),
+            deployed: self.began,
+            status,
+            reason,
+            metrics: self.end.get().is_none().then_some(metrics),
+            ..ObservedPipeline::default()
+        }
+    }
+}
+
+/// See the module's head. The id of each is its place, from 1.
+pub struct RunPipelines {
+    /// What the run is called.
+    pub name: String,
+    /// Does it ask for one?
+    pub has_key: bool,
+    /// In the order of the command line.
+    pub pipelines: Vec<Arc<WatchedPipeline>>,
+}
+
+impl RunPipelines {
+    fn get(&self, id: Uuid) -> Option<&WatchedPipeline> {
+        let place = usize::try_from(id.as_u128()).ok()?.checked_sub(1)?;
+        self.pipelines.get(place).map(|pipeline| &**pipeline)
+    }
+
+    fn find(&self, id: &str) -> Result<(Uuid, &WatchedPipeline), ApiError> {
+        Uuid::parse_str(id).ok().and_then(|id| Some((id, self.get(id)?))).ok_or_else(|| ApiError::no_pipeline(id))
+    }
+
+    /// One that has not ended.
+    fn live(&self, key: &PipelineKey) -> Option<&LivePipeline> {
+        self.get(key.group).filter(|pipeline| pipeline.end.get().is_none()).map(|pipeline| &*pipeline.live)
+    }
+}
+
+impl OverviewSource for RunPipelines {
+    fn observe(&self) -> Observation {
+        let pipelines =
+            (1..).zip(&self.pipelines).map(|(id, pipeline)| pipeline.observe(Uuid::from_u128(id))).collect();
+        Observation {
+            kind: ServerKind::Run,
+            name: self.name.clone(),
+            has_key: self.has_key,
+            pipelines,
+            ..Observation::default()
+        }
+    }
+
+    fn plan(&self, pipeline: &ObservedPipeline) -> Option<Arc<Plan>> {
+        Some(self.get(pipeline.id)?.live.plan().clone())
+    }
+}
+
+impl LocalPipelines for RunPipelines {
+    fn key(&self, id: &str) -> Result<PipelineKey, ApiError> {
+        self.find(id).map(|(id, pipeline)| PipelineKey::new(id, pipeline.live.name(), 0))
+    }
+
+    fn plan(&self, id: &str) -> Result<Arc<Plan>, ApiError> {
+        self.find(id).map(|(_, pipeline)| pipeline.live.plan().clone())
+    }
+
+    fn outputs(&self) -> &dyn OutputLogs {
+        self
+    }
+
+    fn insight(&self) -> &dyn FlowObserver {
+        self
+    }
+
+    fn letters(&self) -> &dyn Letters {
+        self
+    }
+}
+
+impl FlowObserver for RunPipelines {
+    fn flow(&self, pipeline: &PipelineKey) -> Option<PipelineFlow> {
+        Some(flow::read(self.live(pipeline)?, Gauges::read))
+    }
+
+    fn counts(&self, pipeline: &PipelineKey) -> Option<PipelineFlow> {
+        Some(flow::read(self.live(pipeline)?, Gauges::counts))
+    }
+
+    fn rows(&self, pipeline: &PipelineKey, request: &RowRequest) -> Option<Result<FoundRows, String>> {
+        flow::rows(self.live(pipeline)?, request)
+    }
+
+    fn look(&self, pipeline: &PipelineKey, glance: &RecordFilter) -> Option<Result<Box<dyn OutputWatch>, String>> {
+        Some(flow::look(self.live(pipeline)?, glance))
+    }
+}
+
+impl OutputLogs for RunPipelines {
+    fn watch(&self, pipeline: &PipelineKey) -> Option<Box<dyn OutputWatch>> {
+        Some(logs::watch(self.get(pipeline.group)?.log.subscribe()))
+    }
+
+    fn latest(&self, pipeline: &PipelineKey) -> LatestResults {
+        self.get(pipeline.group).map(|pipeline| pipeline.tap.latest()).unwrap_or_default()
+    }
+}
+
+impl Letters for RunPipelines {
+    fn find(&self, pipeline: Uuid, selection: &Selection) -> io::Result<LetterPage> {
+        Ok(self.get(pipeline).map(|pipeline| pipeline.letters.find(selection)).unwrap_or_default())
+    }
+
+    fn clear(&self, pipeline: Uuid, selection: &Selection) -> io::Result<u64> {
+        Ok(self.get(pipeline).map_or(0, |pipeline| pipeline.letters.clear(selection)))
+    }
+
+    fn send_again(&self, key: &PipelineKey, letters: Vec<Letter>) -> Pending<'static, Result<u64, Refused>> {
+        let pipeline = self.get(key.group).ok_or_else(|| Refused::Unknown(key.clone()));
+        inject::dead_again(pipeline.and_then(|pipeline| inject::send_again(&pipeline.live, &pipeline.tap, letters)))
+    }
+}

@@ -1,0 +1,110 @@
+//! The newest dead letters of a pipeline of a run, in memory. They are copies: the file or the summary of the run has all.
+//!
+//! Invariant: those that make room are counted.
+
+use crate::inspection::letter;
+use rarog_control::worker::letters::{Letter, LetterPage, ReasonCount, Selection, add};
+use rarog_dataflow::rt::DeadRecord;
+use rarog_runtime::dead_letters::{DeadLetterStore, RecordOrigin};
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Letters that are kept, and their bytes.
+const LETTERS: usize = 1000;
+const BYTES: usize = 4 << 20;
+
+/// See the module's head.
+#[derive(Default)]
+pub struct RecentLetters(Mutex<KeptLetters>);
+
+#[derive(Default)]
+struct KeptLetters {
+    letters: VecDeque<Letter>,
+    bytes: usize,
+    last_id: u64,
+    dropped: Vec<ReasonCount>,
+}
+
+fn bytes(letter: &Letter) -> usize {
+    letter.raw.len() + letter.detail.len() + letter.raw_hex.as_ref().map_or(0, String::len)
+}
+
+impl RecentLetters {
+    fn kept(&self) -> MutexGuard<'_, KeptLetters> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn keep(&self, letter: Letter) {
+        let kept = &mut *self.kept();
+        let letter = letter::numbered(letter, kept.last_id);
+        (kept.last_id, kept.bytes) = (letter.id, kept.bytes + bytes(&letter));
+        kept.letters.push_back(letter);
+        while kept.letters.len() > LETTERS || (kept.bytes > BYTES && kept.letters.len() > 1) {
+            let Some(oldest) = kept.letters.pop_front() else { break };
+            kept.bytes -= bytes(&oldest);
+            add(&mut kept.dropped, &letter::sum(&oldest));
+        }
+    }
+
+    /// All of them in numbers, and some of them whole.
+    pub fn find(&self, selection: &Selection) -> LetterPage {
+        let kept = self.kept();
+        let mut reasons = Vec::new();
+        kept.letters.iter().for_each(|letter| add(&mut reasons, &letter::sum(letter)));
+        let meant: Vec<&Letter> =
+            kept.letters.iter().filter(|letter| selection.takes(letter.id, &letter.reason)).collect();
+        let count = selection.limit.unwrap_or(usize::MAX).min(meant.len());
+        let first = if selection.after.is_some() { 0 } else { meant.len() - count };
+        LetterPage {
+            total: kept.letters.len() as u64,
+            last_id: kept.letters.back().map_or(0, |letter| letter.id),
+            reasons,
+            dropped: kept.dropped.clone(),
+            entries: meant[first..first + count].iter().map(|letter| (*letter).clone()).collect(),
+            has_more: count < meant.len(),
+        }
+    }
+
+    /// Removes letters; how many.
+    pub fn clear(&self, selection: &Selection) -> u64 {
+        let kept = &mut *self.kept();
+        let before = kept.letters.len();
+        kept.letters.retain(|letter| !selection.takes(letter.id, &letter.reason));
+        kept.bytes = kept.letters.iter().map(bytes).sum();
+        (before - kept.letters.len()) as u64
+    }
+}
+
+impl DeadLetterStore for RecentLetters {
+    fn add(&self, record: &DeadRecord, place: &RecordOrigin) {
+        self.keep(letter::of(record, place));
+    }
+
+    fn flush(&self) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_make_room_and_are_counted() {
+        let letters = RecentLetters::default();
+        let keep = |raw: String| letters.keep(Letter { reason: "bad_json".into(), raw, ..Letter::default() });
+        (0..LETTERS + 5).for_each(|number| keep(number.to_string()));
+        let raws = |page: &LetterPage| page.entries.iter().map(|letter| letter.raw.clone()).collect::<Vec<_>>();
+        let newest = letters.find(&Selection { limit: Some(2), ..Selection::default() });
+        assert_eq!(
+            (raws(&newest), newest.total, newest.dropped[0].count),
+            (vec!["1003".into(), "1004".into()], 1000, 5)
+        );
+        let oldest = letters.find(&Selection { limit: Some(1), after: Some(0), ..Selection::default() });
+        assert_eq!((raws(&oldest), oldest.has_more), (vec!["5".into()], true));
+        assert_eq!(letters.clear(&Selection { until: Some(oldest.entries[0].id), ..Selection::default() }), 1);
+        (0..9).for_each(|_| keep("x".repeat(1 << 20)));
+        let large = letters.find(&Selection::default());
+        assert_eq!((large.total, large.dropped[0].count), (4, 1009));
+    }
+}

@@ -1,0 +1,117 @@
+//! What many pipelines and browsers cost a coordinator.
+//!
+//! ```text
+//! ui_bench [COORDINATORS [PIPELINES [SECONDS]]]
+//! ```
+//! Four workers run the pipelines, which filter from MQTT to MQTT; 200 readings a second go to them in turn. Ten connections do what
+//! the scripts of ten open pages do, all at the leader. It prints the processor time of that process, whatever it is spent on. Build
+//! the binary first (`cargo build --release`), and say which with `RAROG_BIN`.
+
+use rarog_mqtt_tests::bench::rate::processor_seconds;
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
+use rarog_mqtt_tests::process::lift_file_limit;
+use rarog_mqtt_tests::{Publisher, program};
+use serde_json::{Value, json};
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
+use std::thread;
+use std::time::{Duration, Instant};
+
+const PATIENCE: Duration = Duration::from_secs(120);
+const BROWSERS: usize = 10;
+const GROUP_PIPELINES: usize = 100;
+const READINGS_PER_SECOND: f64 = 200.0;
+
+fn main() {
+    let number = |place, default| std::env::args().nth(place).map_or(default, |text| text.parse().expect("a number"));
+    let (coordinators, pipelines, time) = (number(1, 3), number(2, 1000), Duration::from_secs(number(3, 30) as u64));
+    lift_file_limit();
+    let homes: Vec<usize> = (0..4).map(|worker| worker % coordinators).collect();
+    let worker_options = vec!["--max-pipelines".into(), pipelines.to_string()];
+    let cluster = Cluster::start(&Layout { worker_options, ..Layout::raft(coordinators, &homes) });
+    let leader = cluster.wait_for_leader(PATIENCE);
+    cluster.wait_for_workers(leader, 4, PATIENCE);
+    deploy(&cluster, leader, pipelines);
+    let uri = cluster.broker.uri();
+    thread::spawn(move || {
+        let mut publisher = Publisher::connect(&uri, "load");
+        for seq in 0.. {
+            publisher.publish(&format!("in/{}", seq as usize % pipelines), 1, program::reading(seq / pipelines as u64));
+            thread::sleep(Duration::from_secs_f64(1.0 / READINGS_PER_SECOND));
+        }
+    });
+
+    let listed = cluster.coordinator(leader).get("/api/v1/overview/pipelines").expect("it answers").json();
+    let pipeline = |place: usize| {
+        format!("/ui/pipelines/{}?operator=0", listed["pipelines"][place]["id"].as_str().expect("an id"))
+    };
+    let all = |path: &str| vec![path.to_owned(); BROWSERS];
+    println!(
+        "{pipelines} pipelines, {coordinators} coordinators; % of a core at the leader, over {} s",
+        time.as_secs()
+    );
+    println!("| ten browsers on | % | kB/s to each | first page, ms |\n|---|---|---|---|");
+    for (name, paths) in [
+        ("nothing", Vec::new()),
+        ("the overview", all("/")),
+        ("the list of pipelines", all("/ui/pipelines")),
+        ("ten pipelines, with records", (0..BROWSERS).map(pipeline).collect()),
+        ("connectors", all("/ui/connectors")),
+    ] {
+        let began = Instant::now();
+        let first = paths.first().map(|path| cluster.coordinator(leader).get(path).expect("it answers"));
+        assert!(first.is_none_or(|page| page.status == 200));
+        let first_ms = began.elapsed().as_secs_f64() * 1e3;
+        let (share, bytes) = measure(&cluster, leader, &paths, time);
+        println!("| {name} | {:.1} | {:.1} | {first_ms:.0} |", share * 100.0, bytes / 1e3 / BROWSERS as f64);
+    }
+    assert_eq!(cluster.leader(), Some(leader), "the lead has changed meanwhile");
+}
+
+fn deploy(cluster: &Cluster, leader: usize, pipelines: usize) {
+    let pipeline = |number: &usize| {
+        let source = program::seed("broker", cluster.broker.port(), &format!("in/{number}"), &format!("out/{number}"));
+        json!({"name": format!("filter-{number}"), "source": source})
+    };
+    for (number, group) in (0..pipelines).collect::<Vec<_>>().chunks(GROUP_PIPELINES).enumerate() {
+        let group =
+            json!({"name": format!("line-{number}"), "pipelines": group.iter().map(pipeline).collect::<Value>()});
+        let answer = cluster.post_decided(leader, "/api/v1/cluster/pipeline-groups", &group);
+        assert_eq!(answer.status, 201, "{answer}");
+    }
+    wait_until("all pipelines run", PATIENCE, || {
+        let status = cluster.coordinator(leader).get("/api/v1/overview").ok()?.json();
+        (status["pipeline_count"] == pipelines && status["under_way"] == 0 && status["problem_count"] == 0)
+            .then_some(())
+    });
+}
+
+/// The share of a core that the leader takes while these pages are open, and the bytes that they get in a second.
+fn measure(cluster: &Cluster, leader: usize, paths: &[String], time: Duration) -> (f64, f64) {
+    let member = &cluster.coordinators[leader];
+    let open = |path: &String| {
+        let mut socket = TcpStream::connect(("127.0.0.1", member.port)).expect("it listens");
+        write!(socket, "GET {path} HTTP/1.1\r\nhost: 127.0.0.1\r\naccept: text/event-stream\r\n\r\n")
+            .expect("it reads");
+        let mut reading = socket.try_clone().expect("a socket can be shared");
+        let reader = thread::spawn(move || {
+            let mut events = Vec::new();
+            // It ends with an error when it is closed.
+            _ = reading.read_to_end(&mut events);
+            String::from_utf8_lossy(&events).into_owned()
+        });
+        (socket, reader)
+    };
+    let (before, began) = (processor_seconds(member.pid()), Instant::now());
+    let pages: Vec<_> = paths.iter().map(open).collect();
+    thread::sleep(time);
+    let seconds = began.elapsed().as_secs_f64();
+    let share = (processor_seconds(member.pid()) - before) / seconds;
+    let close = |(socket, reader): (TcpStream, thread::JoinHandle<String>)| {
+        socket.shutdown(Shutdown::Both).expect("it is still open");
+        let events = reader.join().expect("it only reads");
+        assert!(events.contains("data: {") && !events.contains(r#"class=\"error"#), "a page has not worked: {events}");
+        events.len() as f64
+    };
+    (share, pages.into_iter().map(close).sum::<f64>() / seconds)
+}

@@ -1,0 +1,162 @@
+//! Makes the pictures of the pages, light and dark.
+//!
+//! ```text
+//! ui_pictures FOLDER
+//! ```
+//! A cluster runs the programs of a small plant for two minutes, and loses a worker in the middle of them. Build the binary first
+//! (`cargo build --release`), and say which with `RAROG_BIN`.
+
+use rarog_mqtt_tests::Publisher;
+use rarog_mqtt_tests::browser::{Browser, ENTER};
+use rarog_mqtt_tests::cluster::{Cluster, Layout};
+use rarog_mqtt_tests::ports::free_port;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Before the worker is killed, and after it.
+const HALF: Duration = Duration::from_secs(50);
+const KEY: &str = "pictures";
+
+const OVENS: &str = r#"# Warns when an oven is above its limit for five seconds.
+event Reading:
+    oven: str
+    celsius: float
+event Limit:
+    oven: str
+    hall: str
+    limit: float
+
+table Limits = Limit
+    .from(broker, topic: "limits/{oven}")
+    .key(oven)
+
+stream Overheating = Reading
+    .from(broker, topic: "ovens/readings")
+    .partition_by(oven)
+    .window(5s)
+    .aggregate(lowest: min(celsius))
+    .lookup(Limits as l, on: oven == l.oven)
+    .where(lowest > l.limit)
+    .emit(oven, hall: l.hall, lowest, limit: l.limit)
+    .to(broker, topic: "alerts/ovens")
+"#;
+
+const BELTS: &str = r#"# Passes on strong vibrations of conveyor belts.
+event Vibration:
+    belt: str
+    level: float
+stream Shaking = Vibration
+    .from(broker, topic: "belts/vibration")
+    .where(level > 7.0)
+    .to(broker, topic: "alerts/belts")
+"#;
+
+const ARCHIVE: &str = r#"# Hands all alerts on to the archive.
+stream Alerts = Overheating
+    .from(broker, topic: "alerts/ovens")
+    .to(archive, topic: "plant/alerts")
+"#;
+
+fn main() {
+    let folder = PathBuf::from(std::env::args().nth(1).expect("a folder for the pictures"));
+    std::fs::create_dir_all(&folder).expect("the folder can be made");
+    let key = vec!["--api-key".to_owned(), KEY.into()];
+    let layout = Layout { coordinator_options: key.clone(), worker_options: key, ..Layout::raft(3, &[0, 1, 2]) };
+    let mut cluster = Cluster::start(&layout);
+    cluster.wait_for_leader(PATIENCE);
+    cluster.wait_for_workers(0, 3, PATIENCE);
+    let uri = cluster.broker.uri();
+    thread::spawn(move || publish(&uri));
+    deploy(&cluster, &[("ovens", OVENS), ("belts", BELTS)]);
+    thread::sleep(HALF);
+    cluster.workers[0].kill();
+    thread::sleep(HALF);
+
+    let (browser, url) = (Browser::start(), format!("http://127.0.0.1:{}", cluster.coordinators[0].port));
+    browser.open(&url);
+    take(&browser, &folder, "login", 480);
+    browser.fill("#key", &format!("{KEY}{ENTER}"));
+    browser.wait_for("#timeline", "failover");
+    take(&browser, &folder, "overview", 1800);
+    take_at(&browser, &folder, "phone", (360, 1250));
+    browser.click("#unusable a");
+    browser.wait_for("#entries", "bad_field");
+    take(&browser, &folder, "dead-letters", 900);
+    browser.click(".tabs a");
+    browser.click("#operator-0");
+    browser.wait_for("#records", "oven");
+    browser.evaluate("scrollTo(0, 0)");
+    take(&browser, &folder, "pipeline", 1650);
+    browser.click(".tabs a[href$='/program']");
+    take(&browser, &folder, "program", 1000);
+    browser.click("nav a[href='/ui/tables']");
+    take(&browser, &folder, "tables", 400);
+    browser.click("#list tbody th a");
+    take(&browser, &folder, "rows", 620);
+    deploy(&cluster, &[("ovens", OVENS), ("belts", BELTS), ("archive", ARCHIVE)]);
+    browser.click("nav a[href='/ui/pipelines']");
+    browser.wait_for("#list", "degraded");
+    take(&browser, &folder, "pipelines", 600);
+    browser.click("nav a[href='/ui/connectors']");
+    browser.wait_for("#list", "What to do");
+    take(&browser, &folder, "connectors", 450);
+}
+
+/// Nothing listens where the archive is to be.
+fn deploy(cluster: &Cluster, programs: &[(&str, &str)]) {
+    let rest = rarog_mqtt_tests::rest::Rest { key: Some(KEY.into()), ..cluster.coordinator(0) };
+    let needed = [("broker", cluster.broker.port()), ("archive", free_port())];
+    for (name, port) in needed.into_iter().take(programs.len() - 1) {
+        let connector =
+            json!({"name": name, "connector_type": "mqtt", "params": {"host": "127.0.0.1", "port": port.to_string()}});
+        assert!(rest.post("/api/v1/cluster/connectors", &connector).is_ok_and(|answer| answer.status < 300));
+    }
+    let pipelines: Vec<_> = programs.iter().map(|(name, source)| json!({"name": name, "source": source})).collect();
+    let answer =
+        rest.post("/api/v1/cluster/pipeline-groups?replace=true", &json!({"name": "plant", "pipelines": pipelines}));
+    let answer = answer.expect("it answers");
+    assert!(answer.status < 300, "{answer}");
+}
+
+/// Twelve ovens and four belts, at a pace that swings; now and then an oven has no value.
+fn publish(uri: &str) {
+    let (mut publisher, began) = (Publisher::connect(uri, "plant"), Instant::now());
+    for oven in 0..12 {
+        let limit = json!({"hall": if oven < 6 { "north" } else { "south" }, "limit": 200 + oven % 3 * 10});
+        publisher.publish_retained(&format!("limits/oven-{oven:02}"), limit.to_string());
+    }
+    for seq in 0_u64.. {
+        let (seconds, oven) = (began.elapsed().as_secs_f64(), seq % 12);
+        let celsius = (1900.0 + 400.0 * (seconds / 9.0 + oven as f64).sin()).round() / 10.0;
+        let celsius = if seq % 20_000 == 9_000 { json!("no contact") } else { json!(celsius) };
+        publisher.publish(
+            "ovens/readings",
+            1,
+            json!({"oven": format!("oven-{oven:02}"), "celsius": celsius}).to_string(),
+        );
+        if seq % 3 == 0 {
+            publisher.publish(
+                "belts/vibration",
+                1,
+                json!({"belt": format!("belt-{}", seq % 4), "level": seq % 11}).to_string(),
+            );
+        }
+        thread::sleep(Duration::from_secs_f64(0.0015 + 0.0004 * (seconds / 7.0).sin()));
+    }
+}
+
+fn take(browser: &Browser, folder: &Path, name: &str, height: u32) {
+    take_at(browser, folder, name, (1200, height));
+}
+
+fn take_at(browser: &Browser, folder: &Path, name: &str, (width, height): (u32, u32)) {
+    browser.wait_until("body", "all regions are there", |text| !text.contains("Loading…"));
+    for scheme in ["light", "dark"] {
+        browser.screen(width, scheme);
+        browser.picture(&folder.join(format!("{name}-{scheme}.png")), height);
+    }
+    browser.screen(1200, "light");
+}

@@ -1,0 +1,139 @@
+// Keeps the regions of a page up to date, and shows times in the zone of the browser. Pages can be read and used without it.
+"use strict";
+
+// Without a sign of life for so long the page is called old, and the connection is made anew.
+const SILENCE_MS = 6000;
+const RETRY_MS = 1000;
+
+const title = document.title;
+const clock = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
+const calendar = new Intl.DateTimeFormat(undefined, { dateStyle: "medium" });
+
+function localTime(date) {
+  const isToday = date.toDateString() === new Date().toDateString();
+  return (isToday ? "" : calendar.format(date) + " ") + clock.format(date);
+}
+
+function showLocalTimes(root) {
+  for (const time of root.querySelectorAll("time")) {
+    const date = new Date(time.dateTime);
+    if (isNaN(date)) continue;
+    time.title = time.dateTime;
+    time.textContent = localTime(date);
+  }
+}
+
+// A tab in the background says what was wrong when it was last seen, too.
+function showTitle() {
+  const trouble = document.querySelector("[data-title]");
+  document.title = trouble ? `${trouble.dataset.title} · ${title}` : title;
+}
+
+// Makes the children of `old` like those of `fresh`. Nodes stay where they can, and with them focus, selection and scrolling.
+function morph(old, fresh) {
+  const byId = new Map([...old.children].filter((child) => child.id).map((child) => [child.id, child]));
+  const wanted = new Set([...fresh.children].map((child) => child.id));
+  for (const [id, child] of byId) if (!wanted.has(id)) child.remove();
+  let next = old.firstChild;
+  for (const node of [...fresh.childNodes]) {
+    const twin = node.id ? byId.get(node.id) : next && !next.id ? next : null;
+    byId.delete(node.id);
+    if (!twin || twin.nodeName !== node.nodeName) {
+      old.insertBefore(node, next);
+      continue;
+    }
+    if (twin === next) next = next.nextSibling;
+    else old.insertBefore(twin, next);
+    update(twin, node);
+  }
+  while (next) {
+    const rest = next.nextSibling;
+    next.remove();
+    next = rest;
+  }
+}
+
+function update(old, fresh) {
+  if (old.nodeType !== Node.ELEMENT_NODE) {
+    if (old.data !== fresh.data) old.data = fresh.data;
+    return;
+  }
+  // Whether details are open is up to the visitor.
+  for (const { name } of [...old.attributes]) if (name !== "open" && !fresh.hasAttribute(name)) old.removeAttribute(name);
+  for (const { name, value } of fresh.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+  morph(old, fresh);
+}
+
+function showRegion({ id, html }) {
+  const region = document.getElementById(id);
+  if (!region) return;
+  const fresh = document.createElement("template");
+  fresh.innerHTML = html;
+  showLocalTimes(fresh.content);
+  const focused = document.activeElement;
+  morph(region, fresh.content);
+  if (focused !== document.activeElement && focused.isConnected) focused.focus({ preventScroll: true });
+  showTitle();
+}
+
+function keepUpToDate() {
+  const [pause, warning] = ["pause", "connection"].map((id) => document.getElementById(id));
+  let events = null;
+  let timer = null;
+  let heard = new Date();
+  let isPaused = false;
+
+  function say(text) {
+    if (warning.textContent !== text) warning.textContent = text;
+    document.body.classList.toggle("old", text !== "" && !isPaused);
+  }
+
+  function stop() {
+    clearTimeout(timer);
+    events?.close();
+  }
+
+  function retry() {
+    stop();
+    if (new Date() - heard > 3 * RETRY_MS) {
+      say(`This page is not up to date: nothing has come from the server since ${localTime(heard)}. Trying again…`);
+    }
+    timer = setTimeout(connect, RETRY_MS);
+  }
+
+  function expectMore() {
+    clearTimeout(timer);
+    timer = setTimeout(retry, SILENCE_MS);
+  }
+
+  // Browsers have six connections to a server, so a page that nobody sees holds none.
+  function connect() {
+    stop();
+    if (isPaused || document.hidden) return;
+    events = new EventSource(location.pathname + location.search);
+    events.onmessage = (event) => showRegion(JSON.parse(event.data));
+    events.onerror = retry;
+    events.addEventListener("reload", () => location.reload());
+    events.addEventListener("beat", (event) => {
+      if (event.data !== document.documentElement.dataset.version) location.reload();
+      heard = new Date();
+      say("");
+      expectMore();
+    });
+    expectMore();
+  }
+
+  pause.hidden = false;
+  pause.addEventListener("click", () => {
+    isPaused = !isPaused;
+    pause.textContent = isPaused ? "Resume" : "Pause";
+    say(isPaused ? `Paused at ${localTime(new Date())}. Only this page stands still; pipelines run on.` : "");
+    connect();
+  });
+  document.addEventListener("visibilitychange", connect);
+  connect();
+}
+
+showLocalTimes(document);
+showTitle();
+if (document.querySelector("[data-live]")) keepUpToDate();

@@ -1,0 +1,93 @@
+//! Logging in with a key, and out.
+
+use super::sessions::cookie_name;
+use super::{FORM_BYTES, Visit, forgery, read_form};
+use crate::rest::PageError;
+use crate::{Ui, frame, urls};
+use axum::extract::State;
+use axum::http::header::{ORIGIN, SET_COOKIE};
+use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::response::{IntoResponse, Redirect, Response};
+use maud::html;
+use rarog_control::api::extract::RawBody;
+use rarog_control::model::secret::Secret;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use std::sync::Arc;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct LoginForm {
+    key: String,
+    next: String,
+}
+
+/// The login, which leads on to a page.
+pub(super) fn form(status: StatusCode, next: &str, error: Option<&str>) -> Response {
+    let content = html! {
+        form.card.login method="post" action="/ui/login" {
+            h1 { "Log in" }
+            p { "This server asks for a key: the one of " code { "--api-key" } " or " code { "--ui-key" } ", or one of the file of "
+                code { "--api-keys" } "." }
+            @if let Some(error) = error { p.error #refusal role="alert" { (error) } }
+            label for="key" { "Key" }
+            input #key type="password" name="key" required autofocus autocomplete="current-password" aria-describedby=[error.map(|_| "refusal")];
+            input type="hidden" name="next" value=(next);
+            button.primary { "Log in" }
+        }
+    };
+    frame::plain(status, "Log in", content)
+}
+
+/// For those who may look without a key, and want to do more.
+pub async fn login_page(uri: Uri) -> Response {
+    let asked: LoginForm = read_form(uri.query().unwrap_or_default().as_bytes()).unwrap_or_default();
+    form(StatusCode::OK, &asked.next, None)
+}
+
+pub async fn log_in(
+    State(ui): State<Arc<Ui>>,
+    headers: HeaderMap,
+    RawBody(body): RawBody<FORM_BYTES>,
+) -> Result<Response, PageError> {
+    forgery::check_origin(&ui.settings.origins, &headers)?;
+    let LoginForm { key, next } = read_form(&body)?;
+    let (key, on) = (key.trim(), Redirect::to(own_page(&next)));
+    if ui.settings.keys.is_open() {
+        return Ok(on.into_response());
+    }
+    if ui.settings.keys.role_of(Some(key)).is_none() {
+        return Ok(form(StatusCode::UNAUTHORIZED, &next, Some("That is no key of this server.")));
+    }
+    ui.sessions.of(&headers).iter().for_each(|before| ui.sessions.end(&before.id));
+    Ok(([(SET_COOKIE, cookie(&ui, &headers, &ui.sessions.begin(Secret::new(key))))], on).into_response())
+}
+
+pub async fn log_out(
+    visit: Visit,
+    headers: HeaderMap,
+    RawBody(body): RawBody<FORM_BYTES>,
+) -> Result<Response, PageError> {
+    visit.form::<IgnoredAny>(&headers, &body)?;
+    visit.session.iter().for_each(|session| visit.ui.sessions.end(&session.id));
+    let removed = cookie(&visit.ui, &headers, "") + "; Max-Age=0";
+    Ok(([(SET_COOKIE, removed)], Redirect::to(urls::OVERVIEW)).into_response())
+}
+
+/// `Lax`, so that a link in an alert leads to its page and not to the login: only forms change something.
+fn cookie(ui: &Ui, headers: &HeaderMap, value: &str) -> String {
+    // A proxy may speak TLS in place of this server.
+    let is_secure =
+        ui.settings.is_secure || headers.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https://"));
+    format!(
+        "{}={value}; Path=/; HttpOnly; SameSite=Lax{}",
+        cookie_name(headers),
+        if is_secure { "; Secure" } else { "" }
+    )
+}
+
+/// Where a login leads: nowhere but to one of our pages.
+fn own_page(next: &str) -> &str {
+    let is_plain = next.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
+    if is_plain && next.starts_with("/ui/") { next } else { urls::OVERVIEW }
+}

@@ -1,0 +1,102 @@
+//! Who visits: a session for whoever has logged in with a key, and the check that a form was sent by one of our pages.
+
+mod forgery;
+mod login;
+mod sessions;
+
+pub use login::{log_in, log_out, login_page};
+pub use sessions::Sessions;
+
+use crate::Ui;
+use crate::live;
+use crate::rest::{PageError, RestClient};
+use axum::extract::FromRequestParts;
+use axum::http::header::ACCEPT;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use rarog_control::api::auth::{KEY_HEADER, Role};
+use rarog_control::api::error::ApiError;
+use rarog_control::model::secret::Secret;
+use serde::de::DeserializeOwned;
+use sessions::Session;
+use std::sync::Arc;
+
+/// Bytes of a form.
+pub const FORM_BYTES: usize = 16 << 10;
+
+/// A request of somebody who may look. Whoever may not gets the login in place of the page.
+#[derive(Clone)]
+pub struct Visit {
+    /// What all pages share.
+    pub ui: Arc<Ui>,
+    /// Asks with the visitor's key.
+    pub rest: RestClient,
+    /// What that key may do.
+    pub role: Role,
+    /// Path and query.
+    pub url: String,
+    /// Is it the page's script that asks, for changes?
+    pub wants_changes: bool,
+    session: Option<Session>,
+}
+
+impl FromRequestParts<Arc<Ui>> for Visit {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, ui: &Arc<Ui>) -> Result<Visit, Response> {
+        let url = parts.uri.path_and_query().map_or("/", |url| url.as_str()).to_owned();
+        let wants_changes = parts.headers.get(ACCEPT).is_some_and(|accepted| accepted == "text/event-stream");
+        let session = ui.sessions.of(&parts.headers);
+        let shown = parts.headers.get(KEY_HEADER).and_then(|key| key.to_str().ok()).map(Secret::new);
+        let key = shown.or_else(|| Some(session.as_ref()?.key.clone()));
+        let Some(role) = ui.settings.keys.role_of(key.as_ref().map(Secret::expose)) else {
+            let next = if parts.method.is_safe() { &url } else { "/" };
+            return Err(if wants_changes { live::reload() } else { login::form(StatusCode::UNAUTHORIZED, next, None) });
+        };
+        let rest = RestClient { router: ui.rest.clone(), key, peer: parts.extensions.get().cloned() };
+        Ok(Visit { ui: ui.clone(), rest, role, url, wants_changes, session })
+    }
+}
+
+impl Visit {
+    /// Has the visitor logged in?
+    pub fn has_session(&self) -> bool {
+        self.session.is_some()
+    }
+
+    /// May the visitor still look? Asking keeps a session alive.
+    pub fn goes_on(&self) -> bool {
+        self.session.as_ref().is_none_or(|session| self.ui.sessions.get(&session.id).is_some())
+    }
+
+    /// What a form has to send back, to show that it was read here.
+    pub fn form_token(&self) -> &str {
+        self.session.as_ref().map_or(&self.ui.sessions.anonymous_token, |session| &session.form_token)
+    }
+
+    /// The query of the page.
+    pub fn query<T: DeserializeOwned>(&self) -> Result<T, PageError> {
+        let query = self.url.split_once('?').map_or("", |(_, query)| query);
+        let wrong = |error| PageError::new(StatusCode::BAD_REQUEST, format!("the address has a wrong query: {error}"));
+        serde_urlencoded::from_str(query).map_err(wrong)
+    }
+
+    /// A form that one of our pages has sent for this visitor.
+    pub fn form<T: DeserializeOwned>(&self, headers: &HeaderMap, body: &[u8]) -> Result<T, PageError> {
+        forgery::check_origin(&self.ui.settings.origins, headers)?;
+        forgery::check_token(self.form_token(), body)?;
+        read_form(body)
+    }
+}
+
+fn read_form<T: DeserializeOwned>(body: &[u8]) -> Result<T, PageError> {
+    serde_urlencoded::from_bytes(body)
+        .map_err(|error| ApiError::bad_request(format!("the form is wrong: {error}")).into())
+}
+
+impl IntoResponse for PageError {
+    fn into_response(self) -> Response {
+        crate::frame::error_page(&self)
+    }
+}

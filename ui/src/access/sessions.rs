@@ -1,0 +1,110 @@
+//! Sessions of those who have logged in, in memory, and the cookie that names one.
+//!
+//! Invariants: a cookie holds a random number and never a key. The holder of a key can push out only sessions of that key.
+
+use axum::http::HeaderMap;
+use axum::http::header::{COOKIE, HOST};
+use parking_lot::Mutex;
+use rarog_control::model::secret::Secret;
+use rarog_control::seams::Entropy;
+use rarog_control::seams::real::SystemEntropy;
+use std::collections::HashMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A session ends when no page of it was open for so long.
+const IDLE: Duration = Duration::from_secs(12 * 3600);
+
+/// Sessions of one key; the one that was not used for longest makes room.
+const PER_KEY: usize = 100;
+
+/// One login.
+#[derive(Clone)]
+pub struct Session {
+    /// What the cookie has.
+    pub id: String,
+    /// With which it was begun.
+    pub key: Secret,
+    /// What its forms have.
+    pub form_token: String,
+    used: Instant,
+}
+
+/// See the module's head.
+pub struct Sessions {
+    open: Mutex<HashMap<String, Session>>,
+    /// What the forms of visitors without a session have.
+    pub anonymous_token: String,
+}
+
+fn random() -> String {
+    [(); 4].map(|()| format!("{:016x}", SystemEntropy.next_u64())).concat()
+}
+
+/// Browsers give the cookies of a host to all its ports: with the port in its name, one login does not end another.
+pub fn cookie_name(headers: &HeaderMap) -> String {
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    let port = host.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+    port.map_or_else(|| "rarog_session".into(), |port| format!("rarog_session_{port}"))
+}
+
+impl Sessions {
+    /// None so far.
+    pub fn new() -> Sessions {
+        Sessions { open: Mutex::default(), anonymous_token: random() }
+    }
+
+    /// Begins one with a key that was checked; its id.
+    pub fn begin(&self, key: Secret) -> String {
+        let mut open = self.open.lock();
+        open.retain(|_, session| session.used.elapsed() < IDLE);
+        let of_key = || open.values().filter(|session| session.key == key);
+        let oldest = of_key().min_by_key(|session| session.used).filter(|_| of_key().count() >= PER_KEY);
+        if let Some(id) = oldest.map(|session| session.id.clone()) {
+            open.remove(&id);
+        }
+        let id = random();
+        open.insert(id.clone(), Session { id: id.clone(), key, form_token: random(), used: Instant::now() });
+        id
+    }
+
+    /// The one that the cookie of a request names.
+    pub fn of(&self, headers: &HeaderMap) -> Option<Session> {
+        let name = cookie_name(headers);
+        // Cookies of other programs on this host may have any bytes.
+        let lines = headers.get_all(COOKIE).into_iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
+        let named = |cookie: &str| self.get(cookie.trim().strip_prefix(&name)?.strip_prefix('=')?);
+        lines.into_iter().find_map(|line| line.split(';').find_map(named))
+    }
+
+    /// One that has not ended; this counts as a use.
+    pub fn get(&self, id: &str) -> Option<Session> {
+        let mut open = self.open.lock();
+        let session = open.get_mut(id).filter(|session| session.used.elapsed() < IDLE)?;
+        session.used = Instant::now();
+        Some(session.clone())
+    }
+
+    /// Ends one.
+    pub fn end(&self, id: &str) {
+        self.open.lock().remove(id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn sessions_end_when_they_rest_or_their_key_has_too_many() {
+        let sessions = Sessions::new();
+        let (admin, first) = (sessions.begin(Secret::new("admin")), sessions.begin(Secret::new("viewer")));
+        tokio::time::advance(IDLE / 2).await;
+        let more: Vec<String> = (0..PER_KEY).map(|_| sessions.begin(Secret::new("viewer"))).collect();
+        assert!(sessions.get(&first).is_none() && sessions.get(&more[0]).is_some() && sessions.get(&admin).is_some());
+        tokio::time::advance(IDLE * 3 / 4).await;
+        assert!(sessions.get(&admin).is_some(), "it was used meanwhile");
+        tokio::time::advance(IDLE / 2).await;
+        assert!(sessions.get(&more[0]).is_none() && sessions.get(&admin).is_some());
+    }
+}

@@ -1,0 +1,111 @@
+//! What is around the content of every page: head, navigation, and who is logged in.
+
+use crate::access::Visit;
+use crate::rest::PageError;
+use crate::{assets, parts, urls};
+use axum::http::StatusCode;
+use axum::response::{Html, IntoResponse, Response};
+use maud::{DOCTYPE, Markup, html};
+use rarog_control::api::auth::Role;
+use rarog_control::overview::answers::StatusSummary;
+
+/// The parts of the navigation: address and name.
+const SECTIONS: [(&str, &str); 4] = [
+    (urls::OVERVIEW, "Overview"),
+    (urls::PIPELINES, "Pipelines"),
+    (urls::CONNECTORS, "Connectors"),
+    (urls::TABLES, "Tables"),
+];
+
+/// What a page is called, and where it belongs.
+#[derive(Clone, Copy)]
+pub struct Heading<'t> {
+    /// Its title.
+    pub title: &'t str,
+    /// The address of its part of the navigation.
+    pub section: &'static str,
+}
+
+/// A page of a visitor.
+pub async fn page(visit: &Visit, Heading { title, section }: Heading<'_>, content: Markup) -> Response {
+    let server = visit.rest.overview::<StatusSummary>("").await.ok();
+    let body = html! {
+        a.skip href="#content" { "Skip to the content" }
+        header.top {
+            (brand())
+            nav aria-label="Main" {
+                @for (url, name) in SECTIONS {
+                    a href=(url) aria-current=[(url == section).then_some("true")] { (name) }
+                }
+            }
+            div.visitor {
+                button #pause type="button" hidden { "Pause" }
+                (visitor(visit))
+            }
+            p #connection role="alert" {}
+        }
+        main #content { (content) }
+        footer {
+            @if let Some(server) = &server {
+                "Served by " (server.name) ", rarog " (server.version) ". "
+                @if !server.has_key { "No key protects it. " }
+            }
+            "All that is shown here is in the " a href="/openapi.json" { "REST interface" } ", too."
+        }
+    };
+    document(StatusCode::OK, title, body)
+}
+
+fn visitor(visit: &Visit) -> Markup {
+    html! {
+        @if visit.has_session() {
+            form method="post" action="/ui/logout" {
+                input type="hidden" name="token" value=(visit.form_token());
+                button { "Log out (" (visit.role.name()) ")" }
+            }
+        } @else if visit.role < Role::Operator {
+            a href=(urls::with_query("/ui/login", [("next", &visit.url)])) { "Log in" }
+        }
+    }
+}
+
+/// A page for whoever comes.
+pub fn plain(status: StatusCode, title: &str, content: Markup) -> Response {
+    document(status, title, html! { header.top { (brand()) } main #content { (content) } })
+}
+
+/// The page in place of one that cannot be shown.
+pub fn error_page(error: &PageError) -> Response {
+    let title = error.status.canonical_reason().unwrap_or("Error");
+    let content = html! {
+        div.card.login {
+            h1 { (title) }
+            p { (parts::sentence(&error.message)) }
+            p { a href=(urls::OVERVIEW) { "To the overview" } }
+        }
+    };
+    plain(error.status, title, content)
+}
+
+fn brand() -> Markup {
+    html! { a.brand href=(urls::OVERVIEW) { img src=(assets::url("icon.svg")) alt="" width="24" height="24"; "rarog" } }
+}
+
+fn document(status: StatusCode, title: &str, body: Markup) -> Response {
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" data-version=(*assets::VERSION) {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta name="color-scheme" content="light dark";
+                title { (title) " · rarog" }
+                link rel="icon" href=(assets::url("icon.svg"));
+                link rel="stylesheet" href=(assets::url("style.css"));
+                script src=(assets::url("live.js")) defer {}
+            }
+            body { (body) }
+        }
+    };
+    (status, Html(page.into_string())).into_response()
+}

@@ -1,0 +1,45 @@
+//! The pages, one file or folder each.
+
+mod connectors;
+mod overview;
+mod pipeline;
+mod pipelines;
+mod tables;
+
+use crate::access::Visit;
+use crate::rest::PageError;
+use crate::{Ui, urls};
+use axum::Router;
+use axum::http::StatusCode;
+use axum::response::Redirect;
+use axum::routing::get;
+use serde::Deserialize;
+use std::sync::Arc;
+
+/// Where in a list a page begins.
+#[derive(Clone, Copy, Deserialize)]
+struct ListOffset {
+    #[serde(default)]
+    offset: usize,
+}
+
+/// All of them.
+pub fn routes() -> Router<Arc<Ui>> {
+    let to_overview = async || Redirect::to(urls::OVERVIEW);
+    Router::new()
+        .route(urls::OVERVIEW, get(overview::page))
+        .route(urls::PIPELINES, get(pipelines::page))
+        .route("/ui/pipelines/{id}", get(pipeline::page))
+        .route("/ui/pipelines/{id}/dead-letters", get(pipeline::letters::page).post(pipeline::resend::send_again))
+        .route("/ui/pipelines/{id}/program", get(pipeline::program::page))
+        .route("/ui/pipelines/{id}/tables/{name}", get(tables::rows_page))
+        .route(urls::CONNECTORS, get(connectors::page))
+        .route(urls::TABLES, get(tables::page))
+        .route("/ui", get(to_overview))
+        .route("/ui/", get(to_overview))
+        .route("/ui/{*rest}", get(no_such_page))
+}
+
+async fn no_such_page(visit: Visit) -> PageError {
+    PageError::new(StatusCode::NOT_FOUND, format!("there is no page {}", visit.url))
+}

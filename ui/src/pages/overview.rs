@@ -1,0 +1,185 @@
+//! The first page: is all well, what flows, what runs where, and what has happened.
+
+use super::pipelines::{self, PipelineFilter};
+use crate::access::Visit;
+use crate::frame::Heading;
+use crate::live::{self, FAST, Region, RegionContent, SLOW};
+use crate::parts::{self, Tone, activity, last_hour};
+use crate::rest::RestClient;
+use crate::urls;
+use axum::response::Response;
+use maud::{Markup, html};
+use rarog_control::model::state::WorkerStatus;
+use rarog_control::overview::answers::{CoordinatorSummary, PipelineList, ServerKind, StatusSummary, WorkerSummary};
+use rarog_control::units::{counted, percent, short};
+
+/// Pipelines that it lists.
+const BUSIEST: usize = 10;
+
+/// Problems that are shown at once; more can be opened.
+const PROBLEMS: usize = 4;
+
+pub async fn page(visit: Visit) -> Response {
+    let [charts, timeline] = last_hour::regions(&visit.rest, None);
+    let regions = [
+        Region::polled("status", FAST, &visit.rest, status),
+        Region::polled("busiest", SLOW, &visit.rest, busiest),
+        Region::polled("servers", SLOW, &visit.rest, servers),
+        charts,
+        timeline,
+    ];
+    live::page(&visit, Heading { title: "Overview", section: urls::OVERVIEW }, regions, |[status, busiest, servers, charts, timeline]| {
+        html! {
+            (status)
+            section.card aria-labelledby="pipelines" {
+                h2 #pipelines { "Pipelines" }
+                p.lead { "Each is a program that reads events, and sends on what it finds in them. The busiest comes first." }
+                (busiest)
+            }
+            (last_hour::section(charts, timeline))
+            (servers)
+        }
+    })
+    .await
+}
+
+async fn status(rest: RestClient) -> RegionContent {
+    let status: StatusSummary = rest.overview("").await?;
+    let letters = status.activity.dead_letters_last_hour;
+    let (tone, verdict) = match status.problem_count {
+        0 => (Tone::Good, "All is well".into()),
+        count => (Tone::Bad, counted(count, "problem")),
+    };
+    let (first, more) = status.problems.split_at(status.problems.len().min(PROBLEMS));
+    let list = |problems: &[rarog_control::overview::Problem]| {
+        html! {
+            ul.problems { @for problem in problems { li {
+                (parts::problem(problem, status.at))
+                @if let Some(id) = problem.pipeline_id { p { a href=(urls::pipeline(id)) { "Look at the pipeline" } } }
+            } } }
+        }
+    };
+    Ok(html! {
+        div #verdict class={ "banner " (tone.class()) } data-title=[(status.problem_count > 0).then_some(&verdict)] {
+            div role="status" { h1 { (verdict) } }
+            p { (inventory(&status)) }
+            @if !first.is_empty() { (list(first)) }
+            @if !more.is_empty() {
+                details #more-problems {
+                    summary { (status.problem_count - first.len()) " more" }
+                    (list(more))
+                    p { a href=(urls::PIPELINES) { "All pipelines, those with a problem first" } }
+                }
+            }
+        }
+        @if !status.with_dead_letters.is_empty() {
+            div #unusable.banner.notice {
+                @for of in &status.with_dead_letters {
+                    p {
+                        strong { (of.pipeline.name) " could not use " (counted(of.count as usize, "event")) }
+                        " in the last hour, the last one " (parts::age(of.last, status.at)) " ago. "
+                        a href=(urls::dead_letters(of.pipeline.id)) { "See why" }
+                    }
+                }
+            }
+        }
+        dl #flow.tiles {
+            (activity::tiles(Some(status.activity)))
+            (activity::tile("Dead letters", &letters.to_string(), html! { "events that could not be used, in the last hour" }))
+        }
+    })
+}
+
+/// `3 pipelines on 2 workers, 3 coordinators.`
+fn inventory(status: &StatusSummary) -> String {
+    let pipelines = counted(status.pipeline_count, "pipeline");
+    let there_is = match status.kind {
+        ServerKind::Coordinator => {
+            format!(
+                "{pipelines}, {}, {}",
+                counted(status.workers.len(), "worker"),
+                counted(status.coordinators.len(), "coordinator")
+            )
+        }
+        ServerKind::Worker => format!("{pipelines} on {}", status.name),
+        ServerKind::Run => format!("{pipelines} in one process ({})", status.name),
+    };
+    match status.under_way {
+        0 => format!("{there_is}."),
+        count => format!("{there_is}. {} being started or moved.", counted(count, "pipeline")),
+    }
+}
+
+async fn busiest(rest: RestClient) -> RegionContent {
+    let list: PipelineList = rest.overview(&format!("/pipelines?limit={BUSIEST}")).await?;
+    Ok(html! {
+        (pipelines::table(&list, &PipelineFilter::default()))
+        @if list.total > BUSIEST { p { a #all-pipelines href=(urls::PIPELINES) { "All " (list.total) " pipelines" } } }
+    })
+}
+
+async fn servers(rest: RestClient) -> RegionContent {
+    let status: StatusSummary = rest.overview("").await?;
+    Ok(html! {
+        @if status.kind == ServerKind::Coordinator {
+            section.card aria-labelledby="workers" {
+                h2 #workers { "Workers" }
+                p.lead { "They run the pipelines. If one dies, the others take its pipelines over." }
+                @if status.workers.is_empty() { (parts::empty("None so far. Start one: `rarog server --coordinator URL`")) } @else {
+                    table.cards {
+                        thead { tr {
+                            th scope="col" { "Worker" } th scope="col" { "Status" } th scope="col" { "Pipelines" }
+                            th.number scope="col" { "In/s" } th.number scope="col" { "CPU" }
+                        } }
+                        tbody { @for of in &status.workers { (worker(of)) } }
+                    }
+                }
+            }
+            section.card aria-labelledby="coordinators" {
+                h2 #coordinators { "Coordinators" }
+                p.lead { "They decide where pipelines run. No event passes them." }
+                table.cards {
+                    thead { tr { th scope="col" { "Coordinator" } th scope="col" { "Status" } } }
+                    tbody { @for of in &status.coordinators { (coordinator(of)) } }
+                }
+            }
+        }
+    })
+}
+
+fn worker(worker: &WorkerSummary) -> Markup {
+    let (tone, status) = match worker.status {
+        WorkerStatus::Ready => (Tone::Good, "ready"),
+        WorkerStatus::Registering => (Tone::Notice, "registering"),
+        WorkerStatus::Draining => (Tone::Notice, "draining"),
+        WorkerStatus::Unhealthy => (Tone::Bad, "unhealthy"),
+    };
+    html! {
+        tr id={ "worker-" (worker.id) } {
+            th scope="row" {
+                a href=(urls::with_query(urls::PIPELINES, [("worker", &worker.id)])) { (worker.id) }
+                span.detail { (worker.address) }
+            }
+            td data-label="Status" { (parts::badge(tone, status)) span.detail { "since " (parts::time(worker.since)) } }
+            td.wide data-label="Pipelines" { (parts::pipelines(&worker.pipelines, worker.pipeline_count)) }
+            td.number data-label="In/s" { (short(worker.activity.events_in_per_second)) }
+            td.number data-label="CPU" { (percent(worker.activity.cpu)) }
+        }
+    }
+}
+
+fn coordinator(coordinator: &CoordinatorSummary) -> Markup {
+    let (tone, status) = match coordinator.is_heard {
+        _ if coordinator.is_leader => (Tone::Good, "leader"),
+        Some(true) => (Tone::Good, "follower"),
+        Some(false) => (Tone::Bad, "does not answer"),
+        None if coordinator.is_current => (Tone::Notice, "has no leader"),
+        None => (Tone::Plain, "unknown"),
+    };
+    html! {
+        tr {
+            th scope="row" { "coordinator " (coordinator.id) @if coordinator.is_current { " (this one)" } span.detail { (coordinator.address) } }
+            td data-label="Status" { (parts::badge(tone, status)) }
+        }
+    }
+}

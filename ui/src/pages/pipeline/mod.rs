@@ -1,0 +1,202 @@
+//! One pipeline. Its pages have one head, and a tab each; the first has its graph, records, results and last hour.
+
+mod graph;
+pub mod letters;
+mod operators;
+pub mod program;
+pub mod resend;
+mod tap;
+
+use super::{connectors, pipelines, tables};
+use crate::access::Visit;
+use crate::frame::Heading;
+use crate::live::{self, FAST, Region, RegionContent, SLOW};
+use crate::parts::activity::{self, NOTHING};
+use crate::parts::records::{self, ShownRecord};
+use crate::parts::{self, last_hour};
+use crate::rest::{PageError, RestClient};
+use crate::urls;
+use axum::extract::Path;
+use axum::http::StatusCode;
+use axum::response::Response;
+use maud::{Markup, html};
+use rarog_control::model::ids::Uuid;
+use rarog_control::overview::answers::{ConnectorState, PipelineDetail};
+use rarog_control::units::size;
+use rarog_control::worker::LatestResults;
+use std::sync::Arc;
+use tap::TapRequest;
+
+/// Streams whose latest results are shown.
+const STREAMS: usize = 20;
+
+/// A visit to a page of a pipeline.
+#[derive(Clone)]
+pub struct PipelineVisit {
+    /// Who visits.
+    pub visit: Visit,
+    /// The pipeline as it was when the visit began.
+    pub detail: Arc<PipelineDetail>,
+}
+
+impl PipelineVisit {
+    /// To the pipeline that an address names.
+    pub async fn of(visit: Visit, id: &str) -> Result<PipelineVisit, PageError> {
+        let id = Uuid::parse_str(id).unwrap_or_default();
+        Ok(PipelineVisit { detail: Arc::new(detail(&visit.rest, id).await?), visit })
+    }
+
+    fn id(&self) -> Uuid {
+        self.detail.pipeline.id
+    }
+
+    /// Where something of it is in the REST interface.
+    fn path(&self, below: &str) -> String {
+        format!("{}{below}", self.detail.pipeline.path)
+    }
+
+    /// The pipeline as it is now.
+    async fn now(&self) -> Result<PipelineDetail, PageError> {
+        detail(&self.visit.rest, self.id()).await
+    }
+
+    fn heading(&self) -> Heading<'_> {
+        Heading { title: &self.detail.pipeline.name, section: urls::PIPELINES }
+    }
+
+    /// What all its pages begin with.
+    fn head(&self) -> Region {
+        Region::polled("head", FAST, self, head)
+    }
+
+    /// Links to its pages; the one at `current` is shown.
+    fn tabs(&self, current: fn(Uuid) -> String) -> Markup {
+        let id = self.id();
+        let tabs =
+            [(urls::pipeline(id), "Live"), (urls::dead_letters(id), "Dead letters"), (urls::program(id), "Program")];
+        html! {
+            nav.tabs aria-label="Pipeline" {
+                @for (url, name) in tabs { a href=(url) aria-current=[(url == current(id)).then_some("page")] { (name) } }
+            }
+        }
+    }
+}
+
+async fn detail(rest: &RestClient, id: Uuid) -> Result<PipelineDetail, PageError> {
+    rest.overview(&format!("/pipelines/{id}")).await.map_err(|error| match error.status {
+        StatusCode::NOT_FOUND => {
+            PageError::new(error.status, "there is no such pipeline here: it was deleted, or runs elsewhere")
+        }
+        _ => error,
+    })
+}
+
+async fn head(of: PipelineVisit) -> RegionContent {
+    let detail = of.now().await?;
+    let pipeline = &detail.pipeline;
+    let letters =
+        pipeline.activity.map_or_else(|| NOTHING.into(), |activity| activity.dead_letters_last_hour.to_string());
+    Ok(html! {
+        div #name.title {
+            h1 { (pipeline.name) }
+            p {
+                span role="status" { (parts::status(pipeline.status)) }
+                @if let Some(worker) = &pipeline.worker_id { " on " (worker) }
+                @if let Some(since) = pipeline.since { " since " (parts::time(since)) }
+            }
+        }
+        p #about.lead { @if !pipeline.about.is_empty() { span.about { (pipeline.about) } } (pipelines::ends(pipeline)) }
+        @if let Some(problem) = &detail.problem {
+            div #problem.banner.bad data-title=(pipeline.status.name()) {
+                (parts::problem(problem, detail.at))
+                @for connector in detail.connectors.iter().filter(|of| of.state == ConnectorState::Disconnected) {
+                    @if let Some(error) = &connector.last_error { p { "About " (connector.name) ": " (parts::with_code(&error.to_do)) } }
+                }
+            }
+        }
+        @if let Some(note) = &detail.note { div #note.banner.notice { p { (parts::sentence(note)) } } }
+        dl #flow.tiles {
+            (activity::tiles(pipeline.activity))
+            (activity::tile("Dead letters", &letters, html! { "in the last hour" }))
+            (checkpoint(&detail))
+        }
+    })
+}
+
+fn checkpoint(detail: &PipelineDetail) -> Markup {
+    let (value, meaning) = match &detail.pipeline.checkpoint {
+        Some(stored) => {
+            let copies =
+                if stored.copies.is_empty() { String::new() } else { format!(", on {}", stored.copies.join(", ")) };
+            (format!("{} old", parts::age(stored.at, detail.at)), format!("{}{copies}", size(Some(stored.bytes))))
+        }
+        None if detail.is_stateful => ("none".into(), "a crash loses what its windows and tables hold".into()),
+        None => (NOTHING.into(), "it keeps nothing that needs one".into()),
+    };
+    activity::tile("Last checkpoint", &value, html! { (meaning) })
+}
+
+pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, PageError> {
+    let (asked, of): (TapRequest, _) = (visit.query()?, PipelineVisit::of(visit, &id).await?);
+    let [charts, timeline] = last_hour::regions(&of.visit.rest, Some(of.id()));
+    let regions = [
+        of.head(),
+        graph::region(&of, asked.operator),
+        tap::region(&of, &asked),
+        Region::polled("results", FAST, &of, results),
+        Region::polled("ends", SLOW, &of, ends),
+        charts,
+        timeline,
+    ];
+    let layout = |[head, graph, records, results, ends, charts, timeline]: [Markup; 7]| {
+        html! {
+            (head) (of.tabs(urls::pipeline))
+            div.columns {
+                section.card aria-labelledby="operators" {
+                    h2 #operators { "Graph" }
+                    p.lead { "Events flow from the top down. Choose an operator to see what it passes on." }
+                    (graph)
+                }
+                div {
+                    (tap::section(&of, &asked, records))
+                    section.card aria-labelledby="latest" { h2 #latest { "Latest results" } (results) }
+                    (last_hour::section(charts, timeline))
+                }
+            }
+            (ends)
+        }
+    };
+    Ok(live::page(&of.visit, of.heading(), regions, layout).await)
+}
+
+async fn results(of: PipelineVisit) -> RegionContent {
+    let LatestResults { streams } = of.visit.rest.get(&of.path("/results")).await?;
+    let mut streams: Vec<_> = streams.iter().collect();
+    streams.sort_by_key(|stream| stream.results.is_empty());
+    Ok(html! {
+        @if streams.is_empty() { (parts::empty("None: it does not run, or no stream has an `.emit` or a `.to`.")) }
+        @for stream in streams.iter().take(STREAMS) {
+            h3 { (stream.stream) }
+            @let newest: Vec<ShownRecord> = stream.results.iter().rev().map(|line| ShownRecord::of(line)).collect();
+            @if newest.is_empty() { (parts::empty("None since the pipeline began to run here.")) } @else {
+                (records::table(&format!("Results of {}", stream.stream), &newest))
+            }
+        }
+        @if streams.len() > STREAMS { p { "And " (streams.len() - STREAMS) " more streams: choose them in the graph." } }
+    })
+}
+
+async fn ends(of: PipelineVisit) -> RegionContent {
+    let detail = of.now().await?;
+    Ok(html! {
+        @if !detail.connectors.is_empty() {
+            section.card aria-labelledby="connectors" { h2 #connectors { "Connectors" } (connectors::table(&detail.connectors, false)) }
+        }
+        @if !detail.tables.is_empty() {
+            section.card aria-labelledby="tables" {
+                h2 #tables { "Tables" }
+                p { @for (place, table) in detail.tables.iter().enumerate() { @if place > 0 { ", " } (tables::link(table)) } }
+            }
+        }
+    })
+}

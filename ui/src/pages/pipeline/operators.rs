@@ -1,0 +1,145 @@
+//! The operators of a pipeline as its worker counts them, and what each does between two readings.
+
+use serde::Deserialize;
+
+/// One reading.
+#[derive(Clone, Debug, Deserialize)]
+pub struct GraphReading {
+    /// Each behind all that it reads; its place is its id.
+    pub operators: Vec<OperatorReading>,
+    /// `None` while the pipeline does not run.
+    pub at_ns: Option<u64>,
+    events_in: Option<u64>,
+    event_times: Option<Vec<EventTimeReading>>,
+}
+
+/// An operator.
+#[derive(Clone, Debug, Deserialize)]
+pub struct OperatorReading {
+    /// A source has none.
+    pub stream: Option<String>,
+    /// Workers of earlier versions do not say.
+    #[serde(default)]
+    pub kind: String,
+    /// What it does, in one line.
+    pub operation: String,
+    /// Whom it reads.
+    pub inputs: Vec<usize>,
+    #[serde(default)]
+    waits_for_watermark: bool,
+    metrics: Option<OperatorCounters>,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+struct OperatorCounters {
+    events_emitted: u64,
+    batches: u64,
+    processing_time_ns: u64,
+    queue_time_ns: u64,
+    state_bytes: Option<u64>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+struct EventTimeReading {
+    stream: String,
+    lag_ms: Option<i64>,
+}
+
+/// What an operator does at the moment. `None`: it is not known, or does not apply.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct OperatorLoad {
+    /// Records that it gives.
+    pub per_second: Option<f64>,
+    /// Share of the time.
+    pub busy: Option<f64>,
+    /// How old records are when it takes them.
+    pub queued_ms: Option<f64>,
+    /// What it holds.
+    pub state_bytes: Option<u64>,
+    /// How far its watermark is behind the clock.
+    pub lag_ms: Option<i64>,
+}
+
+impl GraphReading {
+    /// Is this a later reading of the same placement?
+    pub fn follows(&self, before: &GraphReading) -> bool {
+        let batches = |of: &OperatorReading| of.metrics.map(|metrics| metrics.batches);
+        let goes_on = |(now, before): (&OperatorReading, &OperatorReading)| {
+            now.operation == before.operation && batches(now) >= batches(before)
+        };
+        self.at_ns > before.at_ns
+            && before.at_ns.is_some()
+            && self.operators.len() == before.operators.len()
+            && self.operators.iter().zip(&before.operators).all(goes_on)
+    }
+
+    /// Have events come in since a reading that this one follows, and no source has given any on?
+    pub fn has_read_nothing(&self, before: &GraphReading) -> bool {
+        let mut sources = (0..self.operators.len()).filter(|id| self.operators[*id].stream.is_none());
+        self.events_in > before.events_in && sources.all(|id| self.load(id, Some(before)).per_second == Some(0.0))
+    }
+
+    /// What an operator does; rates need a reading that this one follows.
+    pub fn load(&self, id: usize, before: Option<&GraphReading>) -> OperatorLoad {
+        let operator = &self.operators[id];
+        let times = self.event_times.iter().flatten().filter(|_| operator.waits_for_watermark);
+        let lag_ms = times.filter(|time| Some(&time.stream) == operator.stream.as_ref()).find_map(|time| time.lag_ms);
+        let load = OperatorLoad {
+            lag_ms,
+            state_bytes: operator.metrics.and_then(|of| of.state_bytes),
+            ..OperatorLoad::default()
+        };
+        let both = before
+            .and_then(|before| Some((self.at_ns? - before.at_ns?, operator.metrics?, before.operators[id].metrics?)));
+        let Some((passed_ns, now, before)) = both else { return load };
+        let grown = |counter: fn(OperatorCounters) -> u64| counter(now).saturating_sub(counter(before)) as f64;
+        let batches = grown(|of| of.batches);
+        OperatorLoad {
+            per_second: Some(grown(|of| of.events_emitted) * 1e9 / passed_ns as f64),
+            busy: Some(grown(|of| of.processing_time_ns) / passed_ns as f64),
+            queued_ms: (batches > 0.0 && operator.stream.is_some())
+                .then(|| grown(|of| of.queue_time_ns) / batches / 1e6),
+            ..load
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn reading(seconds: u64, batches: u64) -> GraphReading {
+        let metrics = json!({
+            "events_emitted": 50 * batches, "batches": batches, "processing_time_ns": 25_000_000 * batches,
+            "queue_time_ns": 3_000_000 * batches, "state_bytes": 7,
+        });
+        let operator = |waits| json!({"stream": "S", "operation": "o", "inputs": [], "waits_for_watermark": waits, "metrics": metrics});
+        let times = json!([{"stream": "Other", "lag_ms": 1}, {"stream": "S", "lag_ms": 900}]);
+        let reading = json!({"operators": [operator(true), operator(false)], "at_ns": seconds * 1_000_000_000, "event_times": times});
+        serde_json::from_value(reading).expect("the shape is right")
+    }
+
+    #[test]
+    fn events_that_no_source_gives_on_are_noticed() {
+        let of = |seconds, batches, events_in| {
+            let mut reading = GraphReading { events_in: Some(events_in), ..reading(seconds, batches) };
+            reading.operators[0].stream = None;
+            reading
+        };
+        assert_eq!(
+            [of(2, 5, 9), of(2, 5, 1), of(2, 6, 9)].map(|now| now.has_read_nothing(&of(1, 5, 1))),
+            [true, false, false]
+        );
+    }
+
+    #[test]
+    fn loads_come_from_two_readings_of_one_placement() {
+        let (before, now) = (reading(1, 10), reading(3, 30));
+        let alone = OperatorLoad { state_bytes: Some(7), lag_ms: Some(900), ..OperatorLoad::default() };
+        assert_eq!(now.load(0, None), alone);
+        let both = OperatorLoad { per_second: Some(500.0), busy: Some(0.25), queued_ms: Some(3.0), ..alone };
+        assert_eq!((now.load(0, Some(&before)), now.load(1, Some(&before)).lag_ms), (both, None));
+        assert!(now.follows(&before) && !before.follows(&now) && !reading(4, 2).follows(&now) && !now.follows(&now));
+    }
+}

@@ -1,0 +1,122 @@
+//! Sends dead letters again: one, or all of a reason.
+
+use super::PipelineVisit;
+use super::letters::LettersAnswer;
+use crate::access::{FORM_BYTES, Visit};
+use crate::rest::PageError;
+use crate::urls;
+use axum::extract::Path;
+use axum::http::HeaderMap;
+use axum::response::Redirect;
+use maud::{Markup, html};
+use rarog_control::api::extract::RawBody;
+use rarog_control::units::counted;
+use rarog_control::worker::letters::{Replayed, Selection};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// After so long no more are sent for one click: a browser would not wait.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// Which letters a button stands for.
+#[derive(Deserialize)]
+struct ResendForm {
+    id: Option<u64>,
+    /// Who keeps that one, on a cluster.
+    worker: Option<String>,
+    reason: Option<String>,
+}
+
+#[derive(Serialize)]
+struct ReplayCall {
+    worker_id: Option<String>,
+    #[serde(flatten)]
+    selection: Selection,
+}
+
+/// What has come of a click, as the query of the page behind it has it.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ResendOutcome {
+    sent: Option<u64>,
+    dead_again: u64,
+    has_more: bool,
+}
+
+impl ResendOutcome {
+    /// In words; nothing if there was no click.
+    pub fn banner(&self) -> Markup {
+        let is_well = self.dead_again == 0 && !self.has_more && self.sent > Some(0);
+        html! {
+            @if let Some(sent) = self.sent {
+                div #outcome.banner.good[is_well].notice[!is_well] role="status" { p {
+                    @if sent == 0 { "Nothing was sent: those dead letters are not kept any more." } @else {
+                        strong { (counted(sent as usize, "dead letter")) " sent again. " }
+                        @match self.dead_again {
+                            0 => "The pipeline has taken it all.",
+                            again => { (again) " still could not be used and came back: mend the cause first." },
+                        }
+                        @if self.has_more { " There are more: send again to go on." }
+                    }
+                } }
+            }
+        }
+    }
+}
+
+pub async fn send_again(
+    visit: Visit,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+    RawBody(body): RawBody<FORM_BYTES>,
+) -> Result<Redirect, PageError> {
+    let form: ResendForm = visit.form(&headers, &body)?;
+    let of = PipelineVisit::of(visit, &id).await?;
+    let url = urls::dead_letters(of.id());
+    // A browser that goes away must not part the sending of letters from their clearing.
+    let sending = tokio::spawn(async move { send(&of, calls(&of, form).await?).await });
+    let outcome = sending.await.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic()))?;
+    Ok(Redirect::to(&urls::with_query(&url, outcome)))
+}
+
+/// One for each worker that keeps some. Those that die again get higher ids, and are left out.
+async fn calls(
+    of: &PipelineVisit,
+    ResendForm { id, worker, reason }: ResendForm,
+) -> Result<Vec<ReplayCall>, PageError> {
+    let call = |worker_id, after, until| ReplayCall {
+        worker_id,
+        selection: Selection { reason: reason.clone(), after: Some(after), until: Some(until), ..Selection::default() },
+    };
+    if let Some(id) = id {
+        return Ok(vec![call(worker, id.saturating_sub(1), id)]);
+    }
+    let found: LettersAnswer = of.visit.rest.get(&of.path("/dlq?limit=0")).await?;
+    Ok(match found.workers {
+        Some(keepers) => keepers.into_iter().map(|keeper| call(Some(keeper.worker_id), 0, keeper.last_id)).collect(),
+        None => vec![call(None, 0, found.last_id)],
+    })
+}
+
+async fn send(of: &PipelineVisit, calls: Vec<ReplayCall>) -> Result<ResendOutcome, PageError> {
+    let (began, mut sent, mut dead_again) = (Instant::now(), 0, 0);
+    for mut call in calls {
+        loop {
+            if began.elapsed() > PATIENCE {
+                return Ok(ResendOutcome { sent: Some(sent), dead_again, has_more: true });
+            }
+            let replayed: Replayed =
+                of.visit.rest.post(&of.path("/dlq/replay"), &call).await.map_err(|error| match sent {
+                    0 => error,
+                    _ => PageError { message: format!("{sent} were sent again; then: {}", error.message), ..error },
+                })?;
+            (sent, dead_again) = (sent + replayed.replayed, dead_again + replayed.dead_again);
+            if !replayed.has_more {
+                break;
+            }
+            call.selection.after = Some(replayed.last_id);
+        }
+    }
+    Ok(ResendOutcome { sent: Some(sent), dead_again, has_more: false })
+}

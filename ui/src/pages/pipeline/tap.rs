@@ -1,0 +1,171 @@
+//! Records as they pass an operator, with a condition if the visitor gives one.
+//!
+//! Invariant: the worker is asked for no more than a person can read, so a page costs the same at any rate of events.
+
+use super::PipelineVisit;
+use super::operators::GraphReading;
+use crate::live::{self, FAST, Region, RegionContent};
+use crate::parts::records::{self, ShownRecord, shortened};
+use crate::rest::PageError;
+use crate::{parts, urls};
+use axum::body::Body;
+use futures_util::{StreamExt, stream};
+use http_body_util::BodyExt;
+use maud::{Markup, html};
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// Records that are shown, and that are asked for in a second.
+const SHOWN: usize = 10;
+
+/// Whose records are wanted, as the query of the page and that of the REST interface both have it.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TapRequest {
+    /// The operator that is chosen.
+    pub operator: Option<usize>,
+    #[serde(rename = "where", skip_serializing_if = "is_blank")]
+    condition: String,
+}
+
+fn is_blank(text: &str) -> bool {
+    text.trim().is_empty()
+}
+
+/// The form for the condition, with the records below it; nothing without an operator.
+pub fn section(of: &PipelineVisit, asked: &TapRequest, records: Markup) -> Markup {
+    let url = urls::pipeline(of.id());
+    html! {
+        @if let Some(operator) = asked.operator {
+            section #passing.card aria-labelledby="passing-title" {
+                div.title { h2 #passing-title { "Records as they pass" } a href=(url) { "Close" } }
+                form.search action={ (url) "#passing" } {
+                    input type="hidden" name="operator" value=(operator);
+                    label for="where" { "Only where" }
+                    input #where name="where" value=(asked.condition) placeholder="temperature > 60" autocapitalize="off" spellcheck="false";
+                    button { "Filter" }
+                }
+                (records)
+            }
+        }
+    }
+}
+
+/// The records; it follows the pipeline to another worker.
+pub fn region(of: &PipelineVisit, asked: &TapRequest) -> Region {
+    if asked.operator.is_none() {
+        return Region::of("records", stream::iter([Ok(Markup::default())]).boxed());
+    }
+    let reader = TapReader {
+        of: of.clone(),
+        asked: asked.clone(),
+        open: None,
+        operator: String::new(),
+        seen: SeenRecords::default(),
+    };
+    let next = |(mut reader, pause): (TapReader, Duration)| async move {
+        live::pause_for(pause).await;
+        let content = reader.next().await;
+        let pause = if reader.open.is_some() { Duration::ZERO } else { FAST };
+        Some((content, (reader, pause)))
+    };
+    Region::of("records", stream::unfold((reader, Duration::ZERO), next).boxed())
+}
+
+struct TapReader {
+    of: PipelineVisit,
+    asked: TapRequest,
+    open: Option<Body>,
+    /// What the operator does.
+    operator: String,
+    seen: SeenRecords,
+}
+
+/// What server-sent events have brought.
+#[derive(Default)]
+struct SeenRecords {
+    /// The newest first.
+    records: VecDeque<ShownRecord>,
+    has_missed: bool,
+    /// The beginning of a line.
+    rest: Vec<u8>,
+    /// Does the event at hand tell of records that were missed?
+    is_warning: bool,
+}
+
+impl SeenRecords {
+    fn take(&mut self, bytes: &[u8]) {
+        for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
+            self.rest.extend_from_slice(piece);
+            if !piece.ends_with(b"\n") {
+                return;
+            }
+            let line = std::mem::take(&mut self.rest);
+            match String::from_utf8_lossy(&line).trim_end().split_once(':') {
+                Some(("event", _)) => (self.is_warning, self.has_missed) = (true, true),
+                Some(("data", record)) if !self.is_warning => {
+                    self.records.truncate(SHOWN - 1);
+                    self.records.push_front(ShownRecord::of(record));
+                }
+                Some(_) => {}
+                None => self.is_warning = false,
+            }
+        }
+    }
+}
+
+impl TapReader {
+    async fn connect(&mut self) -> Result<Body, PageError> {
+        let (rest, path) = (&self.of.visit.rest, self.of.path(&format!("/tap?per_second={SHOWN}")));
+        let graph: GraphReading = rest.get(&self.of.path("/topology")).await?;
+        let operator = self.asked.operator.and_then(|id| graph.operators.get(id));
+        self.operator = operator.map(|operator| shortened(&operator.operation, 120)).unwrap_or_default();
+        (self.seen.rest, self.seen.is_warning) = (Vec::new(), false);
+        rest.follow(&urls::with_query(&path, &self.asked)).await
+    }
+
+    /// Reads for a second; for less when it has just begun.
+    async fn next(&mut self) -> RegionContent {
+        let (mut body, time) = match self.open.take() {
+            Some(body) => (body, FAST),
+            None => (self.connect().await?, FAST / 4),
+        };
+        let deadline = Instant::now() + time;
+        self.open = loop {
+            match timeout_at(deadline, body.frame()).await {
+                Ok(Some(Ok(frame))) => frame.data_ref().iter().for_each(|bytes| self.seen.take(bytes)),
+                Ok(_) => break None,
+                Err(_) => break Some(body),
+            }
+            // A worker of an earlier version sends all that it can.
+            if Instant::now() >= deadline {
+                break Some(body);
+            }
+        };
+        let records = self.seen.records.make_contiguous();
+        Ok(html! {
+            p.lead { "What " code { (self.operator) } " passes on, the newest first." @if self.seen.has_missed { " More pass than are shown." } }
+            @if records.is_empty() { (parts::empty("Waiting for the next record…")) } @else { (records::table("Records", records)) }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_are_read_wherever_they_are_cut() {
+        let record = |n: usize| format!("data: {{\"timestamp\":\"2026-01-01T00:00:00Z\",\"data\":{{\"ä\":{n}}}}}\n\n");
+        let text =
+            (0..12).map(record).collect::<String>() + ":\n\nevent: warning\ndata: {\"missed\":3}\n\n" + &record(12);
+        for length in [1, 7, 1000] {
+            let mut seen = SeenRecords::default();
+            text.as_bytes().chunks(length).for_each(|bytes| seen.take(bytes));
+            let numbers: Vec<_> = seen.records.iter().map(|record| record.data["ä"].as_u64()).collect();
+            assert_eq!((numbers, seen.has_missed), ((3..=12).rev().map(Some).collect(), true), "{length}");
+        }
+    }
+}

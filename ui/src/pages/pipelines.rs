@@ -1,0 +1,127 @@
+//! All pipelines: sorted, filtered by name or worker, in pages.
+
+use crate::access::Visit;
+use crate::frame::Heading;
+use crate::live::{self, Region, RegionContent, SLOW};
+use crate::parts::activity::{NOTHING, lag};
+use crate::parts::{self, PAGE_LINES};
+use crate::rest::{PageError, RestClient};
+use crate::urls;
+use axum::response::Response;
+use maud::{Markup, html};
+use rarog_control::overview::PipelineOrder;
+use rarog_control::overview::answers::{Activity, PipelineList, PipelineSummary};
+use rarog_control::units::{percent, short};
+use serde::{Deserialize, Serialize};
+
+/// Which pipelines are listed, as the query of the page and that of the REST interface both have it.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PipelineFilter {
+    sort: PipelineOrder,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    filter: String,
+    worker: Option<String>,
+    offset: Option<usize>,
+}
+
+pub async fn page(visit: Visit) -> Result<Response, PageError> {
+    let asked: PipelineFilter = visit.query()?;
+    let list = Region::polled("list", SLOW, &(visit.rest.clone(), asked.clone()), list);
+    let layout = |[list]: [Markup; 1]| {
+        html! {
+            h1 { "Pipelines" @if let Some(worker) = &asked.worker { " of " (worker) } }
+            div.card {
+                form.search action=(urls::PIPELINES) role="search" {
+                    label for="filter" { "Name has" }
+                    input #filter type="search" name="filter" value=(asked.filter);
+                    @if let Some(worker) = &asked.worker { input type="hidden" name="worker" value=(worker); }
+                    button { "Filter" }
+                }
+                (list)
+            }
+        }
+    };
+    Ok(live::page(&visit, Heading { title: "Pipelines", section: urls::PIPELINES }, [list], layout).await)
+}
+
+async fn list((rest, asked): (RestClient, PipelineFilter)) -> RegionContent {
+    let list: PipelineList =
+        rest.overview(&urls::with_query(&format!("/pipelines?limit={PAGE_LINES}"), &asked)).await?;
+    let url = |offset| urls::with_query(urls::PIPELINES, PipelineFilter { offset: Some(offset), ..asked.clone() });
+    Ok(html! { (table(&list, &asked)) (parts::paging(asked.offset.unwrap_or(0), list.total, url)) })
+}
+
+/// These pipelines, which were asked for like this.
+pub fn table(list: &PipelineList, asked: &PipelineFilter) -> Markup {
+    if list.total == 0 {
+        let is_filtered = !asked.filter.is_empty() || asked.worker.is_some();
+        return parts::empty(if is_filtered {
+            "No pipeline fits."
+        } else {
+            "None so far. Deploy one: `rarog apply PROGRAM.vpl`"
+        });
+    }
+    let head = |sort: PipelineOrder, name: &str| {
+        let direction = if sort == PipelineOrder::Name { "ascending" } else { "descending" };
+        let url = urls::with_query(urls::PIPELINES, PipelineFilter { sort, offset: None, ..asked.clone() });
+        html! { th.number[sort != PipelineOrder::Name] scope="col" aria-sort=[(sort == asked.sort).then_some(direction)] { a href=(url) { (name) } } }
+    };
+    let most =
+        list.pipelines.iter().filter_map(|of| of.activity).map(|of| of.events_in_per_second).fold(1e-9, f64::max);
+    html! {
+        table.cards.sorted {
+            thead { tr {
+                (head(PipelineOrder::Name, "Pipeline")) th scope="col" { "Status" }
+                (head(PipelineOrder::In, "In/s")) (head(PipelineOrder::Out, "Out/s")) (head(PipelineOrder::Cpu, "CPU"))
+                (head(PipelineOrder::Lag, "Lag")) (head(PipelineOrder::Dead, "Dead letters"))
+            } }
+            tbody { @for pipeline in &list.pipelines { (row(pipeline, most)) } }
+        }
+    }
+}
+
+/// What a pipeline reads and writes.
+pub fn ends(pipeline: &PipelineSummary) -> Markup {
+    let list = |ends: &[String]| html! { @for (place, end) in ends.iter().enumerate() { @if place > 0 { ", " } code { (end) } } };
+    html! {
+        @if !pipeline.reads.is_empty() { "reads " (list(&pipeline.reads)) }
+        @if !pipeline.reads.is_empty() && !pipeline.writes.is_empty() { ", " }
+        @if !pipeline.writes.is_empty() { "writes " (list(&pipeline.writes)) }
+    }
+}
+
+/// `most`: the highest rate of events in the list.
+fn row(pipeline: &PipelineSummary, most: f64) -> Markup {
+    let shown = |of: fn(Activity) -> String| pipeline.activity.map_or_else(|| NOTHING.into(), of);
+    let activity = pipeline.activity.unwrap_or_default();
+    html! {
+        tr id={ "pipeline-" (pipeline.id) } {
+            th scope="row" {
+                a href=(urls::pipeline(pipeline.id)) { (pipeline.name) }
+                @if !pipeline.about.is_empty() { span.about { (pipeline.about) } }
+                span.detail { (ends(pipeline)) }
+            }
+            td data-label="Status" {
+                (parts::status(pipeline.status))
+                @if let Some(worker) = &pipeline.worker_id { span.detail { "on " (worker) } }
+            }
+            td.number data-label="In/s" {
+                (shown(|of| short(of.events_in_per_second)))
+                svg.bar width="64" height="4" aria-hidden="true" {
+                    rect width={ (format!("{:.0}", activity.events_in_per_second / most * 100.0)) "%" } height="4" rx="2" {}
+                }
+            }
+            td.number data-label="Out/s" { (shown(|of| short(of.events_out_per_second))) }
+            td.number data-label="CPU" { (shown(|of| percent(of.cpu))) }
+            td.number data-label="Lag" { (lag(activity.lag_ms)) }
+            td.number data-label="Dead letters" {
+                @if activity.dead_letters_last_hour == 0 { (shown(|_| "0".into())) } @else {
+                    a.badge.notice href=(urls::dead_letters(pipeline.id)) aria-label={ (activity.dead_letters_last_hour) " dead letters of " (pipeline.name) } {
+                        (activity.dead_letters_last_hour)
+                    }
+                }
+            }
+        }
+    }
+}

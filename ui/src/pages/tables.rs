@@ -1,0 +1,139 @@
+//! Tables and views, and their rows by key.
+
+use super::ListOffset;
+use super::pipeline::PipelineVisit;
+use crate::access::Visit;
+use crate::frame::Heading;
+use crate::live::{self, Region, RegionContent, SLOW};
+use crate::parts::records::{self, ShownRecord};
+use crate::parts::{self, PAGE_LINES};
+use crate::rest::{PageError, RestClient};
+use crate::urls;
+use axum::extract::Path;
+use axum::http::StatusCode;
+use axum::response::Response;
+use futures_util::{StreamExt, stream};
+use indexmap::IndexMap;
+use maud::{Markup, html};
+use rarog_control::overview::answers::{TableList, TableSummary};
+use rarog_control::units::counted;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Asking for rows sorts a table, and its pipeline waits meanwhile: that is to take no more than one part in so many of the time.
+const SHARE: u32 = 100;
+
+pub async fn page(visit: Visit) -> Result<Response, PageError> {
+    let list = Region::polled("list", 2 * SLOW, &(visit.rest.clone(), visit.query()?), list);
+    let layout = |[list]: [Markup; 1]| {
+        html! {
+            h1 { "Tables" }
+            div.card { p.lead { "What pipelines know beside events: the latest row for each key. A view is computed from tables." } (list) }
+        }
+    };
+    Ok(live::page(&visit, Heading { title: "Tables", section: urls::TABLES }, [list], layout).await)
+}
+
+async fn list((rest, ListOffset { offset }): (RestClient, ListOffset)) -> RegionContent {
+    let list: TableList = rest.overview(&format!("/tables?limit={PAGE_LINES}&offset={offset}")).await?;
+    Ok(html! {
+        @if list.total == 0 { (parts::empty("No program declares a `table` or `view`.")) } @else {
+            table.cards {
+                thead { tr { th scope="col" { "Name" } th scope="col" { "Kind" } th scope="col" { "Key" } th scope="col" { "Pipeline" } } }
+                tbody { @for table in &list.tables { tr {
+                    th scope="row" { (link(table)) }
+                    td data-label="Kind" { (kind(table)) }
+                    td data-label="Key" { (table.key.join(", ")) }
+                    td.wide data-label="Pipeline" { (parts::pipeline(&table.pipeline)) }
+                } } }
+            }
+        }
+        (parts::paging(offset, list.total, |offset| urls::with_query(urls::TABLES, [("offset", offset)])))
+    })
+}
+
+/// A link to the rows of a table.
+pub fn link(table: &TableSummary) -> Markup {
+    html! { a href=(urls::rows(table.pipeline.id, &table.table)) { (table.table) } }
+}
+
+fn kind(table: &TableSummary) -> &'static str {
+    if table.is_view { "view" } else { "table" }
+}
+
+/// Which rows are shown.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct RowFilter {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    key: String,
+    offset: usize,
+}
+
+#[derive(Deserialize)]
+struct RowsAnswer {
+    key: Vec<String>,
+    fields: Vec<String>,
+    loading: bool,
+    total: usize,
+    rows: Vec<IndexMap<String, Value>>,
+}
+
+pub async fn rows_page(visit: Visit, Path((id, name)): Path<(String, String)>) -> Result<Response, PageError> {
+    let (asked, of): (RowFilter, _) = (visit.query()?, PipelineVisit::of(visit, &id).await?);
+    let missing =
+        || PageError::new(StatusCode::NOT_FOUND, format!("pipeline {} has no table {name}", of.detail.pipeline.name));
+    let table = of.detail.tables.iter().find(|table| table.table == name).ok_or_else(missing)?;
+    let next = |(rest, table, asked, pause): (RestClient, TableSummary, RowFilter, Duration)| async move {
+        live::pause_for(pause).await;
+        let began = Instant::now();
+        let content = rows(&rest, &table, &asked).await;
+        let pause = if content.is_ok() { SLOW.max(began.elapsed() * SHARE) } else { SLOW };
+        Some((content, (rest, table, asked, pause)))
+    };
+    let rows = Region::of(
+        "rows",
+        stream::unfold((of.visit.rest.clone(), table.clone(), asked.clone(), Duration::ZERO), next).boxed(),
+    );
+    let layout = |[rows]: [Markup; 1]| {
+        html! {
+            h1 { (table.table) }
+            p.lead { "A " (kind(table)) " of " (parts::pipeline(&table.pipeline)) }
+            div.card {
+                @if !table.key.is_empty() {
+                    form.search role="search" {
+                        label for="key" { "Key (" (table.key.join(", ")) ")" }
+                        input #key type="search" name="key" value=(asked.key) aria-describedby=[(table.key.len() > 1).then_some("parts")];
+                        button { "Look up" }
+                    }
+                    @if table.key.len() > 1 { p.lead #parts { "Give its first part, or several as " code { "[\"a\", 1]" } "." } }
+                }
+                (rows)
+            }
+        }
+    };
+    Ok(live::page(&of.visit, Heading { title: &table.table, section: urls::TABLES }, [rows], layout).await)
+}
+
+async fn rows(rest: &RestClient, table: &TableSummary, asked: &RowFilter) -> RegionContent {
+    let found: RowsAnswer =
+        rest.get(&urls::with_query(&urls::with_query(&table.path, asked), [("limit", PAGE_LINES)])).await?;
+    let declared: Vec<&String> = found.key.iter().chain(&found.fields).collect();
+    let record = |mut data: IndexMap<String, Value>| {
+        data.sort_by_cached_key(|field, _| declared.iter().position(|known| *known == field).unwrap_or(usize::MAX));
+        ShownRecord { timestamp: None, data }
+    };
+    let rows: Vec<ShownRecord> = found.rows.into_iter().map(record).collect();
+    let url =
+        |offset| urls::with_query(&urls::rows(table.pipeline.id, &table.table), RowFilter { offset, ..asked.clone() });
+    Ok(html! {
+        p #count {
+            (counted(found.total, "row")) @if !asked.key.is_empty() { " with this key" }
+            @if found.loading { ". The first rows are still being loaded." }
+        }
+        @if !rows.is_empty() { (records::table("Rows", &rows)) }
+        (parts::paging(asked.offset, found.total, url))
+    })
+}

@@ -1,0 +1,33 @@
+//! What flows at the moment, as tiles: a large number with what it means.
+
+use maud::{Markup, html};
+use rarog_control::overview::answers::Activity;
+use rarog_control::units::{short, span};
+
+/// Stands for a number that is not known, or that there is not.
+pub const NOTHING: &str = "–";
+
+/// One tile, for a list of descriptions.
+pub fn tile(name: &str, value: &str, meaning: Markup) -> Markup {
+    html! { div.tile { dt { (name) } dd { span.value { (value) } span.meaning { (meaning) } } } }
+}
+
+/// Events in and out, and lag.
+pub fn tiles(activity: Option<Activity>) -> Markup {
+    let rate = |of: fn(Activity) -> f64| activity.map_or_else(|| NOTHING.into(), |activity| short(of(activity)));
+    let lag_ms = activity.and_then(|activity| activity.lag_ms);
+    let of_lag = match lag_ms {
+        Some(_) => "how far event time is behind the clock",
+        None => "no window waits for event time",
+    };
+    html! {
+        (tile("Events in", &rate(|of| of.events_in_per_second), html! { "per second" }))
+        (tile("Results out", &rate(|of| of.events_out_per_second), html! { "per second" }))
+        (tile("Lag", &lag(lag_ms), html! { (of_lag) }))
+    }
+}
+
+/// How far event time is behind.
+pub fn lag(lag_ms: Option<i64>) -> String {
+    lag_ms.map_or_else(|| NOTHING.into(), |_| span(lag_ms))
+}

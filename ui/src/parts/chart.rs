@@ -1,0 +1,186 @@
+//! Numbers over time as SVG, with marks for what has happened.
+//!
+//! The picture takes the width that it gets: lines are stretched with it, and texts and marks, which stand at percentages, are not.
+
+use maud::{Markup, html};
+use rarog_control::overview::Moment;
+use rarog_control::overview::answers::{History, TimelineEntry, TimelineKind};
+use rarog_control::units::span;
+use std::fmt::Write;
+
+/// The lengths of the time axis, minutes: the shortest that has room for the history is taken.
+const SPANS: [u64; 6] = [2, 4, 10, 20, 30, 60];
+
+/// Marks at the most; the newest are drawn.
+const MARKS: usize = 60;
+
+/// Above the plot, for marks, and below it, for times.
+const ABOVE: u32 = 20;
+const BELOW: u32 = 20;
+
+/// Values of the steps of a history.
+pub struct ChartLine<'h> {
+    /// What they are.
+    pub name: &'static str,
+    /// Their colour in the style sheet.
+    pub class: &'static str,
+    /// `None` is a gap.
+    pub values: &'h [Option<f32>],
+}
+
+/// See the module's head.
+pub struct Chart<'h> {
+    /// Its caption.
+    pub title: &'h str,
+    /// Gives the times.
+    pub history: &'h History,
+    /// The first is filled.
+    pub lines: Vec<ChartLine<'h>>,
+    /// What is marked.
+    pub marks: &'h [TimelineEntry],
+    /// Writes a value.
+    pub unit: fn(f64) -> String,
+    /// The axis goes at least so high.
+    pub least: f64,
+    /// Of the plot.
+    pub height: u32,
+}
+
+/// The sign, the colour and the name of a kind of entry.
+pub fn sign(kind: TimelineKind) -> (&'static str, &'static str, &'static str) {
+    match kind {
+        TimelineKind::Fault => ("▲", "fault", "fault"),
+        TimelineKind::Recovery => ("●", "recovery", "recovery"),
+        TimelineKind::Move => ("◆", "move", "move"),
+        TimelineKind::Deployment => ("■", "deployment", "deployment"),
+    }
+}
+
+/// The next round number that is not below this one, and whose half is round, too.
+fn ceiling(value: f64) -> f64 {
+    let power = 10_f64.powf(value.log10().floor());
+    [1.0, 1.2, 1.6, 2.0, 3.0, 4.0, 6.0, 8.0]
+        .into_iter()
+        .map(|round| round * power)
+        .find(|top| *top >= value)
+        .unwrap_or(10.0 * power)
+}
+
+impl Chart<'_> {
+    fn span_ms(&self) -> u64 {
+        let known = self.history.until.0.saturating_sub(self.history.from.0);
+        SPANS.into_iter().map(|minutes| minutes * 60_000).find(|span| *span >= known).unwrap_or(3_600_000)
+    }
+
+    /// Where a time is, from 0 to 1; `None`: before the axis begins.
+    fn place(&self, at: Moment) -> Option<f64> {
+        let ago = self.history.until.0.saturating_sub(at.0);
+        (ago <= self.span_ms()).then(|| 1.0 - ago as f64 / self.span_ms() as f64)
+    }
+
+    /// A line and the area below it, in a square of 1000.
+    fn paths(&self, values: &[Option<f32>], top: f64) -> (String, String) {
+        let History { from, step_ms, .. } = self.history;
+        let x = |ms: u64| (self.place(Moment(ms)).unwrap_or(0.0) * 1000.0).round() as u32;
+        let (mut line, mut area, mut step) = (String::new(), String::new(), 0);
+        for run in values.chunk_by(|a, b| a.is_some() == b.is_some()) {
+            let (begins, heights) = (from.0 + step * step_ms, run.iter().flatten());
+            step += run.len() as u64;
+            let heights: Vec<u32> =
+                heights.map(|value| (1000.0 - f64::from(*value) / top * 1000.0).round() as u32).collect();
+            let Some(first) = heights.first() else { continue };
+            let mut points = format!("{} {first}", x(begins));
+            for (number, y) in (0..).zip(&heights) {
+                // Writing to a string cannot fail.
+                _ = write!(points, " {} {y}", x(begins + number * step_ms + step_ms / 2));
+            }
+            _ = write!(line, "M{points}H{}", x(from.0 + step * step_ms));
+            _ = write!(area, "M{points}H{}V1000H{}Z", x(from.0 + step * step_ms), x(begins));
+        }
+        (line, area)
+    }
+
+    /// What it shows, for those who do not see it.
+    fn description(&self) -> String {
+        let mut text = format!("{} over the last {}.", self.title, span(Some(self.span_ms() as i64)));
+        for ChartLine { name, values, .. } in &self.lines {
+            let known = || values.iter().flatten().map(|value| f64::from(*value));
+            if let (Some(last), Some(highest)) = (known().next_back(), known().reduce(f64::max)) {
+                _ = write!(text, " {name}: {} lately, {} at the most.", (self.unit)(last), (self.unit)(highest));
+            }
+        }
+        text
+    }
+
+    /// The picture with its caption.
+    pub fn figure(&self) -> Markup {
+        let highest = self.lines.iter().flat_map(|line| line.values).flatten().fold(0.0, |a: f32, b| a.max(*b));
+        let (top, bottom) = (ceiling((f64::from(highest) * 1.02).max(self.least)), ABOVE + self.height);
+        let ago = |share: u64| format!("{} ago", span(Some((self.span_ms() / share) as i64)));
+        let marks = &self.marks[self.marks.len().saturating_sub(MARKS)..];
+        html! {
+            figure.chart {
+                figcaption {
+                    strong { (self.title) }
+                    @if self.lines.len() > 1 { @for line in &self.lines { span class={ "key " (line.class) } { (line.name) } } }
+                }
+                div.plot {
+                    svg.axis width="52" height=(bottom + BELOW) aria-hidden="true" {
+                        @for share in [0, 1, 2] {
+                            text x="46" y=(bottom + 4 - self.height * share / 2) text-anchor="end" { ((self.unit)(top * f64::from(share) / 2.0)) }
+                        }
+                    }
+                    svg width="100%" height=(bottom + BELOW) role="img" aria-label=(self.description()) {
+                        @for share in [0, 1, 2] { @let y = bottom - self.height * share / 2; line.grid x1="0" x2="100%" y1=(y) y2=(y) {} }
+                        svg y=(ABOVE) width="100%" height=(self.height) viewBox="0 0 1000 1000" preserveAspectRatio="none" {
+                            @for (place, line) in self.lines.iter().enumerate() {
+                                @let (stroke, area) = self.paths(line.values, top);
+                                @if place == 0 { path class={ "area " (line.class) } d=(area) {} }
+                                path class={ "line " (line.class) } d=(stroke) {}
+                            }
+                        }
+                        @for entry in marks { (self.mark(entry)) }
+                        text x="0" y=(bottom + 16) { (ago(1)) }
+                        text x="50%" y=(bottom + 16) text-anchor="middle" { (ago(2)) }
+                        text x="100%" y=(bottom + 16) text-anchor="end" { "now" }
+                    }
+                }
+            }
+        }
+    }
+
+    fn mark(&self, entry: &TimelineEntry) -> Markup {
+        let ((sign, class, _), x) =
+            (sign(entry.kind), self.place(entry.at).map(|place| format!("{:.1}%", place * 100.0)));
+        html! {
+            @if let Some(x) = x {
+                g class={ "mark " (class) } {
+                    title { (entry.what) }
+                    line x1=(x) x2=(x) y1=(ABOVE - 4) y2=(ABOVE + self.height) {}
+                    text x=(x) y=(ABOVE - 7) text-anchor="middle" { (sign) }
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rarog_control::units::short;
+
+    #[test]
+    fn axes_end_at_round_numbers() {
+        assert_eq!([1.0, 7.0, 1001.0, 1450.0, 8200.0].map(ceiling), [1.0, 8.0, 1200.0, 1600.0, 10_000.0]);
+    }
+
+    #[test]
+    fn lines_stand_at_their_times_and_have_gaps_where_nothing_is_known() {
+        let history = History { from: Moment(60_000), until: Moment(120_000), step_ms: 12_000, ..History::default() };
+        let chart =
+            Chart { title: "", history: &history, lines: Vec::new(), marks: &[], unit: short, least: 1.0, height: 10 };
+        let (line, area) = chart.paths(&[Some(5.0), Some(10.0), None, None, Some(0.0)], 10.0);
+        assert_eq!(line, "M500 500 550 500 650 0H700M900 1000 950 1000H1000");
+        assert!(area.starts_with("M500 500 550 500 650 0H700V1000H500Z"), "{area}");
+    }
+}

@@ -1,0 +1,92 @@
+//! The last hour, of everything or of one pipeline: charts, and what has happened.
+
+use super::chart::{Chart, ChartLine, sign};
+use crate::live::{Region, RegionContent, SLOW};
+use crate::rest::RestClient;
+use crate::{parts, urls};
+use maud::{Markup, html};
+use rarog_control::model::ids::Uuid;
+use rarog_control::overview::answers::{History, TimelineEntry};
+use rarog_control::units::{percent, short, span};
+use std::time::Duration;
+
+/// Entries that are shown at once; older ones can be opened.
+const NEWEST: usize = 8;
+
+/// Charts are drawn anew so often at least, also if their steps are longer.
+const CHARTS: Duration = Duration::from_secs(3);
+
+/// Whose last hour.
+type HistorySubject = (RestClient, Option<Uuid>);
+
+/// The charts, and the timeline in words.
+pub fn regions(rest: &RestClient, pipeline: Option<Uuid>) -> [Region; 2] {
+    let subject = (rest.clone(), pipeline);
+    [Region::polled("charts", CHARTS, &subject, charts), Region::polled("timeline", SLOW, &subject, timeline)]
+}
+
+/// Both in a section.
+pub fn section(charts: Markup, timeline: Markup) -> Markup {
+    html! { section.card aria-labelledby="last-hour" { h2 #last-hour { "The last hour" } (charts) h3 { "What has happened" } (timeline) } }
+}
+
+fn path(pipeline: Option<Uuid>) -> String {
+    pipeline.map_or_else(|| "/history".into(), |id| format!("/pipelines/{id}/history"))
+}
+
+async fn charts((rest, pipeline): HistorySubject) -> RegionContent {
+    let history: &History = &rest.overview(&path(pipeline)).await?;
+    let small = |title, class, values, unit, least| {
+        Chart {
+            title,
+            history,
+            lines: vec![ChartLine { name: "Value", class, values }],
+            marks: &[],
+            unit,
+            least,
+            height: 64,
+        }
+        .figure()
+    };
+    let lines = vec![
+        ChartLine { name: "Events in", class: "in", values: &history.events_in_per_second },
+        ChartLine { name: "Results out", class: "out", values: &history.events_out_per_second },
+    ];
+    let of_letters = format!("Dead letters per {}", span(Some(history.step_ms as i64)));
+    Ok(html! {
+        (Chart { title: "Per second", history, lines, marks: &history.timeline, unit: short, least: 2.0, height: 130 }.figure())
+        div.charts {
+            (small("CPU, of one core", "in", &history.cpu, percent, 0.02))
+            @if history.lag_ms.iter().any(Option::is_some) { (small("Lag", "in", &history.lag_ms, lag, 100.0)) }
+            (small(&of_letters, "dead", &history.dead_letters, |count| if count < 10.0 { format!("{count}") } else { short(count) }, 2.0))
+        }
+    })
+}
+
+/// Halves of a round number of seconds need their digit.
+fn lag(ms: f64) -> String {
+    if (1e3..1e4).contains(&ms) { format!("{:.1} s", ms / 1e3) } else { span(Some(ms as i64)) }
+}
+
+async fn timeline((rest, pipeline): HistorySubject) -> RegionContent {
+    let mut entries = rest.overview::<History>(&path(pipeline)).await?.timeline;
+    entries.reverse();
+    let (newest, older) = entries.split_at(entries.len().min(NEWEST));
+    let list = |entries: &[TimelineEntry]| html! { ol.timeline { @for entry in entries { (line(entry, pipeline)) } } };
+    Ok(html! {
+        @if newest.is_empty() { (parts::empty("No fault, move or deployment.")) } @else { (list(newest)) }
+        @if !older.is_empty() { details #older { summary { (older.len()) " earlier" } (list(older)) } }
+    })
+}
+
+fn line(entry: &TimelineEntry, shown: Option<Uuid>) -> Markup {
+    let (sign, class, name) = sign(entry.kind);
+    let link = entry.pipeline_id.filter(|id| Some(*id) != shown).zip(entry.what.split_once(": "));
+    html! {
+        li {
+            (parts::time(entry.at))
+            span class={ "kind " (class) } { span aria-hidden="true" { (sign) " " } (name) }
+            span { @if let Some((id, (name, what))) = link { a href=(urls::pipeline(id)) { (name) } ": " (what) } @else { (entry.what) } }
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Records, results and rows as a table, with a column for each field.
+
+use crate::parts;
+use indexmap::{IndexMap, IndexSet};
+use maud::{Markup, html};
+use rarog_control::overview::Moment;
+use serde::Deserialize;
+use serde_json::Value;
+
+/// Columns at the most; the other fields share one more.
+const COLUMNS: usize = 16;
+
+/// Characters of a cell.
+const CELL_CHARS: usize = 300;
+
+/// A record, or a row of a table.
+#[derive(Clone, Debug, Default, Deserialize)]
+pub struct ShownRecord {
+    /// Its event time, RFC 3339.
+    pub timestamp: Option<String>,
+    /// Its fields, in their order.
+    pub data: IndexMap<String, Value>,
+}
+
+impl ShownRecord {
+    /// Of a line of JSON Lines. One that was cut off is shown as its text.
+    pub fn of(line: &str) -> ShownRecord {
+        let as_text =
+            |_| ShownRecord { timestamp: None, data: [("(too long: its beginning)".into(), line.into())].into() };
+        serde_json::from_str(line).unwrap_or_else(as_text)
+    }
+}
+
+/// The beginning of a text, with a sign if there is more.
+pub fn shortened(text: &str, characters: usize) -> String {
+    text.char_indices().nth(characters).map_or_else(|| text.into(), |(end, _)| format!("{}…", &text[..end]))
+}
+
+fn cell(value: Option<&Value>) -> Markup {
+    html! {
+        @match value {
+            None => td {},
+            Some(Value::String(text)) => td { (shortened(text, CELL_CHARS)) },
+            Some(Value::Null) => td.faint { "null" },
+            Some(other) => td.number[other.is_number()] { (shortened(&other.to_string(), CELL_CHARS)) },
+        }
+    }
+}
+
+/// These records in this order; `name` is for those who do not see it.
+pub fn table(name: &str, records: &[ShownRecord]) -> Markup {
+    let fields: IndexSet<&String> = records.iter().flat_map(|record| record.data.keys()).collect();
+    let columns: Vec<&String> = fields.iter().take(COLUMNS).copied().collect();
+    let has_times = records.iter().any(|record| record.timestamp.is_some());
+    let is_number = |field: &String| records.iter().any(|record| record.data.get(field).is_some_and(Value::is_number));
+    let others = |record: &ShownRecord| {
+        let others = record.data.iter().filter(|(field, _)| !columns.contains(field));
+        Value::Object(others.map(|(field, value)| (field.clone(), value.clone())).collect())
+    };
+    let table = html! {
+        table.records {
+            thead { tr {
+                @if has_times { th scope="col" { "event time" } }
+                @for field in &columns {
+                    th.number[is_number(field)] scope="col" { @if field.trim().is_empty() { "(no name)" } @else { (shortened(field, 60)) } }
+                }
+                @if fields.len() > COLUMNS { th scope="col" { "other fields" } }
+            } }
+            tbody { @for record in records { tr {
+                @if has_times {
+                    @let written = record.timestamp.as_deref().unwrap_or_default();
+                    td { @if let Some(at) = Moment::parse(written) { (parts::time(at)) } @else { (written) } }
+                }
+                @for field in &columns { (cell(record.data.get(*field))) }
+                @if fields.len() > COLUMNS { (cell(Some(&others(record)))) }
+            } } }
+        }
+    };
+    parts::scrolling(name, table)
+}
