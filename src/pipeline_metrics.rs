@@ -9,6 +9,9 @@ use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::status::EndpointStatus;
 use std::collections::BTreeMap;
 
+/// Characters of the example of a dead letter: it goes with signs of life.
+const EXAMPLE_CHARS: usize = 160;
+
 /// What a pipeline of `rarog run` does.
 pub fn of_run(pipeline: &LivePipeline) -> PipelineMetrics {
     read(pipeline, (PipelineKey::new(Uuid::nil(), pipeline.name(), 0), 0), &|_, _| 0)
@@ -25,7 +28,11 @@ pub fn read(
         events_in: pipeline.records(),
         events_out: pipeline.outputs(),
         dead_letters: pipeline.dead_letters(),
+        dead_letter_example: pipeline
+            .dead_letter_example()
+            .map(|it| without_url_secrets(&it).chars().take(EXAMPLE_CHARS).collect()),
         connectors: health(&pipeline.ends(), silence),
+        requests: health(&pipeline.asked_servers(), &|_, _| 0),
         checkpoint_bytes: pipeline.checkpoint_bytes(),
         // That is known to who has fetched it.
         restored: None,

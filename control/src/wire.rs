@@ -164,7 +164,31 @@ pub struct WorkerMetrics {
     /// Pipelines that run.
     pub pipelines_running: u32,
     /// By pipeline.
-    pub pipelines: Vec<PipelineMetrics>,
+    pub pipelines: Arc<[PipelineMetrics]>,
+    /// Are those left out, because it was asked to? What was said of them before holds on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_brief: bool,
+}
+
+/// What each pipeline does is told so often, not with every sign of life, where there are more than [`FEW_PIPELINES`]: writing and
+/// reading that is most of what a coordinator does.
+pub const DETAILS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// See [`DETAILS_INTERVAL`].
+pub const FEW_PIPELINES: usize = 32;
+
+impl WorkerMetrics {
+    /// Leaves out what each pipeline does.
+    pub fn abridge(&mut self) {
+        (self.pipelines, self.is_brief) = (Arc::default(), true);
+    }
+
+    /// Takes what was left out from what was said before.
+    pub fn complete(&mut self, before: Option<&WorkerMetrics>) {
+        if std::mem::take(&mut self.is_brief) {
+            self.pipelines = before.map(|before| before.pipelines.clone()).unwrap_or_default();
+        }
+    }
 }
 
 /// What a pipeline does.
@@ -179,8 +203,14 @@ pub struct PipelineMetrics {
     /// Dead letters of it: what could not be read, was too late or was refused.
     #[serde(default)]
     pub dead_letters: u64,
+    /// What was wrong with the first of those that have the most frequent reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letter_example: Option<String>,
     /// Its connections.
     pub connectors: Vec<ConnectorHealth>,
+    /// The servers that `.enrich` asks. One is connected unless its last requests have failed; that degrades nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub requests: Vec<ConnectorHealth>,
     /// Bytes of its last checkpoint, with all that this shares with earlier ones: what its next placement has to read.
     #[serde(default)]
     pub checkpoint_bytes: u64,
@@ -190,6 +220,13 @@ pub struct PipelineMetrics {
     /// Earlier versions do not say.
     #[serde(default)]
     pub load: PipelineLoad,
+}
+
+impl PipelineMetrics {
+    /// Its connections, and then the servers that it asks.
+    pub fn all_connectors(&self) -> impl Iterator<Item = &ConnectorHealth> {
+        self.connectors.iter().chain(&self.requests)
+    }
 }
 
 /// What a pipeline costs, and how far it is.
@@ -275,6 +312,9 @@ pub enum ToAgent {
     Ping {
         /// A number for the pong.
         number: u64,
+        /// May the pong leave out what each pipeline does? Earlier versions do not say, and do not heed it.
+        #[serde(default)]
+        is_brief: bool,
     },
     /// The coordinator is there.
     Pong {

@@ -71,6 +71,11 @@ impl RunReport {
         self.results().take(completed);
     }
 
+    /// What was wrong with the first dead letter of the most frequent reason.
+    pub fn dead_letter_example(&self) -> Option<String> {
+        Some(self.dead.example()?.detail)
+    }
+
     /// Gives each dead letter to a store as well.
     pub fn copy_dead_letters(&self, store: Arc<dyn DeadLetterStore>) {
         self.dead.copy_to(store);

@@ -14,6 +14,7 @@ use rarog_dataflow::column::Column;
 use rarog_dataflow::encode::Encoder;
 use rarog_dataflow::kernel::Kernel;
 use rarog_dataflow::rt::{Gauges, RecordObserver};
+use rarog_lang::check::suggestion::did_you_mean;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::{Layout, NodeId, Op, Plan};
 use std::collections::{BTreeMap, VecDeque};
@@ -177,7 +178,8 @@ fn conditions(text: &str, layout: &Layout) -> Result<Vec<RecordCondition>, Strin
     let wrong = || {
         let problem = compiled.diagnostics.iter().find(|problem| problem.code.starts_with('E'));
         let why = problem.map_or("it is more than a condition", |problem| &problem.message);
-        format!("the condition {text} cannot be used: {why}")
+        let why = if why.ends_with("found `)`") && !text.contains(')') { "it is not complete" } else { why };
+        format!("the condition {text} cannot be used: {why}; write it like `sensor == \"s1\" and celsius > 60`")
     };
     let plan = compiled.plan.as_ref().ok_or_else(wrong)?;
     let functions: Arc<[_]> = plan.functions.clone().into();
@@ -192,7 +194,12 @@ fn conditions(text: &str, layout: &Layout) -> Result<Vec<RecordCondition>, Strin
         let place = |name: &str| layout.columns.iter().position(|column| &*column.name == name && !column.hidden);
         let missing = |name: &str| {
             let known = layout.columns.iter().filter(|column| !column.hidden).map(|column| &*column.name);
-            format!("{name} is no field that the pipeline has there; it has {}", known.collect::<Vec<_>>().join(", "))
+            let known: Vec<&str> = known.collect();
+            let other = || {
+                format!("a text needs quotes, as in \"{name}\", and fields that the program does not read are left out")
+            };
+            let way_out = did_you_mean(name, known.iter().copied()).unwrap_or_else(other);
+            format!("the name {name} is no field that the pipeline has there; it has {}; {way_out}", known.join(", "))
         };
         let columns = own.columns.iter().map(|column| place(&column.name).ok_or_else(|| missing(&column.name)));
         let columns = columns.collect::<Result<_, String>>()?;
@@ -404,7 +411,8 @@ mod tests {
             (glance(Some("Hto"), None, None), "it has Hot, Reading"),
             (RecordFilter { operator: Some(99), ..RecordFilter::default() }, "no operator 99"),
             (glance(None, Some("x > 1"), None), "x is no field"),
-            (glance(None, Some("t >"), None), "cannot be used"),
+            (glance(None, Some("t >"), None), "cannot be used: it is not complete"),
+            (glance(None, Some("t == hot"), None), "a text needs quotes, as in \"hot\""),
             (glance(None, Some("t > 1).limit(3"), None), "cannot be used"),
         ] {
             let message = look(&plan, &gauges, &glance).err().unwrap_or_default();

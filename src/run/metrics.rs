@@ -42,11 +42,12 @@ async fn no_such_path(uri: Uri) -> ApiError {
 }
 
 async fn metrics(State(shown): MetricsState) -> impl IntoResponse {
-    let pipelines: Vec<_> = shown.pipelines.iter().map(|pipeline| pipeline_metrics::of_run(pipeline)).collect();
+    let pipelines: Arc<[_]> = shown.pipelines.iter().map(|pipeline| pipeline_metrics::of_run(pipeline)).collect();
     let counted = Counted {
         events_processed: pipelines.iter().map(|of| of.events_in).sum(),
         pipelines_running: shown.pipelines.iter().filter(|pipeline| !pipeline.stop.is_requested()).count() as u32,
         pipelines,
+        is_brief: false,
     };
     let at_risk =
         shown.pipelines.iter().filter(|pipeline| pipeline.is_at_risk()).map(|pipeline| ("", pipeline.name(), true));

@@ -23,21 +23,24 @@ function showLocalTimes(root) {
   }
 }
 
-// A tab in the background says what was wrong when it was last seen, too.
 function showTitle() {
-  const trouble = document.querySelector("[data-title]");
+  // A hidden page is not kept up to date, so its tab claims nothing.
+  const trouble = !document.hidden && document.querySelector("[data-title]");
   document.title = trouble ? `${trouble.dataset.title} · ${title}` : title;
 }
 
+// Not the property: of a form that is its field of this name.
+const idOf = (node) => node.getAttribute?.("id");
+
 // Makes the children of `old` like those of `fresh`. Nodes stay where they can, and with them focus, selection and scrolling.
 function morph(old, fresh) {
-  const byId = new Map([...old.children].filter((child) => child.id).map((child) => [child.id, child]));
-  const wanted = new Set([...fresh.children].map((child) => child.id));
+  const byId = new Map([...old.children].filter(idOf).map((child) => [idOf(child), child]));
+  const wanted = new Set([...fresh.children].map(idOf));
   for (const [id, child] of byId) if (!wanted.has(id)) child.remove();
   let next = old.firstChild;
   for (const node of [...fresh.childNodes]) {
-    const twin = node.id ? byId.get(node.id) : next && !next.id ? next : null;
-    byId.delete(node.id);
+    const twin = idOf(node) ? byId.get(idOf(node)) : next && !idOf(next) ? next : null;
+    byId.delete(idOf(node));
     if (!twin || twin.nodeName !== node.nodeName) {
       old.insertBefore(node, next);
       continue;
@@ -77,15 +80,16 @@ function showRegion({ id, html }) {
 }
 
 function keepUpToDate() {
-  const [pause, warning] = ["pause", "connection"].map((id) => document.getElementById(id));
+  const buttons = document.querySelectorAll(".freeze");
+  const warning = document.getElementById("connection");
   let events = null;
   let timer = null;
   let heard = new Date();
-  let isPaused = false;
+  let isFrozen = false;
 
   function say(text) {
     if (warning.textContent !== text) warning.textContent = text;
-    document.body.classList.toggle("old", text !== "" && !isPaused);
+    document.body.classList.toggle("old", text !== "" && !isFrozen);
   }
 
   function stop() {
@@ -109,11 +113,17 @@ function keepUpToDate() {
   // Browsers have six connections to a server, so a page that nobody sees holds none.
   function connect() {
     stop();
-    if (isPaused || document.hidden) return;
+    showTitle();
+    if (isFrozen || document.hidden) return;
     events = new EventSource(location.pathname + location.search);
     events.onmessage = (event) => showRegion(JSON.parse(event.data));
     events.onerror = retry;
     events.addEventListener("reload", () => location.reload());
+    events.addEventListener("refused", (event) => {
+      stop();
+      say(event.data);
+      timer = setTimeout(connect, SILENCE_MS);
+    });
     events.addEventListener("beat", (event) => {
       if (event.data !== document.documentElement.dataset.version) location.reload();
       heard = new Date();
@@ -123,17 +133,31 @@ function keepUpToDate() {
     expectMore();
   }
 
-  pause.hidden = false;
-  pause.addEventListener("click", () => {
-    isPaused = !isPaused;
-    pause.textContent = isPaused ? "Resume" : "Pause";
-    say(isPaused ? `Paused at ${localTime(new Date())}. Only this page stands still; pipelines run on.` : "");
+  function toggle() {
+    isFrozen = !isFrozen;
+    for (const button of buttons) button.textContent = isFrozen ? "Go live" : "Freeze page";
+    say(isFrozen ? `Frozen at ${localTime(new Date())}. Only this page stands still; pipelines run on.` : "");
     connect();
-  });
+  }
+
+  for (const button of buttons) {
+    button.hidden = false;
+    button.addEventListener("click", toggle);
+  }
   document.addEventListener("visibilitychange", connect);
+  addEventListener("pagehide", stop);
   connect();
 }
 
+// The answer to a second click would take the place of that to the first.
+let sentAt = 0;
+document.addEventListener("submit", (event) => {
+  if (event.target.method !== "post") return;
+  if (Date.now() - sentAt < RETRY_MS) event.preventDefault();
+  sentAt = Date.now();
+});
+
+document.getElementById("zone")?.replaceChildren(clock.resolvedOptions().timeZone);
 showLocalTimes(document);
 showTitle();
 if (document.querySelector("[data-live]")) keepUpToDate();

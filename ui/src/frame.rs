@@ -39,7 +39,7 @@ pub async fn page(visit: &Visit, Heading { title, section }: Heading<'_>, conten
                 }
             }
             div.visitor {
-                button #pause type="button" hidden { "Pause" }
+                (parts::freeze())
                 (visitor(visit))
             }
             p #connection role="alert" {}
@@ -48,8 +48,9 @@ pub async fn page(visit: &Visit, Heading { title, section }: Heading<'_>, conten
         footer {
             @if let Some(server) = &server {
                 "Served by " (server.name) ", rarog " (server.version) ". "
-                @if !server.has_key { "No key protects it. " }
+                @if !server.has_key { "It asks for no login. " }
             }
+            "Times are in " span #zone { "UTC" } ". "
             "All that is shown here is in the " a href="/openapi.json" { "REST interface" } ", too."
         }
     };

@@ -69,10 +69,14 @@ pub fn beside(rest: Router, settings: UiSettings) -> Router {
 /// Refuses names that somebody else may have bound to this server, and tells browsers what a page may do.
 async fn guard(State(ui): State<Arc<Ui>>, request: Request, next: Next) -> Response {
     let UiSettings { keys, origins, .. } = &ui.settings;
+    let is_for_changes = live::is_for_changes(request.headers());
     let mut response = match origins.check_name(Role::Viewer.into(), keys, request.headers()) {
         Ok(()) => next.run(request).await,
         Err(refused) => PageError::from(refused).into_response(),
     };
+    if is_for_changes && response.status().is_client_error() {
+        response = live::reload();
+    }
     let headers = response.headers_mut();
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));

@@ -8,7 +8,8 @@ use crate::access::Visit;
 use crate::frame::{self, Heading};
 use crate::rest::PageError;
 use crate::{assets, parts};
-use axum::http::StatusCode;
+use axum::http::HeaderMap;
+use axum::http::header::ACCEPT;
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
@@ -108,8 +109,9 @@ pub async fn page<const N: usize>(
 
 fn changes(visit: Visit, regions: Vec<Region>) -> Response {
     let Ok(permit) = visit.ui.streams.clone().try_acquire_owned() else {
-        let message = format!("this server keeps {STREAMS} pages up to date, which is its limit: close some");
-        return PageError::new(StatusCode::SERVICE_UNAVAILABLE, message).into_response();
+        let message =
+            format!("This page is not up to date: the server follows {STREAMS} pages, which is its limit. Close some.");
+        return only("refused", &message);
     };
     // `None` ends all regions with the session.
     let beats = stream::unfold((visit, permit, Duration::ZERO), |(visit, permit, pause)| async move {
@@ -123,7 +125,16 @@ fn changes(visit: Visit, regions: Vec<Region>) -> Response {
     ([("x-accel-buffering", "no")], Sse::new(events.map(Ok::<_, Infallible>))).into_response()
 }
 
-/// Tells the script of a page to load it again: its visitor has to log in.
+/// Is it the script of a page that asks?
+pub fn is_for_changes(headers: &HeaderMap) -> bool {
+    headers.get(ACCEPT).is_some_and(|accepted| accepted == "text/event-stream")
+}
+
+/// Tells the script of a page to load it again: its visitor has to log in, or what it shows is gone.
 pub fn reload() -> Response {
-    Sse::new(stream::iter([Ok::<_, Infallible>(Event::default().event("reload").data("log in"))])).into_response()
+    only("reload", "the page has ended")
+}
+
+fn only(event: &str, data: &str) -> Response {
+    Sse::new(stream::iter([Ok::<_, Infallible>(Event::default().event(event).data(data))])).into_response()
 }

@@ -327,7 +327,7 @@ impl CoordinatorLink {
     fn metrics(&self) -> WorkerMetrics {
         let mut metrics = self.engine.metrics();
         let status = self.status.lock();
-        for of in &mut metrics.pipelines {
+        for of in Arc::make_mut(&mut metrics.pipelines) {
             of.restored = status.placed.get(&of.pipeline).and_then(|placed| placed.restored);
         }
         metrics
@@ -336,8 +336,12 @@ impl CoordinatorLink {
     /// Does what a frame asks for here, or hands it to the agent loop.
     async fn frame(&self, frame: ToAgent, writer: &mut SocketWriter) -> Option<LinkEnd> {
         match frame {
-            ToAgent::Ping { number } => {
-                let pong = ToCoordinator::Pong { number, metrics: self.metrics() };
+            ToAgent::Ping { number, is_brief } => {
+                let mut metrics = self.metrics();
+                if is_brief {
+                    metrics.abridge();
+                }
+                let pong = ToCoordinator::Pong { number, metrics };
                 writer.send(&pong).await.err().map(LinkEnd::Lost)
             }
             ToAgent::Pong { .. } => None,

@@ -188,12 +188,15 @@ impl Engine for FakeEngine {
             connectors: Vec::new(),
             checkpoint_bytes: 0,
             restored: None,
+            dead_letter_example: None,
+            requests: Vec::new(),
             load: Default::default(),
         };
         WorkerMetrics {
             events_processed: 0,
             pipelines_running: running.len() as u32,
             pipelines: running.keys().map(pipeline).collect(),
+            is_brief: false,
         }
     }
 

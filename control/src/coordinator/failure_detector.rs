@@ -6,10 +6,11 @@
 use super::liveness_report::{ClusterHealth, HealthSweep, LivenessReport};
 use super::rates::Rates;
 use super::worker_liveness::{Deadlines, WorkerLiveness};
-use crate::model::ids::CoordinatorId;
-use crate::model::observations::Observations;
+use crate::model::ids::{CoordinatorId, PipelineKey, WorkerId};
+use crate::model::observations::Liveness;
 use crate::model::state::ClusterState;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -59,9 +60,11 @@ impl FailureDetector {
         for contact in &report.contacts {
             inner.rates.hear(&contact.metrics.pipelines, now);
         }
+        let is_brief = report.is_brief;
         inner.liveness.hear(report, now);
-        let health = inner.liveness.health(self.node, inner.sweep, now);
+        let mut health = inner.liveness.health(self.node, inner.sweep, now);
         drop(inner);
+        health.workers.values_mut().filter(|_| is_brief).for_each(|worker| worker.metrics.abridge());
         self.heard.notify_one();
         health
     }
@@ -71,12 +74,16 @@ impl FailureDetector {
         self.heard.notified().await;
     }
 
-    /// What is known of every worker, and of the load.
-    pub fn observe(&self, state: &ClusterState, now: Instant) -> Observations {
+    /// What is known of every worker.
+    pub fn verdicts(&self, state: &ClusterState, now: Instant) -> BTreeMap<WorkerId, Liveness> {
         let mut inner = self.inner.lock();
         inner.liveness.tick(state, now);
-        let workers = state.workers.keys().map(|id| (id.clone(), inner.liveness.verdict(id, state, now))).collect();
-        Observations { workers, rates: inner.rates.per_second(now) }
+        state.workers.keys().map(|id| (id.clone(), inner.liveness.verdict(id, state, now))).collect()
+    }
+
+    /// Records per second that come into each pipeline.
+    pub fn rates(&self, now: Instant) -> BTreeMap<PipelineKey, f64> {
+        self.inner.lock().rates.per_second(now)
     }
 
     /// Workers were looked after.

@@ -10,10 +10,13 @@ use super::failure_detector::FailureDetector;
 use super::liveness_report::HealthSweep;
 use super::replicated_state::ReplicatedState;
 use crate::model::command::Change;
-use crate::model::observations::Liveness;
+use crate::model::ids::WorkerId;
+use crate::model::observations::{Liveness, Observations};
 use crate::model::reconcile::reconcile;
 use crate::model::state::{ClusterState, WorkerStatus};
 use crate::seams::{Clock, Entropy};
+use crate::wire::FEW_PIPELINES;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -30,6 +33,18 @@ const BARRIER_MS: u64 = 1_000;
 
 /// Time after which something that failed is tried again, ms.
 const AGAIN_MS: u64 = 20;
+
+/// While neither the state nor a verdict changes, only time can make something due. That is looked for after a millisecond for each
+/// pipeline, and after so many at the most: a look goes through all of them.
+const CALM_MS: usize = 500;
+
+/// A look from which nothing followed.
+struct CalmPass {
+    state: Arc<ClusterState>,
+    workers: BTreeMap<WorkerId, Liveness>,
+    /// So long it stands for others that would see the same.
+    until: Instant,
+}
 
 /// What the loop works with.
 #[derive(Clone)]
@@ -80,9 +95,10 @@ impl LeaderLoop {
         let mut leading = self.consensus.watch_leader();
         let mut ticks = interval(Duration::from_millis(TICK_MS));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut calm = None;
         while self.leads(term) {
             let state = states.borrow_and_update().clone();
-            self.pass(&state, term).await;
+            self.pass(&state, term, &mut calm).await;
             tokio::select! {
                 biased;
                 changed = leading.changed() => if changed.is_err() { return },
@@ -96,25 +112,33 @@ impl LeaderLoop {
         }
     }
 
-    /// Looks once, and has done what follows.
-    async fn pass(&self, state: &ClusterState, term: u64) {
+    /// Looks once, and has done what follows. `calm`: the last look, if nothing followed from it.
+    async fn pass(&self, state: &Arc<ClusterState>, term: u64, calm: &mut Option<CalmPass>) {
         let began = Instant::now();
-        let observed = self.detector.observe(state, began);
+        let workers = self.detector.verdicts(state, began);
         let is_news = |id, verdict: &Liveness| {
             let known = state.workers.get(id).map(|worker| worker.status);
             matches!(verdict, Liveness::Gone(_)) && known != Some(WorkerStatus::Unhealthy)
         };
-        let lost = observed.workers.iter().filter(|(id, verdict)| is_news(*id, verdict)).count();
-        self.detector.swept(HealthSweep {
-            checked: observed.workers.len(),
-            lost,
-            took_us: began.elapsed().as_micros() as u64,
-        });
+        let lost = workers.iter().filter(|(id, verdict)| is_news(*id, verdict)).count();
+        self.detector.swept(HealthSweep { checked: workers.len(), lost, took_us: began.elapsed().as_micros() as u64 });
+        if calm
+            .as_ref()
+            .is_some_and(|calm| began < calm.until && calm.workers == workers && state.is_as_decided(&calm.state))
+        {
+            return;
+        }
+        let observed = Observations { workers, rates: self.detector.rates(began) };
         let mut draw = || {
             let bits = u128::from(self.entropy.next_u64()) << 64 | u128::from(self.entropy.next_u64());
             uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid()
         };
-        for change in reconcile(state, &observed, self.clock.now_ms(), &mut draw) {
+        let changes = reconcile(state, &observed, self.clock.now_ms(), &mut draw);
+        let pipelines: usize = state.groups.values().map(|group| group.pipelines.len()).sum();
+        let until = began + Duration::from_millis(pipelines.min(CALM_MS) as u64);
+        let is_calm = changes.is_empty() && pipelines > FEW_PIPELINES;
+        *calm = is_calm.then(|| CalmPass { state: state.clone(), workers: observed.workers, until });
+        for change in changes {
             if !self.leads(term) || !self.decide(change).await {
                 return;
             }

@@ -53,7 +53,13 @@ impl LeaderBench {
                 metrics: WorkerMetrics::default(),
             });
             self.reports += 1;
-            let report = LivenessReport { node: 1, boot: 1, number: self.reports, contacts: contacts.collect() };
+            let report = LivenessReport {
+                node: 1,
+                boot: 1,
+                number: self.reports,
+                contacts: contacts.collect(),
+                is_brief: false,
+            };
             self.detector.hear(report, term, Instant::now());
             sleep(Duration::from_millis(100)).await;
         }

@@ -49,6 +49,9 @@ pub struct LivenessReport {
     /// The workers.
     #[serde(rename = "sights")]
     pub contacts: Vec<WorkerContact>,
+    /// Does it leave out what each pipeline does? Then the answer is to do the same.
+    #[serde(default)]
+    pub is_brief: bool,
 }
 
 /// A worker as the leader sees it.
@@ -83,6 +86,9 @@ pub struct ClusterHealth {
     pub coordinators: BTreeMap<CoordinatorId, u64>,
     /// What was found when workers were last looked after.
     pub sweep: HealthSweep,
+    /// Does that leader understand brief reports? Earlier versions do not.
+    #[serde(default)]
+    pub takes_brief: bool,
 }
 
 /// Outcome of looking after the workers.

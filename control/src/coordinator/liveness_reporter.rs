@@ -3,6 +3,7 @@
 //! One request at a time: when a socket opens, closes, falls silent or comes back, and every interval besides. Invariant: a report goes
 //! to the leader that is known when it is made; one that leads no more is not waited for.
 
+use super::details_pace::DetailsPace;
 use super::failure_detector::FailureDetector;
 use super::gateway::WorkerGateway;
 use super::liveness_report::{ClusterHealth, LivenessReport};
@@ -72,13 +73,14 @@ impl LivenessReporter {
         let mut leading = self.consensus.watch_leader();
         let mut beats = interval(Duration::from_millis(REPORT_MS));
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut details = DetailsPace::default();
         loop {
             sockets.mark_unchanged();
             let now = leading.borrow_and_update().clone();
             let is_told = tokio::select! {
                 biased;
                 () = self.gateway.closed() => return,
-                is_told = self.post(&now) => is_told,
+                is_told = self.post(&now, &mut details) => is_told,
                 changed = leading.changed() => match changed {
                     Ok(()) => continue,
                     Err(_) => return,
@@ -104,10 +106,13 @@ impl LivenessReporter {
     }
 
     /// Tells the leader; false if it was not told.
-    async fn post(&self, leading: &Leadership) -> bool {
+    async fn post(&self, leading: &Leadership, details: &mut DetailsPace) -> bool {
         let Some(leader) = leading.leader else { return false };
         let now = Instant::now();
-        let (report, revision) = self.gateway.report(now);
+        let known = self.gateway.health();
+        let is_understood = known.takes_brief && known.leader == Some(leader);
+        details.pipelines = known.workers.values().map(|worker| worker.metrics.pipelines.len()).sum();
+        let (report, revision) = self.gateway.report(now, is_understood && details.may_be_brief(now));
         let health = if leader == self.node {
             Some(self.detector.hear(report, leading.term, now))
         } else {

@@ -8,6 +8,7 @@
 //! ```
 //! Other parts of the program start one ([`Coordinator::start`]) and know nothing of its inside.
 
+mod details_pace;
 mod error;
 mod failure_detector;
 mod gateway;

@@ -2,7 +2,7 @@
 //!
 //! Time is an argument. Invariant: a rate covers at least [`SPAN_S`]; a counter that went back belongs to a new placement and starts anew.
 
-use crate::model::ids::PipelineKey;
+use crate::model::ids::{EpochNumber, PipelineKey};
 use crate::wire::PipelineMetrics;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,10 +20,13 @@ pub struct Rates {
     samples: BTreeMap<PipelineKey, Sample>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Sample {
+    epoch: EpochNumber,
     events: u64,
     since: Instant,
+    /// The same by the clock of the worker, if that says it: what is heard may have been counted a second before.
+    counted_ms: u64,
     heard: Instant,
     per_second: f64,
 }
@@ -32,17 +35,26 @@ impl Rates {
     /// A worker has said what its pipelines do.
     pub fn hear(&mut self, pipelines: &[PipelineMetrics], now: Instant) {
         for it in pipelines {
-            let first = Sample { events: it.events_in, since: now, heard: now, per_second: 0.0 };
+            let first = Sample {
+                epoch: it.load.epoch,
+                events: it.events_in,
+                since: now,
+                counted_ms: it.load.at_ms,
+                heard: now,
+                per_second: 0.0,
+            };
             let sample = self.samples.entry(it.pipeline.clone()).or_insert(first);
             sample.heard = now;
-            let span = now.saturating_duration_since(sample.since);
-            let Some(more) = it.events_in.checked_sub(sample.events) else {
-                *sample = Sample { events: it.events_in, since: now, heard: now, per_second: 0.0 };
+            let counted = it.load.at_ms.checked_sub(sample.counted_ms).filter(|_| sample.counted_ms > 0);
+            let span = counted.map_or(now.saturating_duration_since(sample.since), Duration::from_millis);
+            let goes_on = it.load.epoch == sample.epoch;
+            let Some(more) = it.events_in.checked_sub(sample.events).filter(|_| goes_on) else {
+                *sample = first;
                 continue;
             };
             if span >= Duration::from_secs(SPAN_S) {
                 sample.per_second = more as f64 / span.as_secs_f64();
-                (sample.events, sample.since) = (it.events_in, now);
+                (sample.events, sample.since, sample.counted_ms) = (it.events_in, now, it.load.at_ms);
             }
         }
     }
@@ -73,6 +85,8 @@ mod tests {
                 connectors: Vec::new(),
                 checkpoint_bytes: 0,
                 restored: None,
+                dead_letter_example: None,
+                requests: Vec::new(),
                 load: Default::default(),
             }]
         };

@@ -83,7 +83,12 @@ impl WorkerLiveness {
     }
 
     /// A report has come.
-    pub fn hear(&mut self, report: LivenessReport, now: Instant) {
+    pub fn hear(&mut self, mut report: LivenessReport, now: Instant) {
+        for contact in report.contacts.iter_mut().filter(|contact| contact.metrics.is_brief) {
+            let mut known = self.nodes.values().flat_map(|node| &node.contacts);
+            let before = known.find(|known| known.worker == contact.worker && known.instance == contact.instance);
+            contact.metrics.complete(before.map(|before| &before.metrics));
+        }
         let node = ReportingCoordinator {
             boot: report.boot,
             number: report.number,
@@ -206,7 +211,14 @@ impl WorkerLiveness {
         let agents = contacts.filter(|contact| contact.kind == ContactKind::Agent);
         let connected = agents.filter_map(|contact| Some((contact.worker.clone(), contact.instance?))).collect();
         let ages = self.nodes.iter().map(|(id, n)| (*id, now.saturating_duration_since(n.heard).as_millis() as u64));
-        ClusterHealth { leader: Some(leader), workers, connected, coordinators: ages.collect(), sweep }
+        ClusterHealth {
+            leader: Some(leader),
+            workers,
+            connected,
+            coordinators: ages.collect(),
+            sweep,
+            takes_brief: true,
+        }
     }
 }
 

@@ -55,7 +55,10 @@ impl LivenessBench {
     fn report(&mut self, node: CoordinatorId, boot: u64, contacts: &[WorkerContact]) {
         let number = self.numbers.entry(node).or_default();
         *number += 1;
-        self.liveness.hear(LivenessReport { node, boot, number: *number, contacts: contacts.to_vec() }, self.now);
+        self.liveness.hear(
+            LivenessReport { node, boot, number: *number, contacts: contacts.to_vec(), is_brief: false },
+            self.now,
+        );
     }
 
     fn pass(&mut self, ms: u64) {
@@ -238,8 +241,13 @@ fn what_came_over_rest_before_a_socket_does_not_outlive_it() {
 #[test]
 fn a_report_that_comes_late_is_dropped() {
     let mut bench = LivenessBench::new();
-    let report =
-        |number, contacts: &[WorkerContact]| LivenessReport { node: 2, boot: 1, number, contacts: contacts.to_vec() };
+    let report = |number, contacts: &[WorkerContact]| LivenessReport {
+        node: 2,
+        boot: 1,
+        number,
+        contacts: contacts.to_vec(),
+        is_brief: false,
+    };
     bench.liveness.hear(report(2, &[contact("w", 1, ContactKind::Agent)]), bench.now);
     bench.liveness.hear(report(1, &[]), bench.now);
     assert_eq!(bench.verdict("w"), Liveness::Alive);

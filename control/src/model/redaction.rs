@@ -2,7 +2,7 @@
 //!
 //! Invariant: what is hidden is hidden whole; of what is left as it was, nothing was a secret. A text without secrets stays the same.
 
-use super::spec::{HIDDEN, SECRET_PARAMS};
+use super::spec::{HIDDEN, SECRET_PARAMS, URL_PARAMS};
 use rarog_lang::lexer::{OriginMap, SourceLine, Token, TokenKind, TokenStream, lex};
 use rarog_lang::variables::is_variable;
 use std::collections::BTreeSet;
@@ -92,16 +92,32 @@ fn comments(between: &str) -> String {
     if between.trim().is_empty() { between.into() } else { between.split_inclusive('\n').map(line).collect() }
 }
 
-/// The tokens of all expressions that are given to secret parameters, and of the constants and functions that these name.
+/// The tokens of all expressions that are given to secret parameters or are added to URLs, and of the constants and functions that these name.
 fn secret_tokens<'t>(tokens: &[Token], lines: &[SourceLine], text: impl Fn(&Token) -> &'t str) -> BTreeSet<usize> {
     let indent = |token: &Token| lines.get(token.line as usize).map_or(0, |line| line.indent);
     let (mut secret, mut names) = (BTreeSet::new(), BTreeSet::new());
-    let mut depth = 0_usize;
+    let is_file = |declared: &&[Token]| declared[1].kind == TokenKind::Assign && text(&declared[2]) == "file";
+    let files: BTreeSet<&str> = tokens.windows(3).filter(is_file).map(|declared| text(&declared[0])).collect();
+    // For each bracket that is open: is `path` a part of a URL there?
+    let mut open: Vec<bool> = Vec::new();
     for (index, token) in tokens.iter().enumerate() {
-        depth = nested(depth, token.kind);
-        let is_given = depth > 0 && tokens.get(index + 1).is_some_and(|next| next.kind == TokenKind::Colon);
-        if token.kind == TokenKind::Word && is_given && SECRET_PARAMS.contains(&text(token)) {
-            secret.extend(expression(tokens, index + 2, |token, depth| depth == 0 && token.kind == TokenKind::Comma));
+        let word = |index: usize| tokens.get(index).map_or("", &text);
+        let depth = nested(open.len(), token.kind);
+        open.resize(
+            depth,
+            ["http", "to", "from"].contains(&word(index.wrapping_sub(1))) && !files.contains(word(index + 1)),
+        );
+        if token.kind != TokenKind::Word || depth == 0 || word(index + 1) != ":" {
+            continue;
+        }
+        let value = || expression(tokens, index + 2, |token, depth| depth == 0 && token.kind == TokenKind::Comma);
+        match text(token) {
+            name if SECRET_PARAMS.contains(&name) || (name == "path" && open[depth - 1]) => secret.extend(value()),
+            // Of a text with which a URL begins the server is shown.
+            name if URL_PARAMS.contains(&name) || name == "webhook" => {
+                secret.extend(value().filter(|part| *part > index + 2 || tokens[*part].kind != TokenKind::Str));
+            }
+            _ => {}
         }
     }
     loop {
@@ -197,6 +213,9 @@ mod tests {
         assert_eq!(program(functions), functions.replace("\"S\"", "\"***\""));
         let webhook = "stream S = E\n    .alert(webhook: \"https://hooks.example/T0/S\", message: \"hot\")\n";
         assert_eq!(program(webhook), webhook.replace("T0/S", "***"));
+        let parts = "const HOOK = \"S\"\nconnector out = file(path: \"a\")\nconnector hooks = http(url: \"https://h\", path: \"S\")\n\
+                     stream A = E.to(hooks, path: \"S\").to(out, path: \"b\").alert(webhook: \"https://h/\" + HOOK + \"S\").emit(path: \"c\")";
+        assert_eq!(program(parts), parts.replace("\"S\"", "\"***\""), "what is added to a URL is a part of its path");
         let old = "# connector c = mqtt(url: \"mqtt://u:S@h\", password: \"S\")\r\nstream S = E // token = 'S'\n# The password: ask.";
         let shown = "# connector c = mqtt(url: \"mqtt://***@h\", password: ***\r\nstream S = E // token = ***\n# The password: ask.";
         assert_eq!(program(old), shown, "comments have secrets, too");

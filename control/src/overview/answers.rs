@@ -71,8 +71,6 @@ pub struct Activity {
     pub cpu: f64,
     /// How far event time is behind the clock at the most; `None`: nothing waits for event time.
     pub lag_ms: Option<i64>,
-    /// Dead letters of the last hour, whether they are still kept or not.
-    pub dead_letters_last_hour: u64,
 }
 
 impl AddAssign for Activity {
@@ -81,7 +79,6 @@ impl AddAssign for Activity {
         self.events_out_per_second += more.events_out_per_second;
         self.cpu += more.cpu;
         self.lag_ms = self.lag_ms.max(more.lag_ms);
-        self.dead_letters_last_hour += more.dead_letters_last_hour;
     }
 }
 
@@ -106,8 +103,10 @@ pub struct StatusSummary {
     pub pipeline_count: usize,
     /// How many of them are being deployed or moved.
     pub under_way: usize,
+    /// Of all pipelines; `None`: nothing is heard of those that run.
+    pub activity: Option<Activity>,
     /// Of all pipelines.
-    pub activity: Activity,
+    pub dead_letters_last_hour: u64,
     /// The pipelines with the most dead letters in the last hour.
     pub with_dead_letters: Vec<PipelineLetterCount>,
     /// Of a cluster.
@@ -134,6 +133,8 @@ pub struct PipelineLetterCount {
     pub count: u64,
     /// When the last one was counted.
     pub last: Moment,
+    /// What was wrong with one, if there was one where it runs now.
+    pub example: Option<String>,
 }
 
 /// A coordinator.
@@ -204,6 +205,8 @@ pub struct PipelineSummary {
     pub since: Option<Moment>,
     /// `None`: nothing was heard of it in the last seconds.
     pub activity: Option<Activity>,
+    /// Its dead letters of the last hour, whether they are still kept or not.
+    pub dead_letters_last_hour: u64,
     /// What its operators hold, when that was last measured.
     pub state_bytes: Option<u64>,
     /// Its last one.
@@ -253,14 +256,14 @@ pub struct CheckpointSummary {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ConnectorState {
-    /// At least one pipeline has no connection.
+    /// At least one pipeline has no connection, or its requests fail.
     Disconnected,
     /// All that use it have one.
     Connected,
+    /// `.enrich` asks it, and its last requests have not failed.
+    OnRequest,
     /// Its pipelines do not run, or nothing is heard of them.
     Unknown,
-    /// `.enrich` asks it; failures are dead letters, or get the fallback.
-    OnRequest,
     /// It is registered, and no pipeline names it.
     Unused,
 }
@@ -283,6 +286,8 @@ pub struct ConnectorSummary {
     pub kind: String,
     /// Its server or file, without secrets.
     pub address: String,
+    /// The first topics that are read or written there.
+    pub topics: Vec<String>,
     /// How it is.
     pub state: ConnectorState,
     /// Messages that come in.

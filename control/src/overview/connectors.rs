@@ -3,11 +3,13 @@
 use super::answers::{ConnectorError, ConnectorState, ConnectorSummary};
 use super::outline::{ConnectorOutline, ProgramOutline};
 use super::tracker::PipelineSnapshot;
+use super::{ObservedPipeline, Problem};
 use crate::model::redaction::without_url_secrets;
 use crate::model::spec::ConnectorSpec;
+use crate::wire::PipelineMetrics;
 use std::collections::BTreeMap;
 
-/// Pipelines that a connector names.
+/// Pipelines and topics that a connector names.
 const NAMED: usize = 5;
 
 /// Ways out, by what the text of an error has in it, in lower case. The first that fits counts.
@@ -43,16 +45,32 @@ fn way_out(error: &str) -> &'static str {
     )
 }
 
+/// One problem for each connector whose requests fail, with the first pipeline that has it.
+pub(super) fn failing_requests(pipelines: &[ObservedPipeline]) -> Vec<Problem> {
+    let mut problems = BTreeMap::new();
+    for pipeline in pipelines {
+        for server in pipeline.metrics.iter().flat_map(|metrics| &metrics.requests) {
+            let (name, Some(error)) = (&server.connector_name, &server.last_error) else { continue };
+            let problem =
+                || Problem { pipeline_id: Some(pipeline.id), ..Problem::requests_fail(name, error, way_out(error)) };
+            problems.entry(name).or_insert_with(problem);
+        }
+    }
+    problems.into_values().collect()
+}
+
 /// The server or file of a connector with these parameters, without secrets.
 pub(super) fn address(param: impl Fn(&str) -> Option<String>) -> String {
-    let place = ["url", "base_url", "brokers", "servers", "host", "path"].into_iter().find_map(&param);
+    let place = ["url", "base_url", "brokers", "servers", "host"].into_iter().find_map(&param);
+    let has_file = place.is_none() && param("port").is_none();
+    let place = if has_file { param("path") } else { place };
     let address = match (place, param("port")) {
         (Some(host), Some(port)) if !host.contains('/') => format!("{host}:{port}"),
         (Some(place), _) => place,
         (None, port) => port.map(|port| format!("port {port}")).unwrap_or_default(),
     };
     match address.rsplit_once('@') {
-        Some((_, host)) if !address.contains("://") && param("path").is_none() => format!("***@{host}"),
+        Some((_, host)) if !address.contains("://") && !has_file => format!("***@{host}"),
         _ => without_url_secrets(&address),
     }
 }
@@ -83,6 +101,7 @@ fn unused((name, kind, address): (String, String, String)) -> ConnectorSummary {
         name,
         kind,
         address,
+        topics: Vec::new(),
         state: ConnectorState::Unused,
         received_per_second: 0.0,
         sent_per_second: 0.0,
@@ -93,21 +112,26 @@ fn unused((name, kind, address): (String, String, String)) -> ConnectorSummary {
 }
 
 fn add(summary: &mut ConnectorSummary, pipeline: &PipelineSnapshot, connector: &ConnectorOutline) {
-    let measured = pipeline.observed.metrics.iter().flat_map(|metrics| &metrics.connectors).zip(&pipeline.messages);
-    let state = match measured.into_iter().find(|(health, _)| health.connector_name == connector.name) {
-        Some((health, [received, sent])) => {
-            summary.received_per_second += received;
-            summary.sent_per_second += sent;
-            if health.connected { ConnectorState::Connected } else { ConnectorState::Disconnected }
-        }
-        None if connector.is_on_request => ConnectorState::OnRequest,
-        None => ConnectorState::Unknown,
-    };
-    summary.state = summary.state.min(state);
+    let measured = pipeline.observed.metrics.iter().flat_map(PipelineMetrics::all_connectors).zip(&pipeline.messages);
+    summary.state = summary.state.min(ConnectorState::Unknown);
+    for (health, [received, sent]) in measured.filter(|(health, _)| health.connector_name == connector.name) {
+        summary.received_per_second += received;
+        summary.sent_per_second += sent;
+        summary.state = summary.state.min(match health.connected {
+            false => ConnectorState::Disconnected,
+            true if connector.is_on_request => ConnectorState::OnRequest,
+            true => ConnectorState::Connected,
+        });
+    }
     if let Some((what, at)) = pipeline.errors.get(&connector.name)
         && summary.last_error.as_ref().is_none_or(|known| known.at < *at)
     {
         summary.last_error = Some(ConnectorError { at: *at, what: what.clone(), to_do: way_out(what).into() });
+    }
+    for topic in &connector.topics {
+        if summary.topics.len() < NAMED && !summary.topics.contains(topic) {
+            summary.topics.push(topic.clone());
+        }
     }
     summary.pipeline_count += 1;
     if summary.pipelines.len() < NAMED {
@@ -126,7 +150,7 @@ mod tests {
             (&[("url", "postgres://u:S@db/erp?x=S")], "postgres://***@db/***"),
             (&[("url", "u:S@db:5432")], "***@db:5432"),
             (&[("path", "/srv/a@b.csv")], "/srv/a@b.csv"),
-            (&[("port", "8080")], "port 8080"),
+            (&[("port", "8080"), ("path", "/in")], "port 8080"),
             (&[], ""),
         ] {
             let param = |name: &str| params.iter().find(|(of, _)| *of == name).map(|(_, value)| value.to_string());

@@ -42,7 +42,7 @@ impl CounterWindow {
                 return;
             }
             let went_back = at_ms < last.at_ms || metrics.events_in < last.events_in;
-            if went_back || last.messages.len() != metrics.connectors.len() {
+            if went_back || last.messages.len() != metrics.all_connectors().count() {
                 self.readings.clear();
             }
         }
@@ -53,7 +53,7 @@ impl CounterWindow {
             events_out: metrics.events_out,
             busy_us: metrics.load.busy_us,
             lag_ms: metrics.load.lag_ms,
-            messages: metrics.connectors.iter().map(|of| [of.messages_received, of.messages_sent]).collect(),
+            messages: metrics.all_connectors().map(|of| [of.messages_received, of.messages_sent]).collect(),
         });
         while self.readings.get(1).is_some_and(|second| at_ms - second.at_ms >= SPAN_MS) {
             self.readings.pop_front();
@@ -68,14 +68,13 @@ impl CounterWindow {
         is_known.then(|| counter(last).saturating_sub(counter(first)) as f64 * 1e3 / (last.at_ms - first.at_ms) as f64)
     }
 
-    /// What it does, without its dead letters.
+    /// What it does.
     pub fn activity(&self, now_ms: u64) -> Option<Activity> {
         Some(Activity {
             events_in_per_second: self.rate(now_ms, |it| it.events_in)?,
             events_out_per_second: self.rate(now_ms, |it| it.events_out)?,
             cpu: self.rate(now_ms, |it| it.busy_us)? / 1e6,
             lag_ms: self.readings.back()?.lag_ms,
-            dead_letters_last_hour: 0,
         })
     }
 

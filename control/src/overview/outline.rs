@@ -3,9 +3,9 @@
 use super::connectors::address;
 use crate::model::redaction;
 use rarog_lang::eval::text::to_text;
-use rarog_lang::plan::{Op, Plan};
+use rarog_lang::plan::{Connector, Op, Plan};
 use rarog_lang::value::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Characters of what a program is about, and of each of its ends.
@@ -33,6 +33,7 @@ pub(super) struct ConnectorOutline {
     pub name: String,
     pub kind: String,
     pub address: String,
+    pub topics: Vec<String>,
     /// Does `.enrich` alone use it?
     pub is_on_request: bool,
 }
@@ -85,14 +86,19 @@ fn shortened(text: String) -> String {
     text.char_indices().nth(TEXT_CHARS).map(|(end, _)| format!("{}…", &text[..end])).unwrap_or(text)
 }
 
-/// `plant: sensors/#`
+/// The topic of a use of a connector with these parameters.
+fn topic(connector: &Connector, params: &[(Arc<str>, Value)]) -> Option<String> {
+    params
+        .iter()
+        .chain(&connector.params)
+        .find(|(name, _)| &**name == "topic")
+        .map(|(_, topic)| shortened(to_text(topic)))
+}
+
+/// `mqtt sensors/#`; without a topic the name of the connector stands there.
 fn end(plan: &Plan, connector: u32, params: &[(Arc<str>, Value)]) -> String {
     let Some(connector) = plan.connectors.get(connector as usize) else { return String::new() };
-    let topic = params.iter().chain(&connector.params).find(|(name, _)| &**name == "topic");
-    shortened(
-        topic
-            .map_or_else(|| connector.name.to_string(), |(_, topic)| format!("{}: {}", connector.name, to_text(topic))),
-    )
+    format!("{} {}", connector.kind, topic(connector, params).unwrap_or_else(|| connector.name.to_string()))
 }
 
 /// The first different ones, and how many more there are.
@@ -107,16 +113,17 @@ fn few(ends: impl Iterator<Item = String>) -> Vec<String> {
 }
 
 fn connectors(plan: &Plan) -> Vec<ConnectorOutline> {
-    let mut connected: BTreeSet<u32> = plan.subscriptions.iter().map(|of| of.connector).collect();
-    let mut asked = BTreeSet::new();
+    // By connector, the parameters of each `.from` and `.to`.
+    let mut uses: BTreeMap<u32, Vec<&[_]>> = BTreeMap::new();
+    plan.subscriptions.iter().for_each(|of| uses.entry(of.connector).or_default().push(&of.params));
     for node in &plan.nodes {
         match &node.op {
-            Op::Send { connector, .. } => _ = connected.insert(*connector),
-            Op::Enrich(enrich) => _ = asked.insert(enrich.connector),
+            Op::Send { connector, params, .. } => uses.entry(*connector).or_default().push(params),
+            Op::Enrich(enrich) => _ = uses.entry(enrich.connector).or_default(),
             _ => {}
         }
     }
-    let outline = |index: &u32| {
+    let outline = |(index, uses): (&u32, &Vec<&[_]>)| {
         let connector = plan.connectors.get(*index as usize)?;
         let param =
             |wanted: &str| connector.params.iter().find(|(name, _)| **name == *wanted).map(|(_, of)| to_text(of));
@@ -124,10 +131,11 @@ fn connectors(plan: &Plan) -> Vec<ConnectorOutline> {
             name: connector.name.to_string(),
             kind: connector.kind.to_string(),
             address: address(param),
-            is_on_request: !connected.contains(index),
+            topics: uses.iter().filter_map(|params| topic(connector, params)).collect(),
+            is_on_request: uses.is_empty(),
         })
     };
-    connected.union(&asked).filter_map(outline).collect()
+    uses.iter().filter_map(outline).collect()
 }
 
 #[cfg(test)]

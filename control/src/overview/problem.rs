@@ -68,6 +68,11 @@ impl Problem {
         Problem::new(format!("worker {id} is unhealthy"), because, to_do)
     }
 
+    /// The server that an `.enrich` asks does not answer as it should.
+    pub(super) fn requests_fail(connector: &str, error: &str, way_out: &str) -> Problem {
+        Problem::new(format!("requests of .enrich to {connector} fail"), &format!(": {error}"), way_out)
+    }
+
     /// A pipeline has a status in which it does not work. `because`: `: reason`, or nothing.
     pub fn of_pipeline(name: &str, status: &str, because: &str) -> Problem {
         let (is, to_do) = match status {

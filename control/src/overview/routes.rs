@@ -86,6 +86,7 @@ impl Overview {
             reason: observed.reason.clone(),
             since: observed.since,
             activity: of.activity,
+            dead_letters_last_hour: of.dead_letters.0,
             state_bytes: observed.metrics.as_ref().and_then(|metrics| metrics.load.state_bytes),
             checkpoint: observed.checkpoint.clone(),
         }
@@ -124,21 +125,22 @@ fn problem(kind: ServerKind, PipelineSnapshot { observed, .. }: &PipelineSnapsho
         let because = observed.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         let mut problem = Problem::of_pipeline(&observed.full_name(), observed.status.name(), &because);
         if (kind, observed.status) == (ServerKind::Run, PipelineStatus::Failed) {
-            problem.to_do = "mend what the reason names, and start the run again".into();
+            problem.to_do = "fix what the reason names, and start the run again".into();
         }
         Problem { pipeline_id: Some(observed.id), ..problem.since(observed.since) }
     })
 }
 
 async fn status(State(overview): OverviewState) -> Json<StatusSummary> {
-    let Snapshot { at, server, pipelines, activity } = &*overview.snapshot();
+    let Snapshot { at, server, pipelines, activity, dead_letters } = &*overview.snapshot();
     let count = |is: fn(PipelineStatus) -> bool| pipelines.iter().filter(|of| is(of.observed.status)).count();
     let problems = server.problems.iter().cloned().chain(pipelines.iter().filter_map(|of| problem(server.kind, of)));
     let mut with_letters: Vec<&PipelineSnapshot> = pipelines.iter().filter(|of| of.dead_letters.0 > 0).collect();
     with_letters.sort_by_key(|of| Reverse(of.dead_letters.0));
     let letters = |of: &&PipelineSnapshot| {
         let (count, last) = of.dead_letters;
-        PipelineLetterCount { pipeline: of.observed.named(), count, last }
+        let example = of.observed.metrics.as_ref().and_then(|metrics| metrics.dead_letter_example.clone());
+        PipelineLetterCount { pipeline: of.observed.named(), count, last, example }
     };
     Json(StatusSummary {
         at: *at,
@@ -151,6 +153,7 @@ async fn status(State(overview): OverviewState) -> Json<StatusSummary> {
         pipeline_count: pipelines.len(),
         under_way: count(|status| matches!(status, PipelineStatus::Deploying | PipelineStatus::Moving)),
         activity: *activity,
+        dead_letters_last_hour: *dead_letters,
         with_dead_letters: with_letters.iter().take(NAMED).map(letters).collect(),
         coordinators: server.coordinators.clone(),
         workers: workers(server.workers.clone(), pipelines),
@@ -250,7 +253,7 @@ async fn pipeline(
     Ok(Json(PipelineDetail {
         at: snapshot.at,
         pipeline: overview.summary(kind, of),
-        problem: problem(kind, of),
+        problem: problem(kind, of).or_else(|| connectors::failing_requests(std::slice::from_ref(&of.observed)).pop()),
         note: of.observed.note.clone(),
         is_stateful: outline.is_stateful,
         dead_letters: of.observed.metrics.as_ref().map_or(0, |metrics| metrics.dead_letters),

@@ -59,6 +59,8 @@ fn pipeline(number: u128) -> ObservedPipeline {
         connectors: vec![connector],
         checkpoint_bytes: 0,
         restored: None,
+        dead_letter_example: None,
+        requests: Vec::new(),
         load: PipelineLoad { at_ms: 1, epoch: 1, ..PipelineLoad::default() },
     };
     ObservedPipeline {
@@ -186,6 +188,8 @@ async fn rates_go_by_the_clock_of_who_counts_and_end_when_nothing_is_heard() {
     assert_eq!(watched.get("/history").await["events_in_per_second"], json!([30.0, 30.0, 30.0]));
     (0..4).for_each(|_| watched.second(|_| ()));
     assert_eq!(watched.get(&of(1)).await["pipeline"]["activity"], Value::Null);
+    assert_eq!(watched.get("").await["activity"], Value::Null);
+    watched.second(|observation| observation.pipelines.iter_mut().for_each(|of| of.status = PipelineStatus::Failed));
     assert_eq!(watched.get("").await["activity"]["events_in_per_second"], 0.0);
 }
 
@@ -210,7 +214,7 @@ async fn dead_letters_add_up_over_placements_and_rates_do_not_span_them() {
     );
     assert_eq!(
         watched.timeline("").await,
-        ["0 Deployment g/p#1: deployed", "1 Fault g/p#1: events could not be used, and became dead letters"]
+        ["0 Deployment g/p#1: deployed", "1 Fault g/p#1: dead letters begin: events that it cannot use"]
     );
 }
 
@@ -297,7 +301,7 @@ async fn lists_begin_with_trouble_and_say_where_the_rest_is() {
     assert_eq!(watched.get("/pipelines?sort=colour").await["code"], "bad_request");
     let detail = watched.get(&of(2)).await;
     let shown = ["path", "about", "reads", "writes"].map(|member| &detail["pipeline"][member]);
-    assert_eq!(json!(shown), json!(["/api/v1/cluster/pipelines/g/p%232", "Hot ones.", ["plant: in"], ["plant: out"]]));
+    assert_eq!(json!(shown), json!(["/api/v1/cluster/pipelines/g/p%232", "Hot ones.", ["mqtt in"], ["mqtt out"]]));
     assert_eq!(watched.get("/tables").await["tables"][1]["path"], "/api/v1/groups/g/tables/Last?pipeline=p%232");
     assert_eq!(watched.get(&format!("{}/program", of(2))).await["source"], PROGRAM.replace("u:SECRET", "***"));
     assert_eq!(watched.get("/connectors").await["connectors"][0]["state"], "disconnected");
@@ -307,4 +311,42 @@ async fn lists_begin_with_trouble_and_say_where_the_rest_is() {
         (&connector["state"], &connector["last_error"]["what"]),
         (&json!("connected"), &json!("Connection refused"))
     );
+}
+
+#[tokio::test]
+async fn requests_that_fail_are_one_problem_however_many_pipelines_make_them() {
+    let watched = Watched::new(2);
+    let fail = |observation: &mut Observation| {
+        for place in [0, 1] {
+            let metrics = metrics(observation, place);
+            let last_error = Some("Connection refused".into());
+            metrics.requests = vec![ConnectorHealth { connected: false, last_error, ..metrics.connectors[0].clone() }];
+        }
+    };
+    (0..3).for_each(|_| watched.second(fail));
+    let status = watched.get("").await;
+    assert_eq!(
+        (&status["problem_count"], &status["problems"][0]["what"]),
+        (&json!(1), &json!("requests of .enrich to plant fail: Connection refused"))
+    );
+    assert_eq!(watched.get(&of(2)).await["problem"]["to_do"], status["problems"][0]["to_do"]);
+}
+
+#[tokio::test]
+async fn what_was_counted_before_a_coordinator_knew_the_cluster_is_not_new() {
+    let staged = Arc::new(Staged(Mutex::new((
+        Observation { kind: ServerKind::Coordinator, ..Observation::default() },
+        START_MS,
+    ))));
+    let watched = Watched(staged.clone(), Overview::new(staged.clone(), staged));
+    (0..20).for_each(|_| watched.second(|_| ()));
+    watched.second(|observation| {
+        *observation = Watched::new(1).0.observe();
+        metrics(observation, 0).dead_letters = 500;
+    });
+    for epoch in [0, 1] {
+        watched.second(|observation| metrics(observation, 0).load.epoch = epoch);
+    }
+    assert_eq!(watched.get("").await["dead_letters_last_hour"], 0);
+    assert_eq!(watched.timeline("").await, ["0 Deployment g/p#1: deployed"]);
 }

@@ -7,7 +7,7 @@ use super::counters::CounterWindow;
 use super::outline::ProgramOutline;
 use super::series::Series;
 use super::timeline::Timeline;
-use super::{Moment, Observation, ObservedMove, ObservedPipeline, Problem};
+use super::{Moment, Observation, ObservedMove, ObservedPipeline, Problem, connectors};
 use crate::model::ids::{CoordinatorId, EpochNumber, Uuid};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -26,7 +26,9 @@ pub(super) struct Snapshot {
     pub server: Observation,
     /// In the order of their names.
     pub pipelines: Vec<PipelineSnapshot>,
-    pub activity: Activity,
+    pub activity: Option<Activity>,
+    /// Of the last hour.
+    pub dead_letters: u64,
 }
 
 /// A pipeline in a snapshot.
@@ -47,6 +49,7 @@ pub(super) struct PipelineSnapshot {
 /// See the module's head.
 pub(super) struct Tracker {
     pub snapshot: Arc<Snapshot>,
+    /// Since when it has seen all that happens.
     began: Moment,
     pipelines: BTreeMap<Uuid, TrackedPipeline>,
     series: Series,
@@ -95,6 +98,11 @@ impl Tracker {
     /// Takes the next observation.
     pub fn take(&mut self, mut server: Observation, now_ms: u64) {
         let now = Moment(now_ms);
+        if server.kind == ServerKind::Coordinator && self.leader.is_none() {
+            // It may not know so far what has been there all the time.
+            self.began = now;
+        }
+        server.problems.extend(connectors::failing_requests(&server.pipelines));
         self.follow_problems(&mut server.problems, now);
         self.follow_leader(&server, now);
         let mut before = std::mem::take(&mut self.pipelines);
@@ -115,11 +123,12 @@ impl Tracker {
         }
         self.follow_moves(std::mem::take(&mut server.moves));
         self.timeline.trim(now_ms);
-        // Pipelines that are not heard do nothing that anybody knows of; before the first rates there is nothing to say.
-        let all = all.or((now_ms > self.began.0 + PATIENCE_MS).then(Activity::default));
-        self.series.add(now_ms, all.as_ref(), dead_letters);
-        let activity = Activity { dead_letters_last_hour: self.series.dead_letters(), ..all.unwrap_or_default() };
-        self.snapshot = Arc::new(Snapshot { at: now, server, pipelines, activity });
+        // Of pipelines that run and are not heard nobody knows that they do nothing.
+        let none_runs = pipelines.iter().all(|of| of.observed.status != PipelineStatus::Running);
+        let activity = all.or(none_runs.then(Activity::default));
+        self.series.add(now_ms, activity.as_ref(), dead_letters);
+        self.snapshot =
+            Arc::new(Snapshot { at: now, server, pipelines, activity, dead_letters: self.series.dead_letters() });
     }
 
     /// Of everything, or of a pipeline; `None`: there is no such pipeline.
@@ -196,7 +205,7 @@ impl TrackedPipeline {
         if !Arc::ptr_eq(&self.source, &observed.source) {
             if self.source != observed.source {
                 timeline.add(now, TimelineKind::Deployment, Some(observed.named()), "program changed");
-                self.outline = Arc::default();
+                (self.outline, self.errors) = Default::default();
             }
             self.source = observed.source.clone();
         }
@@ -223,20 +232,22 @@ impl TrackedPipeline {
     fn count(&mut self, observed: &ObservedPipeline, timeline: &mut Timeline, now: Moment) -> u64 {
         let mut dead_letters = 0;
         if let Some(metrics) = &observed.metrics {
-            if std::mem::replace(&mut self.counting_epoch, metrics.load.epoch) != metrics.load.epoch {
+            // Leaders of earlier versions do not hand the epoch on.
+            let epochs = [std::mem::replace(&mut self.counting_epoch, metrics.load.epoch), metrics.load.epoch];
+            if epochs[0] != epochs[1] && !epochs.contains(&0) {
                 (self.counters, self.dead_letters) = (CounterWindow::default(), self.dead_letters.map(|_| 0));
             }
             self.counters.take(metrics, now.0);
             let before = self.dead_letters.replace(metrics.dead_letters).unwrap_or(metrics.dead_letters);
             dead_letters = metrics.dead_letters.checked_sub(before).unwrap_or(metrics.dead_letters);
-            for connector in &metrics.connectors {
+            for connector in metrics.all_connectors() {
                 if let Some(error) = &connector.last_error {
                     self.errors.insert(connector.connector_name.clone(), (error.clone(), now));
                 }
             }
         }
         if dead_letters > 0 && self.last_dead_letter.replace(now).is_none_or(|last| last.0 + QUIET_MS < now.0) {
-            let what = "events could not be used, and became dead letters";
+            let what = "dead letters begin: events that it cannot use";
             timeline.add(now, TimelineKind::Fault, Some(observed.named()), what);
         }
         self.series.add(now.0, self.activity(observed, now).as_ref(), dead_letters);
@@ -244,15 +255,14 @@ impl TrackedPipeline {
     }
 
     fn activity(&self, observed: &ObservedPipeline, now: Moment) -> Option<Activity> {
-        let activity = self.counters.activity(now.0).filter(|_| observed.metrics.is_some())?;
-        Some(Activity { dead_letters_last_hour: self.series.dead_letters(), ..activity })
+        self.counters.activity(now.0).filter(|_| observed.metrics.is_some())
     }
 
     fn snapshot(&self, mut observed: ObservedPipeline, now: Moment) -> PipelineSnapshot {
         let stored = observed.metrics.as_ref().and_then(|metrics| metrics.load.checkpoint);
         let own = stored.map(|(at_ms, bytes)| CheckpointSummary { at: Moment(at_ms), bytes, copies: Vec::new() });
         observed.checkpoint = observed.checkpoint.take().or(own);
-        let connectors = observed.metrics.as_ref().map_or(0, |metrics| metrics.connectors.len());
+        let connectors = observed.metrics.as_ref().map_or(0, |metrics| metrics.all_connectors().count());
         PipelineSnapshot {
             activity: self.activity(&observed, now),
             dead_letters: (self.series.dead_letters(), self.last_dead_letter.unwrap_or_default()),

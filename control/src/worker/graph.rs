@@ -129,7 +129,24 @@ fn metrics(plan: &Plan, place: GraphPlace, nodes: &[NodeId], flow: Option<&Pipel
 
 /// What an operator does, in one line, without secrets.
 fn operation(plan: &Plan, node: &Node) -> String {
-    redaction::program(&redaction::without_url_secrets(&describe::operator(plan, node)))
+    without_secrets(&describe::operator(plan, node))
+}
+
+fn without_secrets(operation: &str) -> String {
+    redaction::program(&redaction::without_url_secrets(operation))
+}
+
+/// Takes the secrets out of a graph that a worker of an earlier version has answered; it is known by operators without a kind.
+pub(crate) fn redact_earlier(graph: &mut Value) {
+    if graph["operators"][0]["kind"].is_string() {
+        return;
+    }
+    for (list, member) in [("operators", "operation"), ("nodes", "operation_summary")] {
+        let entries = graph.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
+        for text in entries.filter_map(|entry| entry.get_mut(member)) {
+            *text = without_secrets(text.as_str().unwrap_or_default()).into();
+        }
+    }
 }
 
 fn operator(plan: &Plan, id: NodeId, node: &Node, flow: Option<&PipelineFlow>) -> Value {
@@ -147,6 +164,17 @@ fn operator(plan: &Plan, id: NodeId, node: &Node, flow: Option<&PipelineFlow>) -
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn graphs_of_earlier_workers_lose_their_secrets() {
+        let said = |secret: &str| {
+            let text = format!(".alert(https://h/{secret}, \"hot\") .to(c, token: \"{secret}\")");
+            json!({"operators": [{"operation": text}], "nodes": [{"operation_summary": text}]})
+        };
+        let mut graph = said("S");
+        redact_earlier(&mut graph);
+        assert_eq!(graph, said("***"));
+    }
 
     #[test]
     fn streams_have_the_numbers_of_their_operators() {

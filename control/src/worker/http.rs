@@ -64,7 +64,7 @@ impl WorkerApi {
 
     pub(super) fn measured(&self) -> BTreeMap<PipelineKey, PipelineMetrics> {
         let metrics = self.engine.metrics();
-        metrics.pipelines.into_iter().map(|of| (of.pipeline.clone(), of)).collect()
+        metrics.pipelines.iter().map(|of| (of.pipeline.clone(), of.clone())).collect()
     }
 
     fn uptime_s(&self, since_ms: u64) -> u64 {

@@ -15,10 +15,13 @@ use crate::seams::Pending;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use tokio::sync::OwnedMutexGuard;
 
 /// Letters that one call sends again at the most.
 pub const AGAIN_AT_ONCE: usize = 500;
@@ -214,6 +217,17 @@ pub trait Letters: Send + Sync {
     fn send_again(&self, pipeline: &PipelineKey, letters: Vec<Letter>) -> Pending<'static, Result<u64, Refused>>;
 }
 
+/// Waits until nobody else in this process sends letters of a pipeline again: both would find the same ones.
+pub(crate) async fn turn_to_send(pipeline: Uuid) -> OwnedMutexGuard<()> {
+    static TURNS: Mutex<BTreeMap<Uuid, Arc<tokio::sync::Mutex<()>>>> = Mutex::new(BTreeMap::new());
+    let turn = {
+        let mut turns = TURNS.lock();
+        turns.retain(|_, turn| Arc::strong_count(turn) > 1);
+        turns.entry(pipeline).or_default().clone()
+    };
+    turn.lock_owned().await
+}
+
 /// Does something that waits for the disk.
 async fn on_disk<T: Send + 'static>(
     local: &Arc<dyn LocalPipelines>,
@@ -277,7 +291,7 @@ pub(super) async fn replay(
         return Ok(Json(Replayed { replayed, dead_again, last_id, has_more: false }));
     }
     let (id, selection) = (id_of(&id)?, selection.to_send());
-    let wanted = selection.clone();
+    let (wanted, _turn) = (selection.clone(), turn_to_send(id).await);
     let LetterPage { entries, has_more, .. } = on_disk(&local, move |letters| letters.find(id, &wanted)).await?;
     let Some(last_id) = entries.last().map(|letter| letter.id) else { return Ok(Json(Replayed::default())) };
     let replayed = entries.len() as u64;

@@ -99,13 +99,20 @@ mod tests {
             connectors: vec![connector],
             checkpoint_bytes: 0,
             restored: None,
+            dead_letter_example: None,
+            requests: Vec::new(),
             load: Default::default(),
         }
     }
 
     #[test]
     fn labels_are_escaped_and_all_families_have_a_type() {
-        let metrics = WorkerMetrics { events_processed: 2, pipelines_running: 1, pipelines: vec![replica(0, true)] };
+        let metrics = WorkerMetrics {
+            events_processed: 2,
+            pipelines_running: 1,
+            pipelines: [replica(0, true)].into(),
+            is_brief: false,
+        };
         let text = text(&metrics, &[], true, 0.5);
         assert!(
             text.contains("varpulis_connector_health{connector=\"a\\\"b\",type=\"mqtt\",group=\"\",pipeline=\"p\"} 1")
@@ -118,8 +125,11 @@ mod tests {
 
     #[test]
     fn replicas_are_counted_together_and_one_that_is_cut_off_shows() {
-        let pipelines = vec![replica(0, true), replica(1, false), replica(2, true)];
-        let text = of_pipelines(&WorkerMetrics { events_processed: 6, pipelines_running: 3, pipelines }, &|_| "g");
+        let pipelines = [replica(0, true), replica(1, false), replica(2, true)].into();
+        let text = of_pipelines(
+            &WorkerMetrics { events_processed: 6, pipelines_running: 3, pipelines, is_brief: false },
+            &|_| "g",
+        );
         let samples: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
         let of_pipeline = r#"{stream="p",group="g",pipeline="p"}"#;
         let of_connector = r#"{connector="a\"b",type="mqtt",group="g",pipeline="p"}"#;

@@ -7,7 +7,7 @@
 
 mod exposition;
 mod flow;
-mod graph;
+pub(crate) mod graph;
 mod http;
 mod inspection;
 pub mod letters;

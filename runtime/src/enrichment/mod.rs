@@ -6,11 +6,13 @@
 mod cache;
 
 use crate::intake::IntakeObservers;
+use crate::pipeline::status::EndpointStatus;
 use crate::recording::{self, RecordedAnswers};
 use crate::run_report::RunContext;
 use crate::secrets::Secrets;
 use crate::wiring::tables::RequestEndpoint;
 use cache::AnswerCache;
+use rarog_connectors::connector::ConnectionState;
 use rarog_connectors::failure_log::TroubleReport;
 use rarog_connectors::request::{Reply, RequestClient, RequestError};
 use rarog_dataflow::operators::{AnswerStatus, EnrichAnswer, EnrichRequest};
@@ -36,6 +38,8 @@ struct Enricher {
     observers: Arc<IntakeObservers>,
     /// `None`: each record asks for itself.
     cached: Option<Mutex<CachedKeys>>,
+    /// How its server is; requests count as sent, answers as received.
+    status: Arc<Mutex<EndpointStatus>>,
 }
 
 struct CachedKeys {
@@ -79,13 +83,21 @@ impl Enrichment {
             let Op::Enrich(enrich) = &plan.nodes[node as usize].op else { continue };
             let [timeout, ttl] = [enrich.timeout, enrich.cache_ttl].map(|ns| Duration::from_nanos(ns.unsigned_abs()));
             let (reporter, secrets) = (context.reporter.clone(), context.secrets.clone());
+            let status = Arc::new(Mutex::new(EndpointStatus {
+                state: ConnectionState::Connected,
+                ..EndpointStatus::waiting(&name)
+            }));
+            let told = status.clone();
             let say = move |report: TroubleReport| match report {
-                TroubleReport::Failing { reason, .. } => reporter.report(&format!(
-                    "{} (out): requests of .enrich fail: {}",
-                    name.connector,
-                    secrets.hidden(reason)
-                )),
-                TroubleReport::Over => reporter.report(&format!("{} (out): requests pass again", name.connector)),
+                TroubleReport::Failing { reason, .. } => {
+                    let reason = secrets.hidden(reason);
+                    reporter.report(&format!("{} (out): requests of .enrich fail: {reason}", name.connector));
+                    lock(&told).state = ConnectionState::Disconnected(reason);
+                }
+                TroubleReport::Over => {
+                    reporter.report(&format!("{} (out): requests pass again", name.connector));
+                    lock(&told).state = ConnectionState::Connected;
+                }
             };
             let client = setup.open(timeout, Box::new(say)).map_err(|why| context.secrets.hidden(&why))?;
             let enricher = Enricher {
@@ -95,6 +107,7 @@ impl Enrichment {
                 observers: observers.clone(),
                 cached: (!ttl.is_zero())
                     .then(|| Mutex::new(CachedKeys { cache: AnswerCache::new(ttl), asked: HashMap::new() })),
+                status,
             };
             enrichment.servers.insert(node, (client, Arc::new(enricher)));
         }
@@ -104,6 +117,11 @@ impl Enrichment {
     /// The same with answers for those that have no client.
     pub fn with_recorded(self, answers: BTreeMap<NodeId, RecordedAnswers>) -> Enrichment {
         Enrichment { recorded: Mutex::new(answers), ..self }
+    }
+
+    /// How the servers are that it asks.
+    pub fn servers(&self) -> Vec<EndpointStatus> {
+        self.servers.values().map(|(_, enricher)| lock(&enricher.status).clone()).collect()
     }
 
     /// Finds the answers for a chunk.
@@ -162,6 +180,9 @@ impl Enricher {
 
     /// The answer for the record that has asked; others that wait for it get it, too.
     fn replied(&self, key: Arc<str>, Reply { result, took }: Reply) -> EnrichAnswer {
+        let mut status = lock(&self.status);
+        (status.sent, status.received) = (status.sent + 1, status.received + u64::from(result.is_ok()));
+        drop(status);
         let mut answer = match result {
             Ok(json) => EnrichAnswer::of_json(&json, &self.fields),
             Err(error @ RequestError::Timeout) => {

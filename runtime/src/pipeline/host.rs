@@ -164,6 +164,11 @@ impl LiveHost {
         Ok(())
     }
 
+    /// How the servers are that `.enrich` asks.
+    pub fn asked_servers(&self) -> Vec<super::status::EndpointStatus> {
+        self.parts.enrichment.servers()
+    }
+
     /// Shows what is put out to an observer, from the first chunk on. There is one at most.
     pub fn observe(&self, observer: Arc<dyn OutputObserver>) {
         let is_first = self.observer.set(observer).is_ok();

@@ -409,6 +409,11 @@ impl LivePipeline {
         ends.map(|end| end.without(&self.context.secrets)).collect()
     }
 
+    /// The servers that `.enrich` asks. They are none of its ends: it goes on without them.
+    pub fn asked_servers(&self) -> Vec<EndpointStatus> {
+        self.host.asked_servers()
+    }
+
     /// Outputs that are neither confirmed nor written off.
     pub fn unconfirmed(&self) -> u64 {
         self.progress.unconfirmed()
@@ -435,6 +440,11 @@ impl LivePipeline {
     /// Records that could not be used.
     pub fn dead_letters(&self) -> u64 {
         self.report.dead_letters()
+    }
+
+    /// What was wrong with a typical one of them.
+    pub fn dead_letter_example(&self) -> Option<String> {
+        self.report.dead_letter_example()
     }
 
     /// Its name.

@@ -12,12 +12,13 @@ use std::sync::atomic::Ordering;
 pub(super) fn read(shared: &EngineShared) -> WorkerMetrics {
     let supervisors: Vec<Arc<PipelineSupervisor>> = shared.held().supervisors.values().cloned().collect();
     let running = supervisors.iter().filter(|supervisor| supervisor.phase() == Phase::Running).count();
-    let pipelines: Vec<PipelineMetrics> = supervisors.iter().map(|supervisor| of_pipeline(supervisor)).collect();
+    let pipelines: Arc<[PipelineMetrics]> = supervisors.iter().map(|supervisor| of_pipeline(supervisor)).collect();
     let present: u64 = pipelines.iter().map(|pipeline| pipeline.events_in).sum();
     WorkerMetrics {
         events_processed: shared.retired.load(Ordering::Relaxed) + present,
         pipelines_running: u32::try_from(running).unwrap_or(u32::MAX),
         pipelines,
+        is_brief: false,
     }
 }
 
@@ -35,6 +36,8 @@ fn of_pipeline(supervisor: &PipelineSupervisor) -> PipelineMetrics {
             connectors: Vec::new(),
             checkpoint_bytes: 0,
             restored: None,
+            dead_letter_example: None,
+            requests: Vec::new(),
             load: PipelineLoad { epoch: supervisor.epoch, ..PipelineLoad::default() },
         },
     }

@@ -60,7 +60,11 @@ impl WatchedPipeline {
     }
 
     fn observe(&self, id: Uuid) -> ObservedPipeline {
-        let metrics = pipeline_metrics::of_run(&self.live);
+        let mut metrics = pipeline_metrics::of_run(&self.live);
+        if self.end.get().is_some() {
+            // Its last dead letters still count.
+            (metrics.connectors, metrics.requests, metrics.load.lag_ms) = Default::default();
+        }
         let away = metrics.connectors.iter().find(|connector| !connector.connected).map(pipeline_metrics::why_away);
         let trouble = || self.live.long_turn(PATIENCE).or_else(|| self.live.overdue_checkpoint(PATIENCE));
         let (status, reason) = match (self.end.get(), away) {
@@ -78,7 +82,7 @@ impl WatchedPipeline {
             deployed: self.began,
             status,
             reason,
-            metrics: self.end.get().is_none().then_some(metrics),
+            metrics: Some(metrics),
             ..ObservedPipeline::default()
         }
     }

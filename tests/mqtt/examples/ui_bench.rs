@@ -1,10 +1,11 @@
 //! What many pipelines and browsers cost a coordinator.
 //!
 //! ```text
-//! ui_bench [COORDINATORS [PIPELINES [SECONDS]]]
+//! ui_bench [COORDINATORS [PIPELINES [SECONDS [WITH_STATE]]]]
 //! ```
-//! Four workers run the pipelines, which filter from MQTT to MQTT; 200 readings a second go to them in turn. Ten connections do what
-//! the scripts of ten open pages do, all at the leader. It prints the processor time of that process, whatever it is spent on. Build
+//! Four workers run the pipelines, which filter from MQTT to MQTT; so many as WITH_STATE says also keep a count, and store checkpoints.
+//! 200 readings a second go to them in turn, and as many to the ten that are looked at. Ten connections do what
+//! the scripts of ten open pages do, all at the leader. It prints the processor time of that process, whatever it is spent on, and how much more that is than without pipelines. Build
 //! the binary first (`cargo build --release`), and say which with `RAROG_BIN`.
 
 use rarog_mqtt_tests::bench::rate::processor_seconds;
@@ -20,6 +21,7 @@ use std::time::{Duration, Instant};
 const PATIENCE: Duration = Duration::from_secs(120);
 const BROWSERS: usize = 10;
 const GROUP_PIPELINES: usize = 100;
+const COUNT: &str = "stream Count = Input\n    .window(1m)\n    .aggregate(readings: count())\n    .emit(readings)\n";
 const READINGS_PER_SECOND: f64 = 200.0;
 
 fn main() {
@@ -31,26 +33,31 @@ fn main() {
     let cluster = Cluster::start(&Layout { worker_options, ..Layout::raft(coordinators, &homes) });
     let leader = cluster.wait_for_leader(PATIENCE);
     cluster.wait_for_workers(leader, 4, PATIENCE);
-    deploy(&cluster, leader, pipelines);
+    let (empty, _) = measure(&cluster, leader, &[], time);
+    deploy(&cluster, leader, pipelines, number(4, 0));
     let uri = cluster.broker.uri();
     thread::spawn(move || {
         let mut publisher = Publisher::connect(&uri, "load");
         for seq in 0.. {
-            publisher.publish(&format!("in/{}", seq as usize % pipelines), 1, program::reading(seq / pipelines as u64));
+            for among in [pipelines, BROWSERS] {
+                publisher.publish(&format!("in/{}", seq % among), 1, program::reading((seq / among) as u64));
+            }
             thread::sleep(Duration::from_secs_f64(1.0 / READINGS_PER_SECOND));
         }
     });
 
-    let listed = cluster.coordinator(leader).get("/api/v1/overview/pipelines").expect("it answers").json();
-    let pipeline = |place: usize| {
-        format!("/ui/pipelines/{}?operator=0", listed["pipelines"][place]["id"].as_str().expect("an id"))
+    let pipeline = |number: usize| {
+        let path = format!("/api/v1/overview/pipelines?sort=name&filter=line-0/filter-{number}");
+        let listed = cluster.coordinator(leader).get(&path).expect("it answers").json();
+        format!("/ui/pipelines/{}?operator=0", listed["pipelines"][0]["id"].as_str().expect("it is there"))
     };
     let all = |path: &str| vec![path.to_owned(); BROWSERS];
     println!(
         "{pipelines} pipelines, {coordinators} coordinators; % of a core at the leader, over {} s",
         time.as_secs()
     );
-    println!("| ten browsers on | % | kB/s to each | first page, ms |\n|---|---|---|---|");
+    println!("without pipelines: {:.1}", empty * 100.0);
+    println!("| ten browsers on | % | more than without | kB/s to each | first page, ms |\n|---|---|---|---|---|");
     for (name, paths) in [
         ("nothing", Vec::new()),
         ("the overview", all("/")),
@@ -63,14 +70,20 @@ fn main() {
         assert!(first.is_none_or(|page| page.status == 200));
         let first_ms = began.elapsed().as_secs_f64() * 1e3;
         let (share, bytes) = measure(&cluster, leader, &paths, time);
-        println!("| {name} | {:.1} | {:.1} | {first_ms:.0} |", share * 100.0, bytes / 1e3 / BROWSERS as f64);
+        println!(
+            "| {name} | {:.1} | {:.1} | {:.1} | {first_ms:.0} |",
+            share * 100.0,
+            (share - empty) * 100.0,
+            bytes / 1e3 / BROWSERS as f64
+        );
     }
     assert_eq!(cluster.leader(), Some(leader), "the lead has changed meanwhile");
 }
 
-fn deploy(cluster: &Cluster, leader: usize, pipelines: usize) {
+fn deploy(cluster: &Cluster, leader: usize, pipelines: usize, with_state: usize) {
     let pipeline = |number: &usize| {
         let source = program::seed("broker", cluster.broker.port(), &format!("in/{number}"), &format!("out/{number}"));
+        let source = if *number < with_state { source + COUNT } else { source };
         json!({"name": format!("filter-{number}"), "source": source})
     };
     for (number, group) in (0..pipelines).collect::<Vec<_>>().chunks(GROUP_PIPELINES).enumerate() {
@@ -111,7 +124,7 @@ fn measure(cluster: &Cluster, leader: usize, paths: &[String], time: Duration) -
         socket.shutdown(Shutdown::Both).expect("it is still open");
         let events = reader.join().expect("it only reads");
         assert!(events.contains("data: {") && !events.contains(r#"class=\"error"#), "a page has not worked: {events}");
-        events.len() as f64
+        events.len()
     };
-    (share, pages.into_iter().map(close).sum::<f64>() / seconds)
+    (share, pages.into_iter().map(close).sum::<usize>() as f64 / seconds)
 }

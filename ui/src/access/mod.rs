@@ -11,7 +11,6 @@ use crate::Ui;
 use crate::live;
 use crate::rest::{PageError, RestClient};
 use axum::extract::FromRequestParts;
-use axum::http::header::ACCEPT;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -46,13 +45,13 @@ impl FromRequestParts<Arc<Ui>> for Visit {
 
     async fn from_request_parts(parts: &mut Parts, ui: &Arc<Ui>) -> Result<Visit, Response> {
         let url = parts.uri.path_and_query().map_or("/", |url| url.as_str()).to_owned();
-        let wants_changes = parts.headers.get(ACCEPT).is_some_and(|accepted| accepted == "text/event-stream");
+        let wants_changes = live::is_for_changes(&parts.headers);
         let session = ui.sessions.of(&parts.headers);
         let shown = parts.headers.get(KEY_HEADER).and_then(|key| key.to_str().ok()).map(Secret::new);
         let key = shown.or_else(|| Some(session.as_ref()?.key.clone()));
         let Some(role) = ui.settings.keys.role_of(key.as_ref().map(Secret::expose)) else {
             let next = if parts.method.is_safe() { &url } else { "/" };
-            return Err(if wants_changes { live::reload() } else { login::form(StatusCode::UNAUTHORIZED, next, None) });
+            return Err(login::form(StatusCode::UNAUTHORIZED, next, None));
         };
         let rest = RestClient { router: ui.rest.clone(), key, peer: parts.extensions.get().cloned() };
         Ok(Visit { ui: ui.clone(), rest, role, url, wants_changes, session })

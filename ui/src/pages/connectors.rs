@@ -50,13 +50,13 @@ fn row(connector: &ConnectorSummary, with_pipelines: bool) -> Markup {
     let (tone, state, meaning) = match connector.state {
         ConnectorState::Connected => (Tone::Good, "connected", ""),
         ConnectorState::Disconnected => (Tone::Bad, "not connected", ""),
-        ConnectorState::Unknown => (Tone::Plain, "unknown", "its pipelines do not run"),
-        ConnectorState::OnRequest => (Tone::Plain, "on request", "asked by .enrich, whose failures are dead letters"),
+        ConnectorState::Unknown => (Tone::Plain, "unknown", "nothing is heard of its pipelines"),
+        ConnectorState::OnRequest => (Tone::Plain, "on request", "asked by .enrich"),
         ConnectorState::Unused => (Tone::Plain, "not used", ""),
     };
     html! {
         tr {
-            th scope="row" { (connector.name) span.detail { (connector.kind) " " (connector.address) } }
+            th scope="row" { (connector.name) span.detail { (connector.kind) " " (connector.address) } @for topic in &connector.topics { code.detail { (topic) } } }
             td data-label="State" { (parts::badge(tone, state)) span.detail { (meaning) } }
             td.number data-label="Received/s" { (short(connector.received_per_second)) }
             td.number data-label="Sent/s" { (short(connector.sent_per_second)) }
@@ -64,8 +64,8 @@ fn row(connector: &ConnectorSummary, with_pipelines: bool) -> Markup {
             td.wide data-label="Last error" {
                 @match &connector.last_error {
                     None => span.faint { "none" },
-                    Some(error) if connector.state == ConnectorState::Connected => {
-                        (error.what) span.detail { "Over since " (parts::time(error.at)) }
+                    Some(error) if connector.state != ConnectorState::Disconnected => {
+                        (error.what) span.detail { "Last seen " (parts::time(error.at)) }
                     },
                     Some(error) => { strong { (error.what) } span.about { "What to do: " (parts::with_code(&error.to_do)) } },
                 }

@@ -10,6 +10,7 @@ use crate::urls;
 use axum::response::Response;
 use maud::{Markup, html};
 use rarog_control::model::state::WorkerStatus;
+use rarog_control::overview::Problem;
 use rarog_control::overview::answers::{CoordinatorSummary, PipelineList, ServerKind, StatusSummary, WorkerSummary};
 use rarog_control::units::{counted, percent, short};
 
@@ -33,7 +34,7 @@ pub async fn page(visit: Visit) -> Response {
             (status)
             section.card aria-labelledby="pipelines" {
                 h2 #pipelines { "Pipelines" }
-                p.lead { "Each is a program that reads events, and sends on what it finds in them. The busiest comes first." }
+                p.lead { "rarog runs pipelines: programs that read events as they come, and send on what they find. The busiest is first." }
                 (busiest)
             }
             (last_hour::section(charts, timeline))
@@ -45,13 +46,14 @@ pub async fn page(visit: Visit) -> Response {
 
 async fn status(rest: RestClient) -> RegionContent {
     let status: StatusSummary = rest.overview("").await?;
-    let letters = status.activity.dead_letters_last_hour;
+    let letters = status.dead_letters_last_hour;
     let (tone, verdict) = match status.problem_count {
+        0 if letters > 0 => (Tone::Good, "Everything runs".into()),
         0 => (Tone::Good, "All is well".into()),
         count => (Tone::Bad, counted(count, "problem")),
     };
     let (first, more) = status.problems.split_at(status.problems.len().min(PROBLEMS));
-    let list = |problems: &[rarog_control::overview::Problem]| {
+    let list = |problems: &[Problem]| {
         html! {
             ul.problems { @for problem in problems { li {
                 (parts::problem(problem, status.at))
@@ -78,13 +80,14 @@ async fn status(rest: RestClient) -> RegionContent {
                     p {
                         strong { (of.pipeline.name) " could not use " (counted(of.count as usize, "event")) }
                         " in the last hour, the last one " (parts::age(of.last, status.at)) " ago. "
+                        @if let Some(example) = &of.example { "For example: " (example) ". " }
                         a href=(urls::dead_letters(of.pipeline.id)) { "See why" }
                     }
                 }
             }
         }
         dl #flow.tiles {
-            (activity::tiles(Some(status.activity)))
+            (activity::tiles(status.activity, "per second, all pipelines added up"))
             (activity::tile("Dead letters", &letters.to_string(), html! { "events that could not be used, in the last hour" }))
         }
     })

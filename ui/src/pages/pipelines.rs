@@ -116,9 +116,9 @@ fn row(pipeline: &PipelineSummary, most: f64) -> Markup {
             td.number data-label="CPU" { (shown(|of| percent(of.cpu))) }
             td.number data-label="Lag" { (lag(activity.lag_ms)) }
             td.number data-label="Dead letters" {
-                @if activity.dead_letters_last_hour == 0 { (shown(|_| "0".into())) } @else {
-                    a.badge.notice href=(urls::dead_letters(pipeline.id)) aria-label={ (activity.dead_letters_last_hour) " dead letters of " (pipeline.name) } {
-                        (activity.dead_letters_last_hour)
+                @if pipeline.dead_letters_last_hour == 0 { "0" } @else {
+                    a.badge.notice href=(urls::dead_letters(pipeline.id)) aria-label={ (pipeline.dead_letters_last_hour) " dead letters of " (pipeline.name) } {
+                        (pipeline.dead_letters_last_hour)
                     }
                 }
             }

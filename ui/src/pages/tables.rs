@@ -15,7 +15,10 @@ use axum::response::Response;
 use futures_util::{StreamExt, stream};
 use indexmap::IndexMap;
 use maud::{Markup, html};
+use rarog_control::overview::Moment;
 use rarog_control::overview::answers::{TableList, TableSummary};
+use rarog_control::seams::Clock;
+use rarog_control::seams::real::SystemClock;
 use rarog_control::units::counted;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -25,12 +28,15 @@ use tokio::time::Instant;
 /// Asking for rows sorts a table, and its pipeline waits meanwhile: that is to take no more than one part in so many of the time.
 const SHARE: u32 = 100;
 
+/// Between two questions at the most.
+const LONGEST: Duration = Duration::from_secs(60);
+
 pub async fn page(visit: Visit) -> Result<Response, PageError> {
     let list = Region::polled("list", 2 * SLOW, &(visit.rest.clone(), visit.query()?), list);
     let layout = |[list]: [Markup; 1]| {
         html! {
             h1 { "Tables" }
-            div.card { p.lead { "What pipelines know beside events: the latest row for each key. A view is computed from tables." } (list) }
+            div.card { p.lead { "A table has the latest row for each key, for pipelines to look events up in. A view is computed from tables." } (list) }
         }
     };
     Ok(live::page(&visit, Heading { title: "Tables", section: urls::TABLES }, [list], layout).await)
@@ -90,7 +96,7 @@ pub async fn rows_page(visit: Visit, Path((id, name)): Path<(String, String)>) -
         live::pause_for(pause).await;
         let began = Instant::now();
         let content = rows(&rest, &table, &asked).await;
-        let pause = if content.is_ok() { SLOW.max(began.elapsed() * SHARE) } else { SLOW };
+        let pause = if content.is_ok() { (began.elapsed() * SHARE).clamp(SLOW, LONGEST) } else { SLOW };
         Some((content, (rest, table, asked, pause)))
     };
     let rows = Region::of(
@@ -131,7 +137,12 @@ async fn rows(rest: &RestClient, table: &TableSummary, asked: &RowFilter) -> Reg
     Ok(html! {
         p #count {
             (counted(found.total, "row")) @if !asked.key.is_empty() { " with this key" }
-            @if found.loading { ". The first rows are still being loaded." }
+            ", as of " (parts::time(Moment(SystemClock.now_ms()))) "."
+            @if !asked.key.is_empty() {
+                @if found.total == 0 { " Write a key as the rows have it, without quotes." }
+                " " a href=(urls::rows(table.pipeline.id, &table.table)) { "Show all" }
+            }
+            @if found.loading { " The first rows are still being loaded." }
         }
         @if !rows.is_empty() { (records::table("Rows", &rows)) }
         (parts::paging(asked.offset, found.total, url))

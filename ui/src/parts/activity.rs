@@ -12,17 +12,18 @@ pub fn tile(name: &str, value: &str, meaning: Markup) -> Markup {
     html! { div.tile { dt { (name) } dd { span.value { (value) } span.meaning { (meaning) } } } }
 }
 
-/// Events in and out, and lag.
-pub fn tiles(activity: Option<Activity>) -> Markup {
+/// Events in and out, with what their numbers mean, and lag.
+pub fn tiles(activity: Option<Activity>, of_rates: &str) -> Markup {
     let rate = |of: fn(Activity) -> f64| activity.map_or_else(|| NOTHING.into(), |activity| short(of(activity)));
     let lag_ms = activity.and_then(|activity| activity.lag_ms);
-    let of_lag = match lag_ms {
-        Some(_) => "how far event time is behind the clock",
-        None => "no window waits for event time",
+    let of_lag = match (activity, lag_ms) {
+        (_, Some(_)) => "how far windows are behind live",
+        (Some(_), None) => "measured only where windows get events",
+        (None, None) => "not known",
     };
     html! {
-        (tile("Events in", &rate(|of| of.events_in_per_second), html! { "per second" }))
-        (tile("Results out", &rate(|of| of.events_out_per_second), html! { "per second" }))
+        (tile("Events in", &rate(|of| of.events_in_per_second), html! { (of_rates) }))
+        (tile("Results out", &rate(|of| of.events_out_per_second), html! { (of_rates) }))
         (tile("Lag", &lag(lag_ms), html! { (of_lag) }))
     }
 }

@@ -121,7 +121,7 @@ impl Chart<'_> {
         html! {
             figure.chart {
                 figcaption {
-                    strong { (self.title) }
+                    span { strong { (self.title) } @if self.lines.len() > 1 { ", last " (span(Some(self.span_ms() as i64))) } }
                     @if self.lines.len() > 1 { @for line in &self.lines { span class={ "key " (line.class) } { (line.name) } } }
                 }
                 div.plot {

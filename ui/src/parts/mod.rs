@@ -55,6 +55,11 @@ pub fn status(status: PipelineStatus) -> Markup {
     badge(tone, status.name())
 }
 
+/// The button that stops the changes of a page. Its script shows it.
+pub fn freeze() -> Markup {
+    html! { button.freeze type="button" hidden { "Freeze page" } }
+}
+
 /// What stands where there is nothing.
 pub fn empty(text: &str) -> Markup {
     html! { p.empty { (with_code(text)) } }

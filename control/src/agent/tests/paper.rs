@@ -241,7 +241,7 @@ impl Paper {
                     }
                     answer
                 }
-                _ = pings.tick() => is_in.then_some(ToAgent::Ping { number: 0 }),
+                _ = pings.tick() => is_in.then_some(ToAgent::Ping { number: 0, is_brief: false }),
             };
             if answer.is_some_and(|answer| answers.send(answer).is_err()) {
                 return;

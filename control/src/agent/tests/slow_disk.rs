@@ -77,7 +77,7 @@ async fn pings_do_not_wait_for_the_disk_and_what_waits_is_written_at_once() {
         coordinator.say(ToAgent::Install(Box::new(order(&format!("p{number}"), 1))));
     }
     let number = u64::MAX;
-    coordinator.say(ToAgent::Ping { number });
+    coordinator.say(ToAgent::Ping { number, is_brief: false });
     until("it answers", || {
         coordinator.heard(|frame| matches!(frame, ToCoordinator::Pong { number: it, .. } if *it == number))
     })

@@ -10,6 +10,7 @@ use super::sockets::SocketRegistration;
 use super::worker_requests::WorkerRequests;
 use super::{QUORUM_MS, WorkerGateway};
 use crate::api::read_allowance::ReadAllowance;
+use crate::coordinator::details_pace::DetailsPace;
 use crate::coordinator::liveness_report::ContactKind;
 use crate::model::ids::{PipelineKey, Uuid, WorkerId};
 use crate::model::state::{ClusterState, Phase, Placement, WorkerRecord, WorkerStatus};
@@ -119,6 +120,7 @@ struct AgentSession<'a> {
     steps: VecDeque<OrderStep>,
     state: Arc<ClusterState>,
     pings: u64,
+    details: DetailsPace,
     farewell: Option<String>,
     /// What it holds, as it said when it called.
     held: Vec<HeldPlacement>,
@@ -144,6 +146,7 @@ impl<'a> AgentSession<'a> {
             steps: VecDeque::new(),
             state: Arc::default(),
             pings: 0,
+            details: DetailsPace::default(),
             farewell: None,
             held: hello.held.clone(),
             peers: None,
@@ -295,7 +298,12 @@ impl<'a> AgentSession<'a> {
         };
         match frame {
             ToCoordinator::Hello(_) => return self.invalid("a hello comes once"),
-            ToCoordinator::Pong { metrics, .. } => self.registration.does(metrics),
+            ToCoordinator::Pong { metrics, .. } => {
+                if !metrics.is_brief {
+                    self.details.pipelines = metrics.pipelines.len();
+                }
+                self.registration.does(metrics);
+            }
             ToCoordinator::Ping { number } => {
                 let has_quorum = self.gateway.parts.consensus.has_quorum_within(Duration::from_millis(QUORUM_MS));
                 self.answer(ToAgent::Pong { number, has_quorum })?;
@@ -340,7 +348,8 @@ impl<'a> AgentSession<'a> {
         if is_due {
             *pinged = Some(now);
             self.pings += 1;
-            self.answer(ToAgent::Ping { number: self.pings })?;
+            let is_brief = self.details.may_be_brief(now);
+            self.answer(ToAgent::Ping { number: self.pings, is_brief })?;
             self.bury()?;
         }
         Ok(())

@@ -73,7 +73,7 @@ impl Heartbeat {
         WorkerMetrics {
             events_processed: self.events_processed,
             pipelines_running: self.pipelines_running,
-            pipelines: Vec::new(),
+            ..WorkerMetrics::default()
         }
     }
 }

@@ -147,16 +147,22 @@ impl WorkerGateway {
     }
 
     /// What this coordinator sees, for the leader; and the revision that it covers.
-    pub(super) fn report(&self, now: Instant) -> (LivenessReport, u64) {
+    pub(super) fn report(&self, now: Instant, is_brief: bool) -> (LivenessReport, u64) {
         self.sockets.tick_beats(self.config.deadlines.heartbeat, now);
         let revision = *self.sockets.watch().borrow();
         let number = self.report_count.fetch_add(1, Ordering::Relaxed) + 1;
-        let contacts = self.sockets.contacts(now);
-        (LivenessReport { node: self.config.node, boot: self.boot, number, contacts }, revision)
+        let mut contacts = self.sockets.contacts(now);
+        contacts.iter_mut().filter(|_| is_brief).for_each(|contact| contact.metrics.abridge());
+        (LivenessReport { node: self.config.node, boot: self.boot, number, contacts, is_brief }, revision)
     }
 
     /// The leader has taken a report and answered.
-    pub(super) fn told(&self, health: ClusterHealth, revision: u64) {
+    pub(super) fn told(&self, mut health: ClusterHealth, revision: u64) {
+        let before = self.health();
+        for (id, worker) in &mut health.workers {
+            let same = before.workers.get(id).filter(|before| before.instance == worker.instance);
+            worker.metrics.complete(same.map(|before| &before.metrics));
+        }
         self.health.send_replace(Arc::new(health));
         self.known.send_replace(revision);
     }

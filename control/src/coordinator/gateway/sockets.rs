@@ -175,8 +175,9 @@ impl SocketRegistration {
     }
 
     /// What the worker does.
-    pub fn does(&self, metrics: WorkerMetrics) {
+    pub fn does(&self, mut metrics: WorkerMetrics) {
         self.with(|entry| {
+            metrics.complete(Some(&entry.metrics));
             entry.metrics = metrics;
             false
         });

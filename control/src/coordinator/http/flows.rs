@@ -6,6 +6,7 @@ use super::{RestContext, RestState, groups};
 use crate::api::error::ApiError;
 use crate::api::extract::PathParams;
 use crate::model::state::ClusterState;
+use crate::worker::graph::redact_earlier;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
@@ -55,7 +56,8 @@ async fn ask(
         return Err(ApiError::routing(format!("no worker runs pipeline {name}")));
     }
     let path = format!("/api/v1/pipelines/{}/{what}", placement.pipeline_id);
-    let answer = WorkerCall::get(&path, headers).ask(rest, &reading.state, &placement.worker_id).await?;
+    let mut answer = WorkerCall::get(&path, headers).ask(rest, &reading.state, &placement.worker_id).await?;
+    redact_earlier(&mut answer);
     Ok(reading.answer(answer))
 }
 

@@ -11,7 +11,7 @@ use crate::api::error::ApiError;
 use crate::api::extract::{OptionalJsonBody, PathParams, QueryParams};
 use crate::api::limits::PAGE_DEFAULT;
 use crate::model::state::{ClusterState, WorkerStatus};
-use crate::worker::letters::{LetterPage, Replayed, Selection, add};
+use crate::worker::letters::{LetterPage, Replayed, Selection, add, turn_to_send};
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
@@ -179,7 +179,7 @@ pub(super) async fn replay(
 ) -> Result<Response, ApiError> {
     let (asked, ReplayRequest { worker_id, selection }) =
         (LetterQuery::about(path, rest, headers).await?, again.unwrap_or_default());
-    let runs = &asked.placement.worker_id;
+    let (runs, _turn) = (&asked.placement.worker_id, turn_to_send(asked.placement.pipeline_id).await);
     let (keeper, selection) = (worker_id.as_ref().unwrap_or(runs), selection.to_send());
     let path = asked.path(&format!("?{}", selection.query()));
     let found: LetterPage = asked.ask(keeper, Method::GET, &path, Bytes::new()).await?;

@@ -18,16 +18,23 @@ use std::time::Duration;
 /// A leader that has not reached a majority for so long leads nobody.
 const QUORUM: Duration = Duration::from_secs(2);
 
+/// A coordinator whose reports the leader misses for so long is away, ms.
+const SILENCE_MS: u64 = 2_000;
+
 impl OverviewSource for RestContext {
     fn observe(&self) -> Observation {
         let (state, health, mut raft) = (self.state(), self.monitor.health(), self.consensus.raft_metrics());
         raft.current_leader = raft.current_leader.filter(|_| self.consensus.has_quorum_within(QUORUM));
+        // Without a leader nobody renews it.
+        let health = if raft.current_leader.is_some() { health } else { Arc::default() };
         let coordinator = |member: &ClusterMember| CoordinatorSummary {
             id: member.node,
             address: member.url.clone(),
             is_leader: raft.current_leader == Some(member.node),
             is_current: member.node == raft.id,
-            is_heard: raft.current_leader.map(|_| health.coordinators.contains_key(&member.node)),
+            is_heard: raft
+                .current_leader
+                .map(|_| health.coordinators.get(&member.node).is_some_and(|age_ms| *age_ms < SILENCE_MS)),
         };
         let coordinators: Vec<CoordinatorSummary> = raft.membership.iter().map(coordinator).collect();
         Observation {

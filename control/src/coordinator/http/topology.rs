@@ -9,6 +9,7 @@ use crate::api::extract::PathParams;
 use crate::model::ids::Uuid;
 use crate::model::state::{ClusterState, WorkerStatus};
 use crate::overview::answers::PipelineStatus;
+use crate::worker::graph::redact_earlier;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
@@ -127,6 +128,7 @@ pub(super) async fn operators(
         return Ok(reading.answer(json!({"nodes": [], "edges": [], "sources": [], "sinks": []})));
     };
     let path = format!("/api/v1/pipelines/{}/topology", running.pipeline_id);
-    let graph = WorkerCall::get(&path, &headers).ask(&rest, &reading.state, &running.worker_id).await?;
+    let mut graph = WorkerCall::get(&path, &headers).ask(&rest, &reading.state, &running.worker_id).await?;
+    redact_earlier(&mut graph);
     Ok(reading.answer(graph))
 }

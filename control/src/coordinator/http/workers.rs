@@ -112,7 +112,7 @@ pub(super) async fn heartbeat(
         return Err(ApiError::no_worker(&name));
     }
     let HeartbeatRequest { events_processed, pipelines_running } = it;
-    rest.monitor.heartbeat(&worker, WorkerMetrics { events_processed, pipelines_running, pipelines: vec![] });
+    rest.monitor.heartbeat(&worker, WorkerMetrics { events_processed, pipelines_running, ..WorkerMetrics::default() });
     Ok(answer(StatusCode::OK, json!({"acknowledged": true})))
 }
 

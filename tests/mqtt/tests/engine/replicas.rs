@@ -44,7 +44,7 @@ fn replicas_divide_what_comes() {
         observer.settle(Duration::from_millis(300));
         assert_eq!(judge(&observer.seen(), 3000).repeated, 0);
         let metrics = workers.each_ref().map(|worker| worker.engine.metrics());
-        let shares: Vec<u64> = metrics.iter().flat_map(|of| &of.pipelines).map(|of| of.events_in).collect();
+        let shares: Vec<u64> = metrics.iter().flat_map(|of| of.pipelines.iter()).map(|of| of.events_in).collect();
         assert!(shares.len() == 3 && shares.iter().sum::<u64>() == 3000, "{shares:?}");
         assert!(shares.iter().all(|share| (500..1500).contains(share)), "{partition_key:?}: {shares:?}");
     }

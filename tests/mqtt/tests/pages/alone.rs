@@ -8,6 +8,7 @@ use rarog_mqtt_tests::ports::free_port;
 use rarog_mqtt_tests::rest::Rest;
 use rarog_mqtt_tests::{Broker, Process, program};
 use serde_json::json;
+use std::thread;
 
 /// Waits until a page has all of this; gives it.
 #[track_caller]
@@ -50,8 +51,17 @@ fn look_around(rest: &Rest, broker: &Broker) {
     let letters = format!("{pipeline}/dead-letters");
     let page = page_with(rest, &letters, &["bad_field", "Send again"]);
     let form = format!("token={}&id={}", after(&page, "name=\"token\" value=\""), after(&page, "name=\"id\" value=\""));
-    let sent = rest.raw("POST", &letters, &[], form.as_bytes(), PATIENCE).expect("it answers");
-    assert_eq!(sent.header("location"), Some(&*format!("{letters}?sent=1&dead_again=1&has_more=false")), "{sent}");
+    let click = || {
+        rest.raw("POST", &letters, &[], form.as_bytes(), PATIENCE)
+            .expect("it answers")
+            .header("location")
+            .map(String::from)
+    };
+    let mut outcomes =
+        thread::scope(|scope| [scope.spawn(click), scope.spawn(click)].map(|it| it.join().expect("it ends")));
+    outcomes.sort();
+    let once = [0, 1].map(|sent| Some(format!("{letters}?sent={sent}&dead_again={sent}&has_more=false")));
+    assert_eq!(outcomes, once, "two clicks at a time send it once");
     page_with(rest, "/", &["could not use 2 events"]);
 }
 
@@ -69,6 +79,33 @@ fn a_run_shows_its_pipelines_to_whoever_has_its_key() {
     look_around(&Rest { key: Some(SECRET.into()), ..stranger }, &broker);
     run.signal("TERM");
     assert_eq!(run.wait(PATIENCE).code(), Some(0), "{}", run.stderr());
+}
+
+#[test]
+fn a_run_says_what_fails_behind_a_fallback_and_what_has_ended() {
+    let directory = fresh_directory();
+    let asking = format!(
+        "connector load = generator(rate: 50)\nconnector erp = http(url: \"http://127.0.0.1:{}/{SECRET}\")\n\
+         stream Owned = SensorReading\n    .from(load)\n    .enrich(erp, key: sensor_id, fields: [owner], fallback: \"nobody\")\n    \
+         .emit(owner)\n",
+        free_port()
+    );
+    let lines = directory.join("lines.jsonl");
+    std::fs::write(&lines, "{\"x\":1}\n{broken\n{\"x\":2}\n").expect("the temporary directory is writable");
+    let short = format!("connector lines = file(path: {lines:?})\nstream All = E\n    .from(lines)\n    .emit(x)\n");
+    let paths = [("asking", asking), ("short", short)]
+        .map(|(name, text)| program::write(&directory, name, &text).display().to_string());
+    let mut run =
+        Process::rarog(&directory, "run", &["run", &paths[0], &paths[1], "--ui-address", "0", "--output", "none"]);
+    let rest = announced(&mut run);
+    page_with(
+        &rest,
+        "/",
+        &["1 problem", "Requests of .enrich to erp fail", "nothing listens", ">ended<", "short could not use 1 event"],
+    );
+    page_with(&rest, "/ui/connectors", &[">not connected<"]);
+    drop(run);
+    _ = std::fs::remove_dir_all(directory);
 }
 
 #[test]

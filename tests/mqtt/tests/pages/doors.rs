@@ -70,7 +70,7 @@ fn roles_are_those_of_the_rest_interface_and_forms_of_other_sites_do_nothing() {
     let ended = call(&rest, "GET", &letters, &[("cookie", &operator)], "");
     assert!(ended.status == 401 && !ended.body.contains("kitchen"), "{ended}");
     let changes = call(&rest, "GET", "/", &[("cookie", &operator), ("accept", "text/event-stream")], "");
-    assert_eq!(changes.body, "event: reload\ndata: log in\n\n");
+    assert_eq!(changes.body, "event: reload\ndata: the page has ended\n\n");
     for (next, expected) in
         [(&*letters, &*letters), ("//other.example/", "/"), ("https://other.example/ui/", "/"), ("/ui/%0Aa", "/")]
     {
@@ -83,7 +83,7 @@ fn roles_are_those_of_the_rest_interface_and_forms_of_other_sites_do_nothing() {
 fn wrong_addresses_get_a_page_that_says_so_and_every_answer_has_a_policy() {
     let cluster = Cluster::start(&Layout::raft(1, &[]));
     let rest = cluster.coordinator(0);
-    page_with(&rest, "/", &["1 problem", "No worker is ready", "start one: rarog server", "No key protects it"]);
+    page_with(&rest, "/", &["1 problem", "No worker is ready", "start one: rarog server", "It asks for no login"]);
     for (path, status, said) in [
         ("/ui/pipelines?offset=18446744073709551615&filter=%3Cb%3E", 200, "value=\"&lt;b&gt;\""),
         ("/ui/connectors?offset=18446744073709551615", 200, "No pipeline has a connector"),

@@ -50,8 +50,7 @@ fn deploy(browser: &Browser, cluster: &Cluster, broker: &Broker) {
     browser.evaluate("window.isTheSame = true");
     plant::deploy(cluster, &plant::program(broker, "int"));
     let listed = browser.wait_for("#busiest", "running");
-    let said =
-        ["kitchen/ovens", &format!("Finds hot ovens {MARKUP}"), "reads plant: ovens/in", "writes plant: ovens/hot"];
+    let said = ["kitchen/ovens", &format!("Finds hot ovens {MARKUP}"), "reads mqtt ovens/in", "writes mqtt ovens/hot"];
     assert!(said.iter().all(|part| listed.contains(part)), "{listed}");
     browser.wait_for("#timeline", "kitchen/ovens: deployed");
     browser.wait_until(EVENTS_IN, "events flow", flows);
@@ -135,11 +134,12 @@ fn kill_a_worker(browser: &Browser, cluster: &mut Cluster) {
 fn send_a_dead_letter_again(browser: &Browser, cluster: &Cluster, broker: &Broker) {
     let observer = Observer::subscribe(&broker.uri(), "judge", "ovens/hot", 1);
     plant::publish_unusable(broker);
+    browser.wait_for("#unusable", "For example: seq of Reading is declared int");
     browser.click("#unusable a");
     let letter = browser.wait_for("#entries", "bad_field");
     assert!(letter.contains("seq of Reading is declared int") && letter.contains(MARKUP), "{letter}");
     browser.click("#entries button");
-    browser.wait_for("#outcome", "1 still could not be used");
+    browser.wait_for("#outcome", "1 dead letter failed again");
     audit(browser);
     plant::deploy(cluster, &plant::program(broker, "float"));
     browser.click(".tabs a");
@@ -147,7 +147,7 @@ fn send_a_dead_letter_again(browser: &Browser, cluster: &Cluster, broker: &Broke
     browser.wait_for("#name", "running");
     browser.click(".tabs a[href$='/dead-letters']");
     browser.click("#reasons button");
-    browser.wait_for("#outcome", "1 dead letter sent again. The pipeline has taken");
+    browser.wait_for("#outcome", "The pipeline has taken 1 dead letter");
     browser.wait_for("#letters", "None is kept");
     assert!(observer.wait_until(PATIENCE, |seen| seen.iter().any(|output| output.json()["seq"] == 0.5)));
 }
@@ -162,14 +162,14 @@ fn lose_the_broker(browser: &Browser, broker: &mut Broker) {
     });
     audit(browser);
     broker.launch();
-    browser.wait_for("#list", "Over since");
+    browser.wait_for("#list", "Last seen");
 }
 
 /// A page never passes for up to date when it is not; a coordinator that has started again asks for the key again.
 fn lose_the_coordinator(browser: &Browser, cluster: &mut Cluster) {
-    browser.click("#pause");
-    browser.wait_for("#connection", "Paused");
-    browser.click("#pause");
+    browser.click(".freeze");
+    browser.wait_for("#connection", "Frozen");
+    browser.click(".freeze");
     cluster.coordinators[0].kill();
     browser.wait_for("#connection", "This page is not up to date");
     cluster.coordinators[0].launch();

@@ -4,6 +4,7 @@ mod alone;
 mod audit;
 mod doors;
 mod life;
+mod many;
 mod plant;
 
 use std::time::Duration;

@@ -126,7 +126,8 @@ fn picture(now: &GraphReading, before: Option<&GraphReading>, url: &str, chosen:
             p { "These are the first " (OPERATORS) " of " (now.operators.len()) " operators; " code { "rarog graph --live" } " lists all." }
         }
         p #legend.lead {
-            strong { "busy" } ": the share of a core that an operator takes. " strong { "queued" } ": how long events have waited when it takes them. "
+            "Rates are means over four seconds. " strong { "state" } ": what a step remembers. " strong { "watermark lag" } ": how far it is behind live. "
+            strong { "busy" } ": the share of a core that it takes. " strong { "queued" } ": how long events have waited when it takes them. "
             "Colours: " span.badge.good { "low" } " " span.badge.notice { "from 25 % or 100 ms" } " " span.badge.bad { "from 70 % or 1 s" }
         }
     }
@@ -153,6 +154,18 @@ fn tone(value: Option<f64>, [notice, bad]: [f64; 2]) -> &'static str {
     }
 }
 
+/// What an operator does, in a word or two.
+fn action(operator: &OperatorReading) -> Markup {
+    parts::sentence(match &*operator.kind {
+        "source" => "read events",
+        "select" => "compute fields",
+        "sink" if operator.operation == ".emit" => "give a result",
+        "sink" => "send",
+        "late" => "late events",
+        kind => kind,
+    })
+}
+
 fn operator(of: &OperatorBox, place: &Rectangle) -> Markup {
     let OperatorBox { operator, lines, load } = of;
     let numbers = TITLE + lines.len() as f64 * LINE + 2.0;
@@ -167,8 +180,8 @@ fn operator(of: &OperatorBox, place: &Rectangle) -> Markup {
         g transform={ "translate(" (place.x) " " (place.y) ")" } {
             title { (shortened(&operator.operation, 1000)) @if let Some(rate) = load.per_second { ": passes on " (short(rate)) " per second" } }
             rect.operator width=(place.width) height=(place.height) rx="7" {}
-            text.name x=(EDGE) y="18" { (shortened(operator.stream.as_deref().unwrap_or("Events come in"), 24)) }
-            text.faint x=(WIDTH - EDGE) y="18" text-anchor="end" { (operator.kind) }
+            text.name x=(EDGE) y="18" { (action(operator)) }
+            text.faint x=(WIDTH - EDGE) y="18" text-anchor="end" { (shortened(operator.stream.as_deref().unwrap_or_default(), 18)) }
             @for (number, line) in lines.iter().enumerate() { text.code x=(EDGE) y=(TITLE + 11.0 + number as f64 * LINE) { (line) } }
             (pill(EDGE, tone(load.busy, BUSY), "busy", load.busy.map(percent)))
             @if operator.stream.is_some() { (pill(EDGE + 130.0, tone(load.queued_ms, QUEUED_MS), "queued", load.queued_ms.map(queued))) }

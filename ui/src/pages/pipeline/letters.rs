@@ -34,23 +34,20 @@ const QUIET: Duration = Duration::from_secs(15);
 
 /// What each reason means, and the way out.
 const REASONS: [(&str, &str); 15] = [
-    ("bad_json", "The message is not JSON. Mend the sender, or give `.from` the `format:` that it has."),
+    ("bad_json", "The message is not JSON. Fix the sender, or give `.from` the `format:` that it has."),
     ("not_object", "The message is JSON, but no object. Say in `.from` how it becomes an event."),
     ("no_type", "Nothing says which type the event has. Read its topic with a `.from` of that type."),
     ("bad_event_time", "Its time cannot be read. Say in `.from` how it is written."),
-    (
-        "bad_field",
-        "A field has a value of another type than the program declares. Mend the sender, or the declaration.",
-    ),
+    ("bad_field", "A field has a value of another type than the program declares. Fix the sender, or the declaration."),
     ("future", "Its time is more than a minute ahead. Set the clock of the sender."),
     (
         "late",
         "It came after its window, sequence or join was closed. Allow more time with `.watermark` or `.allowed_lateness`.",
     ),
     ("eval_limit", "An expression reached a limit. Let the program compute less for one event."),
-    ("no_key", "A row of a table has no key. Mend the sender, or the `.key`."),
+    ("no_key", "A row of a table has no key. Fix the sender, or the `.key`."),
     ("no_answer", "An `.enrich` got no answer. Look at its server, or give it a `fallback:`."),
-    ("bad_text", "The message is not UTF-8. Mend the sender."),
+    ("bad_text", "The message is not UTF-8. Fix the sender."),
     ("no_array", "The message has no array where `each:` asks for one."),
     ("too_large", "It is longer than 1 MiB. Send it in parts."),
     ("bad_line", "The line does not fit the format of its file."),
@@ -71,7 +68,7 @@ pub(super) struct LettersAnswer {
     /// Of a cluster: those that keep some.
     pub workers: Option<Vec<LetterKeeper>>,
     #[serde(default)]
-    silent_workers: Vec<LetterKeeper>,
+    pub silent_workers: Vec<LetterKeeper>,
 }
 
 /// A worker that has dead letters, or may have some.
@@ -97,8 +94,8 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
             section.card aria-labelledby="dead-letters" {
                 h2 #dead-letters { "Dead letters" }
                 p.lead {
-                    "Events that the pipeline could not use. It has gone on with the others. Sending one again helps once its cause is "
-                    "mended, for example in the program; else it comes back here."
+                    "Events that the pipeline could not use. It has gone on with the others. Sending one again puts it into this pipeline "
+                    "alone; nothing is published. That helps once its cause is fixed, for example in the program."
                 }
                 (letters)
             }
@@ -134,7 +131,7 @@ fn list(of: &PipelineVisit, asked: &ReasonFilter, found: &LettersAnswer) -> Mark
         @if found.total == 0 { (parts::empty("None is kept.")) } @else {
             table #reasons.cards {
                 thead { tr {
-                    th scope="col" { "Reason" } th.number scope="col" { "Kept" } th scope="col" { "First" } th scope="col" { "Last" }
+                    th scope="col" { "Reason" } th.number scope="col" { "Count" } th scope="col" { "First" } th scope="col" { "Last" }
                     th scope="col" { "Action" }
                 } }
                 tbody { @for sum in &found.reasons { (reason(of, sum)) } }
@@ -161,7 +158,7 @@ fn reason(of: &PipelineVisit, sum: &ReasonCount) -> Markup {
                 a href=(urls::with_query(&urls::dead_letters(of.id()), [("reason", &sum.reason)])) { (sum.reason) }
                 span.about { (parts::with_code(meaning)) }
             }
-            td.number data-label="Kept" { (sum.count) }
+            td.number data-label="Count" { (sum.count) }
             td data-label="First" { (time(&sum.first)) }
             td data-label="Last" { (time(&sum.last)) }
             td.wide {

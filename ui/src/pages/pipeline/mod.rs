@@ -94,8 +94,7 @@ async fn detail(rest: &RestClient, id: Uuid) -> Result<PipelineDetail, PageError
 async fn head(of: PipelineVisit) -> RegionContent {
     let detail = of.now().await?;
     let pipeline = &detail.pipeline;
-    let letters =
-        pipeline.activity.map_or_else(|| NOTHING.into(), |activity| activity.dead_letters_last_hour.to_string());
+    let letters = pipeline.dead_letters_last_hour.to_string();
     Ok(html! {
         div #name.title {
             h1 { (pipeline.name) }
@@ -116,7 +115,7 @@ async fn head(of: PipelineVisit) -> RegionContent {
         }
         @if let Some(note) = &detail.note { div #note.banner.notice { p { (parts::sentence(note)) } } }
         dl #flow.tiles {
-            (activity::tiles(pipeline.activity))
+            (activity::tiles(pipeline.activity, "per second"))
             (activity::tile("Dead letters", &letters, html! { "in the last hour" }))
             (checkpoint(&detail))
         }
@@ -130,8 +129,10 @@ fn checkpoint(detail: &PipelineDetail) -> Markup {
                 if stored.copies.is_empty() { String::new() } else { format!(", on {}", stored.copies.join(", ")) };
             (format!("{} old", parts::age(stored.at, detail.at)), format!("{}{copies}", size(Some(stored.bytes))))
         }
-        None if detail.is_stateful => ("none".into(), "a crash loses what its windows and tables hold".into()),
-        None => (NOTHING.into(), "it keeps nothing that needs one".into()),
+        None if detail.is_stateful => {
+            ("none".into(), "nothing is saved: a crash empties its windows and tables".into())
+        }
+        None => (NOTHING.into(), "not needed: nothing to save".into()),
     };
     activity::tile("Last checkpoint", &value, html! { (meaning) })
 }
@@ -143,7 +144,7 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
         of.head(),
         graph::region(&of, asked.operator),
         tap::region(&of, &asked),
-        Region::polled("results", FAST, &of, results),
+        Region::polled("results", SLOW, &of, results),
         Region::polled("ends", SLOW, &of, ends),
         charts,
         timeline,
@@ -154,7 +155,7 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
             div.columns {
                 section.card aria-labelledby="operators" {
                     h2 #operators { "Graph" }
-                    p.lead { "Events flow from the top down. Choose an operator to see what it passes on." }
+                    p.lead { "The steps that its program was compiled to. Events flow from the top down. Choose a step to see what it passes on." }
                     (graph)
                 }
                 div {

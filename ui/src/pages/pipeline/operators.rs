@@ -2,6 +2,9 @@
 
 use serde::Deserialize;
 
+/// That nothing passes is said only after so long: windows give their results in bursts.
+const QUIET_NS: u64 = 3_000_000_000;
+
 /// One reading.
 #[derive(Clone, Debug, Deserialize)]
 pub struct GraphReading {
@@ -95,7 +98,8 @@ impl GraphReading {
         let grown = |counter: fn(OperatorCounters) -> u64| counter(now).saturating_sub(counter(before)) as f64;
         let batches = grown(|of| of.batches);
         OperatorLoad {
-            per_second: Some(grown(|of| of.events_emitted) * 1e9 / passed_ns as f64),
+            per_second: Some(grown(|of| of.events_emitted) * 1e9 / passed_ns as f64)
+                .filter(|rate| *rate > 0.0 || passed_ns >= QUIET_NS),
             busy: Some(grown(|of| of.processing_time_ns) / passed_ns as f64),
             queued_ms: (batches > 0.0 && operator.stream.is_some())
                 .then(|| grown(|of| of.queue_time_ns) / batches / 1e6),
@@ -128,8 +132,8 @@ mod tests {
             reading
         };
         assert_eq!(
-            [of(2, 5, 9), of(2, 5, 1), of(2, 6, 9)].map(|now| now.has_read_nothing(&of(1, 5, 1))),
-            [true, false, false]
+            [of(5, 5, 9), of(5, 5, 1), of(5, 6, 9), of(2, 5, 9)].map(|now| now.has_read_nothing(&of(1, 5, 1))),
+            [true, false, false, false]
         );
     }
 

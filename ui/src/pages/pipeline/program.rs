@@ -26,7 +26,7 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
             (head) (of.tabs(urls::program))
             section.card aria-labelledby="program" {
                 h2 #program { "Program" }
-                p.lead { "In VPL. Passwords, tokens and the paths of URLs are shown as " code { "***" } "." }
+                p.lead { "In VPL, the language of rarog. Passwords, tokens and the paths of URLs are shown as " code { "***" } "." }
                 (program)
             }
         }

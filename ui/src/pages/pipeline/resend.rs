@@ -42,23 +42,26 @@ pub struct ResendOutcome {
     sent: Option<u64>,
     dead_again: u64,
     has_more: bool,
+    /// Workers that may keep more, and did not answer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    silent: Option<usize>,
 }
 
 impl ResendOutcome {
     /// In words; nothing if there was no click.
     pub fn banner(&self) -> Markup {
-        let is_well = self.dead_again == 0 && !self.has_more && self.sent > Some(0);
+        let is_well = self.dead_again == 0 && !self.has_more && self.sent > Some(0) && self.silent.is_none();
         html! {
             @if let Some(sent) = self.sent {
                 div #outcome.banner.good[is_well].notice[!is_well] role="status" { p {
-                    @if sent == 0 { "Nothing was sent: those dead letters are not kept any more." } @else {
-                        strong { (counted(sent as usize, "dead letter")) " sent again. " }
-                        @match self.dead_again {
-                            0 => "The pipeline has taken it all.",
-                            again => { (again) " still could not be used and came back: mend the cause first." },
-                        }
+                    @if sent == 0 { "Nothing was sent" @if self.silent.is_none() { ": those dead letters are not kept any more" } "." } @else {
+                        @if self.dead_again > 0 {
+                            strong { (counted(self.dead_again as usize, "dead letter")) " failed again" } " of the " (sent) " sent. "
+                            "What fails again is listed and counted as a new one: fix the cause first."
+                        } @else { strong { "The pipeline has taken " (counted(sent as usize, "dead letter")) "." } }
                         @if self.has_more { " There are more: send again to go on." }
                     }
+                    @if let Some(silent) = self.silent { " " (counted(silent, "worker")) " did not answer, and may keep more." }
                 } }
             }
         }
@@ -75,28 +78,32 @@ pub async fn send_again(
     let of = PipelineVisit::of(visit, &id).await?;
     let url = urls::dead_letters(of.id());
     // A browser that goes away must not part the sending of letters from their clearing.
-    let sending = tokio::spawn(async move { send(&of, calls(&of, form).await?).await });
+    let sending = tokio::spawn(async move {
+        let (calls, silent) = calls(&of, form).await?;
+        send(&of, calls).await.map(|outcome| ResendOutcome { silent: (silent > 0).then_some(silent), ..outcome })
+    });
     let outcome = sending.await.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic()))?;
     Ok(Redirect::to(&urls::with_query(&url, outcome)))
 }
 
-/// One for each worker that keeps some. Those that die again get higher ids, and are left out.
+/// One for each worker that keeps some, and how many workers do not say. Those that die again get higher ids, and are left out.
 async fn calls(
     of: &PipelineVisit,
     ResendForm { id, worker, reason }: ResendForm,
-) -> Result<Vec<ReplayCall>, PageError> {
+) -> Result<(Vec<ReplayCall>, usize), PageError> {
     let call = |worker_id, after, until| ReplayCall {
         worker_id,
         selection: Selection { reason: reason.clone(), after: Some(after), until: Some(until), ..Selection::default() },
     };
     if let Some(id) = id {
-        return Ok(vec![call(worker, id.saturating_sub(1), id)]);
+        return Ok((vec![call(worker, id.saturating_sub(1), id)], 0));
     }
     let found: LettersAnswer = of.visit.rest.get(&of.path("/dlq?limit=0")).await?;
-    Ok(match found.workers {
+    let calls = match found.workers {
         Some(keepers) => keepers.into_iter().map(|keeper| call(Some(keeper.worker_id), 0, keeper.last_id)).collect(),
         None => vec![call(None, 0, found.last_id)],
-    })
+    };
+    Ok((calls, found.silent_workers.len()))
 }
 
 async fn send(of: &PipelineVisit, calls: Vec<ReplayCall>) -> Result<ResendOutcome, PageError> {
@@ -104,7 +111,7 @@ async fn send(of: &PipelineVisit, calls: Vec<ReplayCall>) -> Result<ResendOutcom
     for mut call in calls {
         loop {
             if began.elapsed() > PATIENCE {
-                return Ok(ResendOutcome { sent: Some(sent), dead_again, has_more: true });
+                return Ok(ResendOutcome { sent: Some(sent), dead_again, has_more: true, silent: None });
             }
             let replayed: Replayed =
                 of.visit.rest.post(&of.path("/dlq/replay"), &call).await.map_err(|error| match sent {
@@ -118,5 +125,5 @@ async fn send(of: &PipelineVisit, calls: Vec<ReplayCall>) -> Result<ResendOutcom
             call.selection.after = Some(replayed.last_id);
         }
     }
-    Ok(ResendOutcome { sent: Some(sent), dead_again, has_more: false })
+    Ok(ResendOutcome { sent: Some(sent), dead_again, has_more: false, silent: None })
 }

@@ -9,6 +9,7 @@ use crate::parts::records::{self, ShownRecord, shortened};
 use crate::rest::PageError;
 use crate::{parts, urls};
 use axum::body::Body;
+use axum::http::StatusCode;
 use futures_util::{StreamExt, stream};
 use http_body_util::BodyExt;
 use maud::{Markup, html};
@@ -44,8 +45,9 @@ pub fn section(of: &PipelineVisit, asked: &TapRequest, records: Markup) -> Marku
                 form.search action={ (url) "#passing" } {
                     input type="hidden" name="operator" value=(operator);
                     label for="where" { "Only where" }
-                    input #where name="where" value=(asked.condition) placeholder="temperature > 60" autocapitalize="off" spellcheck="false";
+                    input #where name="where" value=(asked.condition) placeholder="sensor == \"s1\" and celsius > 60" autocapitalize="off" spellcheck="false";
                     button { "Filter" }
+                    (parts::freeze())
                 }
                 (records)
             }
@@ -121,8 +123,14 @@ impl TapReader {
         let (rest, path) = (&self.of.visit.rest, self.of.path(&format!("/tap?per_second={SHOWN}")));
         let graph: GraphReading = rest.get(&self.of.path("/topology")).await?;
         let operator = self.asked.operator.and_then(|id| graph.operators.get(id));
-        self.operator = operator.map(|operator| shortened(&operator.operation, 120)).unwrap_or_default();
-        (self.seen.rest, self.seen.is_warning) = (Vec::new(), false);
+        if operator.is_some_and(|operator| operator.kind.is_empty()) {
+            let message = "its worker has an earlier version of rarog, which does not show the records of an operator: upgrade it";
+            return Err(PageError::new(StatusCode::NOT_IMPLEMENTED, message));
+        }
+        let operator = operator.map(|operator| shortened(&operator.operation, 400)).unwrap_or_default();
+        // After a move the records stay; in another program the id may be that of another operator.
+        let records = if operator == self.operator { std::mem::take(&mut self.seen.records) } else { VecDeque::new() };
+        (self.operator, self.seen) = (operator, SeenRecords { records, ..SeenRecords::default() });
         rest.follow(&urls::with_query(&path, &self.asked)).await
     }
 
@@ -139,15 +147,21 @@ impl TapReader {
                 Ok(_) => break None,
                 Err(_) => break Some(body),
             }
-            // A worker of an earlier version sends all that it can.
+            // Frames may never stop being ready.
             if Instant::now() >= deadline {
                 break Some(body);
             }
         };
+        let waiting = if is_blank(&self.asked.condition) {
+            "Waiting for the next record…"
+        } else {
+            "No record has passed the filter so far."
+        };
         let records = self.seen.records.make_contiguous();
         Ok(html! {
-            p.lead { "What " code { (self.operator) } " passes on, the newest first." @if self.seen.has_missed { " More pass than are shown." } }
-            @if records.is_empty() { (parts::empty("Waiting for the next record…")) } @else { (records::table("Records", records)) }
+            p { code { (self.operator) } }
+            p.lead { "What this step passes on, the newest first." @if self.seen.has_missed { " More pass than are shown." } }
+            @if records.is_empty() { (parts::empty(waiting)) } @else { (records::table("Records", records)) }
         })
     }
 }

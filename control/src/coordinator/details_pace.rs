@@ -1,0 +1,41 @@
+//! When a sign of life is to say what each pipeline does, and when it may be brief.
+
+use crate::wire::{DETAILS_INTERVAL, FEW_PIPELINES};
+use tokio::time::Instant;
+
+/// See the module's head.
+#[derive(Debug, Default)]
+pub struct DetailsPace {
+    /// Of how many pipelines was told last.
+    pub pipelines: usize,
+    /// When details were last due.
+    last: Option<Instant>,
+}
+
+impl DetailsPace {
+    /// May the one of this moment be brief? If not, the following ones may.
+    pub fn may_be_brief(&mut self, now: Instant) -> bool {
+        // Signs of life come a little sooner or later than they are due.
+        let is_recent = self.last.is_some_and(|last| now.saturating_duration_since(last) < DETAILS_INTERVAL * 9 / 10);
+        let is_brief = is_recent && self.pipelines > FEW_PIPELINES;
+        self.last = if is_brief { self.last } else { Some(now) };
+        is_brief
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn details_of_many_pipelines_come_once_a_second() {
+        for (pipelines, expected) in
+            [(FEW_PIPELINES, vec![0, 1, 2, 3, 4, 5, 6, 7, 8]), (FEW_PIPELINES + 1, vec![0, 4, 8])]
+        {
+            let (mut pace, began) = (DetailsPace { pipelines, last: None }, Instant::now());
+            let detailed: Vec<u32> =
+                (0..9).filter(|ping| !pace.may_be_brief(began + DETAILS_INTERVAL * *ping / 4)).collect();
+            assert_eq!(detailed, expected);
+        }
+    }
+}
