@@ -19,8 +19,9 @@ use maud::{Markup, html};
 use serde_json::json;
 use std::convert::Infallible;
 use std::future::ready;
+use std::sync::LazyLock;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// Pages that a server keeps up to date at a time.
 pub const STREAMS: usize = 256;
@@ -82,10 +83,18 @@ impl Region {
     }
 }
 
-/// Does not wait for a timer if there is no pause.
+/// When a pause that begins now ends. One of a second or more ends at a whole second, up to one sooner: all regions of all pages are
+/// then made in one go, which costs a server much less than to wake for each.
+pub fn end_of(pause: Duration) -> Instant {
+    static FIRST_SECOND: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let (first, end) = (*FIRST_SECOND, Instant::now() + pause);
+    if pause < FAST { end } else { first + Duration::from_secs((end - first).as_secs()) }
+}
+
+/// Waits until then; not for a timer if there is no pause.
 pub async fn pause_for(pause: Duration) {
     if !pause.is_zero() {
-        sleep(pause).await;
+        sleep_until(end_of(pause)).await;
     }
 }
 

@@ -22,7 +22,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, sleep};
 
 /// Where reports are posted.
 pub const REPORT_PATH: &str = "/internal/digest";
@@ -71,8 +71,7 @@ impl LivenessReporter {
     pub async fn post_all(&self) {
         let mut sockets = self.gateway.watch_sockets();
         let mut leading = self.consensus.watch_leader();
-        let mut beats = interval(Duration::from_millis(REPORT_MS));
-        beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut beats = self.gateway.ticks(Duration::from_millis(REPORT_MS));
         let mut details = DetailsPace::default();
         loop {
             sockets.mark_unchanged();

@@ -149,7 +149,11 @@ pub(super) async fn tap(
     QueryParams(glance): QueryParams<RecordFilter>,
 ) -> Result<impl IntoResponse, ApiError> {
     let watch = local.insight().look(&local.key(&id)?, &glance).ok_or_else(|| ApiError::no_pipeline(&id))?;
-    watch.map(logs::stream).map_err(ApiError::bad_request)
+    let watch = watch.map_err(ApiError::bad_request)?;
+    Ok(match glance.per_second {
+        Some(_) => logs::gathered_stream(watch).into_response(),
+        None => logs::stream(watch).into_response(),
+    })
 }
 
 /// All pipelines that run here, a line each.

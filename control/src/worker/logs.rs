@@ -11,11 +11,17 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::response::sse::{Event, KeepAlive, Sse};
-use futures_util::stream::unfold;
+use futures_util::stream::{Stream, StreamExt, iter, unfold};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// For how long events are gathered for a reader who wants few, and how many at the most.
+const GATHER: Duration = Duration::from_millis(500);
+const GATHERED: usize = 32;
 
 /// What a reader gets.
 #[derive(Clone, Debug, PartialEq)]
@@ -75,11 +81,28 @@ pub(super) async fn logs(
 
 /// An answer that goes on for as long as there is something to see.
 pub(super) fn stream(watch: Box<dyn OutputWatch>) -> impl IntoResponse {
-    let events = unfold(watch, |mut watch| async move {
-        let seen = watch.next().await?;
-        Some((Ok::<_, Infallible>(event(&seen)), watch))
+    Sse::new(events(watch)).keep_alive(KeepAlive::default())
+}
+
+/// The same for a reader who wants few: behind the first, what comes within half a second is sent together,
+/// so that those on the way wake less often.
+pub(super) fn gathered_stream(watch: Box<dyn OutputWatch>) -> impl IntoResponse {
+    let gathered = unfold((Box::pin(events(watch).fuse()), Duration::ZERO), |(mut events, time)| async move {
+        let mut gathered = vec![events.next().await?];
+        let deadline = Instant::now() + time;
+        while let Ok(Some(event)) = timeout_at(deadline, events.next()).await {
+            gathered.push(event);
+            if gathered.len() == GATHERED {
+                break;
+            }
+        }
+        Some((iter(gathered), (events, GATHER)))
     });
-    Sse::new(events).keep_alive(KeepAlive::default())
+    Sse::new(gathered.flatten()).keep_alive(KeepAlive::default())
+}
+
+fn events(watch: Box<dyn OutputWatch>) -> impl Stream<Item = Result<Event, Infallible>> {
+    unfold(watch, |mut watch| async move { Some((Ok(event(&watch.next().await?)), watch)) })
 }
 
 fn event(seen: &LogItem) -> Event {

@@ -80,13 +80,14 @@ fn main() {
     take(&browser, &folder, "login", 480);
     browser.fill("#key", &format!("{KEY}{ENTER}"));
     browser.wait_for("#timeline", "failover");
-    take(&browser, &folder, "overview", 1800);
+    take(&browser, &folder, "overview", 2100);
+    take(&browser, &folder, "overview-top", 1085);
     take_at(&browser, &folder, "phone", (360, 1250));
     browser.click("#unusable a");
     browser.wait_for("#entries", "bad_field");
     take(&browser, &folder, "dead-letters", 900);
     browser.click(".tabs a");
-    browser.click("#operator-0");
+    browser.click("#operator-3");
     browser.wait_for("#records", "oven");
     browser.evaluate("scrollTo(0, 0)");
     take(&browser, &folder, "pipeline", 1650);

@@ -14,9 +14,12 @@ const SPANS: [u64; 6] = [2, 4, 10, 20, 30, 60];
 /// Marks at the most; the newest are drawn.
 const MARKS: usize = 60;
 
-/// Above the plot, for marks, and below it, for times.
-const ABOVE: u32 = 20;
+/// Above the plot and below it, for times.
+const ABOVE: u32 = 10;
 const BELOW: u32 = 20;
+
+/// A row of marks. There are two, since a fault and its move come at one time.
+const ROW: u32 = 11;
 
 /// Values of the steps of a history.
 pub struct ChartLine<'h> {
@@ -115,7 +118,7 @@ impl Chart<'_> {
     /// The picture with its caption.
     pub fn figure(&self) -> Markup {
         let highest = self.lines.iter().flat_map(|line| line.values).flatten().fold(0.0, |a: f32, b| a.max(*b));
-        let (top, bottom) = (ceiling((f64::from(highest) * 1.02).max(self.least)), ABOVE + self.height);
+        let (top, bottom) = (ceiling((f64::from(highest) * 1.02).max(self.least)), self.above() + self.height);
         let ago = |share: u64| format!("{} ago", span(Some((self.span_ms() / share) as i64)));
         let marks = &self.marks[self.marks.len().saturating_sub(MARKS)..];
         html! {
@@ -132,7 +135,7 @@ impl Chart<'_> {
                     }
                     svg width="100%" height=(bottom + BELOW) role="img" aria-label=(self.description()) {
                         @for share in [0, 1, 2] { @let y = bottom - self.height * share / 2; line.grid x1="0" x2="100%" y1=(y) y2=(y) {} }
-                        svg y=(ABOVE) width="100%" height=(self.height) viewBox="0 0 1000 1000" preserveAspectRatio="none" {
+                        svg y=(self.above()) width="100%" height=(self.height) viewBox="0 0 1000 1000" preserveAspectRatio="none" {
                             @for (place, line) in self.lines.iter().enumerate() {
                                 @let (stroke, area) = self.paths(line.values, top);
                                 @if place == 0 { path class={ "area " (line.class) } d=(area) {} }
@@ -149,15 +152,22 @@ impl Chart<'_> {
         }
     }
 
+    /// Where the plot begins.
+    fn above(&self) -> u32 {
+        if self.marks.is_empty() { ABOVE } else { ABOVE + 2 * ROW }
+    }
+
     fn mark(&self, entry: &TimelineEntry) -> Markup {
+        let foot =
+            if matches!(entry.kind, TimelineKind::Fault | TimelineKind::Recovery) { ROW + 2 } else { 2 * ROW + 3 };
         let ((sign, class, _), x) =
             (sign(entry.kind), self.place(entry.at).map(|place| format!("{:.1}%", place * 100.0)));
         html! {
             @if let Some(x) = x {
                 g class={ "mark " (class) } {
                     title { (entry.what) }
-                    line x1=(x) x2=(x) y1=(ABOVE - 4) y2=(ABOVE + self.height) {}
-                    text x=(x) y=(ABOVE - 7) text-anchor="middle" { (sign) }
+                    line x1=(x) x2=(x) y1=(foot + 2) y2=(self.above() + self.height) {}
+                    text x=(x) y=(foot) text-anchor="middle" { (sign) }
                 }
             }
         }

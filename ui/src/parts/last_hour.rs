@@ -27,7 +27,7 @@ pub fn regions(rest: &RestClient, pipeline: Option<Uuid>) -> [Region; 2] {
 
 /// Both in a section.
 pub fn section(charts: Markup, timeline: Markup) -> Markup {
-    html! { section.card aria-labelledby="last-hour" { h2 #last-hour { "History" } p.lead { "Up to the last hour." } (charts) h3 { "What has happened" } (timeline) } }
+    html! { section.card aria-labelledby="last-hour" { h2 #last-hour { "History, up to an hour" } (charts) h3 { "What has happened" } (timeline) } }
 }
 
 fn path(pipeline: Option<Uuid>) -> String {

@@ -21,7 +21,7 @@ use futures_util::{SinkExt, StreamExt};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, timeout};
 
 /// Time for the first frame, s.
 const HELLO_S: u64 = 5;
@@ -159,8 +159,7 @@ impl<'a> AgentSession<'a> {
         states.mark_changed();
         // Pings are sent at these looks, too.
         let config = &self.gateway.config;
-        let mut looks = interval((config.deadlines.ping / LOOKS_PER_DEADLINE).min(config.ping_interval / 2));
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut looks = self.gateway.ticks((config.deadlines.ping / LOOKS_PER_DEADLINE).min(config.ping_interval / 2));
         let mut pinged: Option<Instant> = None;
         if let Err(reason) = self.welcome(state) {
             return reason;

@@ -37,7 +37,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout};
 
 /// Where workers that send heartbeat frames call.
 pub const FRAMES_PATH: &str = "/api/v1/cluster/ws";
@@ -91,6 +91,7 @@ pub struct WorkerGateway {
     parts: GatewayParts,
     sockets: Arc<SocketRegistry>,
     boot: u64,
+    began: Instant,
     report_count: AtomicU64,
     health: watch::Sender<Arc<ClusterHealth>>,
     /// The revision of the sockets that the leader knows of.
@@ -107,6 +108,7 @@ impl WorkerGateway {
             parts,
             sockets: Arc::default(),
             boot,
+            began: Instant::now(),
             report_count: AtomicU64::new(0),
             health: watch::Sender::new(Arc::default()),
             known: watch::Sender::new(0),
@@ -170,6 +172,14 @@ impl WorkerGateway {
     /// A sign of everything that opens, closes, falls silent or comes back here.
     pub(super) fn watch_sockets(&self) -> watch::Receiver<u64> {
         self.sockets.watch()
+    }
+
+    /// Ticks, the first at once. Those of one period, and of its multiples, fall together: waking a process that rests costs more than
+    /// what it does then.
+    pub(super) fn ticks(&self, period: Duration) -> Interval {
+        let mut ticks = interval_at(self.began, period);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        ticks
     }
 
     /// Waits until this gateway is closed.

@@ -140,7 +140,7 @@ impl TapReader {
             Some(body) => (body, FAST),
             None => (self.connect().await?, FAST / 4),
         };
-        let deadline = Instant::now() + time;
+        let deadline = live::end_of(time);
         self.open = loop {
             match timeout_at(deadline, body.frame()).await {
                 Ok(Some(Ok(frame))) => frame.data_ref().iter().for_each(|bytes| self.seen.take(bytes)),
