@@ -256,10 +256,12 @@ pub struct CheckpointSummary {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ConnectorState {
-    /// At least one pipeline has no connection, or its requests fail.
+    /// At least one pipeline cannot connect, or its requests fail.
     Disconnected,
-    /// All that use it have one.
+    /// Some have one, and none has failed to get one.
     Connected,
+    /// No attempt has failed so far. Sources wait for the sinks of their pipeline.
+    Connecting,
     /// `.enrich` asks it, and its last requests have not failed.
     OnRequest,
     /// Its pipelines do not run, or nothing is heard of them.

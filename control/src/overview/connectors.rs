@@ -118,6 +118,7 @@ fn add(summary: &mut ConnectorSummary, pipeline: &PipelineSnapshot, connector: &
         summary.received_per_second += received;
         summary.sent_per_second += sent;
         summary.state = summary.state.min(match health.connected {
+            false if health.last_error.is_none() => ConnectorState::Connecting,
             false => ConnectorState::Disconnected,
             true if connector.is_on_request => ConnectorState::OnRequest,
             true => ConnectorState::Connected,

@@ -306,6 +306,8 @@ async fn lists_begin_with_trouble_and_say_where_the_rest_is() {
     assert_eq!(watched.get(&format!("{}/program", of(2))).await["source"], PROGRAM.replace("u:SECRET", "***"));
     assert_eq!(watched.get("/connectors").await["connectors"][0]["state"], "disconnected");
     watched.second(|observation| *metrics(observation, 1) = metrics(observation, 0).clone());
+    watched.second(|observation| metrics(observation, 2).connectors[0].connected = false);
+    assert_eq!(watched.get(&of(3)).await["connectors"][0]["state"], "connecting", "it waits for something else");
     let connector = watched.get("/connectors").await["connectors"][0].take();
     assert_eq!(
         (&connector["state"], &connector["last_error"]["what"]),

@@ -81,29 +81,30 @@ fn main() {
     browser.fill("#key", &format!("{KEY}{ENTER}"));
     browser.wait_for("#timeline", "failover");
     take(&browser, &folder, "overview", 2100);
-    take(&browser, &folder, "overview-top", 1085);
+    take(&browser, &folder, "overview-top", 1055);
     take_at(&browser, &folder, "phone", (360, 1250));
     browser.click("#unusable a");
     browser.wait_for("#entries", "bad_field");
     take(&browser, &folder, "dead-letters", 900);
     browser.click(".tabs a");
     browser.click("#operator-3");
-    browser.wait_for("#records", "oven");
+    browser.wait_for("#records tbody", "oven");
+    browser.wait_until("#graph .rate", "all edges have rates", |rates| rates.lines().count() == 8);
     browser.evaluate("scrollTo(0, 0)");
-    take(&browser, &folder, "pipeline", 1650);
+    take(&browser, &folder, "pipeline", 2500);
     browser.click(".tabs a[href$='/program']");
     take(&browser, &folder, "program", 1000);
     browser.click("nav a[href='/ui/tables']");
     take(&browser, &folder, "tables", 400);
     browser.click("#list tbody th a");
-    take(&browser, &folder, "rows", 620);
+    take(&browser, &folder, "rows", 700);
     deploy(&cluster, &[("ovens", OVENS), ("belts", BELTS), ("archive", ARCHIVE)]);
     browser.click("nav a[href='/ui/pipelines']");
     browser.wait_for("#list", "degraded");
     take(&browser, &folder, "pipelines", 600);
     browser.click("nav a[href='/ui/connectors']");
     browser.wait_for("#list", "What to do");
-    take(&browser, &folder, "connectors", 450);
+    take(&browser, &folder, "connectors", 700);
 }
 
 /// Nothing listens where the archive is to be.

@@ -49,6 +49,7 @@ pub fn table(connectors: &[ConnectorSummary], with_pipelines: bool) -> Markup {
 fn row(connector: &ConnectorSummary, with_pipelines: bool) -> Markup {
     let (tone, state, meaning) = match connector.state {
         ConnectorState::Connected => (Tone::Good, "connected", ""),
+        ConnectorState::Connecting => (Tone::Notice, "connecting", "sources wait for the sinks of their pipeline"),
         ConnectorState::Disconnected => (Tone::Bad, "not connected", ""),
         ConnectorState::Unknown => (Tone::Plain, "unknown", "nothing is heard of its pipelines"),
         ConnectorState::OnRequest => (Tone::Plain, "on request", "asked by .enrich"),
