@@ -96,7 +96,7 @@ fn comments(between: &str) -> String {
 fn secret_tokens<'t>(tokens: &[Token], lines: &[SourceLine], text: impl Fn(&Token) -> &'t str) -> BTreeSet<usize> {
     let indent = |token: &Token| lines.get(token.line as usize).map_or(0, |line| line.indent);
     let (mut secret, mut names) = (BTreeSet::new(), BTreeSet::new());
-    let is_file = |declared: &&[Token]| declared[1].kind == TokenKind::Assign && text(&declared[2]) == "file";
+    let is_file = |declared: &&[Token]| text(&declared[1]) == "=" && text(&declared[2]) == "file";
     let files: BTreeSet<&str> = tokens.windows(3).filter(is_file).map(|declared| text(&declared[0])).collect();
     // For each bracket that is open: is `path` a part of a URL there?
     let mut open: Vec<bool> = Vec::new();

@@ -77,7 +77,7 @@ impl ProgramOutline {
 fn about(source: &str) -> String {
     let lines = source.trim_start_matches('\u{feff}').trim_start().lines().map(str::trim);
     let comments = lines.map_while(|line| line.strip_prefix('#').or_else(|| line.strip_prefix("//")));
-    let texts = comments.map(|comment| comment.trim_start_matches(['#', '/', '=', '-']).trim());
+    let texts = comments.map(|comment| comment.trim_start_matches(['#', '/', '=', '-', ' ']).trim());
     let paragraph = texts.skip_while(|text| text.is_empty()).take_while(|text| !text.is_empty());
     shortened(paragraph.collect::<Vec<_>>().join(" "))
 }

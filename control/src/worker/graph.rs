@@ -168,8 +168,8 @@ mod tests {
     #[test]
     fn graphs_of_earlier_workers_lose_their_secrets() {
         let said = |secret: &str| {
-            let text = format!(".alert(https://h/{secret}, \"hot\") .to(c, token: \"{secret}\")");
-            json!({"operators": [{"operation": text}], "nodes": [{"operation_summary": text}]})
+            let (alert, to) = (format!(".alert(https://h/{secret}, \"hot\")"), format!(".to(c, token: \"{secret}\")"));
+            json!({"operators": [{"operation": alert}], "nodes": [{"operation_summary": to}]})
         };
         let mut graph = said("S");
         redact_earlier(&mut graph);
