@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Where filtered readings go.
-pub const OUTPUT: &str = "sensors/hot";
+pub const OUTPUT: &str = "e2e/output";
 /// Where alerts go.
-pub const ALERTS: &str = "alerts/overheating";
+pub const ALERTS: &str = "demo/alerts";
 /// Between two lines of rates.
 const BEAT: Duration = Duration::from_secs(1);
 /// After so many of them it is said again where the pages are.

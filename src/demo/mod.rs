@@ -1,8 +1,8 @@
 //! `rarog demo`: broker, sensors, pipelines, their pages and a board that shows alerts, all in this process and offline.
 //!
 //! ```text
-//! sensors ──► sensors/temperature ──► hot-readings ──► sensors/hot ──► overheating ──► alerts/overheating
-//!                                                           └──────────────► board ◄──────────┘
+//! sensors ──► e2e/input/1 ──► hot-readings ──► e2e/output ──► overheating ──► demo/alerts
+//!                                                  └──────────► board ◄───────────┘
 //! ```
 //! Everything goes over MQTT through the broker, with the connectors that any live run has; nothing takes a short cut.
 
@@ -39,7 +39,7 @@ const PROGRAMS: [(&str, &str); 2] =
 /// Readings per second if nobody says.
 const RATE: u64 = 1000;
 /// Where sensors publish.
-const INPUT: &str = "sensors/temperature";
+const INPUT: &str = "e2e/input/1";
 /// How long the broker has to come up.
 const START: Duration = Duration::from_secs(10);
 /// The time that the last readings have to come through before the pipelines are stopped.

@@ -6,7 +6,7 @@ use rarog_mqtt_tests::broker::fresh_directory;
 use rarog_mqtt_tests::cluster::wait_until_or_tell;
 use rarog_mqtt_tests::ports::free_port;
 use rarog_mqtt_tests::rest::Rest;
-use rarog_mqtt_tests::{Broker, Process, program};
+use rarog_mqtt_tests::{Broker, Observer, Process, program};
 use serde_json::json;
 use std::thread;
 
@@ -135,6 +135,16 @@ fn the_page_of_the_demonstration_is_there_when_its_address_is_said() {
         &["no contact"],
     );
     page_with(&rest, "/ui/tables", &["LastAlert"]);
+
+    // Clients of its broker rely on these topics and types.
+    let said = demo.stderr();
+    let address = said.split_once("broker on ").and_then(|(_, rest)| rest.split(',').next()).expect("it is said");
+    for (topic, event_type) in
+        [("e2e/input/1", "SensorReading"), ("e2e/output", "HighTemp"), ("demo/alerts", "Overheating")]
+    {
+        let observer = Observer::subscribe(&format!("tcp://{address}"), event_type, topic, 1);
+        assert_eq!(observer.members(0..1, &["event_type"], PATIENCE), json!([[event_type]]));
+    }
     drop(demo);
     _ = std::fs::remove_dir_all(directory);
 }
