@@ -24,7 +24,7 @@ const WORKERS: u8 = 4;
 
 /// A history: its state, its commands, and what has to hold of them.
 #[derive(Default)]
-struct History {
+struct CommandHistory {
     state: ClusterState,
     commands: Vec<ModelCommand>,
     epochs: BTreeMap<PipelineKey, EpochNumber>,
@@ -34,9 +34,9 @@ struct History {
     drawn: u128,
 }
 
-impl History {
-    fn after(steps: &[RandomStep]) -> History {
-        let mut history = History::default();
+impl CommandHistory {
+    fn after(steps: &[RandomStep]) -> CommandHistory {
+        let mut history = CommandHistory::default();
         history.run(Change::Form { cluster: id(u128::MAX) });
         for step in steps {
             let change = history.change(*step);
@@ -304,12 +304,12 @@ fn settled(state: &ClusterState, seen: u8) -> Observations {
 }
 
 /// A pass of the leader, applied; and a second one, which has to find nothing.
-fn pass(history: &mut History, observed: &Observations) -> usize {
+fn pass(history: &mut CommandHistory, observed: &Observations) -> usize {
     let now_ms = 1_000 + 10 * history.commands.len() as u64;
     pass_at(history, observed, now_ms)
 }
 
-fn pass_at(history: &mut History, observed: &Observations, now_ms: u64) -> usize {
+fn pass_at(history: &mut CommandHistory, observed: &Observations, now_ms: u64) -> usize {
     let state = history.state.clone();
     let changes = reconcile(&state, observed, now_ms, &mut || history.draw());
     for change in &changes {
@@ -376,7 +376,7 @@ proptest! {
 
     #[test]
     fn commands_keep_the_invariants(steps in vec(any::<RandomStep>(), 1..120)) {
-        let history = History::after(&steps);
+        let history = CommandHistory::after(&steps);
         let mut again = ClusterState::default();
         for command in &history.commands {
             apply(&mut again, command);
@@ -386,7 +386,7 @@ proptest! {
 
     #[test]
     fn the_state_can_be_written_and_read(steps in vec(any::<RandomStep>(), 1..80)) {
-        let history = History::after(&steps);
+        let history = CommandHistory::after(&steps);
         let bytes = postcard::to_stdvec(&history.state).expect("it can be written");
         prop_assert_eq!(&postcard::from_bytes::<ClusterState>(&bytes).expect("it was just written"), &history.state);
         let json = serde_json::to_string(&history.state).expect("it can be written");
@@ -399,7 +399,7 @@ proptest! {
 
     #[test]
     fn the_leader_does_what_is_to_be_done_in_one_pass(steps in vec(any::<RandomStep>(), 1..100), seen in vec(any::<u8>(), 1..6)) {
-        let mut history = History::after(&steps);
+        let mut history = CommandHistory::after(&steps);
         for seen in seen {
             let observed = observed(&history.state, seen);
             pass(&mut history, &observed);
@@ -408,7 +408,7 @@ proptest! {
 
     #[test]
     fn the_leader_comes_to_rest_with_everything_placed(steps in vec(any::<RandomStep>(), 1..100), seen in any::<u8>()) {
-        let mut history = History::after(&steps);
+        let mut history = CommandHistory::after(&steps);
         let mut now_ms = 1_000 + 10 * history.commands.len() as u64;
         let mut last = 0;
         // Where room is scarce each upgrade waits for the room of another one's old pipelines, which go after five seconds.
