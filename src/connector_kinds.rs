@@ -34,7 +34,6 @@ pub fn rules() -> ConnectorRules {
     }
 }
 
-/// All kinds.
 pub fn all() -> &'static [ConnectorKindInfo] {
     &KINDS_OF_BUILD
 }

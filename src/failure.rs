@@ -10,7 +10,6 @@ use std::process::ExitCode;
 pub struct Failure {
     /// The exit code.
     pub code: u8,
-    /// For people.
     pub message: String,
 }
 

@@ -81,7 +81,6 @@ pub struct MarkerTopics {
 
 /// The identity of one pipeline.
 pub struct ClientIdentity {
-    /// Its client ids.
     pub client_id: ClientIds,
     /// How long brokers keep its sessions while it is away, unless the program says otherwise.
     pub session_expiry: Duration,

@@ -98,7 +98,6 @@ pub trait ConnectorKind: Sync {
 pub struct Warnings(Vec<String>);
 
 impl Warnings {
-    /// Adds one.
     pub fn add(&mut self, text: String) {
         if !self.0.contains(&text) {
             self.0.push(text);
@@ -114,7 +113,6 @@ impl Warnings {
 /// A session whose pipeline is gone, or has moved to another server.
 #[derive(Debug)]
 pub struct LeftSession<'s> {
-    /// Its client id.
     pub client_id: &'s str,
     /// The topic filters under which its pipeline may still be at this very server, by another name of it; empty: it is gone.
     pub moved: &'s [String],
@@ -131,7 +129,6 @@ pub struct LeftSession<'s> {
 pub struct PlannedSource {
     /// The connector that it is of.
     pub connector: Arc<str>,
-    /// How to open it.
     pub setup: Box<dyn SourceSetup>,
     /// Its parts; at least one.
     pub routes: Vec<Route>,
@@ -195,7 +192,6 @@ pub trait SourceSetup: Debug + Send {
 /// A session at a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerSession {
-    /// Its client id.
     pub client_id: String,
     /// What it subscribes to.
     pub filters: Vec<String>,
@@ -226,7 +222,6 @@ pub enum SourceError {
     File {
         /// The file.
         path: PathBuf,
-        /// Why.
         error: io::Error,
     },
     /// Something else, in words.
@@ -240,7 +235,6 @@ impl From<String> for SourceError {
     }
 }
 
-/// An open source.
 pub enum OpenConnectorSource {
     /// Messages that are acknowledged one by one.
     Messages(Arc<dyn MessageSource>),
@@ -318,7 +312,6 @@ pub struct MessageCounts {
 pub struct PlannedSink {
     /// The connector that it is of.
     pub connector: Arc<str>,
-    /// How to open it.
     pub setup: Box<dyn SinkSetup>,
     /// For each `.to` that uses it, as a number among those that were given, where in it its records go.
     pub destinations: Vec<(usize, Destination)>,
@@ -470,7 +463,6 @@ pub enum ConnectionError {
     /// What it was given cannot work.
     #[error("{0}")]
     Unusable(String),
-    /// Something else.
     #[error("{0}")]
     Failed(String),
 }

@@ -29,9 +29,7 @@ pub struct KindDeclaration {
 /// A parameter of a connector; `.from` and `.to` take most of them, too, and theirs win.
 #[derive(Debug)]
 pub struct Parameter {
-    /// Its name.
     pub name: &'static str,
-    /// What it takes.
     pub takes: SettingType,
     /// What counts without it, for people and as `rarog explain` reads it; empty: nothing.
     pub default: &'static str,
@@ -49,7 +47,6 @@ impl Parameter {
 /// The values that a parameter takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SettingType {
-    /// A text.
     Text,
     /// A text or a list of texts.
     Texts,

@@ -11,7 +11,6 @@ use std::sync::Arc;
 /// A message as it came.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// Content.
     pub payload: Bytes,
     /// The topic it was published to.
     pub topic: Arc<str>,
@@ -46,7 +45,6 @@ impl Receipt {
 pub struct Output {
     /// Topic without wildcards.
     pub topic: Arc<str>,
-    /// Content.
     pub payload: Bytes,
     /// Value of the user property `rarog-id`; empty leaves the property out.
     pub rarog_id: Arc<str>,
@@ -85,7 +83,6 @@ pub struct RefusedOutput {
     pub ticket: Ticket,
     /// The output, for the dead letters.
     pub output: Output,
-    /// Why.
     pub reason: String,
 }
 

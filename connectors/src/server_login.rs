@@ -31,7 +31,6 @@ pub(crate) trait ServerStream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> ServerStream for S {}
 
-/// See the module's head.
 pub(crate) struct ServerLogin {
     host: String,
     port: u16,

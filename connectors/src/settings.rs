@@ -14,9 +14,7 @@ pub const FOR_TABLE: &str = "for a table";
 /// The value of a parameter.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SettingValue {
-    /// A text.
     Text(String),
-    /// An integer.
     Integer(i64),
     /// Another number.
     Number(f64),
@@ -24,7 +22,6 @@ pub enum SettingValue {
     Flag(bool),
     /// Nanoseconds.
     Duration(i64),
-    /// A list.
     List(Vec<SettingValue>),
     /// Names and values.
     Map(Vec<(String, String)>),
@@ -201,7 +198,6 @@ pub(crate) mod tests {
         list.iter().map(|(name, value)| ((*name).into(), value.clone())).collect()
     }
 
-    /// A text.
     pub fn text(text: &str) -> SettingValue {
         SettingValue::Text(text.into())
     }

@@ -48,7 +48,6 @@ pub enum TextUnit {
 /// Some bytes of a source.
 #[derive(Debug, PartialEq, Eq)]
 pub struct TextBlock {
-    /// The bytes.
     pub bytes: Vec<u8>,
     /// Where the first of them stands in the source.
     pub offset: u64,

@@ -44,7 +44,6 @@ pub enum TlsError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// Why.
         why: String,
     },
     /// A file without what is looked for in it.
@@ -60,7 +59,6 @@ pub enum TlsError {
     Unusable {
         /// The file.
         path: PathBuf,
-        /// Why.
         why: String,
     },
     /// There is nobody to trust.

@@ -20,7 +20,6 @@ const fn parameter(
 /// Any integer that is not negative.
 const COUNT: SettingType = SettingType::Integer { least: 0, most: i64::MAX };
 
-/// Kafka.
 pub static KAFKA: KindDeclaration = KindDeclaration {
     name: "kafka",
     summary: "Topics of Kafka; it can be declared, and not opened yet.",
@@ -49,7 +48,6 @@ pub static KAFKA: KindDeclaration = KindDeclaration {
     sink: &[],
 };
 
-/// NATS.
 pub static NATS: KindDeclaration = KindDeclaration {
     name: "nats",
     summary: "Subjects of NATS; it can be declared, and not opened yet.",

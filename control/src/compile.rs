@@ -38,7 +38,6 @@ pub const CACHE_PROGRAMS: usize = 1024;
 /// A program that compiles.
 #[derive(Debug)]
 pub struct CompiledProgram {
-    /// Its plan.
     pub plan: Arc<Plan>,
     /// Does it keep something of earlier records? If not, any worker can go on where another one stopped.
     pub stateful: bool,
@@ -59,7 +58,6 @@ pub struct DiagnosticView {
     pub column: usize,
     /// `E0206`, …
     pub code: &'static str,
-    /// What is wrong.
     pub message: String,
     /// How to mend it.
     #[serde(skip_serializing_if = "Option::is_none")]

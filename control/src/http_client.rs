@@ -85,9 +85,7 @@ struct IdleConnection {
 /// What a server answered, whatever its status.
 #[derive(Clone, Debug)]
 pub struct HttpResponse {
-    /// The status.
     pub status: StatusCode,
-    /// The headers.
     pub headers: HeaderMap,
     /// The whole body.
     pub body: Bytes,

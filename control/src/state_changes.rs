@@ -28,7 +28,6 @@ pub enum StateChange {
 pub struct StatefulOperator {
     /// The stream that it is part of.
     pub stream: String,
-    /// In words.
     pub does: String,
     /// What becomes of its state.
     pub state: StateChange,
@@ -40,7 +39,6 @@ impl StatefulOperator {
         matches!(self.state, StateChange::Lost | StateChange::Split)
     }
 
-    /// What it is called.
     pub fn name(&self) -> String {
         format!("{}: {}", self.stream, self.does)
     }

@@ -54,7 +54,6 @@ pub enum ToCoordinator {
     Pong {
         /// The ping's number.
         number: u64,
-        /// What it does.
         metrics: WorkerMetrics,
     },
     /// Is the coordinator there?
@@ -68,7 +67,6 @@ pub enum ToCoordinator {
     Clients {
         /// A number for the answer.
         request: u64,
-        /// The pipeline.
         pipeline: PipelineKey,
         /// The placement.
         epoch: EpochNumber,
@@ -79,7 +77,6 @@ pub enum ToCoordinator {
     Owner {
         /// A number for the answer.
         request: u64,
-        /// The pipeline.
         pipeline: PipelineKey,
         /// The placement.
         epoch: EpochNumber,
@@ -95,14 +92,12 @@ pub enum ToCoordinator {
     Checkpoints {
         /// A number for the answer.
         request: u64,
-        /// They.
         checkpoints: Vec<NewCheckpoint>,
     },
     /// Copies of checkpoints of these pipelines are here. Which of them are gone? Answered after a linearizable read.
     Copies {
         /// A number for the answer.
         request: u64,
-        /// They.
         pipelines: Vec<PipelineKey>,
     },
     /// The worker is about to close this socket on purpose.
@@ -145,11 +140,9 @@ pub struct Hello {
 /// A placement that a worker holds.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct HeldPlacement {
-    /// The pipeline.
     pub pipeline: PipelineKey,
     /// The placement.
     pub epoch: EpochNumber,
-    /// What became of it.
     pub phase: Phase,
     /// See [`crate::model::state::Placement::note`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -194,7 +187,6 @@ impl WorkerMetrics {
 /// What a pipeline does.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PipelineMetrics {
-    /// The pipeline.
     pub pipeline: PipelineKey,
     /// Records taken in by this placement.
     pub events_in: u64,
@@ -268,7 +260,6 @@ pub struct ConnectorHealth {
     pub connector_type: String,
     /// Is it connected?
     pub connected: bool,
-    /// Why not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,
     /// Messages that came in over it.
@@ -289,7 +280,6 @@ pub struct ConnectorHealth {
 pub enum ToAgent {
     /// The worker is registered, and this socket is its life line.
     Welcome {
-        /// The cluster.
         cluster: Uuid,
         /// The coordinator that answers.
         node: CoordinatorId,
@@ -305,7 +295,6 @@ pub enum ToAgent {
     Refused {
         /// `unauthorized`, `foreign_cluster`, `superseded`, `protocol`, `invalid`.
         code: String,
-        /// For people.
         message: String,
     },
     /// Is the worker there?
@@ -327,14 +316,12 @@ pub enum ToAgent {
     Install(Box<InstallOrder>),
     /// Stop this, if its epoch is not newer.
     Remove {
-        /// The pipeline.
         pipeline: PipelineKey,
         /// The epoch up to which it is to be gone.
         epoch: EpochNumber,
     },
     /// Stop taking in, finish, and hand the state to another worker.
     Release {
-        /// The pipeline.
         pipeline: PipelineKey,
         /// The placement.
         epoch: EpochNumber,
@@ -349,34 +336,19 @@ pub enum ToAgent {
     /// The worker is about to end, and there is no other one that could take what it runs.
     Alone,
     /// The clients of a request are recorded, or why not.
-    Recorded {
-        /// The request.
-        request: u64,
-        /// Why not.
-        refused: Option<String>,
-    },
+    Recorded { request: u64, refused: Option<String> },
     /// The answer to a question for the owner.
-    Owned {
-        /// The request.
-        request: u64,
-        /// What was found.
-        verdict: OwnershipVerdict,
-    },
+    Owned { request: u64, verdict: OwnershipVerdict },
     /// The other workers that live and store checkpoints.
-    Peers {
-        /// They.
-        peers: Vec<PeerWorker>,
-    },
+    Peers { peers: Vec<PeerWorker> },
     /// What became of stored checkpoints.
     Committed {
-        /// The request.
         request: u64,
         /// The pipelines whose checkpoints do not count, because others have taken them over; `None`: nobody could decide. Ask again.
         overruled: Option<Vec<PipelineKey>>,
     },
     /// The answer to a question for pipelines that are gone.
     Gone {
-        /// The request.
         request: u64,
         /// Those that are; none if nobody could tell.
         pipelines: Vec<PipelineKey>,
@@ -406,7 +378,6 @@ pub enum OwnershipVerdict {
 /// A worker as another one sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerWorker {
-    /// The worker.
     pub worker: WorkerId,
     /// Where its REST interface is reached.
     pub url: String,
@@ -425,10 +396,8 @@ pub struct CheckpointSource {
     pub copies: Vec<WorkerId>,
 }
 
-/// What to run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct InstallOrder {
-    /// The pipeline.
     pub pipeline: PipelineKey,
     /// The placement.
     pub epoch: EpochNumber,
@@ -495,7 +464,6 @@ pub struct ReplicaCheckpoint {
     pub pipeline: PipelineKey,
     /// Its last placement.
     pub epoch: EpochNumber,
-    /// The checkpoint.
     pub checkpoint: CheckpointSource,
 }
 
@@ -509,9 +477,7 @@ impl InstallOrder {
 /// A placement that took records before another one does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Predecessor {
-    /// Its epoch.
     pub epoch: EpochNumber,
-    /// Its worker.
     pub worker: WorkerId,
     /// That worker keeps the state and can go on with it: who has not got it does not begin without it.
     pub keeps_state: bool,

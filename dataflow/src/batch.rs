@@ -60,7 +60,6 @@ pub struct Chunk {
 /// What is to be written down behind a chunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Barrier {
-    /// Nothing.
     #[default]
     None,
     /// States.
@@ -110,7 +109,6 @@ pub struct Rows {
     pub pos: Arc<Vec<u64>>,
     /// Event time, ns since the epoch.
     pub time: Arc<Vec<i64>>,
-    /// Event types.
     pub event: EventTypes,
     /// Columns of the edge's layout, each as long as `pos`.
     pub columns: Vec<Column>,

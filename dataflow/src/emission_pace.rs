@@ -13,7 +13,6 @@ const FEW: u64 = 64;
 /// Records of a chunk at the most: the next calls may emit much more than the last ones.
 const MOST_RECORDS: usize = 64;
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct EmissionPace {
     is_limited: bool,

@@ -19,7 +19,6 @@ const WEIGHING_SHARE: u32 = 100;
 /// What has passed an operator so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OperatorCounts {
-    /// Chunks.
     pub chunks: u64,
     /// Rows that it took.
     pub taken: u64,
@@ -52,7 +51,6 @@ pub trait RecordObserver: Debug + Send + Sync {
     fn is_done(&self) -> bool;
 }
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct Gauges {
     nodes: Vec<Gauge>,

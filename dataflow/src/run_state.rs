@@ -59,7 +59,6 @@ pub struct OutputRows {
 
 /// A chunk all of whose effects have reached the collector.
 pub struct CompletedChunk {
-    /// The chunk.
     pub chunk: Arc<Chunk>,
     /// Per output node that had rows, in the order of the plan.
     pub outputs: Vec<OutputRows>,
@@ -129,11 +128,9 @@ pub struct Counters {
 
 /// Shared by all peers of a run.
 pub struct RunState {
-    /// What runs.
     pub plan: Arc<Plan>,
     /// Where results go.
     pub host: Arc<dyn Host>,
-    /// Counters.
     pub counters: Arc<Counters>,
     /// In which order rows arrive where several nodes are read.
     pub(crate) arrivals: OnceLock<ArrivalOrders>,

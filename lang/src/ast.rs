@@ -10,7 +10,6 @@ use std::sync::Arc;
 pub struct Ident {
     /// The text.
     pub name: Arc<str>,
-    /// Where.
     pub span: Span,
 }
 
@@ -49,7 +48,6 @@ pub enum Item {
 /// `event ID [extends ID] fields`
 #[derive(Clone, Debug, PartialEq)]
 pub struct EventDecl {
-    /// Name.
     pub name: Ident,
     /// Parent.
     pub extends: Option<Ident>,
@@ -60,16 +58,13 @@ pub struct EventDecl {
 /// `ID : T`
 #[derive(Clone, Debug, PartialEq)]
 pub struct FieldDecl {
-    /// Name.
     pub name: Ident,
-    /// Type.
     pub ty: TypeExpr,
 }
 
 /// `type ID = T` or `type ID fields`
 #[derive(Clone, Debug, PartialEq)]
 pub struct TypeDecl {
-    /// Name.
     pub name: Ident,
     /// What it stands for.
     pub body: TypeBody,
@@ -87,16 +82,13 @@ pub enum TypeBody {
 /// A type as written.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TypeExpr {
-    /// What.
     pub kind: TypeKind,
-    /// Where.
     pub span: Span,
 }
 
 /// Forms of a type.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TypeKind {
-    /// A name.
     Name(Ident),
     /// `[T]`
     Array(Box<TypeExpr>),
@@ -113,7 +105,6 @@ pub enum TypeKind {
 /// `connector ID = ID args`
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConnectorDecl {
-    /// Name.
     pub name: Ident,
     /// `mqtt`, `file`, …
     pub kind: Ident,
@@ -124,7 +115,6 @@ pub struct ConnectorDecl {
 /// `context ID [(cores: e)]`
 #[derive(Clone, Debug, PartialEq)]
 pub struct ContextDecl {
-    /// Name.
     pub name: Ident,
     /// `cores:`
     pub cores: Option<AstExpr>,
@@ -157,18 +147,15 @@ pub struct Let {
     pub kind: LetKind,
     /// The word's place.
     pub word: Span,
-    /// Name.
     pub name: Ident,
     /// Annotation.
     pub ty: Option<TypeExpr>,
-    /// Value.
     pub value: AstExpr,
 }
 
 /// `fn ID(params) [-> T] body`
 #[derive(Clone, Debug, PartialEq)]
 pub struct FnDecl {
-    /// Name.
     pub name: Ident,
     /// Parameters.
     pub params: Vec<Param>,
@@ -181,16 +168,13 @@ pub struct FnDecl {
 /// `ID [: T]`
 #[derive(Clone, Debug, PartialEq)]
 pub struct Param {
-    /// Name.
     pub name: Ident,
-    /// Type.
     pub ty: Option<TypeExpr>,
 }
 
 /// A statement with its place.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AstStmt {
-    /// What.
     pub kind: StmtKind,
     /// The whole statement.
     pub span: Span,
@@ -248,7 +232,6 @@ impl ChainKind {
 pub struct StreamDecl {
     /// Word.
     pub kind: ChainKind,
-    /// Name.
     pub name: Ident,
     /// Annotation (W0102).
     pub ty: Option<TypeExpr>,
@@ -352,7 +335,6 @@ pub struct SequenceStep {
     pub negated: bool,
     /// `all` before it.
     pub all: bool,
-    /// What it takes.
     pub target: StepTarget,
     /// `+ * ?` with its place.
     pub quantifier: Option<(Quantifier, Span)>,
@@ -381,7 +363,6 @@ pub enum StepTarget {
 /// `pattern ID = pexpr {within e | partition by f, …}`
 #[derive(Clone, Debug, PartialEq)]
 pub struct PatternDecl {
-    /// Name.
     pub name: Ident,
     /// Body.
     pub expr: PatternExpr,
@@ -394,9 +375,7 @@ pub struct PatternDecl {
 /// A pattern expression.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PatternExpr {
-    /// What.
     pub kind: PatternExprKind,
-    /// Where.
     pub span: Span,
 }
 
@@ -409,7 +388,6 @@ pub enum PatternExprKind {
     And(Vec<PatternExpr>, Option<Ident>),
     /// `a OR b`, `OR(a, b) [as X]`
     Or(Vec<PatternExpr>, Option<Ident>),
-    /// A step.
     Step(SequenceStep),
 }
 
@@ -418,14 +396,12 @@ pub enum PatternExprKind {
 pub struct Arg {
     /// Name, if given.
     pub name: Option<Ident>,
-    /// Value.
     pub value: AstExpr,
 }
 
 /// An expression with its place.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AstExpr {
-    /// What.
     pub kind: ExprKind,
     /// The whole expression.
     pub span: Span,
@@ -507,7 +483,6 @@ pub enum ExprKind {
     Bool(bool),
     /// `null`
     Null,
-    /// A name.
     Name(Arc<str>),
     /// `op e`
     Unary(UnOp, Span, Box<AstExpr>),

@@ -9,7 +9,6 @@ use std::sync::Arc;
 /// A kind of connector.
 #[derive(Clone, Debug)]
 pub struct ConnectorKindInfo {
-    /// Its name.
     pub name: &'static str,
     /// What a connector of this kind may be given.
     pub parameters: Vec<KindParameter>,
@@ -32,9 +31,7 @@ pub struct ConnectorKindInfo {
 /// A parameter of a kind.
 #[derive(Clone, Debug)]
 pub struct KindParameter {
-    /// Its name.
     pub name: &'static str,
-    /// What it takes.
     pub takes: ParameterType,
     /// The value that counts without it, as a text.
     pub default: &'static str,
@@ -45,7 +42,6 @@ pub struct KindParameter {
 pub struct ConditionalText {
     /// Parameters and their values, as texts.
     pub when: &'static [(&'static str, &'static str)],
-    /// The text.
     pub text: &'static str,
 }
 
@@ -62,7 +58,6 @@ pub enum ParameterType {
     Number,
     /// A truth value.
     Flag,
-    /// A duration.
     Duration,
     /// One of these strings; those behind the first two are other spellings.
     OneOf(&'static [&'static str]),

@@ -28,7 +28,6 @@ fn constant(value: &Value) -> String {
 
 /// Names that an expression's numbers stand for.
 pub struct ExprNames<'n> {
-    /// The plan.
     pub plan: &'n Plan,
     /// Layout of the records that it reads.
     pub layout: Option<&'n Layout>,

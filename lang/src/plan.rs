@@ -149,7 +149,6 @@ impl Plan {
 /// `connector C = kind(…)`; a cluster's connector has the same form.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Connector {
-    /// Name.
     pub name: Arc<str>,
     /// `mqtt`, `file`, `console`, …
     pub kind: Arc<str>,
@@ -166,7 +165,6 @@ pub struct Layout {
     pub open: bool,
 }
 
-/// A column.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ColumnDef {
     /// Field name.
@@ -179,10 +177,8 @@ pub struct ColumnDef {
     pub hidden: bool,
 }
 
-/// A stream.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Stream {
-    /// Name.
     pub name: Arc<str>,
     /// Its last node: what readers of the stream read.
     pub node: NodeId,
@@ -206,7 +202,6 @@ pub struct ClockTerm {
 /// A node of the graph.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Node {
-    /// What it does.
     pub op: Op,
     /// Nodes it reads; `Merge`, `Join` and `Sequence` have several.
     pub inputs: Vec<NodeId>,
@@ -260,7 +255,6 @@ pub struct Aggregate {
 /// A call of an aggregate function.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AggregateCall {
-    /// Which.
     pub function: AggregateFn,
     /// Its argument over the input layout; `count()` has none.
     pub argument: Option<Expr>,
@@ -307,7 +301,6 @@ pub struct Sequence {
     pub key: Vec<SequenceKey>,
     /// ns
     pub within: Option<i64>,
-    /// Selection strategy.
     pub mode: SelectionStrategy,
     /// `.each()`
     pub each: bool,
@@ -364,7 +357,6 @@ pub struct SequenceKey {
     pub values: Vec<Expr>,
 }
 
-/// Selection strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SelectionStrategy {
     /// Skip till next match.
@@ -452,7 +444,6 @@ pub enum Note {
         level: Arc<str>,
         /// Text.
         message: Option<Expr>,
-        /// Anything.
         data: Option<Expr>,
     },
 }
@@ -460,7 +451,6 @@ pub enum Note {
 /// A user function. Locals live in numbered slots of its frame; parameters come first.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Function {
-    /// Name.
     pub name: Arc<str>,
     /// Name and declared type of each parameter; arguments are converted as event fields are, a misfit is null.
     pub params: Vec<(Arc<str>, Type)>,
@@ -508,13 +498,10 @@ pub enum Expr {
     Local(u32),
     /// The record as a map.
     Record,
-    /// Its event time.
     EventTime,
-    /// Its event type.
     EventType,
     /// Start of the window that is being reported.
     WindowStart,
-    /// Its end.
     WindowEnd,
     /// How often the window had fired before this result, null if it is the first.
     Revision,

@@ -30,7 +30,6 @@ const BOM: char = '\u{feff}';
 pub struct SourceText {
     /// As it is shown.
     pub name: String,
-    /// Its content.
     pub text: String,
     /// First byte of each line.
     lines: Vec<usize>,
@@ -41,7 +40,6 @@ pub struct SourceText {
 /// A place from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// Line.
     pub line: usize,
     /// Column in characters.
     pub column: usize,

@@ -28,7 +28,6 @@ pub enum Value {
     Time(i64),
     /// Nanoseconds.
     Duration(i64),
-    /// Array.
     Array(Arc<Vec<Value>>),
     /// Ordered map.
     Map(Arc<Map>),

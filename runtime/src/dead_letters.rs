@@ -21,7 +21,6 @@ const SAMPLE_CHARS: usize = 160;
 
 /// Keeps the dead letters of one pipeline, for whoever wants to look at them or to send them again.
 pub trait DeadLetterStore: Send + Sync {
-    /// Takes one.
     fn add(&self, record: &DeadRecord, place: &RecordOrigin);
 
     /// Hands everything to the operating system; the first error since the pipeline began.
@@ -175,7 +174,6 @@ impl DeadLetters {
         self.copies.get_or_init(|| store);
     }
 
-    /// Takes one.
     pub fn take(&self, record: &DeadRecord, place: &RecordOrigin) {
         let count = {
             let mut reasons = self.reasons();

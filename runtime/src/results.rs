@@ -19,7 +19,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub enum ResultFormat {
     /// One JSON object per line.
     Jsonl,
-    /// For people.
     Pretty,
     /// Rows of one table for all outputs.
     Csv(Arc<ResultTable>),

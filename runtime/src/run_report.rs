@@ -32,7 +32,6 @@ pub struct RunContext {
     pub secrets: Secrets,
 }
 
-/// See the module's head.
 pub struct RunReport {
     plan: Arc<Plan>,
     /// The pipeline's name, if there are several.

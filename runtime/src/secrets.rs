@@ -42,7 +42,7 @@ enum SecretAccess {
     Check { for_workers: bool },
 }
 
-/// See the module's head. Clones know the same values.
+/// Clones know the same values.
 #[derive(Clone, Debug)]
 pub struct Secrets {
     access: SecretAccess,

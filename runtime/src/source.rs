@@ -32,7 +32,6 @@ const TOPICS_REMEMBERED: usize = 4096;
 pub enum ChunkBody {
     /// Messages that came for the same subscriptions.
     Messages {
-        /// The messages.
         messages: Vec<Message>,
         /// How each is read.
         readings: Vec<Arc<TopicReading>>,
@@ -41,7 +40,6 @@ pub enum ChunkBody {
     },
     /// Messages that nobody has to acknowledge.
     Injected {
-        /// The messages.
         messages: Vec<Message>,
         /// How each is read.
         readings: Vec<Arc<TopicReading>>,
@@ -60,7 +58,6 @@ pub enum ChunkBody {
 pub enum OpenSource {
     /// Messages that are acknowledged one by one.
     Messages(RoutedMessages),
-    /// A text.
     Text(OpenText),
     /// All rows of a table, again and again.
     Polled(Box<PolledTable>),

@@ -16,7 +16,6 @@ const OUTPUTS: &str = "expected.jsonl";
 const DEAD: &str = "expected_dead.jsonl";
 const ERRORS: &str = "expected_errors.jsonl";
 
-/// See the module's head.
 pub struct Case {
     folder: PathBuf,
 }
@@ -36,7 +35,6 @@ pub enum CaseVerdict {
 pub struct CaseOutcome {
     pub case: String,
     pub verdict: CaseVerdict,
-    /// What is wrong.
     pub message: Option<String>,
     /// From what was expected to what came, as `diff -u` shows it.
     pub difference: String,
@@ -84,7 +82,6 @@ impl Case {
         self.program().is_file() && (self.input().is_some() || self.folder.join(ERRORS).is_file())
     }
 
-    /// Its program.
     pub fn program(&self) -> PathBuf {
         self.folder.join(PROGRAM)
     }

@@ -20,9 +20,7 @@ pub enum Json {
     Float(f64),
     /// Text.
     Str(String),
-    /// An array.
     Array(Vec<Json>),
-    /// An object.
     Object(BTreeMap<String, Json>),
 }
 

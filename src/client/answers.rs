@@ -91,7 +91,6 @@ pub struct RestoreAnswer {
     pub is_estimate: bool,
 }
 
-/// A worker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct WorkerAnswer {
     pub id: String,
@@ -119,7 +118,6 @@ pub struct HealthAnswer {
     pub has_key: Option<bool>,
 }
 
-/// A coordinator.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CoordinatorAnswer {
     pub id: u64,

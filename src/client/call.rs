@@ -33,7 +33,6 @@ const PATIENCE: Duration = Duration::from_secs(15);
 /// Entries of a list that are asked for at once.
 const PAGE: usize = 1000;
 
-/// See the module's head.
 pub struct ClusterClient {
     target: Target,
     timeout: Duration,

@@ -14,7 +14,6 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::path::Path;
 
-/// Deploys.
 pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
     let programs: Vec<&Path> = args.file.iter().chain(&args.programs).map(|path| path.as_path()).collect();
     let sources = programs.iter().map(|path| project::source(path)).collect::<Result<Vec<_>, _>>()?;
@@ -51,7 +50,6 @@ pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Deletes.
 pub fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     let (cluster, name) = (&args.changing.cluster, &args.group);
     let client = ClusterClient::of(cluster)?;

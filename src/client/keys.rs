@@ -12,7 +12,6 @@ use std::time::Instant;
 /// How the terminal was, while it is otherwise.
 static BEFORE: Mutex<Option<Termios>> = Mutex::new(None);
 
-/// See the module's head.
 pub struct KeyInput(());
 
 impl KeyInput {

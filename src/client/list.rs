@@ -120,7 +120,6 @@ impl Document for WorkerList {
     }
 }
 
-/// Workers.
 pub fn workers(args: &ReadArgs) -> Result<bool, Failure> {
     show(args, |client| {
         let workers: Vec<WorkerAnswer> = client.all(WORKERS, "workers")?;
@@ -172,7 +171,6 @@ impl Document for ConnectorList {
     }
 }
 
-/// Connectors.
 pub fn connectors(args: &ReadArgs) -> Result<bool, Failure> {
     show(args, |client| {
         let connectors: Vec<ConnectorAnswer> = client.all(CONNECTORS, "connectors")?;

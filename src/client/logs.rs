@@ -115,7 +115,6 @@ fn escaped(json: &str) -> Cow<'_, str> {
 pub struct ServerSentEvent {
     /// Empty: a record.
     pub kind: String,
-    /// What it says.
     pub data: String,
 }
 

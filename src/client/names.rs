@@ -41,7 +41,6 @@ pub fn worker(client: &ClusterClient, name: &str) -> Result<super::answers::Work
 
 /// A pipeline, or one of its replicas.
 pub struct PipelineName {
-    /// Its group.
     pub group: Group,
     /// What it is called there, without the number of a replica.
     pub name: String,
@@ -64,15 +63,12 @@ impl PipelineName {
 
 /// Where the REST interface has one pipeline, whoever is asked.
 pub struct PipelineUrl {
-    /// Its path.
     pub path: String,
     /// What it is called, with its group.
     pub pipeline: String,
     /// Who runs it, if a cluster says so.
     pub worker: Option<String>,
-    /// How it is.
     pub status: String,
-    /// Why.
     pub reason: Option<String>,
     /// Its program.
     pub source: String,

@@ -14,7 +14,6 @@ const END: &str = "\x1b[J";
 const CUT: &str = "\x1b[?7l";
 const WRAP: &str = "\x1b[?7h";
 
-/// See the module's head.
 #[derive(Default)]
 pub struct TerminalScreen {
     is_begun: bool,

@@ -23,7 +23,6 @@ pub trait Document: Serialize {
     /// What its JSON is, with the number of the version: `rarog.ls/1`.
     const SCHEMA: &'static str;
 
-    /// For people.
     fn text(&self, style: Style) -> String;
 
     /// Is it as it should be? If not the exit code is 1.

@@ -14,7 +14,6 @@ use serde_json::json;
 use std::fs;
 use std::path::PathBuf;
 
-/// Writes one.
 pub fn checkpoint(args: &CheckpointArgs) -> Result<(), Failure> {
     #[derive(Deserialize)]
     struct TakenCheckpoint {

@@ -10,7 +10,6 @@ use crate::failure::Failure;
 /// Where a coordinator is if nobody says anything.
 pub const LOCAL: &str = "http://127.0.0.1:9100";
 
-/// See the module's head.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Target {
     /// URLs without a slash at the end; any of them answers.

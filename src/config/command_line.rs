@@ -31,7 +31,6 @@ impl fmt::Display for FileLine {
     }
 }
 
-/// See the module's head.
 #[derive(Default)]
 pub struct CompletedArgs {
     /// The whole command line.
@@ -44,7 +43,6 @@ pub struct CompletedArgs {
 pub struct CalledCommand<'c> {
     /// Its name, `connectors add`.
     pub name: String,
-    /// The command.
     pub command: &'c Command,
     /// What was given.
     pub matches: &'c ArgMatches,

@@ -20,11 +20,9 @@ const NEVER: [&str; 3] = ["help", "version", "config"];
 pub struct FileOption {
     /// Its values; `Err`: whether it is given at all.
     pub said: Result<Vec<String>, bool>,
-    /// Where.
     pub place: FileLine,
 }
 
-/// See the module's head.
 #[derive(Debug)]
 pub struct File {
     /// By command (`connectors add`) or [`ALL`], by option.

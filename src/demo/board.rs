@@ -29,7 +29,6 @@ const SAMPLES: usize = 100_000;
 pub struct BoardCounts {
     /// Filtered readings.
     pub outputs: u64,
-    /// Alerts.
     pub alerts: u64,
 }
 

@@ -13,7 +13,6 @@ const KEPT: usize = 10;
 /// Bytes that are kept of each.
 const LINE_BYTES: usize = 4096;
 
-/// See the module's head.
 #[derive(Default)]
 pub struct RecentLines(VecDeque<Vec<u8>>);
 

@@ -14,7 +14,6 @@ use rarog_runtime::pipeline::host::OutputObserver;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// See the module's head.
 pub struct Tap {
     /// By node; the nodes whose rows are outputs of the pipeline.
     encoders: Vec<Option<Encoder>>,

@@ -15,11 +15,9 @@ const GOODBYE: Duration = Duration::from_secs(1);
 /// Messages that are taken at once.
 const MESSAGES: u64 = 1000;
 
-/// See the module's head.
 pub enum RecordReader {
     /// Messages of a connector, and the filters by which they come.
     Messages(Arc<dyn MessageSource>, Vec<String>),
-    /// A text.
     Text(Box<TextRecords>),
 }
 
@@ -29,7 +27,6 @@ pub struct TextRecords {
     cutter: ChunkCutter,
     /// Knows formats. Without inputs it takes columns as they are.
     decoder: Decoder,
-    /// What it is called.
     name: String,
     /// Lines of JSON that have not been taken, and how far they were.
     lines: (Vec<u8>, usize),

@@ -16,7 +16,6 @@ const TOPICS_LIMIT: usize = 5000;
 /// Characters that are shown of a record.
 const SHOWN_CHARS: usize = 160;
 
-/// See the module's head.
 #[derive(Default)]
 pub struct SeenRecords {
     /// By event type, if the records say it, and topic.

@@ -11,7 +11,6 @@ const REDRAW: Duration = Duration::from_millis(250);
 /// Characters of a record on a line of its own.
 const SHOWN_CHARS: usize = 120;
 
-/// See the module's head.
 pub struct LiveView {
     screen: Option<TerminalScreen>,
     drawn: Option<(Instant, u64)>,

@@ -25,7 +25,6 @@ use std::time::Duration;
 pub struct NamedPlan {
     /// Its name: `--name`, else the program's file name without extension.
     pub name: String,
-    /// What it does.
     pub plan: Arc<Plan>,
     /// Its text, without what it imports.
     pub source: Arc<str>,

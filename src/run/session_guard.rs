@@ -237,7 +237,6 @@ mod names {
     }
 }
 
-/// There are none.
 #[cfg(not(target_os = "linux"))]
 mod names {
     use super::{HeldSession, UnixDatagram};

@@ -9,13 +9,11 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// See the module's head.
 pub struct Cluster {
     /// Where everything is kept.
     pub scratch: Scratch,
     /// The coordinator.
     pub url: String,
-    /// The workers.
     pub workers: Vec<String>,
     processes: Vec<Child>,
 }

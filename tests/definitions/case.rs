@@ -11,7 +11,6 @@ use crate::text::vpl;
 /// A program and what goes in.
 #[derive(Clone, Debug)]
 pub struct Case {
-    /// The program.
     pub program: Program,
     /// Its input, in order of arrival.
     pub events: Vec<Event>,

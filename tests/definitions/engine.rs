@@ -20,7 +20,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub struct Setting {
     /// Lines per chunk.
     pub rows: usize,
-    /// Workers.
     pub workers: usize,
     /// So many chunks are run by one engine; the next one goes on from its checkpoint, on one worker more or less.
     pub cut: Option<usize>,

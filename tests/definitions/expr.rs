@@ -170,7 +170,6 @@ impl Ex {
         Ex::Name(name.into())
     }
 
-    /// An int.
     pub fn int(int: i64) -> Ex {
         Ex::Lit(V::Int(int))
     }

@@ -5,23 +5,19 @@
 use crate::expr::Ex;
 use crate::zones::Zone;
 
-/// A program.
 #[derive(Clone, Debug, Default)]
 pub struct Program {
     /// Declared event types and the types of their fields.
     pub events: Vec<(String, Vec<(String, FieldType)>)>,
-    /// Streams.
     pub streams: Vec<Stream>,
 }
 
 /// Types of declared fields, as far as they are used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldType {
-    /// Anything.
     Any,
     /// Ints are converted.
     Float,
-    /// Ints.
     Int,
     /// Text.
     Str,
@@ -30,7 +26,6 @@ pub enum FieldType {
 /// `stream NAME = source ops`
 #[derive(Clone, Debug)]
 pub struct Stream {
-    /// Name.
     pub name: String,
     /// Where records come from.
     pub source: Source,
@@ -74,12 +69,10 @@ pub enum Kept {
     Full,
 }
 
-/// A join.
 #[derive(Clone, Debug)]
 pub struct Join {
     /// Kind.
     pub kept: Kept,
-    /// Inputs.
     pub inputs: Vec<Input>,
     /// All `.on`.
     pub on: Vec<Ex>,
@@ -146,7 +139,6 @@ pub enum Element {
     Or(Vec<Step>, Option<String>),
 }
 
-/// How often.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Times {
@@ -161,7 +153,6 @@ pub enum Times {
 pub struct Step {
     /// Type or stream.
     pub of: String,
-    /// Alias.
     pub alias: Option<String>,
     /// Quantifier.
     pub times: Times,
@@ -190,7 +181,6 @@ impl Step {
 pub struct Item {
     /// Name of the field.
     pub name: String,
-    /// Value.
     pub value: Ex,
 }
 
@@ -207,7 +197,6 @@ pub enum Window {
 /// What a window of time goes by that has `calendar:`, `time_zone:` or `offset:`.
 #[derive(Clone, Copy, Debug)]
 pub struct Calendar {
-    /// How long.
     pub period: Period,
     /// ns
     pub offset: i64,

@@ -33,7 +33,6 @@ impl Random {
         self.below(times) == 0
     }
 
-    /// One of them.
     pub fn pick<T: Clone>(&mut self, from: &[T]) -> T {
         from[self.below(from.len())].clone()
     }

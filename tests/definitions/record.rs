@@ -32,7 +32,6 @@ pub struct Part {
     pub name: String,
     /// Type of the records.
     pub of: String,
-    /// The records.
     pub records: Vec<Rec>,
 }
 
@@ -114,7 +113,6 @@ pub fn alias_of(argument: &Ex) -> Option<String> {
 pub struct Output {
     /// Type.
     pub event: String,
-    /// The record.
     pub record: Rec,
 }
 

@@ -14,7 +14,6 @@ pub enum V {
     Null,
     /// true, false
     Bool(bool),
-    /// An int.
     Int(i64),
     /// A finite float.
     Float(f64),
@@ -22,7 +21,6 @@ pub enum V {
     Str(String),
     /// A timestamp, ns.
     Time(i64),
-    /// An array.
     Array(Vec<V>),
 }
 

@@ -1,6 +1,5 @@
 //! A few time zones, written down by hand: when their clocks were set, as people were told.
 
-/// A zone.
 #[derive(Debug)]
 pub struct Zone {
     /// As `time_zone:` names it.

@@ -20,7 +20,6 @@ const SECTIONS: [(&str, &str); 4] = [
 /// What a page is called, and where it belongs.
 #[derive(Clone, Copy)]
 pub struct Heading<'t> {
-    /// Its title.
     pub title: &'t str,
     /// The address of its part of the navigation.
     pub section: &'static str,

@@ -45,7 +45,6 @@ impl From<ApiError> for PageError {
     }
 }
 
-/// See the module's head.
 #[derive(Clone)]
 pub struct RestClient {
     /// The interface.

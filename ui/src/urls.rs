@@ -3,7 +3,6 @@
 use rarog_control::model::ids::Uuid;
 use serde::Serialize;
 
-/// The overview.
 pub const OVERVIEW: &str = "/";
 /// All pipelines.
 pub const PIPELINES: &str = "/ui/pipelines";
@@ -17,12 +16,10 @@ pub fn pipeline(id: Uuid) -> String {
     format!("{PIPELINES}/{id}")
 }
 
-/// Its dead letters.
 pub fn dead_letters(id: Uuid) -> String {
     format!("{PIPELINES}/{id}/dead-letters")
 }
 
-/// Its program.
 pub fn program(id: Uuid) -> String {
     format!("{PIPELINES}/{id}/program")
 }

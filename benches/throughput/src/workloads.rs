@@ -1,6 +1,5 @@
 //! The workloads: which events a program reads, what its rows are compared by, what it may cost.
 
-/// A workload.
 #[derive(Debug)]
 pub struct Workload {
     /// Its name; `programs/NAME.vpl` is its program.

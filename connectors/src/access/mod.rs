@@ -34,7 +34,6 @@ pub enum Resource<'r> {
     Server {
         /// Its name or address.
         host: &'r str,
-        /// Its port.
         port: u16,
         /// Where a policy says which addresses the name may stand for.
         limit: &'r mut AddressLimit,
@@ -43,7 +42,7 @@ pub enum Resource<'r> {
     Port(u16),
 }
 
-/// See the module's head. By default everything is allowed.
+/// By default everything is allowed.
 #[derive(Clone, Debug, Default)]
 pub struct AccessPolicy {
     /// Where files may lie; without links.

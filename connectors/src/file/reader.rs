@@ -26,7 +26,6 @@ const PIPE_QUEUE: usize = 4;
 pub struct TextPiece {
     /// Position of the first byte in the source.
     pub offset: u64,
-    /// The bytes.
     pub bytes: Vec<u8>,
 }
 

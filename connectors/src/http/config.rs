@@ -11,7 +11,6 @@ use std::time::Duration;
 /// Where requests go, and what each of them carries.
 #[derive(Clone, PartialEq, Eq)]
 pub struct HttpTarget {
-    /// Where.
     pub url: Url,
     /// `POST`, `PUT`, `PATCH`; `GET` where it fetches.
     pub method: String,
@@ -95,13 +94,11 @@ impl fmt::Debug for HttpTarget {
 /// What a sink needs.
 #[derive(Debug, Clone)]
 pub struct HttpSinkConfig {
-    /// Where.
     pub target: HttpTarget,
     /// Requests under way at a time.
     pub lanes: usize,
     /// Outputs that are not answered before [`super::HttpSink::has_room`] says no.
     pub unconfirmed_limit: usize,
-    /// Their bytes.
     pub unconfirmed_limit_bytes: usize,
     /// How often an output is sent that the server answers with 408, 429 or 5xx, or not at all.
     pub attempts: u32,

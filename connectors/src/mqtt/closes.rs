@@ -50,7 +50,6 @@ struct RefusedSize {
     until: Instant,
 }
 
-/// See the module's head.
 #[derive(Debug)]
 pub(crate) struct CloseWatch {
     trials: u32,

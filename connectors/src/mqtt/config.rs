@@ -273,7 +273,6 @@ pub struct SinkConfig {
 /// What a second client needs that subscribes to the outputs of a sink.
 #[derive(Debug, Clone)]
 pub struct EchoConfig {
-    /// Its client id.
     pub client_id: String,
     /// Topic filters that match all outputs.
     pub filters: Vec<String>,

@@ -21,7 +21,6 @@ struct Echo {
     tag: Option<u64>,
 }
 
-/// See the module's head.
 #[derive(Debug)]
 pub(crate) struct EchoLedger {
     /// Who publishes: outputs of others have another name.

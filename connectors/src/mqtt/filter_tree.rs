@@ -7,7 +7,7 @@
 use super::topic::{SHARED, plain};
 use std::collections::BTreeMap;
 
-/// See the module's head. Filters are known by the numbers that they are inserted with.
+/// Filters are known by the numbers that they are inserted with.
 #[derive(Debug)]
 pub struct FilterTree<'f> {
     /// The first one is the root.

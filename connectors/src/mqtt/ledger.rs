@@ -43,7 +43,6 @@ enum AcknowledgementPlace {
     Former(DeliveryFingerprint),
 }
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     generation: u64,

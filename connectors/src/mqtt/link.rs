@@ -113,7 +113,6 @@ pub(crate) fn broker_text(addresses: &[Address]) -> String {
     addresses.iter().map(Address::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// See the module's head.
 struct ConnectionLoop<S: Session> {
     gate: PermitCheck,
     config: MqttConfig,

@@ -12,7 +12,6 @@ use std::error::Error;
 const NAMES: tls::TlsSettingNames = tls::TlsSettingNames { ca: "ca_file", identity: "cert_file and key_file" };
 const CLOSED: &str = "the broker closed the connection";
 
-/// See the module's head.
 #[derive(Debug)]
 pub(crate) struct ConnectionLoss {
     pub(crate) reason: String,

@@ -24,17 +24,13 @@ pub enum MqttError {
         }
     )]
     TakenOver {
-        /// The client id.
         client_id: String,
         /// What says so.
         evidence: TakeoverEvidence,
     },
     /// The permit for the client id was denied: another has it now.
     #[error("client id `{client_id}` belongs to a newer owner now")]
-    Superseded {
-        /// The client id.
-        client_id: String,
-    },
+    Superseded { client_id: String },
     /// The first connection took longer than allowed.
     #[error("no connection to {broker} within {} ms: {reason}", after.as_millis())]
     ConnectTimeout {
@@ -67,10 +63,7 @@ pub enum LinkState {
         session_present: bool,
     },
     /// Not connected; it will be tried again.
-    Disconnected {
-        /// Why.
-        reason: String,
-    },
+    Disconnected { reason: String },
     /// Closed as asked.
     Closed,
     /// Ended for good.

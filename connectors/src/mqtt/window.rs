@@ -102,7 +102,6 @@ struct WindowEntry {
     maybe_sent: bool,
 }
 
-/// See the module's head.
 #[derive(Debug)]
 pub(crate) struct OutputWindow {
     slots: VecDeque<WindowEntry>,

@@ -10,7 +10,6 @@ use crate::settings::{ConnectorSettings, NamedSettings};
 
 const DEFAULT_PORT: u16 = 6379;
 
-/// Redis.
 pub struct RedisKind;
 
 static DECLARATION: KindDeclaration = KindDeclaration {

@@ -39,7 +39,6 @@ const LEAVE_LIMIT: Duration = Duration::from_secs(3);
 /// How long the answer to recorded clients may take before they are sent again.
 const RECORD_LIMIT: Duration = Duration::from_secs(3);
 
-/// See the module's head.
 pub struct Assignments {
     pub(super) engine: Arc<dyn Engine>,
     ownership: Arc<dyn OwnershipCheck>,

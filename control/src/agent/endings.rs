@@ -14,7 +14,6 @@ pub const STOP_LIMIT: Duration = Duration::from_secs(5);
 /// How long until a state that could not be had is asked for again.
 pub const ASK_AGAIN: Duration = Duration::from_millis(250);
 
-/// See the module's head.
 #[derive(Default)]
 pub struct EndingPlacements {
     /// Those that were told to stop.

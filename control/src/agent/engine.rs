@@ -23,7 +23,6 @@ use std::sync::Arc;
 /// What to run, and the check that this worker still owns it.
 #[derive(Clone)]
 pub struct Assignment {
-    /// The order.
     pub order: Arc<InstallOrder>,
     /// The state to begin with, as [`EngineEvent::Released`] gave it, or as it was stored.
     pub state: Option<CheckpointContent>,
@@ -56,7 +55,6 @@ pub trait CheckpointKeeper: Send + Sync {
 pub struct CheckpointContent {
     /// What it begins with, by the hashes of its parts, and those parts that no checkpoint had before.
     pub segments: Vec<(SegmentId, Option<Bytes>)>,
-    /// The rest.
     pub rest: Bytes,
 }
 
@@ -105,7 +103,6 @@ pub struct PreparedPlacement {
 pub struct RedistributedContent {
     /// The chunk that it stands behind.
     pub chunk: u64,
-    /// It.
     pub content: CheckpointContent,
     /// What was lost of it, for people, if something was.
     pub note: Option<String>,
@@ -143,16 +140,13 @@ pub enum StopMode {
 pub enum EngineEvent {
     /// A placement is in another phase.
     Phase {
-        /// The pipeline.
         pipeline: PipelineKey,
         /// The placement.
         epoch: EpochNumber,
-        /// Its phase.
         phase: Phase,
     },
     /// A pipeline is gone, with its connections; by an order, or because the ownership check said that it was superseded.
     Stopped {
-        /// The pipeline.
         pipeline: PipelineKey,
         /// The placement.
         epoch: EpochNumber,
@@ -160,23 +154,19 @@ pub enum EngineEvent {
     /// The outcome of [`Engine::release`]. Either the pipeline has stopped and this is its state
     /// ([`EngineEvent::Stopped`] follows), or there is none for this reason, and the pipeline keeps running.
     Released {
-        /// The pipeline.
         pipeline: PipelineKey,
         /// The placement.
         epoch: EpochNumber,
-        /// Its state.
         state: Result<ReleasedState, String>,
     },
     /// All that follows in the sessions of a pipeline is for other replicas, which wait for its state.
     AtMarker {
-        /// The pipeline.
         pipeline: PipelineKey,
         /// The placement.
         epoch: EpochNumber,
     },
     /// What a placement has taken over of the state that it began with, if that is not all of it.
     Noted {
-        /// The pipeline.
         pipeline: PipelineKey,
         /// The placement.
         epoch: EpochNumber,
@@ -187,7 +177,6 @@ pub enum EngineEvent {
     SessionRemoved {
         /// Its name.
         session: String,
-        /// Why not.
         result: Result<(), String>,
     },
 }
@@ -204,9 +193,7 @@ pub enum ReleasedState {
 /// An event from outside, or one that a pipeline put out.
 #[derive(Clone, Debug, PartialEq)]
 pub struct InjectedRecord {
-    /// Its type.
     pub event_type: String,
-    /// Its fields.
     pub fields: Map<String, Value>,
 }
 
@@ -243,7 +230,7 @@ impl fmt::Display for Refused {
 
 impl std::error::Error for Refused {}
 
-/// Runs pipelines. See the module's head.
+/// Runs pipelines.
 pub trait Engine: Send + Sync {
     /// Where events go from now on. Called once, before anything else.
     fn listen(&self, hook: Box<dyn Fn(EngineEvent) + Send + Sync>);

@@ -30,7 +30,7 @@ pub enum EngineRecord {
     Gone(PipelineKey, EpochNumber),
 }
 
-/// See the module's head. Clones are the same engine.
+/// Clones are the same engine.
 #[derive(Clone, Default)]
 pub struct FakeEngine(Arc<Mutex<FakeEngineState>>);
 

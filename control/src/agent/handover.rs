@@ -43,13 +43,11 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// A state that is to go to another worker.
 #[derive(Clone, Debug)]
 pub struct Handover {
-    /// The pipeline.
     pub pipeline: PipelineKey,
     /// The placement that has left it.
     pub epoch: EpochNumber,
     /// Who goes on with it.
     pub successor: Successor,
-    /// The state.
     pub state: Arc<[u8]>,
 }
 

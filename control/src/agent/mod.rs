@@ -84,9 +84,7 @@ pub enum AgentEnd {
 /// A pipeline that the cluster has placed here.
 #[derive(Clone)]
 pub struct AgentPipeline {
-    /// The order.
     pub order: Arc<InstallOrder>,
-    /// What became of it.
     pub phase: Phase,
     /// See [`crate::model::state::Placement::note`].
     pub note: Option<String>,

@@ -19,7 +19,6 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct SessionCleanups {
     open: BTreeMap<String, SessionCleanup>,

@@ -41,7 +41,6 @@ pub enum NoSocket {
     Refused {
         /// See [`ToAgent::Refused`].
         code: String,
-        /// For people.
         message: String,
     },
     /// It was not reached, or did not answer as one.

@@ -23,7 +23,6 @@ pub const WAITING_BYTES: usize = 2 << 30;
 /// How long a state waits for its order.
 pub const STATE_WAITS: Duration = Duration::from_secs(120);
 
-/// See the module's head.
 #[derive(Debug)]
 pub struct WaitingStates {
     left: BTreeMap<(PipelineKey, EpochNumber), WaitingState>,

@@ -33,7 +33,6 @@ pub enum Role {
 }
 
 impl Role {
-    /// Its name.
     pub fn name(self) -> &'static str {
         match self {
             Role::Viewer => "viewer",
@@ -72,7 +71,6 @@ pub struct ApiKeys {
 struct ApiKey {
     key: Secret,
     role: Role,
-    /// For people.
     #[serde(default)]
     name: Option<String>,
 }

@@ -3,7 +3,6 @@
 use crate::wire::{DETAILS_INTERVAL, FEW_PIPELINES};
 use tokio::time::Instant;
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct DetailsPace {
     /// Of how many pipelines was told last.

@@ -22,7 +22,6 @@ pub enum ContactKind {
 /// A worker as one coordinator sees it on one line.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WorkerContact {
-    /// The worker.
     pub worker: WorkerId,
     /// Its process; `None`: it does not say, the one that is registered is taken for it.
     pub instance: Option<Uuid>,
@@ -40,13 +39,11 @@ pub struct WorkerContact {
 /// All workers that one coordinator sees.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LivenessReport {
-    /// The coordinator.
     pub node: CoordinatorId,
     /// Random, drawn when its process started: sockets of an earlier one did not end, their coordinator did.
     pub boot: u64,
     /// Grows with every report of a process; an older one that comes late is dropped.
     pub number: u64,
-    /// The workers.
     #[serde(rename = "sights")]
     pub contacts: Vec<WorkerContact>,
     /// Does it leave out what each pipeline does? Then the answer is to do the same.

@@ -94,7 +94,6 @@ pub enum StartError {
     /// Its address cannot be listened on.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// The address.
         address: String,
         /// What the system says.
         source: io::Error,

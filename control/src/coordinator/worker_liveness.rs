@@ -43,7 +43,6 @@ pub struct WorkerLiveness {
     registered: BTreeMap<WorkerId, (Uuid, Instant)>,
 }
 
-/// A coordinator.
 #[derive(Debug)]
 struct ReportingCoordinator {
     boot: u64,

@@ -12,7 +12,6 @@ use tokio::time::timeout;
 
 /// An answer that may go on.
 pub struct StreamedResponse {
-    /// Its status.
     pub status: StatusCode,
     url: String,
     body: Incoming,

@@ -18,11 +18,9 @@ use std::sync::Arc;
 pub struct ModelCommand {
     /// Unix time at which it was made.
     pub at_ms: u64,
-    /// The change.
     pub change: Change,
 }
 
-/// A change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Change {
     /// The cluster gets its identity. Refused if it has one.
@@ -60,7 +58,6 @@ pub enum Change {
         instance: Uuid,
         /// The new status.
         status: WorkerStatus,
-        /// Why, for people.
         reason: Option<String>,
         /// What is decided together with it, so that losing a worker costs one round.
         moves: Vec<Relocation>,
@@ -85,16 +82,12 @@ pub enum Change {
         replace: bool,
     },
     /// A connector is removed. Refused while a group names it.
-    RemoveConnector {
-        /// Its name.
-        name: String,
-    },
+    RemoveConnector { name: String },
     /// A group is deployed, or changed to this spec if `replace`. Its first placements are decided when it is applied, so that
     /// groups that are deployed at the same time through several coordinators are spread.
     Deploy {
         /// Id for it, if it is new.
         id: Uuid,
-        /// What to run.
         spec: GroupSpec,
         /// Change the group of that name.
         replace: bool,
@@ -107,10 +100,7 @@ pub enum Change {
         pipelines: Vec<PipelineKey>,
     },
     /// A group and everything of it is to go.
-    Delete {
-        /// The group.
-        group: Uuid,
-    },
+    Delete { group: Uuid },
     /// Pipelines get placements.
     Place {
         /// Each by itself: one that was overruled does not hold the others back.
@@ -118,7 +108,6 @@ pub enum Change {
     },
     /// A planned move of a pipeline whose state is to go with it begins; the placement changes when the state has arrived.
     Release {
-        /// The pipeline.
         pipeline: PipelineKey,
         /// The newest epoch that its maker saw; refused if there is a newer one.
         seen: EpochNumber,
@@ -130,28 +119,20 @@ pub enum Change {
         reason: MigrationReason,
     },
     /// A migration has ended without its move.
-    FailMigration {
-        /// The migration.
-        migration: Uuid,
-        /// Why, for people.
-        reason: String,
-    },
+    FailMigration { migration: Uuid, reason: String },
     /// A worker says what became of a placement.
     Report {
-        /// The pipeline.
         pipeline: PipelineKey,
         /// The placement; refused for another.
         epoch: EpochNumber,
         /// The worker that says it.
         worker: WorkerId,
-        /// What became of it.
         phase: Phase,
         /// What became of the state that was there before; `None`: all of it goes on.
         note: Option<String>,
     },
     /// A pipeline is about to make these sessions at brokers. Those that it made before and no longer names are to be removed.
     Clients {
-        /// The pipeline.
         pipeline: PipelineKey,
         /// The placement; refused for another.
         epoch: EpochNumber,
@@ -173,18 +154,15 @@ pub enum Change {
     /// A worker has stored checkpoints. Each counts if its placement is the newest one of its pipeline that took records, and
     /// nobody else can have begun without it.
     Checkpoints {
-        /// The worker.
         worker: WorkerId,
         /// Its process.
         instance: Uuid,
-        /// They.
         checkpoints: Vec<NewCheckpoint>,
     },
     /// A group is changed, and some of its pipelines, which get other replicas, go on with the state of those before them.
     Rescale {
         /// Id for the group, if it is gone.
         id: Uuid,
-        /// What to run.
         spec: GroupSpec,
         /// By pipeline name, what compiling has found.
         facts: BTreeMap<Arc<str>, ProgramFacts>,
@@ -195,7 +173,6 @@ pub enum Change {
     DeployWithSettings {
         /// Id for it, if it is new.
         id: Uuid,
-        /// What to run.
         spec: GroupSpec,
         /// Change the group of that name.
         replace: bool,
@@ -213,9 +190,7 @@ pub enum Change {
 /// A checkpoint that is stored and is to count.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewCheckpoint {
-    /// The pipeline.
     pub pipeline: PipelineKey,
-    /// Which one.
     pub id: CheckpointId,
     /// See [`super::state::CommittedCheckpoint::copies`].
     pub copies: Vec<WorkerId>,
@@ -226,7 +201,6 @@ pub struct NewCheckpoint {
 /// A pipeline gets a new placement.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Relocation {
-    /// The pipeline.
     pub pipeline: PipelineKey,
     /// The newest epoch that its maker saw; refused if there is a newer one.
     pub seen: EpochNumber,
@@ -243,7 +217,6 @@ pub enum CommandOutcome {
     Applied,
     /// A group was stored, or was there already with the same content.
     Group {
-        /// Its id.
         id: Uuid,
         /// Was it there already?
         existed: bool,
@@ -253,10 +226,7 @@ pub enum CommandOutcome {
     /// It did not fit the state and has changed nothing.
     Refused(CommandRefusal),
     /// Checkpoints count, but for those of these pipelines, which others have taken over.
-    Checkpoints {
-        /// The pipelines.
-        overruled: Vec<PipelineKey>,
-    },
+    Checkpoints { overruled: Vec<PipelineKey> },
 }
 
 /// Why a command was refused.
@@ -286,7 +256,6 @@ pub enum CommandRefusal {
     OldEpoch {
         /// The one that was named.
         given: EpochNumber,
-        /// The newest.
         newest: EpochNumber,
     },
     /// This process was drained; a new one of the same name is welcome.
@@ -304,7 +273,6 @@ pub enum CommandRefusal {
     /// Groups name the connector.
     #[error("connector {connector} is used by {}: change them first", by.join(", "))]
     InUse {
-        /// The connector.
         connector: String,
         /// Their names.
         by: Vec<String>,

@@ -4,7 +4,6 @@ use super::settings::{ByteSize, CheckpointInterval, GroupSettings, PipelineSetti
 use super::spec::{GroupSpec, PipelineSpec, RouteSpec};
 use serde::{Deserialize, Serialize};
 
-/// See the module's head.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupRequest {
     /// See [`GroupSpec::name`].
@@ -19,7 +18,6 @@ pub struct GroupRequest {
 /// A pipeline, and what is said of it beside its spec.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PipelineRequest {
-    /// Its spec.
     #[serde(flatten)]
     pub spec: PipelineSpec,
     /// The rest.

@@ -61,7 +61,6 @@ impl Ord for WorkerId {
 /// [`fmt::Display`] gives.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PipelineKey {
-    /// Its group.
     pub group: Uuid,
     /// Its bare name within the group.
     pub name: Arc<str>,

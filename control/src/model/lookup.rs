@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl ClusterState {
-    /// A pipeline.
     pub fn pipeline(&self, key: &PipelineKey) -> Option<&PipelineState> {
         self.groups.get(&key.group)?.pipelines.get(key)
     }

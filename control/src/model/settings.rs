@@ -29,7 +29,6 @@ pub enum StateSetting {
     Required,
 }
 
-/// See the module's head.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PipelineSettings {
     /// What becomes of its state.

@@ -70,7 +70,6 @@ pub struct ConnectorSpec {
     /// Its parameters, all texts.
     #[serde(default)]
     pub params: BTreeMap<String, String>,
-    /// For people.
     #[serde(default)]
     pub description: Option<String>,
 }

@@ -67,7 +67,6 @@ pub struct CheckpointId {
 /// A checkpoint that counts: what its pipeline goes on from, wherever that is placed next.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommittedCheckpoint {
-    /// Which one.
     pub id: CheckpointId,
     /// The workers that were to store it. A majority of them has.
     pub copies: Vec<WorkerId>,
@@ -77,7 +76,6 @@ pub struct CommittedCheckpoint {
     pub at_ms: u64,
 }
 
-/// A worker.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WorkerRecord {
     /// Where its REST interface is reached.
@@ -192,7 +190,6 @@ pub struct PipelineState {
 /// A placement that took records. The newest state of its pipeline is what it has gathered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastRun {
-    /// Its worker.
     pub worker: WorkerId,
     /// The process.
     pub instance: Uuid,
@@ -205,7 +202,6 @@ pub struct LastRun {
 /// The right and the duty of a worker to run a pipeline.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Placement {
-    /// The worker.
     pub worker: WorkerId,
     /// Its process.
     pub instance: Uuid,
@@ -232,23 +228,14 @@ pub enum Phase {
     /// It takes records.
     Running,
     /// It lives and does not take records, or cannot put them out.
-    Degraded {
-        /// Why, for people.
-        reason: String,
-    },
+    Degraded { reason: String },
     /// It has stopped taking records and handed its state to the target of its migration.
     Released,
     /// It has stopped taking records, and nobody took its state. A worker that reports this is to run it again, under a
     /// higher epoch: no placement stays in this phase.
-    Stranded {
-        /// Why, for people.
-        reason: String,
-    },
+    Stranded { reason: String },
     /// An error of its own ended it.
-    Failed {
-        /// Why, for people.
-        reason: String,
-    },
+    Failed { reason: String },
     /// It has its sessions at brokers, and takes no records before the replicas have ended whose state it goes on with.
     Standby,
 }
@@ -324,8 +311,5 @@ pub enum MigrationStatus {
     /// The target takes records.
     Completed,
     /// It did not come about.
-    Failed {
-        /// Why, for people.
-        reason: String,
-    },
+    Failed { reason: String },
 }

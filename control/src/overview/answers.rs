@@ -89,7 +89,6 @@ pub struct StatusSummary {
     pub at: Moment,
     /// Who answers.
     pub kind: ServerKind,
-    /// Its name.
     pub name: String,
     /// Of rarog.
     pub version: String,
@@ -129,7 +128,6 @@ pub struct PipelineName {
 pub struct PipelineLetterCount {
     /// Whose.
     pub pipeline: PipelineName,
-    /// How many.
     pub count: u64,
     /// When the last one was counted.
     pub last: Moment,
@@ -137,12 +135,10 @@ pub struct PipelineLetterCount {
     pub example: Option<String>,
 }
 
-/// A coordinator.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CoordinatorSummary {
     /// Its number.
     pub id: CoordinatorId,
-    /// Where it is.
     pub address: String,
     /// Does it lead?
     pub is_leader: bool,
@@ -152,12 +148,10 @@ pub struct CoordinatorSummary {
     pub is_heard: Option<bool>,
 }
 
-/// A worker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct WorkerSummary {
     /// Its name.
     pub id: String,
-    /// Where it is.
     pub address: String,
     /// Is it fit for pipelines?
     pub status: WorkerStatus,
@@ -180,7 +174,6 @@ pub struct PipelineList {
     pub total: usize,
 }
 
-/// A pipeline.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PipelineSummary {
     /// What calls know it by.
@@ -228,20 +221,17 @@ pub struct PipelineDetail {
     pub is_stateful: bool,
     /// Dead letters since it began to run where it does.
     pub dead_letters: u64,
-    /// Its connectors.
     pub connectors: Vec<ConnectorSummary>,
     /// Its tables and views.
     pub tables: Vec<TableSummary>,
 }
 
-/// A program.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ProgramText {
     /// VPL, with `***` in place of secrets.
     pub source: String,
 }
 
-/// A checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointSummary {
     /// When it was stored.
@@ -282,7 +272,6 @@ pub struct ConnectorList {
 /// A connector, over all pipelines that have it under one name and address.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ConnectorSummary {
-    /// Its name.
     pub name: String,
     /// `mqtt`, `file`, …
     pub kind: String,
@@ -290,7 +279,6 @@ pub struct ConnectorSummary {
     pub address: String,
     /// The first topics that are read or written there.
     pub topics: Vec<String>,
-    /// How it is.
     pub state: ConnectorState,
     /// Messages that come in.
     pub received_per_second: f64,
@@ -333,7 +321,6 @@ pub struct TableSummary {
     pub is_view: bool,
     /// The fields of its key.
     pub key: Vec<String>,
-    /// Whose it is.
     pub pipeline: PipelineName,
     /// Where its rows are at this server; it may have a query.
     pub path: String,
@@ -365,11 +352,9 @@ pub struct History {
 /// Something that has happened.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimelineEntry {
-    /// When.
     pub at: Moment,
     /// Of what kind.
     pub kind: TimelineKind,
-    /// In words.
     pub what: String,
     /// The pipeline, if it is about one alone.
     pub pipeline_id: Option<Uuid>,

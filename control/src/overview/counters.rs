@@ -68,7 +68,6 @@ impl CounterWindow {
         is_known.then(|| counter(last).saturating_sub(counter(first)) as f64 * 1e3 / (last.at_ms - first.at_ms) as f64)
     }
 
-    /// What it does.
     pub fn activity(&self, now_ms: u64) -> Option<Activity> {
         Some(Activity {
             events_in_per_second: self.rate(now_ms, |it| it.events_in)?,

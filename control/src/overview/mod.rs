@@ -39,7 +39,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How far the history goes back, ms.
 pub const HISTORY_MS: u64 = 3_600_000;
 
-/// See the module's head.
 pub struct Overview {
     source: Arc<dyn OverviewSource>,
     clock: Arc<dyn Clock>,

@@ -16,12 +16,10 @@ pub trait OverviewSource: Send + Sync {
     fn plan(&self, pipeline: &ObservedPipeline) -> Option<Arc<Plan>>;
 }
 
-/// See the module's head.
 #[derive(Clone, Debug, Default)]
 pub struct Observation {
     /// Who it is.
     pub kind: ServerKind,
-    /// Its name.
     pub name: String,
     /// Does it ask for a key?
     pub has_key: bool,
@@ -39,7 +37,6 @@ pub struct Observation {
     pub registered: Vec<ConnectorSpec>,
 }
 
-/// A pipeline.
 #[derive(Clone, Debug, Default)]
 pub struct ObservedPipeline {
     /// What it is known by.
@@ -71,7 +68,6 @@ pub struct ObservedPipeline {
 }
 
 impl ObservedPipeline {
-    /// For people.
     pub(super) fn full_name(&self) -> String {
         if self.group.is_empty() { self.name.clone() } else { format!("{}/{}", self.group, self.name) }
     }
@@ -86,7 +82,6 @@ impl ObservedPipeline {
 pub struct ObservedMove {
     /// The move.
     pub id: Uuid,
-    /// The pipeline.
     pub pipeline: Uuid,
     /// When it ended.
     pub at: Moment,

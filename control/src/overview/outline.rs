@@ -14,7 +14,6 @@ const TEXT_CHARS: usize = 240;
 /// Ends that are named of each kind; more are counted.
 const ENDS: usize = 6;
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub(super) struct ProgramOutline {
     /// The text, without secrets.

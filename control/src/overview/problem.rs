@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 /// Something that does not pass by itself, or not soon.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
-    /// What is wrong.
     pub what: String,
     /// Since when, if that is known.
     pub since: Option<Moment>,

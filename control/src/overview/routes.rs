@@ -201,7 +201,6 @@ pub enum PipelineOrder {
     Lag,
     /// Dead letters of the last hour.
     Dead,
-    /// Their names.
     Name,
 }
 

@@ -10,7 +10,6 @@ const SHORTEST_MS: u64 = 2_000;
 const LONGEST_MS: u64 = 16_000;
 const STEPS: usize = (HISTORY_MS / LONGEST_MS) as usize;
 
-/// See the module's head.
 #[derive(Debug)]
 pub(super) struct Series {
     step_ms: u64,

@@ -19,7 +19,6 @@ const NAMED: usize = 3;
 /// Characters of an entry.
 const TEXT_CHARS: usize = 400;
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub(super) struct Timeline(VecDeque<Occurrence>);
 

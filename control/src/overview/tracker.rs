@@ -46,7 +46,6 @@ pub(super) struct PipelineSnapshot {
     pub outline: Arc<OnceLock<ProgramOutline>>,
 }
 
-/// See the module's head.
 pub(super) struct Tracker {
     pub snapshot: Arc<Snapshot>,
     /// Since when it has seen all that happens.

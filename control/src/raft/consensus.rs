@@ -84,12 +84,7 @@ pub enum RaftStartError {
     #[error(
         "coordinator {node} is not among its peers {peers:?}: list it, with the address at which the others reach it"
     )]
-    NotListed {
-        /// The node.
-        node: CoordinatorId,
-        /// The peers.
-        peers: Vec<CoordinatorId>,
-    },
+    NotListed { node: CoordinatorId, peers: Vec<CoordinatorId> },
     /// The timings make no sense.
     #[error("these timings cannot work: {0}")]
     Timings(String),
@@ -110,11 +105,9 @@ pub enum RaftStartError {
 /// Who leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// The term.
     pub term: u64,
     /// The leader, if one is known and was heard lately.
     pub leader: Option<CoordinatorId>,
-    /// Where it is.
     pub url: Option<String>,
     /// Does this node lead, and has its state everything that earlier leaders have decided?
     pub is_self: bool,
@@ -127,7 +120,6 @@ pub struct RaftMetrics {
     pub id: CoordinatorId,
     /// `Leader`, `Follower`, `Candidate`, `Learner` or `Shutdown`.
     pub state: String,
-    /// The term.
     pub current_term: u64,
     /// The leader, if one is known and was heard lately.
     pub current_leader: Option<CoordinatorId>,
@@ -143,7 +135,6 @@ pub struct RaftMetrics {
     pub membership: Vec<super::ClusterMember>,
     /// At the leader: how far each other member is.
     pub peers: BTreeMap<CoordinatorId, PeerLag>,
-    /// The cluster.
     pub cluster: Option<Uuid>,
     /// What stands in the way of taking part, for people.
     pub problem: Option<String>,

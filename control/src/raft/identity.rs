@@ -85,7 +85,6 @@ pub enum IdentityError {
     OtherNode {
         /// The folder.
         place: String,
-        /// Whose it is.
         known: CoordinatorId,
         /// The number that was given.
         given: CoordinatorId,

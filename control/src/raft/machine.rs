@@ -22,7 +22,6 @@ use tokio::sync::{oneshot, watch};
 
 /// What others see of the state machine.
 pub(super) struct PublishedState {
-    /// The state.
     pub(super) state: watch::Sender<Arc<ClusterState>>,
     /// Up to where it was applied; never ahead of the state.
     pub(super) applied: watch::Sender<Option<LogId>>,

@@ -26,7 +26,6 @@ const LOOK_MS: u64 = 50;
 pub struct ClusterMember {
     /// Its number.
     pub node: CoordinatorId,
-    /// Where it is.
     pub url: String,
     /// Does it vote? One that does not is catching up, or is on its way in or out.
     pub votes: bool,

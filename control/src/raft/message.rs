@@ -100,7 +100,6 @@ pub(super) enum MemberChange {
     Voters { nodes: Vec<CoordinatorId> },
 }
 
-/// What became of it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum MemberAnswer {
     /// It is so.

@@ -30,7 +30,6 @@ pub(super) type RaftHandle = openraft::Raft<TypeConfig, super::machine::StateMac
 pub(super) type LogId = openraft::alias::LogIdOf<TypeConfig>;
 /// An entry of the log.
 pub(super) type RaftLogEntry = openraft::alias::EntryOf<TypeConfig>;
-/// A vote.
 pub(super) type Vote = openraft::alias::VoteOf<TypeConfig>;
 /// The members as of some position.
 pub(super) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;

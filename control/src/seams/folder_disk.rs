@@ -33,12 +33,7 @@ pub enum FolderError {
     InUse(PathBuf),
     /// It cannot be made or written.
     #[error("the folder {folder} cannot be used: {source}", folder = .folder.display())]
-    Io {
-        /// The folder.
-        folder: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
+    Io { folder: PathBuf, source: io::Error },
 }
 
 /// Makes a folder, and those above it that are missing, durably.
@@ -59,7 +54,7 @@ fn sync_folder(folder: &Path) -> io::Result<()> {
     if cfg!(unix) { File::open(folder)?.sync_all() } else { Ok(()) }
 }
 
-/// A folder. See the module's head.
+/// A folder.
 pub struct FolderDisk {
     folder: PathBuf,
     /// Files that are being appended to, by name.

@@ -8,7 +8,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::io;
 
-/// A disk in memory. See the module's head.
+/// A disk in memory.
 #[derive(Default)]
 pub struct MemoryDisk {
     inner: Mutex<MemoryFiles>,

@@ -22,7 +22,6 @@ pub enum StoreCondition {
     Mute,
 }
 
-/// See the module's head.
 #[derive(Default)]
 pub struct MemoryObjects {
     objects: Mutex<BTreeMap<String, Bytes>>,

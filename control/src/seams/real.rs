@@ -28,7 +28,6 @@ pub fn seams(folder: &Path) -> Result<Seams, FolderError> {
     })
 }
 
-/// TCP.
 pub struct TcpNet;
 
 impl Net for TcpNet {

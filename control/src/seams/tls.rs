@@ -39,7 +39,6 @@ pub trait Certificates: Send + Sync {
     fn explain(&self, with: &str, error: io::Error) -> io::Error;
 }
 
-/// See the module's head.
 pub struct TlsNet(Arc<dyn Certificates>);
 
 impl TlsNet {

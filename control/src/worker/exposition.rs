@@ -10,9 +10,7 @@ use std::fmt::Display;
 /// How often something was done, and how long that took in all.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CallDurations {
-    /// How often.
     pub times: u64,
-    /// How long.
     pub ns: u64,
 }
 

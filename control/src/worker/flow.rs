@@ -18,7 +18,6 @@ use std::sync::Arc;
 /// For how long a pipeline has stood still while it wrote down what a checkpoint has of its state.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CheckpointPauses {
-    /// All of them.
     pub spent: CallDurations,
     /// The median of the last ones.
     pub median_ns: u64,
@@ -29,7 +28,6 @@ pub struct CheckpointPauses {
 /// What a pipeline does.
 #[derive(Clone, Debug, Default)]
 pub struct PipelineFlow {
-    /// What runs.
     pub plan: Arc<Plan>,
     /// When this was read, by a clock of the worker that never goes back.
     pub at_ns: u64,
@@ -73,7 +71,6 @@ pub struct OperatorFlow {
 /// How far event time has come for a stream whose windows, joins or sequences wait for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct StreamClock {
-    /// The stream.
     pub stream: String,
     /// Its watermark, RFC 3339; `None`: nothing has come so far.
     pub watermark: Option<String>,

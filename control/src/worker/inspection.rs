@@ -30,7 +30,6 @@ pub trait LocalPipelines: Send + Sync {
 /// The state of their handlers.
 pub(super) type LocalState = State<Arc<dyn LocalPipelines>>;
 
-/// See the module's head.
 pub(super) fn routes() -> Vec<ApiRoute<Arc<dyn LocalPipelines>>> {
     let routes = vec![
         get("/topology", Viewer, topology)

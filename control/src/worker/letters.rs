@@ -151,9 +151,7 @@ impl Selection {
 /// Letters with one reason.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReasonCount {
-    /// It.
     pub reason: String,
-    /// How many.
     pub count: u64,
     /// When the first was written, RFC 3339.
     pub first: String,
@@ -197,7 +195,6 @@ pub fn add(sums: &mut Vec<ReasonCount>, more: &ReasonCount) {
 /// What became of letters that were sent again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replayed {
-    /// How many.
     pub replayed: u64,
     /// How many dead letters they have become.
     pub dead_again: u64,

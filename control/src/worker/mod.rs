@@ -51,7 +51,6 @@ const TITLE: &str = "rarog worker";
 /// A pipeline that the cluster has placed here.
 #[derive(Clone, Debug)]
 pub struct PlacedPipeline {
-    /// Which.
     pub pipeline: PipelineKey,
     /// What it is known by outside.
     pub id: Uuid,
@@ -63,9 +62,7 @@ pub struct PlacedPipeline {
     pub group_name: String,
     /// VPL.
     pub source: Arc<str>,
-    /// Its plan.
     pub plan: Arc<Plan>,
-    /// What became of it.
     pub phase: Phase,
     /// Since when it is here, Unix time.
     pub since_ms: u64,
@@ -94,9 +91,8 @@ impl Membership for NoCluster {
     }
 }
 
-/// What the interface shows. See the module's head.
+/// What the interface shows.
 pub struct WorkerApi {
-    /// Its name.
     pub name: String,
     /// What runs pipelines.
     pub engine: Arc<dyn Engine>,

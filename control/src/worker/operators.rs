@@ -8,11 +8,8 @@ use rarog_lang::plan::{Node, Op, Plan, Stream};
 
 /// A pipeline that runs.
 pub struct RunningPipeline<'a> {
-    /// Its group.
     pub group: &'a str,
-    /// Its name.
     pub name: &'a str,
-    /// What it does.
     pub flow: PipelineFlow,
 }
 

@@ -7,7 +7,6 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// See the module's head.
 #[derive(Clone, Debug)]
 pub struct Queues {
     limit: usize,

@@ -21,7 +21,6 @@ use axum::response::{IntoResponse, Response};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// See the module's head.
 pub fn routes() -> Vec<ApiRoute<Arc<WorkerApi>>> {
     let own = vec![
         get("/pipelines", Viewer, list).says("All pipelines that are here").asks("Page").gives(200, "OwnPipelines"),

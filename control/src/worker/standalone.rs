@@ -20,7 +20,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-/// See the module's head.
 pub struct Standalone {
     engine: Arc<dyn Engine>,
     disk: Arc<dyn Disk>,
@@ -32,7 +31,6 @@ pub struct Standalone {
     pipelines: Mutex<BTreeMap<Uuid, StandalonePipeline>>,
 }
 
-/// One of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StandalonePipeline {
     /// Its name; several may have the same.
@@ -172,12 +170,10 @@ impl Standalone {
         }
     }
 
-    /// One of them.
     pub fn get(&self, id: Uuid) -> Option<StandalonePipeline> {
         self.pipelines.lock().get(&id).cloned()
     }
 
-    /// All of them.
     pub fn all(&self) -> BTreeMap<Uuid, StandalonePipeline> {
         self.pipelines.lock().clone()
     }

@@ -6,7 +6,6 @@ use crate::model::ids::PipelineKey;
 use crate::model::state::CheckpointId;
 use crate::seams::Pending;
 
-/// See the module's head.
 pub(super) struct LocalCheckpoints(pub CopyStore);
 
 impl CheckpointKeeper for LocalCheckpoints {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// See the module's head. Clones are the same.
+/// Clones are the same.
 #[derive(Clone, Default)]
 pub struct History {
     inner: Arc<Mutex<Inner>>,

@@ -27,7 +27,6 @@ const IN_FLIGHT: usize = 200;
 const LATENCY_MS: u64 = 12;
 const SLOW_LATENCY_MS: u64 = 2_000;
 
-/// See the module's head.
 pub struct Broker {
     pub world: Arc<World>,
     state: Mutex<BrokerState>,
@@ -97,7 +96,6 @@ enum Packet {
 /// To a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// A message.
     Message(u64),
     /// An output has arrived.
     Confirmed(u64),

@@ -14,7 +14,6 @@ pub fn seed(seed: u64) {
     SEED.store(seed, Ordering::SeqCst);
 }
 
-/// See the module's head.
 ///
 /// # Safety
 ///

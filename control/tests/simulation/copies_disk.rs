@@ -17,7 +17,6 @@ const UNSYNCED: usize = 40;
 /// A file and what it was, or that there was none.
 type Before = (String, Option<Vec<u8>>);
 
-/// See the module's head.
 #[derive(Default)]
 pub struct CopiesDisk {
     files: MemoryDisk,

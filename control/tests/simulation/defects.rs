@@ -7,7 +7,6 @@ use std::sync::OnceLock;
 /// Tells a process which defect it has.
 pub const VARIABLE: &str = "RAROG_DEFECT";
 
-/// See the module's head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Defect {
     /// Input is acknowledged when it is taken, before a checkpoint that covers it is committed.

@@ -17,7 +17,6 @@ use std::fmt::Display;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{mpsc, watch};
 
-/// See the module's head.
 pub struct ModelEngine(Arc<EngineShared>);
 
 /// What an engine shares with its placements.

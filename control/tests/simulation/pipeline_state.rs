@@ -20,7 +20,6 @@ const PAGES: u64 = 3;
 /// Numbers behind those of messages: chunk, last, count, sum.
 const FIELDS: usize = 4;
 
-/// See the module's head.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PipelineState {
     /// The last chunk behind which there was a checkpoint.
@@ -98,7 +97,6 @@ impl PipelineState {
         CheckpointContent { segments, rest: bytes(&rest) }
     }
 
-    /// All of it.
     pub fn encode(&self) -> Vec<u8> {
         let CheckpointContent { segments, rest } = self.content(0);
         segments.into_iter().filter_map(|(_, bytes)| bytes).chain([rest]).collect::<Vec<_>>().concat()

@@ -48,7 +48,6 @@ pub enum PlacementOrder {
     Release,
 }
 
-/// See the module's head.
 pub struct Placement {
     owner: Owner,
     orders: mpsc::UnboundedReceiver<PlacementOrder>,

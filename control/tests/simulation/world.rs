@@ -9,7 +9,6 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// See the module's head.
 #[derive(Default)]
 pub struct World {
     inner: Mutex<Inner>,

@@ -268,7 +268,6 @@ impl ColumnBuilder {
         }
     }
 
-    /// The column.
     pub fn finish(self, text: &Arc<str>, extra: &Arc<str>) -> Column {
         match self {
             ColumnBuilder::Nulls(count) => Column::Null(count),

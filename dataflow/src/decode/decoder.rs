@@ -123,7 +123,6 @@ fn utf8(bytes: &[u8], parts: impl FnOnce(&[u8]) -> Vec<(usize, usize)>) -> (Arc<
 
 /// A decoded chunk of messages.
 pub struct DecodedMessages {
-    /// The chunk.
     pub chunk: DecodedChunk,
     /// For each of its records the index of the message that it is of.
     pub messages: Vec<u32>,

@@ -19,7 +19,6 @@ const BEHIND: u8 = 0;
 /// A message as it came.
 #[derive(Clone, Copy, Debug)]
 pub struct IncomingMessage<'m> {
-    /// Content.
     pub payload: &'m [u8],
     /// How messages of its topic are read.
     pub reading: &'m TopicReading,
@@ -52,7 +51,6 @@ pub(super) struct BufferedRecord<'m> {
 /// Which part of its message a record is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MessagePart {
-    /// All of it.
     Whole,
     /// An element of an array.
     Element,

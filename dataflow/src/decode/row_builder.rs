@@ -386,7 +386,6 @@ impl<'t> RowBuilder<'t> {
         }
     }
 
-    /// The rows.
     pub fn finish(self, text: &Arc<str>) -> ChunkRows {
         let extra: Arc<str> = self.texts.extra.into();
         let finish =

@@ -50,7 +50,6 @@ pub(super) struct InputTable {
     pub whole: bool,
     /// The declared time field, as an index into `fields`.
     pub time: Option<u32>,
-    /// Its name.
     pub time_name: Option<Arc<str>>,
     /// If that is a path such as `meta.at`: the key of the outer object, and what leads on from there.
     pub nested_time: Option<(KeyId, Box<[Arc<str>]>)>,

@@ -24,7 +24,6 @@ const STEPS_LIMIT: usize = 64;
 /// Constant bytes of a template at the most.
 const CONSTANT_LIMIT: usize = 2048;
 
-/// Constant bytes.
 #[derive(Debug)]
 struct ConstantBytes {
     head: u128,
@@ -70,7 +69,6 @@ struct TemplateStep {
     behind: ConstantBytes,
 }
 
-/// See the module's head.
 #[derive(Debug)]
 pub(super) struct RecordTemplate {
     begin: ConstantBytes,

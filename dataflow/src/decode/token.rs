@@ -33,7 +33,6 @@ pub(crate) struct JsonToken {
 }
 
 impl JsonToken {
-    /// Null.
     pub const NONE: JsonToken = JsonToken { bits: 0, start: 0, kind: JsonKind::Null };
 
     #[inline(always)]

@@ -26,7 +26,6 @@ pub enum KernelNode {
     Column(u32),
     /// Event time.
     Time,
-    /// Event type.
     EventType,
     /// Start (true: end) of the window that released the record.
     Window(bool),

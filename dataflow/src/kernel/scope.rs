@@ -42,7 +42,6 @@ impl<'r> RowScope<'r> {
         self.of(&Column::Time(Prim { values: self.rows.time.clone(), valid: None }))
     }
 
-    /// Event types.
     pub fn event_type(&self) -> Operand {
         match &self.rows.event {
             EventTypes::One(event) => Operand::Const(Value::Str(event.clone())),

@@ -65,11 +65,9 @@ pub type Best = [Option<Value>; 4];
 pub enum Accumulators {
     /// Records or values.
     Count(Vec<u64>),
-    /// Sums.
     Sum(Vec<Sum>),
     /// Greatest (true) or least.
     Extreme(bool, Vec<Best>),
-    /// Moments.
     Moments(Vec<Moments>),
     /// Last (true) or first.
     Edge(bool, Vec<Option<(Rank, Value)>>),

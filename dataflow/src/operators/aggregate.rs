@@ -232,12 +232,10 @@ impl GroupPool {
         Some(moved)
     }
 
-    /// All of them.
     pub fn groups(&self) -> &Groups {
         &self.groups
     }
 
-    /// All of them.
     pub fn groups_mut(&mut self) -> &mut Groups {
         &mut self.groups
     }
@@ -245,13 +243,11 @@ impl GroupPool {
 
 /// A group that is reported.
 pub struct GroupResult<'g> {
-    /// Key values.
     pub key: &'g [Value],
     /// States.
     pub groups: &'g Groups,
     /// The group's slot.
     pub slot: usize,
-    /// The window.
     pub window: Option<Released>,
     /// Result time.
     pub time: i64,

@@ -5,7 +5,6 @@ use crate::batch::{Chunk, Rows};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// An alert.
 pub struct Alert;
 
 impl StatelessOperator for Alert {

@@ -33,7 +33,6 @@ pub struct Slots {
 struct SlotRun {
     /// Where the first one begins, ns.
     begin: i64,
-    /// Its number.
     number: i64,
 }
 

@@ -6,7 +6,6 @@
 use super::rewrite_round::RewriteRound;
 use crate::snapshot::{EntryId, EntrySample, SnapshotWriter};
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct ChangedKeys {
     /// Since the first snapshot that was asked for changes.

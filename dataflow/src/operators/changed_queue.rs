@@ -5,7 +5,6 @@ use super::rewrite_round::RewriteRound;
 use crate::snapshot::{EntrySample, SnapshotWriter};
 use std::ops::Range;
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct ChangedQueue {
     /// So many from the front on were written before.

@@ -6,7 +6,6 @@ use crate::kernel::Kernel;
 use rarog_lang::plan::Expr;
 use std::sync::Arc;
 
-/// A filter.
 pub struct Filter {
     condition: Kernel,
 }

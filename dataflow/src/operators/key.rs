@@ -184,7 +184,6 @@ impl SavedKey {
         SavedKey { key, time: 0, began: Arrival::default() }
     }
 
-    /// Its hash.
     pub fn hash(&self) -> u64 {
         hash_values(&self.key)
     }

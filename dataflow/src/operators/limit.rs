@@ -5,7 +5,6 @@ use crate::batch::{Chunk, Rows};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use std::sync::Arc;
 
-/// A limit.
 pub struct Limit {
     left: u64,
 }

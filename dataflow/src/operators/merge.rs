@@ -17,7 +17,6 @@ struct MergeInput {
     columns: Vec<Option<u32>>,
 }
 
-/// A merge.
 pub struct Merge {
     entries: Vec<MergeInput>,
     arrival_order: Arc<ArrivalOrder>,

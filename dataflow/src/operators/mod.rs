@@ -77,7 +77,6 @@ fn limits() -> String {
 pub struct OperatorContext {
     /// Plan, counters, dead letters.
     pub shared: Arc<RunState>,
-    /// The node.
     pub node: NodeId,
     /// User functions.
     pub functions: Arc<[Function]>,
@@ -113,12 +112,10 @@ impl OperatorContext {
         Evaluator::new(self.functions.clone()).halted_by(self.shared.halted())
     }
 
-    /// The node.
     pub fn node(&self) -> &Node {
         &self.shared.plan.nodes[self.node as usize]
     }
 
-    /// The plan.
     pub fn plan(&self) -> &Plan {
         &self.shared.plan
     }

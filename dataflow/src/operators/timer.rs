@@ -10,7 +10,6 @@ use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_lang::value::Value;
 use std::sync::Arc;
 
-/// A timer.
 pub struct Timer {
     interval: i64,
     initial_delay: i64,

@@ -24,7 +24,6 @@ impl UnansweredRecord {
     }
 }
 
-/// See the module's head.
 #[derive(Default)]
 pub struct WaitingRecords {
     slots: Vec<Option<UnansweredRecord>>,

@@ -8,13 +8,10 @@ use std::ops::RangeInclusive;
 
 /// One chunk on its way through a time window with an aggregate.
 pub struct WindowInput<'p> {
-    /// The chunk.
     pub chunk: &'p Chunk,
     /// The watermark at each of its records.
     pub progress: &'p Progress<'p>,
-    /// Its rows.
     pub rows: &'p Rows,
-    /// Their keys.
     pub columns: KeyColumns,
     /// What the aggregate functions take of them.
     pub arguments: Arguments,

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 /// A chunk that is complete at a consumer: for each port the rows of each sender, in order of arrival.
 pub struct CompleteChunk {
-    /// The chunk.
     pub chunk: Arc<Chunk>,
     /// Per port.
     pub ports: Vec<Vec<Rows>>,

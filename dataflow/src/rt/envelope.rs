@@ -12,7 +12,6 @@ pub struct Envelope {
     pub port: u32,
     /// Peer that takes it, if the edge is exchanged.
     pub to: u64,
-    /// The batch.
     pub batch: Batch,
     /// Where the rows stand that the sender has for all peers, if their numbers are asked for.
     pub places: Option<Arc<Vec<ArrivalPlace>>>,

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 type OperatorsByNode = BTreeMap<NodeId, Box<dyn Operator + Send>>;
 
-/// See the module's head. For a pipeline on one thread.
+/// For a pipeline on one thread.
 pub struct PreparedOperators {
     shared: Arc<RunState>,
     clock_mode: ClockMode,

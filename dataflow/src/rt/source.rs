@@ -20,7 +20,6 @@ use timely::scheduling::SyncActivator;
 /// Chunks under way per peer.
 const CHUNKS_IN_FLIGHT_PER_PEER: u64 = 4;
 
-/// A decoded chunk.
 pub struct DecodedChunk {
     /// Number, clocks, end.
     pub chunk: Chunk,

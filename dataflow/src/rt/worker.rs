@@ -25,15 +25,12 @@ use timely::worker::Worker;
 
 /// A pipeline to run.
 pub struct PipelineJob {
-    /// What.
     pub plan: Arc<Plan>,
     /// Where its results go.
     pub host: Arc<dyn Host>,
-    /// Its counters.
     pub counters: Arc<Counters>,
     /// Where its chunks come from.
     pub intake: Arc<dyn Intake>,
-    /// Its clocks.
     pub clock_mode: ClockMode,
     /// Where it begins.
     pub start: StartPoint,
@@ -162,7 +159,6 @@ impl RunHandle {
     }
 }
 
-/// The thread.
 pub struct WorkerThread {
     commands: Sender<ThreadCommand>,
     join: Option<JoinHandle<()>>,

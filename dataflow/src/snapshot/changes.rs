@@ -19,7 +19,6 @@ use std::hash::{BuildHasherDefault, Hash, Hasher};
 pub struct EntryId {
     /// That by which bins go.
     pub hash: u64,
-    /// Another one.
     pub check: u64,
 }
 
@@ -79,7 +78,6 @@ impl<'s> From<&StateView<'s>> for StateView<'s> {
 pub enum LaterState {
     /// What has changed since.
     Changes(StateChanges),
-    /// All of it.
     Whole(OperatorState),
 }
 

@@ -19,7 +19,6 @@ impl EntrySample {
     }
 }
 
-/// See the module's head.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SizeEstimate {
     sample: EntrySample,

@@ -6,7 +6,6 @@ use crate::clock::{FOREVER, NEVER};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// See the module's head.
 #[derive(Default)]
 pub struct Expiry {
     ttl: Option<i64>,

@@ -7,7 +7,6 @@ use std::hint::black_box;
 
 /// A number that nothing has.
 pub const NONE: u32 = 0;
-/// Another one.
 pub const RESERVED: u32 = 1;
 
 #[derive(Clone, Default)]
@@ -17,7 +16,6 @@ struct Interned {
     references: u32,
 }
 
-/// See the module's head.
 pub struct Interner {
     /// Half of each hash, and the number.
     index: HashTable<(u32, u32)>,

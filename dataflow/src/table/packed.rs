@@ -347,13 +347,11 @@ impl PackedRows {
         PackedRows { bytes, bounds }
     }
 
-    /// One of them.
     #[inline]
     pub fn get(&self, row: usize) -> &[u8] {
         &self.bytes[self.bounds[row]..self.bounds[row + 1]]
     }
 
-    /// All of them.
     #[inline]
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         self.bounds.windows(2).map(|bounds| &self.bytes[bounds[0]..bounds[1]])

@@ -16,7 +16,7 @@ pub struct PagePool<T> {
     room: usize,
 }
 
-/// See the module's head. What was never written is the default.
+/// What was never written is the default.
 #[derive(Default)]
 pub struct Pages<T> {
     pages: Vec<Arc<[T; PAGE]>>,
@@ -36,7 +36,6 @@ impl<T: Copy + Default + Eq + Hash> Pages<T> {
         self.pages.get(place as usize / PAGE).map_or_else(T::default, |page| page[place as usize % PAGE])
     }
 
-    /// Writes one.
     pub fn set(&mut self, place: u32, value: T) {
         let number = place as usize / PAGE;
         while self.pages.len() <= number {

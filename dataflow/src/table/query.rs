@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-/// See the module's head.
 #[derive(Default)]
 pub struct Tables {
     running: Mutex<BTreeMap<NodeId, SharedTable>>,

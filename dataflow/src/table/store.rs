@@ -10,7 +10,6 @@ use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-/// See the module's head.
 #[derive(Default)]
 pub struct RowStore {
     /// The number of a key is its *slot*.

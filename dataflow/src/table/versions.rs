@@ -26,7 +26,6 @@ pub struct Version {
     pub row: u32,
 }
 
-/// See the module's head.
 #[derive(Default)]
 pub struct Versions {
     /// Of the newest ones, by slot.

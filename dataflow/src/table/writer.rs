@@ -14,7 +14,6 @@ use rarog_lang::limits::{HISTORY_NS, PAST_VERSIONS};
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// See the module's head.
 pub struct TableWriter<'t> {
     rows: &'t mut TableRows,
     store: &'t mut RowStore,

@@ -37,7 +37,6 @@ struct LongRecord {
     by_line: bool,
 }
 
-/// See the module's head.
 #[derive(Clone, Debug)]
 pub struct TextCutter {
     syntax: TextSyntax,

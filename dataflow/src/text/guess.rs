@@ -23,13 +23,9 @@ pub enum TextFormat {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FormGuess {
     /// Lines in UTF-8, which the decoder takes as they are: JSON, or else `.evt`.
-    Lines {
-        /// JSON.
-        json: bool,
-    },
+    Lines { json: bool },
     /// Something that has to be cut into records first.
     Form {
-        /// What it is.
         form: TextForm,
         /// Where its first record begins, in bytes.
         begin: u64,

@@ -174,7 +174,6 @@ fn column(random: &mut Random, kind: Kind, rows: usize) -> Column {
     }
 }
 
-/// A batch.
 pub fn batch(random: &mut Random, rows: usize) -> Rows {
     let whole: Vec<Value> = (0..rows).map(|_| value(random, Kind::Map, 1)).collect();
     let event = match random.once_in(2) {

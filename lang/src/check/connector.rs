@@ -29,7 +29,6 @@ pub struct KnownConnectors<'k> {
 /// If both are of one kind, the parameters of the declaration hold as far as this one says nothing.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConnectorOverride {
-    /// It.
     pub connector: plan::Connector,
     /// Parameters of the declaration that do not hold, beside those that the connector has itself.
     pub replaced: Vec<Arc<str>>,

@@ -18,7 +18,6 @@ pub(super) enum DependencyNode<'a> {
 }
 
 impl<'a> DependencyNode<'a> {
-    /// Its name.
     pub(super) fn name(self) -> &'a ast::Ident {
         match self {
             DependencyNode::Function(function) => &function.name,
@@ -27,7 +26,6 @@ impl<'a> DependencyNode<'a> {
     }
 }
 
-/// What was found.
 #[derive(Debug, Default)]
 pub(super) struct Dependencies {
     /// All nodes, those that others rest on first.

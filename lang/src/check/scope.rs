@@ -28,7 +28,6 @@ pub struct Object(pub u32);
 /// What a name or member stands for.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Resolution {
-    /// A value.
     Value(TypedExpr),
     /// Something with members.
     Object(Object),

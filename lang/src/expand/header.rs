@@ -13,7 +13,6 @@ use std::collections::HashMap;
 pub struct Header {
     /// The place of `for`.
     pub word: Span,
-    /// The variable.
     pub variable: String,
     /// Its first value.
     pub first: i64,

@@ -22,7 +22,6 @@ pub struct TextLine {
     pub end: usize,
     /// Bytes of blanks and tabs that it begins with.
     pub indent: usize,
-    /// What it is.
     pub content: LineKind,
 }
 

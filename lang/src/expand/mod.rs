@@ -30,7 +30,6 @@ pub(crate) const BOM: &str = "\u{feff}";
 /// A text without templates.
 #[derive(Debug)]
 pub struct Expanded<'a> {
-    /// The text.
     pub text: Cow<'a, str>,
     /// Where its bytes stood.
     pub origin: OriginMap,

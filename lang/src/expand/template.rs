@@ -11,7 +11,6 @@ use std::ops::Range;
 pub enum TemplateNode {
     /// Lines that are copied.
     Lines(Range<usize>),
-    /// A template.
     For(Template),
 }
 
@@ -22,7 +21,6 @@ pub struct Template {
     pub header: usize,
     /// Bytes of indentation that the body's lines lose.
     pub base: Range<usize>,
-    /// Body.
     pub body: Vec<TemplateNode>,
     /// Number of the body's last line.
     pub last: usize,
@@ -43,7 +41,6 @@ pub struct TemplateReader<'a> {
     pub text: &'a str,
     /// Its number.
     pub file: u16,
-    /// Its lines.
     pub lines: &'a [TextLine],
     /// Problems.
     pub diagnostics: &'a mut Vec<Diagnostic>,

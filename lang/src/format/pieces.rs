@@ -8,7 +8,6 @@ use crate::parser::notes::{Begins, Glue};
 /// What a piece is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PieceKind {
-    /// A token.
     Token(TokenKind),
     /// `# …`, `// …`
     LineComment,

@@ -12,9 +12,7 @@ pub struct Rectangle {
     pub x: f64,
     /// Its top.
     pub y: f64,
-    /// Its width.
     pub width: f64,
-    /// Its height.
     pub height: f64,
 }
 

@@ -8,7 +8,6 @@ use super::token::TokenKind;
 pub struct NumberError {
     /// E0103 or E0104.
     pub code: &'static str,
-    /// Message.
     pub message: String,
     /// The way out.
     pub help: String,

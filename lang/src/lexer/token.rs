@@ -123,7 +123,6 @@ fn short(byte: u8) -> Option<TokenKind> {
 /// One token: where it stands in the expanded text, and in the program as it was written.
 #[derive(Clone, Copy, Debug)]
 pub struct Token {
-    /// What it is.
     pub kind: TokenKind,
     /// First byte in the expanded text.
     pub start: u32,

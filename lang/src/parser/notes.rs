@@ -30,7 +30,6 @@ pub(crate) enum Glue {
 /// What begins with a token. `header` is the number of the token that a block hangs on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Begins {
-    /// Nothing.
     #[default]
     Nothing,
     /// A declaration, or the header of a `for` template.

@@ -30,7 +30,6 @@ pub(super) enum OperatorForm {
     Is,
 }
 
-/// A binary operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BinaryOperator {
     pub form: OperatorForm,

@@ -56,13 +56,11 @@ pub struct AggregateProperties<'f> {
 /// A constant parameter of an aggregate function.
 #[derive(Clone, Copy)]
 pub struct AggregateParameter<'f> {
-    /// Name.
     pub name: &'static str,
     /// What it takes, and the function with it.
     pub kind: ParameterKind,
     /// May it be left out?
     pub optional: bool,
-    /// What it is.
     pub value: &'f dyn Display,
 }
 
@@ -103,7 +101,6 @@ enum ResultType {
 pub struct AggregateName {
     /// As it is written.
     pub name: &'static str,
-    /// The function.
     pub function: AggregateFn,
     /// Does the constant belong to the name (`p95`)?
     pub is_shorthand: bool,
@@ -135,7 +132,6 @@ const SHORTHANDS: [(&str, AggregateFn); 4] = [
 ];
 
 impl AggregateFn {
-    /// What it is.
     pub fn properties(&self) -> AggregateProperties<'_> {
         use AggregateMemory::{Constant, DistinctValues, Values};
         use ParameterKind::{Count, Share};

@@ -15,7 +15,6 @@ pub struct KeyClock {
 /// An operator that goes by a clock for each value of a key.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct KeyClockOperator {
-    /// Its node.
     pub node: NodeId,
     /// The key, over the records of each input of the node.
     pub key: Vec<Expr>,

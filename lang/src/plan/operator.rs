@@ -58,7 +58,6 @@ pub enum Op {
     AggregateReleased {
         /// Key of the last `partition_by`.
         key: Vec<Key>,
-        /// Aggregate.
         aggregate: Aggregate,
     },
     /// `pattern`: keeps the records that a window has released together if the condition is true, a lambda over the list of them.
@@ -68,7 +67,6 @@ pub enum Op {
     AggregateRunning {
         /// Key of the last `partition_by`.
         key: Vec<Key>,
-        /// Aggregate.
         aggregate: Aggregate,
     },
     /// `distinct`: by these values; empty: the whole record.
@@ -105,7 +103,6 @@ pub enum Op {
         level: Arc<str>,
         /// Text.
         message: Option<Expr>,
-        /// Anything.
         data: Option<Expr>,
     },
     /// `alert(webhook:, message:)`.
@@ -161,7 +158,6 @@ pub enum TopicPart {
     Field {
         /// As it is written.
         name: Arc<str>,
-        /// Its value.
         value: Expr,
         /// May it have slashes?
         takes_rest: bool,
@@ -214,7 +210,6 @@ pub enum OperatorKind {
 /// What an operator keeps between records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StateKind {
-    /// Nothing.
     Stateless,
     /// How far it has come in time. A checkpoint has that; without one it begins anew, and nothing of any record is lost.
     Position,
@@ -287,7 +282,6 @@ pub enum EventName<'p> {
 }
 
 impl Op {
-    /// What it is.
     pub fn properties(&self) -> OperatorProperties<'_> {
         use Distribution::{Anywhere, Single, WholeChunks};
         use EventName::{Given, OfInput, OfRecord, OfSource};

@@ -114,7 +114,6 @@ pub struct Input {
 /// What is known of the message that a record came in. Without a message all of it is null.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MessageProperty {
-    /// Its topic.
     Topic,
     /// Had the broker kept it?
     Retained,

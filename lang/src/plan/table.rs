@@ -84,18 +84,15 @@ pub struct Table {
 /// A field of a row, or a part of its key.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TableField {
-    /// Name.
     pub name: Arc<str>,
     /// Static type.
     pub ty: Type,
-    /// Value.
     pub value: Expr,
 }
 
 /// What a `.from` has that stands in a table.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TableSubscription {
-    /// The table.
     pub table: Arc<str>,
     /// How long lookups wait for its first rows at the most, ns.
     pub load: i64,
@@ -150,7 +147,6 @@ pub struct Lookup {
     pub outer: bool,
     /// What records wait for.
     pub wait: LookupWait,
-    /// Its columns.
     pub columns: ColumnSources,
 }
 
@@ -203,7 +199,6 @@ pub struct Changes {
     pub every: Option<i64>,
     /// Are the records all rows, and not the changes?
     pub snapshots: bool,
-    /// Its columns.
     pub columns: ColumnSources,
 }
 
@@ -222,7 +217,6 @@ pub struct Enrich {
     pub timeout: i64,
     /// The value of all fields without an answer; `None`: the record is a dead letter.
     pub fallback: Option<Expr>,
-    /// Its columns.
     pub columns: ColumnSources,
 }
 

@@ -42,7 +42,6 @@ pub struct ContentBlock {
 pub struct SharedContent {
     /// What it begins with.
     pub blocks: Vec<ContentBlock>,
-    /// The rest.
     pub rest: Bytes,
 }
 
@@ -71,7 +70,6 @@ struct ChainLink {
     blocks: Vec<(u64, u64)>,
 }
 
-/// See the module's head.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CheckpointChain {
     links: VecDeque<ChainLink>,

@@ -14,7 +14,6 @@ use rarog_dataflow::snapshot::OperatorState;
 
 const MAGIC: &[u8; 8] = b"rarogcp\n";
 
-/// A checkpoint.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Checkpoint {
     /// What it says of itself.

@@ -10,7 +10,7 @@ pub const FORMAT: u32 = 1;
 /// The same if outputs are in it: who does not know of them would lose them.
 pub const FORMAT_WITH_OUTPUTS: u32 = 2;
 
-/// See the module's head. Stored as JSON, so that people can look into it.
+/// Stored as JSON, so that people can look into it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Manifest {
     /// [`FORMAT`] or [`FORMAT_WITH_OUTPUTS`].
@@ -47,7 +47,6 @@ pub struct Manifest {
 pub struct SinkManifest {
     /// Its client id; empty for outputs that no client has sent.
     pub client: String,
-    /// Its connector.
     pub connector: String,
     /// The number of its next output.
     pub next: u64,
@@ -145,7 +144,6 @@ pub struct OutputPosition {
 /// The state of an operator.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct OperatorManifest {
-    /// Its stable id.
     pub id: StableId,
     /// The stream in whose text it stands.
     pub stream: String,
@@ -153,7 +151,6 @@ pub struct OperatorManifest {
     pub does: String,
     /// Version of its form.
     pub version: u32,
-    /// Its parts.
     pub parts: Vec<StatePart>,
 }
 

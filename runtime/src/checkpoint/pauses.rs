@@ -6,7 +6,6 @@ use std::time::Duration;
 /// Pauses whose quantiles are known.
 const KEPT: usize = 1000;
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct CheckpointPauses {
     times: u64,
@@ -17,7 +16,6 @@ pub struct CheckpointPauses {
 /// What is known of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PauseSummary {
-    /// How often.
     pub times: u64,
     /// How long in all.
     pub sum: Duration,

@@ -20,7 +20,6 @@ use rarog_lang::stable_id::StableId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// See the module's head.
 pub struct InitialState {
     /// A checkpoint, of which blocks may be missing that [`InitialState::prepared`] has.
     pub content: SharedContent,

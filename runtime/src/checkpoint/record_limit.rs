@@ -17,7 +17,6 @@ const PAUSE: Duration = Duration::from_millis(3);
 /// Up to this more records are tried out if most of a state was written down: it may take no longer behind them.
 const LONGEST: Duration = Duration::from_millis(10);
 
-/// See the module's head.
 #[derive(Debug)]
 pub struct RecordLimit {
     limit: AtomicUsize,

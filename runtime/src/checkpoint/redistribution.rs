@@ -43,7 +43,6 @@ pub struct NewReplica<'r> {
 pub struct RedistributedState {
     /// The chunk that it stands behind.
     pub chunk: u64,
-    /// It.
     pub content: SharedContent,
     /// What was lost of it, if something was.
     pub note: Option<String>,

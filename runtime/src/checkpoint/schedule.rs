@@ -24,7 +24,6 @@ pub enum CheckpointDemand {
     Outputs,
 }
 
-/// See the module's head.
 #[derive(Debug)]
 pub struct CheckpointSchedule {
     /// `None`: behind every chunk.

@@ -20,7 +20,6 @@ const KEPT: usize = 2;
 const SUFFIX: &str = ".checkpoint";
 const UNFINISHED: &str = ".unfinished";
 
-/// See the module's head.
 pub struct CheckpointStore {
     folder: PathBuf,
     /// Locked as long as it is open.
@@ -59,7 +58,6 @@ impl CheckpointStore {
         }
     }
 
-    /// Where it is.
     pub fn folder(&self) -> &Path {
         &self.folder
     }

@@ -19,7 +19,6 @@ pub trait SharedCheckpoints: Send + Sync {
     fn needs(&self) -> String;
 }
 
-/// See the module's head.
 #[derive(Clone)]
 pub enum CheckpointTarget {
     /// Files of a folder.

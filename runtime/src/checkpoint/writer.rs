@@ -23,7 +23,6 @@ pub struct CheckpointJob {
     pub began: Instant,
 }
 
-/// See the module's head.
 pub struct CheckpointWriter {
     /// Its operators.
     pub program: StatefulProgram,
@@ -48,7 +47,6 @@ impl CheckpointJob {
 }
 
 impl CheckpointWriter {
-    /// The checkpoint.
     pub fn checkpoint(&self, job: CheckpointJob) -> io::Result<Checkpoint> {
         let CompletedState { states: of_nodes, outputs, seen, sinks, .. } = job.completed;
         let mut states: Vec<OperatorState> = Vec::new();

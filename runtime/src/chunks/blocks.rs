@@ -12,7 +12,6 @@ const CHUNK_BYTES: usize = 256 * 1024;
 /// Room that there is at least for a read.
 pub const READ_BYTES: usize = 64 * 1024;
 
-/// See the module's head.
 #[derive(Debug)]
 pub struct Blocks {
     /// So many lines per chunk; `None`: by size.

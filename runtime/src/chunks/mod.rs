@@ -20,7 +20,6 @@ const GUESS_BYTES: usize = 64 * 1024;
 /// Bytes that are waited for at the most: a record may have as many.
 const GUESS_LIMIT_BYTES: usize = 1024 * 1024;
 
-/// See the module's head.
 pub struct ChunkCutter {
     cutter: FormCutter,
     /// So many records per chunk; `None`: by size.

@@ -26,12 +26,10 @@ pub fn has_timer(plan: &Plan) -> bool {
 pub enum FiringKind {
     /// One window or session operator on the only way to it, and the column of its revision, if it corrects.
     Window {
-        /// The operator.
         operator: NodeId,
         /// Column `_revision`.
         revision: Option<usize>,
     },
-    /// Something else.
     Other,
 }
 

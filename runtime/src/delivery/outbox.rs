@@ -27,7 +27,6 @@ const SENT_LIMIT: usize = 20_000;
 /// Tags with this bit are numbers of an outbox: no message waits for these outputs.
 const OF_OUTBOX: u64 = 1 << 63;
 
-/// See the module's head.
 pub struct Outbox {
     /// Are outputs held until a checkpoint has them?
     pub holds: bool,

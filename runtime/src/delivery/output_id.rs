@@ -32,7 +32,6 @@ pub struct ProducerIdentity(OutputId);
 pub enum OutputCause<'m> {
     /// A message: two with equal payloads under a reused packet id are the same.
     Message {
-        /// Its topic.
         topic: &'m str,
         /// Packet id, not 0.
         packet_id: u16,
@@ -48,7 +47,6 @@ pub enum OutputCause<'m> {
     },
     /// The result of a window.
     Window {
-        /// The operator.
         operator: NodeId,
         /// Hash of its key.
         key: u64,

@@ -51,7 +51,6 @@ struct DeliveryState {
     origins: VecDeque<(u64, u32, ChunkOrigin)>,
 }
 
-/// See the module's head.
 #[derive(Default)]
 pub struct DeliveryProgress {
     inner: Mutex<DeliveryState>,

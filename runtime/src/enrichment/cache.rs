@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 /// What all keys and answers of a cache take as JSON at the most.
 const CACHED_BYTES: usize = 64 << 20;
 
-/// See the module's head. Pure: the clock is an argument.
+/// Pure: the clock is an argument.
 #[derive(Default)]
 pub struct AnswerCache {
     ttl: Duration,

@@ -37,7 +37,6 @@ pub enum LoadSign {
     Done,
 }
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct TableLoad {
     /// Each with when it was first asked, and since when it is quiet.

@@ -93,7 +93,6 @@ pub struct IntakeParts {
     pub say: Box<dyn Fn(&str) + Send + Sync>,
 }
 
-/// See the module's head.
 pub struct LiveIntake {
     parts: IntakeParts,
     decoder: Arc<Decoder>,

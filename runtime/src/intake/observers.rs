@@ -25,14 +25,12 @@ pub struct ObservedChunk {
     pub missed: u64,
     /// When it was cut, ns since 1970: the event time of records that tell none.
     pub now: i64,
-    /// The records.
     pub records: ObservedRecords,
 }
 
 /// Records as they came.
 #[derive(Debug)]
 pub enum ObservedRecords {
-    /// Messages.
     Messages(Arc<Vec<Message>>),
     /// Lines of JSON, of a file or a generator.
     JsonLines(Vec<u8>),

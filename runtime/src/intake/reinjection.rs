@@ -12,7 +12,6 @@ pub struct ReinjectedMessage {
     pub inlet: Option<u32>,
     /// The topic, or the path.
     pub topic: Arc<str>,
-    /// What it says.
     pub payload: Vec<u8>,
     /// The source that it belongs to if the inlet does not say.
     pub source: u32,
@@ -20,11 +19,9 @@ pub struct ReinjectedMessage {
 
 /// Messages that take the same way.
 pub struct InjectionTarget {
-    /// The inlet.
     pub inlet: Option<u32>,
     /// The source that they belong to.
     pub source: u32,
-    /// They.
     pub messages: Vec<Message>,
     /// How each is read.
     pub readings: Vec<Arc<TopicReading>>,

@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 const SHORTEST: Duration = Duration::from_millis(1);
 const LONGEST: Duration = Duration::from_secs(1);
 
-/// See the module's head.
 struct Ticker {
     schedule: Mutex<Schedule>,
     changed: Condvar,

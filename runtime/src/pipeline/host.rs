@@ -41,7 +41,6 @@ struct OutputSender {
 
 /// What it sends.
 enum OutputContent {
-    /// The record.
     Record(Encoder),
     /// A message about it.
     Alert(AlertText),
@@ -83,7 +82,6 @@ pub struct HostParts {
     pub recorders: Arc<IntakeObservers>,
 }
 
-/// See the module's head.
 pub struct LiveHost {
     parts: HostParts,
     senders: Vec<Option<OutputSender>>,

@@ -447,7 +447,6 @@ impl LivePipeline {
         self.report.dead_letter_example()
     }
 
-    /// Its name.
     pub fn name(&self) -> &str {
         &self.name
     }

@@ -9,7 +9,6 @@ use std::time::Duration;
 /// Called when the state of a connection has changed, or a checkpoint is stored; must not block.
 pub type ChangeHook = Arc<dyn Fn() + Send + Sync>;
 
-/// See the module's head.
 #[derive(Clone, Default)]
 pub struct PipelineOptions {
     /// Are there several?

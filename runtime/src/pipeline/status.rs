@@ -8,7 +8,6 @@ use rarog_connectors::connector::{ConnectionState, MessageSource};
 /// One end of a connector, now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EndpointStatus {
-    /// Its name.
     pub name: EndpointName,
     /// Whether records can pass.
     pub state: ConnectionState,

@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// See the module's head.
 pub struct ReplayHost {
     report: RunReport,
     context: RunContext,

@@ -11,7 +11,6 @@ use rarog_dataflow::rt::{DecodedChunk, EmissionPace};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// See the module's head.
 pub struct ChunkParts {
     pace: Arc<EmissionPace>,
     chunk: Option<DecodedChunk>,

@@ -15,7 +15,6 @@ const QUEUE_READS: usize = 16;
 /// What a pipe has to give.
 #[derive(Debug)]
 pub enum PipeRead {
-    /// Bytes.
     Bytes(Vec<u8>),
     /// Nothing at the moment.
     Nothing,
@@ -61,7 +60,6 @@ impl PipeQueue {
     }
 }
 
-/// See the module's head.
 pub struct Pipe {
     shared: Arc<PipeQueue>,
 }

@@ -28,7 +28,6 @@ use std::sync::Arc;
 
 /// Where a run on a file finds them.
 pub struct SideInputs<'s> {
-    /// What runs.
     pub plan: &'s Plan,
     /// The input, if it is a file of `.evt`.
     pub recording: Option<&'s Path>,
@@ -47,7 +46,6 @@ pub struct SideInputs<'s> {
 pub struct TableFiles(VecDeque<TableFile>);
 
 struct TableFile {
-    /// For people.
     name: String,
     text: TableText,
     is_recorded: bool,

@@ -6,7 +6,6 @@ use crate::stop::Stop;
 use rarog_dataflow::rt::{Intake, PullResult};
 use std::sync::Arc;
 
-/// See the module's head.
 pub struct StoppableIntake {
     intake: Arc<dyn Intake>,
     stop: Arc<Stop>,

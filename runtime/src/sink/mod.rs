@@ -13,9 +13,7 @@ use std::sync::Arc;
 
 /// An open sink of a pipeline.
 pub struct OpenSink {
-    /// Its name.
     pub name: EndpointName,
-    /// It.
     pub sink: Box<dyn Sink>,
     /// Its outputs, if they are to arrive once.
     pub outbox: Option<Arc<Outbox>>,

@@ -21,7 +21,6 @@ pub struct TextRecords {
 
 /// Where a source is read on, and who is told of a text.
 pub struct TextStart {
-    /// Its position.
     pub position: u64,
     /// What the text is, if that is known and it is not lines in UTF-8.
     pub form: Option<TextForm>,

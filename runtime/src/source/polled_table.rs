@@ -28,11 +28,9 @@ pub enum RefreshPart {
     Rows(TextChunk),
 }
 
-/// See the module's head.
 pub struct PolledTable {
     /// Where texts come from.
     pub polled: Box<dyn PolledSource>,
-    /// The table.
     pub table: TableRoute,
     /// The source of the plan that it is.
     pub source: u32,

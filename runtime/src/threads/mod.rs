@@ -18,7 +18,6 @@ pub struct OpenedPipeline {
     pub stop: Arc<Stop>,
 }
 
-/// See the module's head.
 pub struct WorkerPool {
     /// Threads that narrow pipelines share, at the most.
     limit: usize,

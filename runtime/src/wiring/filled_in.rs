@@ -11,7 +11,7 @@ use rarog_lang::variables::outside;
 /// The kind whose topics are put together from parts.
 const OF_TOPICS: &str = "mqtt";
 
-/// See the module's head. The error says which connector lacks what.
+/// The error says which connector lacks what.
 pub fn filled_in(secrets: &Secrets, plan: &Plan) -> Result<Plan, String> {
     let mut filled = plan.clone();
     let of_subscriptions = plan.subscriptions.iter().map(|subscription| subscription.connector);

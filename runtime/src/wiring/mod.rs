@@ -33,9 +33,7 @@ pub const DEFAULT_IDLE: Duration = Duration::from_secs(10);
 /// Names one end of a pipeline.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EndpointName {
-    /// The connector.
     pub connector: Arc<str>,
-    /// Its kind.
     pub kind: &'static str,
     /// Do records come in by it?
     pub comes_in: bool,
@@ -44,9 +42,7 @@ pub struct EndpointName {
 /// Where records come in.
 #[derive(Debug)]
 pub struct SourceEndpoint {
-    /// Its name.
     pub name: EndpointName,
-    /// How to open it.
     pub setup: Box<dyn SourceSetup>,
     /// Which of its records belong to which source of the plan; at least one.
     pub routes: Vec<SourceRoute>,
@@ -81,9 +77,7 @@ impl SourceRoute {
 /// Where records go out.
 #[derive(Debug)]
 pub struct SinkEndpoint {
-    /// Its name.
     pub name: EndpointName,
-    /// How to open it.
     pub setup: Box<dyn SinkSetup>,
 }
 

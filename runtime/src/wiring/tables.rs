@@ -16,9 +16,7 @@ use std::time::Duration;
 /// A table that reads a route.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableRoute {
-    /// Its name.
     pub name: Arc<str>,
-    /// Its node.
     pub node: NodeId,
     /// The event type of its rows.
     pub event: Arc<str>,
@@ -39,11 +37,9 @@ pub struct TableRoute {
 /// Whom an `.enrich` asks.
 #[derive(Debug)]
 pub struct RequestEndpoint {
-    /// Its name.
     pub name: EndpointName,
     /// The `.enrich`.
     pub node: NodeId,
-    /// How to open it.
     pub setup: Box<dyn RequestSetup>,
 }
 

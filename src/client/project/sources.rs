@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 
 /// A program without imports.
 pub struct FlatProgram {
-    /// Its text.
     pub text: String,
     /// The files that it was put together from, the program itself aside.
     pub parts: BTreeSet<PathBuf>,

@@ -2,7 +2,6 @@
 
 use crate::args::SortOrder;
 
-/// See the module's head.
 #[derive(Clone, Debug)]
 pub struct View {
     pub order: SortOrder,

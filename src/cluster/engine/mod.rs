@@ -76,7 +76,6 @@ impl EngineSettings {
     }
 }
 
-/// See the module's head.
 pub struct LiveEngine(Arc<EngineShared>);
 
 /// Told what becomes of things.

@@ -8,7 +8,6 @@ use rarog_control::model::state::Phase;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// How often.
 const LOOK: Duration = Duration::from_millis(250);
 /// An operator that takes longer for a part of the input is said.
 pub const LONG_TURN: Duration = Duration::from_secs(3);

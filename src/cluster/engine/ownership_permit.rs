@@ -6,11 +6,9 @@ use rarog_control::model::ids::{EpochNumber, PipelineKey};
 use rarog_control::wire::OwnershipVerdict;
 use std::sync::Arc;
 
-/// See the module's head.
 pub struct OwnershipPermit {
     /// Whom to ask.
     pub ownership: Arc<dyn OwnershipCheck>,
-    /// The pipeline.
     pub pipeline: PipelineKey,
     /// The placement.
     pub epoch: EpochNumber,

@@ -27,7 +27,6 @@ const THREADS_LIMIT: usize = 4;
 /// How long one broker is tried.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// See the module's head.
 #[derive(Default)]
 pub struct SessionRemover(Mutex<RemovalQueue>);
 

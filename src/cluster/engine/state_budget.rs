@@ -41,7 +41,6 @@ pub enum BudgetVerdict {
 /// The state of a pipeline by what it takes as it is stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StateSizes {
-    /// All of it.
     pub all: u64,
     /// What no time ever frees.
     kept: u64,
@@ -76,7 +75,6 @@ impl StateSizes {
     }
 }
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct StateBudget {
     limit: Option<(u64, LimitSource)>,

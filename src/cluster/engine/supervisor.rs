@@ -58,9 +58,7 @@ pub enum SupervisorCommand {
     Release,
 }
 
-/// See the module's head.
 pub struct PipelineSupervisor {
-    /// The pipeline.
     pub pipeline: PipelineKey,
     /// The placement.
     pub epoch: EpochNumber,

@@ -34,11 +34,9 @@ struct PublishedReading {
 pub struct OutputGap {
     /// How long it was.
     pub length: Duration,
-    /// Where.
     pub pipeline: usize,
 }
 
-/// See the module's head.
 #[derive(Default)]
 pub struct DeliveryAccount {
     readings: Vec<PublishedReading>,

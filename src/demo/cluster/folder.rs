@@ -10,7 +10,6 @@ use std::{env, fs, io, process};
 /// What the shell does. The processes that write there are gone a moment after this one.
 const CLEAR_UP: &str = r#"read -r gone; sleep 1; rm -rf "$0""#;
 
-/// See the module's head.
 pub struct Folder {
     path: PathBuf,
     shell: Child,
@@ -26,7 +25,6 @@ impl Folder {
         Ok(Folder { shell: shell.process_group(0).spawn()?, path })
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
     }

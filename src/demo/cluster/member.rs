@@ -9,9 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// See the module's head.
 pub struct ChildProcess {
-    /// What it is called.
     pub name: String,
     log: PathBuf,
     child: Child,

@@ -61,7 +61,6 @@ struct PipelineAccount {
     beats: Vec<u32>,
 }
 
-/// See the module's head.
 #[derive(Debug, Serialize)]
 pub struct DemoReport {
     ms: u64,

@@ -8,12 +8,17 @@ use std::time::{Duration, Instant};
 /// Between two lines of rates.
 const BEAT: Duration = Duration::from_secs(1);
 
-/// See the module's head.
 pub enum DemoScreen {
-    /// A terminal.
-    Terminal { style: Style, screen: client::TerminalScreen },
+    Terminal {
+        style: Style,
+        screen: client::TerminalScreen,
+    },
     /// Anything else: what was told so far.
-    Lines { faults: usize, outputs: u64, at: Instant },
+    Lines {
+        faults: usize,
+        outputs: u64,
+        at: Instant,
+    },
 }
 
 impl DemoScreen {

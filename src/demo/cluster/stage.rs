@@ -18,9 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{env, io, thread};
 
-/// Coordinators.
 pub const COORDINATORS: usize = 3;
-/// Workers.
 pub const WORKERS_STARTED: usize = 4;
 /// How long the cluster may take for anything.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -31,7 +29,7 @@ const POLL: Duration = Duration::from_millis(2);
 /// The program of the pipelines; each has a number in the place of N.
 const PROGRAM: &str = include_str!("filter.vpl");
 
-/// See the module's head. What is first is dropped first: the folder after those who write there.
+/// What is first is dropped first: the folder after those who write there.
 pub struct DemoCluster {
     /// Worker `i` is `worker-<i + 1>`.
     pub workers: Vec<ChildProcess>,

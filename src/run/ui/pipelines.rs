@@ -88,7 +88,7 @@ impl WatchedPipeline {
     }
 }
 
-/// See the module's head. The id of each is its place, from 1.
+/// The id of each is its place, from 1.
 pub struct RunPipelines {
     /// What the run is called.
     pub name: String,

@@ -13,7 +13,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 const LETTERS: usize = 1000;
 const BYTES: usize = 4 << 20;
 
-/// See the module's head.
 #[derive(Default)]
 pub struct RecentLetters(Mutex<KeptLetters>);
 

@@ -26,7 +26,6 @@ struct Capture {
     event: Arrived,
 }
 
-/// A run.
 #[derive(Clone)]
 struct Run {
     alternative: usize,

@@ -70,7 +70,6 @@ impl Maker<'_> {
         }
     }
 
-    /// A condition.
     pub(super) fn condition(&mut self, of: &Readable, depth: u32) -> Ex {
         if depth > 0 && self.random.once_in(3) {
             let (left, right) = (self.condition(of, depth - 1), self.condition(of, depth - 1));

@@ -62,7 +62,6 @@ pub struct Maker<'r> {
 
 /// Types of events from outside.
 const TYPES: [&str; 4] = ["A", "B", "C", "D"];
-/// Their fields.
 const FIELDS: [&str; 4] = ["k", "v", "n", "s"];
 
 /// The case of a seed.

@@ -11,7 +11,6 @@ use std::time::Duration;
 /// How long one call may take: stopping a container waits for its process.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// See the module's head.
 #[derive(Debug, Clone)]
 pub struct Docker {
     socket: PathBuf,

@@ -65,7 +65,6 @@ pub struct Fault {
     pub recovered_ms: Option<u64>,
 }
 
-/// See the module's head.
 pub struct Stage {
     /// Which cluster it is.
     pub suite: Suite,
@@ -73,7 +72,6 @@ pub struct Stage {
     pub docker: Docker,
     /// Its coordinators.
     pub calls: Calls,
-    /// Its broker.
     pub broker: SocketAddr,
     /// When the run began.
     pub began: Instant,

@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 /// Readings per second while something is done to the cluster.
 const RATE: f64 = 100.0;
 
-/// See the module's head.
 pub struct Traffic {
     publisher: Publisher,
     observer: Observer,

@@ -19,7 +19,6 @@ pub const INPUT_BYTES: usize = 64 * 1024;
 
 /// Something that reads bytes.
 pub struct Target {
-    /// Its name.
     pub name: &'static str,
     /// Inputs to begin with.
     pub seeds: fn() -> Vec<Vec<u8>>,

@@ -22,7 +22,6 @@ pub const ENTER: &str = "\u{e007}";
 /// The key Tab.
 pub const TAB: &str = "\u{e004}";
 
-/// See the module's head.
 pub struct Browser {
     driver: Child,
     rest: Rest,

@@ -12,11 +12,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// A message as it arrived.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seen {
-    /// When.
     pub at: Instant,
-    /// Topic.
     pub topic: Arc<str>,
-    /// Payload.
     pub payload: Vec<u8>,
     /// User property `rarog-id`.
     pub id: Option<String>,

@@ -18,14 +18,12 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// How long a connection may take: addresses of machines that are gone do not refuse one.
 const CONNECT: Duration = Duration::from_secs(1);
 
-/// An answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
     /// Status code.
     pub status: u16,
     /// Header lines, lower-case names.
     pub headers: Vec<(String, String)>,
-    /// Content.
     pub body: String,
 }
 
@@ -52,7 +50,6 @@ impl fmt::Display for Answer {
 pub struct Rest {
     /// Its host: a name or an address.
     pub host: String,
-    /// Its port.
     pub port: u16,
     /// Sent as `x-api-key`.
     pub key: Option<String>,
@@ -71,7 +68,6 @@ impl Rest {
         Rest { host: host.into(), port, key: None, secure: false }
     }
 
-    /// GET.
     pub fn get(&self, path: &str) -> io::Result<Answer> {
         self.call("GET", path, None)
     }
@@ -86,7 +82,6 @@ impl Rest {
         self.call("PUT", path, Some(body))
     }
 
-    /// DELETE.
     pub fn delete(&self, path: &str) -> io::Result<Answer> {
         self.call("DELETE", path, None)
     }

@@ -19,7 +19,6 @@ pub struct Parcel {
     pub first: String,
     /// `name:value` per line, names in lower case.
     pub headers: String,
-    /// Its body.
     pub body: String,
 }
 

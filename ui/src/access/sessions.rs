@@ -30,7 +30,6 @@ pub struct Session {
     used: Instant,
 }
 
-/// See the module's head.
 pub struct Sessions {
     open: Mutex<HashMap<String, Session>>,
     /// What the forms of visitors without a session have.

@@ -23,7 +23,6 @@ struct ListOffset {
     offset: usize,
 }
 
-/// All of them.
 pub fn routes() -> Router<Arc<Ui>> {
     let to_overview = async || Redirect::to(urls::OVERVIEW);
     Router::new()

@@ -31,7 +31,6 @@ pub struct ChartLine<'h> {
     pub values: &'h [Option<f32>],
 }
 
-/// See the module's head.
 pub struct Chart<'h> {
     /// Its caption.
     pub title: &'h str,

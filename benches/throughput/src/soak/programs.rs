@@ -28,7 +28,6 @@ const fn keyed(name: &'static str, text: &'static str) -> Program {
     Program { name, bound: Bound::Keys, text }
 }
 
-/// All of them.
 pub const PROGRAMS: [Program; 20] = [
     timed("filter", "stream S = A .where(v < 0) .emit(key)"),
     timed(

@@ -28,16 +28,13 @@ pub struct SegmentId(u64, u64);
 pub struct Segment {
     /// Their hash.
     pub id: SegmentId,
-    /// They.
     pub bytes: Bytes,
 }
 
 /// A checkpoint of a pipeline.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointCopy {
-    /// The pipeline.
     pub pipeline: PipelineKey,
-    /// Which one.
     pub id: CheckpointId,
     /// What its content begins with.
     pub segments: Vec<SegmentId>,

@@ -43,12 +43,10 @@ pub enum ReadFailure {
     Unreachable(String),
 }
 
-/// See the module's head.
 #[derive(Clone)]
 pub enum CopyHolder {
     /// This worker.
     Here(CopyStore),
-    /// Another one.
     There(HttpClient, PeerWorker),
     /// All of them together.
     Shared(ObjectCopies),

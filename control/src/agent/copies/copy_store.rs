@@ -46,7 +46,7 @@ pub enum CopyVerdict {
     Failed(String),
 }
 
-/// See the module's head. Clones are the same store.
+/// Clones are the same store.
 #[derive(Clone)]
 pub struct CopyStore {
     disk: Arc<dyn Disk>,

@@ -3,7 +3,7 @@
 use super::objects::ObjectCopies;
 use crate::model::ids::{Uuid, WorkerId};
 
-/// See the module's head. Clones are the same.
+/// Clones are the same.
 #[derive(Clone, Default)]
 pub struct ObjectStores {
     /// Where checkpoints go; `None`: to the disks of workers.
@@ -13,7 +13,6 @@ pub struct ObjectStores {
 }
 
 impl ObjectStores {
-    /// All of them.
     pub fn all(&self) -> impl Iterator<Item = &ObjectCopies> {
         self.target.iter().chain(&self.former)
     }

@@ -80,9 +80,7 @@ impl RestoreSources {
 /// A checkpoint that was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundCheckpoint {
-    /// Which one.
     pub id: CheckpointId,
-    /// Its content.
     pub content: CheckpointContent,
     /// What is to be said of it, if it is not the newest one.
     pub note: Option<String>,

@@ -24,7 +24,6 @@ const LARGE_AT_ONCE: usize = 4;
 pub struct OutgoingCheckpoint {
     /// Of this pipeline.
     pub pipeline: PipelineKey,
-    /// Which one.
     pub id: CheckpointId,
     /// As it is stored.
     pub encoded: Bytes,

@@ -54,7 +54,6 @@ pub struct Heartbeat {
 /// What a pipeline does, as workers with heartbeats say it.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 pub struct PipelineHeartbeat {
-    /// Its name.
     pub pipeline_name: String,
     /// Records taken in.
     #[serde(default)]

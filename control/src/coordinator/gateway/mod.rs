@@ -75,7 +75,6 @@ pub struct GatewayConfig {
 /// What a gateway works with.
 #[derive(Clone)]
 pub struct GatewayParts {
-    /// The replicated state.
     pub consensus: Arc<dyn ReplicatedState>,
     /// Makes orders.
     pub compiler: Arc<ProgramCompiler>,

@@ -20,14 +20,12 @@ pub enum OrderStep {
     Install(PipelineKey),
     /// Let go of it.
     Remove {
-        /// The pipeline.
         pipeline: PipelineKey,
         /// The placement that it holds.
         epoch: EpochNumber,
     },
     /// Hand its state over.
     Release {
-        /// The pipeline.
         pipeline: PipelineKey,
         /// The migration that asks for it.
         migration: Uuid,

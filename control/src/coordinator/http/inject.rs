@@ -21,7 +21,6 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// An event.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct InjectedEvent {
     pub event_type: String,

@@ -75,7 +75,6 @@ pub struct RestContext {
     pub compiler: Arc<ProgramCompiler>,
     /// Who may do what.
     pub keys: ApiKeys,
-    /// How often.
     pub rate: RateLimit,
     /// Whose pages may call.
     pub origins: PageOrigins,
@@ -100,7 +99,6 @@ pub type RestState = axum::extract::State<Arc<RestContext>>;
 
 /// A state to answer from.
 pub struct StateRead {
-    /// The state.
     pub state: Arc<ClusterState>,
     /// Its age if no leader could be asked, ms.
     stale_ms: Option<u64>,

@@ -17,7 +17,6 @@ const LEAST_S: f64 = 0.1;
 /// What was measured counts until the state has so many times the size.
 const GROWTH: u64 = 2;
 
-/// See the module's head.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct RestoreTime {
     /// So many.

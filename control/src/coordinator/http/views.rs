@@ -234,7 +234,6 @@ pub fn placements(group: &PipelineGroup, state: &ClusterState, now_ms: u64) -> V
     newest(group).map(|(key, pipeline)| placement(key, pipeline, state, now_ms)).collect()
 }
 
-/// One of them.
 pub fn placement(key: &PipelineKey, pipeline: &PipelineState, state: &ClusterState, now_ms: u64) -> PlacementView {
     let (worker, status, reason) = standing(key, pipeline, state, now_ms);
     PlacementView {

@@ -19,7 +19,6 @@ const REFUSALS: [StatusCode; 4] =
 
 /// A request to a worker.
 pub struct WorkerCall<'r> {
-    /// The method.
     pub method: Method,
     /// Path and query.
     pub path: &'r str,

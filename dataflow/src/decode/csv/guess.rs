@@ -27,7 +27,6 @@ const SHOWN_CHARS: usize = 60;
 /// What the first lines show.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CsvGuess {
-    /// The layout.
     pub layout: CsvLayout,
     /// Behind the header: where the first row begins, in bytes.
     pub begin: usize,

@@ -49,7 +49,6 @@ pub enum DecimalMark {
     Unknown,
 }
 
-/// A column.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CsvColumn {
     /// The name of its fields.
@@ -86,7 +85,6 @@ pub enum CsvError {
     TooManyFields {
         /// Up to the last one that is not empty.
         fields: usize,
-        /// Columns.
         columns: usize,
         /// Between the fields.
         delimiter: u8,

@@ -126,7 +126,6 @@ impl Default for Cells {
 }
 
 impl Cells {
-    /// Times.
     pub fn times(values: &[i64]) -> Cells {
         Cells::Time(TypedCells { values: values.to_vec(), valid: Vec::new() })
     }

@@ -27,7 +27,6 @@ pub enum CellSource {
 /// What is kept of an input.
 #[derive(Clone, Debug, Default)]
 pub struct JoinInput {
-    /// Its cells.
     pub sources: Vec<CellSource>,
     /// The classes in which it has a value: number of the class, and the cell of the value.
     pub classes: Vec<(usize, usize)>,
@@ -49,7 +48,6 @@ pub struct LookupKey {
 /// The lookup of one input.
 #[derive(Clone, Debug)]
 pub struct LookupStep {
-    /// The input.
     pub input: usize,
     /// Which of its indexes; `None`: all of its records are taken.
     pub index: Option<usize>,

@@ -19,7 +19,6 @@ pub struct EnteringRecord {
     pub time: i64,
     /// Position of what it causes.
     pub pos: u64,
-    /// Its input.
     pub input: u32,
     /// Its row at that input.
     pub row: u32,
@@ -43,7 +42,6 @@ pub struct Lookups {
 
 /// What does not change while a chunk enters.
 pub struct EnteringChunk<'p> {
-    /// The chunk.
     pub chunk: &'p Chunk,
     /// All that enter, in order.
     pub entries: &'p [EnteringRecord],

@@ -25,7 +25,6 @@ pub struct WaitingRecord {
     pub order: u32,
     /// Row among the records of its input.
     pub row: u32,
-    /// The input.
     pub input: u32,
 }
 

@@ -200,7 +200,6 @@ impl Passage {
 /// A key as the source of a chunk has it at one moment.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyAt {
-    /// The source.
     pub source: usize,
     /// Its clock there.
     pub clock: Option<KeyClock>,

@@ -42,7 +42,6 @@ pub struct Taker {
 
 /// Where a record goes that is captured.
 pub struct TakerSlot {
-    /// The slot.
     pub slot: usize,
     /// For each column of the slot the column of the input.
     pub columns: Vec<Option<u32>>,
@@ -86,7 +85,6 @@ pub enum Transition {
 /// A member of an AND.
 #[derive(Clone, Copy)]
 pub struct AndMember {
-    /// Its bit.
     pub bit: u64,
     /// The bits of all members.
     pub all: u64,
@@ -114,7 +112,6 @@ pub struct Candidate {
 /// What a run waits for.
 #[derive(Default)]
 pub struct AutomatonState {
-    /// Alternative.
     pub alternative: usize,
     /// Takers that end it: every `.not` and the active guards.
     pub guards: Vec<usize>,
@@ -130,7 +127,6 @@ pub struct AutomatonState {
     pub ahead: Vec<usize>,
 }
 
-/// An alternative.
 pub struct Alternative {
     /// A run before its first capture.
     pub first: u32,
@@ -164,7 +160,6 @@ pub struct Automaton {
     pub by_lookup: Vec<Vec<(u64, RunLookup)>>,
     /// By port: bits of takers with which an alternative opens.
     pub opening: Vec<u64>,
-    /// Selection strategy.
     pub mode: SelectionStrategy,
     /// Is a match that another one contains left out?
     pub contains: bool,

@@ -30,7 +30,6 @@ pub struct CaptureChain {
 }
 
 impl CaptureChain {
-    /// Nothing.
     pub const EMPTY: CaptureChain = CaptureChain { first: NONE, last: NONE };
 }
 

@@ -25,9 +25,7 @@ const MAX_CAPTURED: u32 = 1_000_000;
 pub struct IncomingRecord<'a> {
     /// What is tried.
     pub automaton: &'a Automaton,
-    /// Its batch.
     pub batch: &'a EventBatch,
-    /// Its row.
     pub row: usize,
     /// How far w is.
     pub progress: &'a Progress<'a>,
@@ -36,7 +34,6 @@ pub struct IncomingRecord<'a> {
 }
 
 impl IncomingRecord<'_> {
-    /// Its time.
     pub fn time(&self) -> i64 {
         self.batch.rows.time[self.row]
     }
@@ -54,7 +51,6 @@ impl IncomingRecord<'_> {
 
 /// The end of a match.
 pub struct MatchEnd {
-    /// Its time.
     pub time: i64,
     /// Its position.
     pub pos: u64,

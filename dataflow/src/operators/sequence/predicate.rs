@@ -16,11 +16,9 @@ pub type SequenceInterpreter = Evaluator<Arc<[Function]>>;
 
 /// A condition; it passes only on true.
 pub enum Predicate {
-    /// All of them.
     All(Vec<Predicate>),
     /// A comparison.
     Compare(BinOp, PredicateOperand, PredicateOperand),
-    /// Anything.
     Other(Expr),
 }
 

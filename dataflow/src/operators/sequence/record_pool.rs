@@ -8,7 +8,6 @@ use rarog_lang::value::Value;
 pub struct CapturedRecord {
     /// Its number among all that the operator took.
     pub event: u64,
-    /// Its time.
     pub time: i64,
 }
 
@@ -131,7 +130,6 @@ impl RecordPool {
         }
     }
 
-    /// A column.
     #[inline]
     pub fn value(&self, place: u32, column: usize) -> &Value {
         &self.cells[place as usize * self.columns + column]

@@ -25,11 +25,9 @@ use std::sync::Arc;
 
 /// Rows of one port with all that is evaluated of each.
 pub struct EventBatch {
-    /// Port.
     pub port: usize,
     /// Number of the chunk.
     pub seq: u64,
-    /// The rows.
     pub rows: Rows,
     /// Per row the bits of the takers whose filter it passes.
     pub masks: Vec<u64>,
@@ -234,7 +232,6 @@ impl RecordQueue {
         Some(ReleasedRecord { batch: first.batch as usize, row: first.row as usize })
     }
 
-    /// A kept batch.
     pub fn kept(&self, batch: usize) -> Option<&EventBatch> {
         self.kept[batch].as_ref().map(|kept| &kept.batch)
     }
@@ -288,14 +285,11 @@ impl RecordQueue {
 
 /// A record of a kept batch whose time has come.
 pub struct ReleasedRecord {
-    /// The batch.
     pub batch: usize,
-    /// The row.
     pub row: usize,
 }
 
 impl QueuedRecord {
-    /// Its time.
     pub fn time(&self) -> i64 {
         self.time
     }
@@ -305,7 +299,6 @@ impl QueuedRecord {
         self.batch as usize
     }
 
-    /// Its row.
     pub fn row(&self) -> usize {
         self.row as usize
     }

@@ -18,7 +18,6 @@ use std::sync::Arc;
 pub struct EventRow<'e> {
     /// Its batch.
     pub rows: &'e Rows,
-    /// Its row.
     pub row: usize,
     /// The input's layout.
     pub layout: &'e Layout,
@@ -123,9 +122,7 @@ impl RecordAccess for RunView<'_> {
 
 /// One of several captured records of a slot: [`rarog_lang::plan::Expr::Of`] of that slot reads it.
 pub struct OneOf<'o> {
-    /// The run.
     pub run: &'o RunView<'o>,
-    /// The slot.
     pub slot: usize,
     /// The record.
     pub node: u32,

@@ -18,7 +18,6 @@ use rarog_lang::eval::order::same_key;
 use rarog_lang::value::Value;
 use std::sync::Arc;
 
-/// A run.
 #[derive(Clone, Debug, Default)]
 pub struct Run {
     /// Order of creation; reported matches are numbered with it.
@@ -33,7 +32,6 @@ pub struct Run {
     pub filled: u64,
     /// Index into the automaton's states.
     pub state: u32,
-    /// Its partition.
     pub partition: u32,
     /// Counts how often this place was used: who remembers a run by its place sees whether it is still that run.
     pub generation: u32,
@@ -117,13 +115,11 @@ impl Runs {
         self.by_key.len()
     }
 
-    /// A run.
     #[inline]
     pub fn get(&self, run: u32) -> &Run {
         &self.runs[run as usize]
     }
 
-    /// A run.
     #[inline]
     pub fn get_mut(&mut self, run: u32) -> &mut Run {
         &mut self.runs[run as usize]
@@ -145,13 +141,11 @@ impl Runs {
         &mut self.chains[run as usize * self.slots + slot]
     }
 
-    /// A partition.
     #[inline]
     pub fn partition(&self, partition: u32) -> &RunPartition {
         &self.partitions[partition as usize]
     }
 
-    /// A partition.
     pub fn partition_mut(&mut self, partition: u32) -> &mut RunPartition {
         &mut self.partitions[partition as usize]
     }
@@ -355,11 +349,9 @@ pub struct NewRun {
     pub creation: u64,
     /// Where its first record stood.
     pub began: Arrival,
-    /// Its time.
     pub time: i64,
     /// First state.
     pub state: u32,
-    /// Its partition.
     pub partition: u32,
     /// Its key, if that looks different from the partition's.
     pub key: Option<Box<Arc<[Value]>>>,

@@ -34,7 +34,6 @@ const LEVELS: usize = 2;
 /// Stands for a call where the rows of a group are counted.
 const ROWS: u32 = u32::MAX;
 
-/// See the module's head.
 pub struct ViewAggregate {
     keys: Vec<(Kernel, Type)>,
     functions: Rc<[AggregateFn]>,

@@ -24,7 +24,6 @@ pub type PairInput = InputSession<u64, Pair, isize>;
 /// Changes that have come out: what, its time, how many more.
 pub type CapturedUpdates<D> = Rc<RefCell<Vec<(D, u64, isize)>>>;
 
-/// See the module's head.
 pub struct NestedWorker {
     pub worker: Worker,
     pub probe: ProbeHandle<u64>,

@@ -10,7 +10,6 @@ use crate::table::packed::{CellForm, NULL, UNEQUAL, pack_at};
 use crate::table::row_format::key_column;
 use rarog_lang::plan::{self, ColumnSource, Expr, ViewStep};
 
-/// See the module's head.
 pub struct ViewInput {
     port: u32,
     condition: Option<Kernel>,

@@ -24,7 +24,6 @@ pub type TupleUpdate = (Packed, u32, isize);
 /// Tuples as values without keys, and what their cells are.
 type TupleCollection<'scope> = (Pairs<'scope>, Vec<TupleCell>);
 
-/// See the module's head.
 pub struct TableJoin {
     inputs: Vec<PairInput>,
     output: CapturedUpdates<Pair>,

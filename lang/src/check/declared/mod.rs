@@ -21,7 +21,6 @@ use super::problems::Problems;
 /// Fields with their types.
 pub type FieldTypes = Arc<Vec<(Arc<str>, Type)>>;
 
-/// A declared event.
 #[derive(Clone, Debug)]
 pub struct DeclaredEvent {
     /// Its name where it is declared.
@@ -64,11 +63,8 @@ pub struct DeclaredFunction<'a> {
 /// What a name of the shared name space of events, streams and patterns stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NameKind {
-    /// An event.
     Event,
-    /// A stream.
     Stream,
-    /// A pattern.
     Pattern,
 }
 

@@ -31,7 +31,6 @@ pub struct Frame {
 /// A parameter, `let`, `var`, `const`, loop variable or lambda parameter.
 #[derive(Clone, Debug)]
 pub struct Local {
-    /// Name.
     pub name: Arc<str>,
     /// Where it lives.
     pub slot: u32,

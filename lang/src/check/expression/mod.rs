@@ -106,7 +106,6 @@ impl<'a> Expressions<'a> {
         expressions
     }
 
-    /// The declarations.
     pub fn declared(&self) -> &'a Declarations<'a> {
         self.declared
     }

@@ -42,7 +42,6 @@ impl<'e> DraftMember<'e> {
     }
 }
 
-/// An element.
 #[derive(Clone, Debug)]
 pub(super) struct DraftElement<'e> {
     pub kind: ElementKind,

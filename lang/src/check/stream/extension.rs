@@ -45,7 +45,6 @@ pub(super) enum OtherFields {
     Of(NodeId),
     /// Fields of the rows.
     OfRows,
-    /// There are none.
     None,
 }
 

@@ -27,7 +27,6 @@ pub(super) struct Modes {
 }
 
 impl Modes {
-    /// The selection strategy.
     pub fn mode(&self) -> SelectionStrategy {
         match (self.strict, self.any) {
             (Some(_), _) => SelectionStrategy::Strict,

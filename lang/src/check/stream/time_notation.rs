@@ -9,7 +9,6 @@ use crate::span::Span;
 use crate::value::{Type, Value};
 use std::sync::Arc;
 
-/// The parameters.
 const TIME_PARAMETERS: [&str; 3] = ["time_unit", "time_zone", "time_format"];
 
 impl Chain<'_, '_> {

@@ -56,7 +56,6 @@ pub trait RecordAccess {
     fn time(&self) -> i64 {
         0
     }
-    /// Event type.
     fn event_type(&self) -> Arc<str> {
         Arc::from("")
     }
@@ -152,7 +151,6 @@ impl<F: AsRef<[Function]>> Evaluator<F> {
         self
     }
 
-    /// The functions.
     pub fn functions(&self) -> &[Function] {
         self.functions.as_ref()
     }

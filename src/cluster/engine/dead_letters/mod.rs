@@ -89,7 +89,7 @@ fn is_forgotten(folder: &Path) -> bool {
     written.max().and_then(|last| last.elapsed().ok()).is_some_and(|silence| silence > FORGOTTEN)
 }
 
-/// The dead letters of one pipeline. See the module's head.
+/// The dead letters of one pipeline.
 #[derive(Debug)]
 pub struct DeadLetterFolder {
     folder: PathBuf,

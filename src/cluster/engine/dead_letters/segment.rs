@@ -15,7 +15,6 @@ const EXTENSION: &str = "jsonl";
 /// The segment that is written to.
 #[derive(Debug)]
 pub struct Segment {
-    /// Where it is.
     pub path: PathBuf,
     /// Its length.
     pub bytes: u64,

@@ -27,7 +27,6 @@ pub struct Run {
 pub struct Phase {
     /// Its number in the suite.
     pub number: usize,
-    /// Its name.
     pub name: &'static str,
     /// What happens; gives a note for the table.
     pub act: fn(&mut Run) -> String,

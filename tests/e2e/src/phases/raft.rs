@@ -6,7 +6,6 @@ use rarog_mqtt_tests::cluster::wait_until;
 use std::thread;
 use std::time::Duration;
 
-/// See the module's head.
 pub const PHASES: &[Entry] = &[
     ("Raft Formation", formation),
     ("State Replication", replication),

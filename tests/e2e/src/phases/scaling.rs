@@ -5,7 +5,6 @@ use crate::stage::PATIENCE;
 use std::thread;
 use std::time::Duration;
 
-/// See the module's head.
 pub const PHASES: &[Entry] = &[
     ("Setup", setup),
     ("Baseline", baseline),

@@ -20,7 +20,6 @@ use std::time::Duration;
 pub struct Ended {
     /// Its number.
     pub phase: usize,
-    /// Its name.
     pub name: &'static str,
     /// Did everything beside the account of readings hold? What did not, otherwise.
     pub failure: Option<String>,
@@ -36,7 +35,6 @@ pub struct Ended {
 pub struct Report<'r> {
     /// The suite's name.
     pub suite: &'r str,
-    /// Its phases.
     pub phases: &'r [Ended],
     /// What was done to the cluster.
     pub faults: &'r [Fault],

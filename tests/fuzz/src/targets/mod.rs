@@ -10,7 +10,6 @@ pub mod sockets;
 
 use crate::Target;
 
-/// All of them.
 pub static TARGETS: [&Target; 15] = [
     &programs::PROGRAMS,
     &records::EVT,

@@ -27,7 +27,6 @@ pub struct Tally {
     pub invented: usize,
 }
 
-/// See the module's head.
 pub struct Load {
     publisher: Publisher,
     observer: Observer,

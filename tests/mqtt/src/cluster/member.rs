@@ -7,9 +7,7 @@ use std::time::Duration;
 /// How long a process that is asked to stop may take.
 const STOP: Duration = Duration::from_secs(15);
 
-/// See the module's head.
 pub struct Member {
-    /// Its name.
     pub name: String,
     /// The port of its REST interface.
     pub port: u16,

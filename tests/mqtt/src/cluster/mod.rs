@@ -23,7 +23,7 @@ use crate::{Broker, Settings};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
-/// See the module's head. It is asked as [`Calls`] say.
+/// It is asked as [`Calls`] say.
 pub struct Cluster {
     directory: PathBuf,
     calls: Calls,
@@ -38,7 +38,6 @@ pub struct Cluster {
 /// How a cluster is laid out.
 #[derive(Debug, Clone)]
 pub struct Layout {
-    /// Coordinators.
     pub coordinators: usize,
     /// Do they form one cluster?
     pub raft: bool,

@@ -17,7 +17,6 @@ const SECRET: &str = "a-secret-of-the-tests";
 /// The one bucket.
 pub const BUCKET: &str = "checkpoints";
 
-/// See the module's head.
 pub struct S3Server {
     port: u16,
     root: PathBuf,

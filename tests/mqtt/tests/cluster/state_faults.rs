@@ -10,7 +10,6 @@ use std::time::{Duration, SystemTime};
 /// How long nobody can store checkpoints.
 const STORE_AWAY: Duration = Duration::from_secs(4);
 
-/// See the module's head.
 #[derive(Clone, Copy, Debug)]
 pub enum StateFault {
     /// A worker is killed.

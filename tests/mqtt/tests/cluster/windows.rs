@@ -49,7 +49,6 @@ impl Windowed {
         Windowed { cluster, observer, load: Some(load), count, group }
     }
 
-    /// Where it is.
     pub fn worker(&self) -> String {
         self.cluster.wait_placed(0, "sums", "", PATIENCE).0
     }

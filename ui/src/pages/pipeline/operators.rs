@@ -16,7 +16,6 @@ pub struct GraphReading {
     event_times: Option<Vec<EventTimeReading>>,
 }
 
-/// An operator.
 #[derive(Clone, Debug, Deserialize)]
 pub struct OperatorReading {
     /// A source has none.

@@ -43,7 +43,7 @@ const GARBAGE: usize = 100_000;
 /// So many are removed by one call, which some stores do one by one.
 const REMOVED_AT_ONCE: usize = 200;
 
-/// See the module's head. Clones are the same.
+/// Clones are the same.
 #[derive(Clone)]
 pub struct ObjectCopies(Arc<SharedObjects>);
 
@@ -82,7 +82,6 @@ impl ObjectCopies {
         ObjectCopies(Arc::new(SharedObjects { name, store, entropy, state: Mutex::default() }))
     }
 
-    /// What it is called.
     pub fn name(&self) -> &WorkerId {
         &self.0.name
     }

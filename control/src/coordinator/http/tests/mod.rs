@@ -198,7 +198,6 @@ pub(super) struct Cluster {
     pub app: Router,
 }
 
-/// An answer.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub status: u16,
