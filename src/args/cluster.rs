@@ -1,4 +1,4 @@
-//! Arguments of `coordinator` and `server`: the same spelling, defaults and variables of the environment as Varpulis has.
+//! Arguments of `coordinator` and `server`. Names, defaults and environment variables match those of Varpulis.
 
 use clap::Args;
 use rarog_lang::eval::interpreter::EVAL_STEPS;
@@ -7,27 +7,27 @@ use std::time::Duration;
 
 const COORDINATOR_EXAMPLES: &str = "\
 Examples:
-  rarog coordinator                                  a durable cluster of one on port 9100
+  rarog coordinator                                  a durable single-node cluster on port 9100
   rarog coordinator --port 9101 --raft --raft-node-id 1 \\
       --raft-peers http://10.0.0.1:9101,http://10.0.0.2:9101,http://10.0.0.3:9101
-                                                     one of three; start the same with node ids 2 and 3
-  rarog coordinator --api-key secret                 who calls has to give x-api-key: secret
+                                                     one of three nodes; start the others with node ids 2 and 3
+  rarog coordinator --api-key secret                 clients must send x-api-key: secret
 
-Every option can be given as RAROG_<OPTION> in the environment, or as VARPULIS_<OPTION>.";
+Every option can also be set with the environment variable RAROG_<OPTION> or VARPULIS_<OPTION>.";
 
-/// Certificates of a server, all in PEM form.
+/// TLS certificates and keys of a server, all in PEM format.
 #[derive(Clone, Debug, Default, Args)]
 pub struct TlsArgs {
-    /// Speak TLS and nothing else, with this certificate and those that vouch for it
+    /// Serve TLS only, with this certificate chain
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,
-    /// The key that belongs to --tls-cert
+    /// Private key for --tls-cert
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
-    /// Authorities that are trusted when others are called over https [default: those that this machine trusts]
+    /// CA certificates to trust for outgoing HTTPS requests [default: the system trust store]
     #[arg(long, value_name = "FILE")]
     pub tls_ca_cert: Option<PathBuf>,
-    /// Answer only callers who show a certificate of one of these authorities
+    /// Require client certificates signed by one of these CAs (mutual TLS)
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_client_ca_cert: Option<PathBuf>,
 }
@@ -36,55 +36,55 @@ pub struct TlsArgs {
 #[derive(Clone, Debug, Args)]
 #[command(after_help = COORDINATOR_EXAMPLES)]
 pub struct CoordinatorArgs {
-    /// Port of the REST interface; 0 takes a free one
+    /// Port of the REST API; 0 picks a free port
     #[arg(short, long, value_name = "PORT", default_value_t = 9100)]
     pub port: u16,
     /// Address to listen on
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
     pub bind: String,
-    /// Take part in a Raft cluster with --raft-peers
+    /// Form a Raft cluster with --raft-peers
     #[arg(long)]
     pub raft: bool,
-    /// Place of this coordinator in the list of peers, from 1
+    /// Position of this coordinator in --raft-peers, starting at 1
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     pub raft_node_id: u64,
-    /// All coordinators, this one included, in the order of their node ids
+    /// URLs of all coordinators, including this one, ordered by node id
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     pub raft_peers: Vec<String>,
-    /// Where its state is kept [default: ./rarog-data/coordinator-<node id>]
+    /// State directory [default: ./rarog-data/coordinator-<node id>]
     #[arg(long, value_name = "DIR")]
     pub raft_data_dir: Option<PathBuf>,
-    /// One key with all rights; callers give it as x-api-key
+    /// API key with full access; clients send it in the x-api-key header
     #[arg(long, value_name = "KEY", hide_env_values = true)]
     pub api_key: Option<String>,
-    /// Keys with roles: {"keys": [{"key": "…", "role": "viewer|operator|admin", "name": "…"}]}
+    /// File of API keys with roles: {"keys": [{"key": "…", "role": "viewer|operator|admin", "name": "…"}]}
     #[arg(long, value_name = "FILE")]
     pub api_keys: Option<PathBuf>,
-    /// Time between the beats of workers that are watched by beats, s
+    /// Heartbeat interval in seconds, for workers that are monitored by heartbeats
     #[arg(long, value_name = "S", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub heartbeat_interval: u64,
-    /// A worker that is watched by beats is lost after this time without one, s
+    /// Seconds without a heartbeat after which such a worker is considered lost
     #[arg(long, value_name = "S", default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub heartbeat_timeout: u64,
-    /// Time between pings on the sockets of workers
+    /// Interval between pings on the WebSocket connections of workers
     #[arg(long, value_name = "D", default_value = "250ms", value_parser = super::run::duration)]
     pub ping_interval: Duration,
-    /// A worker that is silent for this time is lost
+    /// Time without a response after which a worker is considered lost
     #[arg(long, value_name = "D", default_value = "1s", value_parser = super::run::duration)]
     pub ping_deadline: Duration,
-    /// The shortest election timeout; the longest is twice that
+    /// Minimum Raft election timeout; the maximum is twice as long
     #[arg(long, value_name = "D", default_value = "150ms", value_parser = super::run::duration)]
     pub election_timeout: Duration,
-    /// Changing calls per second and address; 0 is without limit
+    /// Maximum write requests per second and client address; 0 means unlimited
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub rate_limit: u32,
-    /// Origins that browsers may call from, or *; by default none
+    /// Allowed CORS origins, or *; by default none
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',')]
     pub cors_origins: Vec<String>,
-    /// Let callers without a key in although keys are configured (reading only)
+    /// Allow read-only access without a key even if keys are configured
     #[arg(long)]
     pub allow_anonymous: bool,
-    /// Form of log lines
+    /// Log format
     #[arg(long, value_enum, default_value = "text")]
     pub log_format: LogFormat,
     #[command(flatten)]
@@ -93,7 +93,7 @@ pub struct CoordinatorArgs {
     pub unsupported: CoordinatorUnsupported,
 }
 
-/// Options that Varpulis has and this build does not: known, so that the answer can say so.
+/// Varpulis options that rarog does not support. They are parsed so that the error can name them.
 #[derive(Clone, Debug, Default, Args)]
 pub struct CoordinatorUnsupported {
     #[arg(long, hide = true)]
@@ -127,7 +127,7 @@ pub struct CoordinatorUnsupported {
 }
 
 impl CoordinatorUnsupported {
-    /// The first of them that was given.
+    /// Returns the first unsupported option that was given.
     pub fn given(&self) -> Option<&'static str> {
         let given = [
             (self.scaling_min_workers.is_some_and(|least| least > 0), "--scaling-min-workers"),
@@ -153,102 +153,105 @@ const SERVER_EXAMPLES: &str = "\
 Examples:
   rarog server --coordinator http://10.0.0.1:9100 --advertise-address http://10.0.0.7:9000
   rarog server --coordinator http://10.0.0.1:9101,http://10.0.0.2:9101 --worker-id worker-1 --port 9001
-  rarog server                                       a worker by itself, driven through its own REST interface
+  rarog server                                       a standalone worker, controlled through its own REST API
   rarog server --allow-files /srv/plant --allow-hosts broker.example:1883 --allow-listen none
-                                                     programs use that folder and that broker, and nothing else
+                                                     restrict programs to that directory and that broker
 
-Every option can be given as RAROG_<OPTION> in the environment, or as VARPULIS_<OPTION>.";
+Every option can also be set with the environment variable RAROG_<OPTION> or VARPULIS_<OPTION>.";
 
 /// Arguments of `server`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = SERVER_EXAMPLES)]
 pub struct ServerArgs {
-    /// Port of the REST interface; 0 takes a free one
+    /// Port of the REST API; 0 picks a free port
     #[arg(short, long, value_name = "PORT", default_value_t = 9000)]
     pub port: u16,
     /// Address to listen on
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
     pub bind: String,
-    /// The key that its REST interface asks for, and that it shows to coordinators
+    /// API key that this worker's REST API requires, and that the worker sends to coordinators
     #[arg(long, value_name = "KEY", hide_env_values = true)]
     pub api_key: Option<String>,
-    /// Coordinators to join; the first one is home, the others are called when it is away
+    /// Coordinators to join; the first is preferred, the others are fallbacks
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     pub coordinator: Vec<String>,
-    /// Name of this worker [default: the host's name and the port]
+    /// Name of this worker [default: the host name and the port]
     #[arg(long, value_name = "NAME")]
     pub worker_id: Option<String>,
-    /// Where coordinators reach this worker [default: http://<bind>:<port>, with --tls-cert https]
+    /// URL at which coordinators reach this worker [default: http://<bind>:<port>, or https with --tls-cert]
     #[arg(long, value_name = "URL")]
     pub advertise_address: Option<String>,
-    /// Where its state is kept [default: ./rarog-data/worker-<worker id>]
+    /// State directory [default: ./rarog-data/worker-<worker id>]
     #[arg(long, value_name = "DIR")]
     pub state_dir: Option<PathBuf>,
-    /// Where checkpoints go, the same for all workers: `workers` (their disks), or a store such as file:///srv/checkpoints or
-    /// s3://bucket/folder; further ones are only read [default: workers]
+    /// Checkpoint store, the same for all workers: `workers` (their local disks), or a URL such as
+    /// file:///srv/checkpoints or s3://bucket/folder; additional stores are read-only [default: workers]
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     pub checkpoint_store: Vec<String>,
-    /// Folder that relative paths of programs are in
+    /// Base directory for relative paths in programs
     #[arg(long, value_name = "DIR")]
     pub workdir: Option<PathBuf>,
-    /// Folder of the files that programs may name as password_file; without it they may name none
+    /// Directory of the files that programs may use as password_file; without it, password_file is rejected
     #[arg(long, value_name = "DIR")]
     pub secrets_dir: Option<PathBuf>,
-    /// Folders whose files programs may read and write, or `none` [default: all files that this worker may]
+    /// Directories in which programs may read and write files, or `none` [default: all files that the worker can
+    /// access]
     #[arg(long, value_name = "DIR", value_delimiter = ',')]
     pub allow_files: Vec<PathBuf>,
-    /// Servers that programs may call, or `none`: broker.example, *.plant.example, 10.0.0.0/8, each perhaps with :PORT [default: all]
+    /// Hosts that programs may connect to, or `none`: broker.example, *.plant.example, 10.0.0.0/8, each with an
+    /// optional :PORT [default: all]
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     pub allow_hosts: Vec<String>,
     /// Ports on which programs may listen, such as 8080 or 9000-9010, or `none` [default: all]
     #[arg(long, value_name = "PORT", value_delimiter = ',')]
     pub allow_listen: Vec<String>,
-    /// Offer metrics on --metrics-port as well; /metrics of the REST interface has them always
+    /// Also serve metrics on --metrics-port; the REST API always serves /metrics
     #[arg(long)]
     pub metrics: bool,
     /// Port for --metrics
     #[arg(long, value_name = "PORT", default_value_t = 9090)]
     pub metrics_port: u16,
-    /// Changing calls per second and address; 0 is without limit
+    /// Maximum write requests per second and client address; 0 means unlimited
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub rate_limit: u32,
-    /// Origins that browsers may call from, or *; by default none
+    /// Allowed CORS origins, or *; by default none
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',')]
     pub cors_origins: Vec<String>,
-    /// Injected events that may wait for a pipeline
+    /// Maximum number of injected events queued for a pipeline
     #[arg(long, value_name = "N", default_value_t = 50_000)]
     pub max_queue_depth: usize,
-    /// Let callers without a key in although one is configured (reading only)
+    /// Allow read-only access without a key even if a key is configured
     #[arg(long)]
     pub allow_anonymous: bool,
-    /// Pipelines at the most
+    /// Maximum number of pipelines
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub max_pipelines: u32,
-    /// Disk space for the dead letters of each pipeline, MiB; the oldest make room, and are counted
+    /// Disk space for the dead letters of each pipeline, in MiB; the oldest are evicted and counted
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..))]
     pub max_dead_letters: u32,
-    /// Memory that the worker may use, MiB; near it the pipeline with the largest state waits or ends [default: what the system leaves to it]
+    /// Memory limit in MiB; near the limit, the pipeline with the largest state is paused or stopped [default: the
+    /// memory available to the process]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub max_memory: Option<u64>,
-    /// Calls, turns of loops and the like that one evaluation may take
+    /// Maximum number of steps (function calls, loop iterations) in one evaluation
     #[arg(long, value_name = "N", default_value_t = EVAL_STEPS, value_parser = clap::value_parser!(u32).range(1..))]
     pub eval_steps: u32,
-    /// Form of log lines
+    /// Log format
     #[arg(long, value_enum, default_value = "text")]
     pub log_format: LogFormat,
     #[command(flatten)]
     pub tls: TlsArgs,
-    /// Certificate that is shown to coordinators and other workers [default: that of --tls-cert]
+    /// Client certificate to present to coordinators and other workers [default: the --tls-cert certificate]
     #[arg(long, value_name = "FILE", requires = "tls_client_key")]
     pub tls_client_cert: Option<PathBuf>,
-    /// The key that belongs to it
+    /// Private key for --tls-client-cert
     #[arg(long, value_name = "FILE", requires = "tls_client_cert")]
     pub tls_client_key: Option<PathBuf>,
     #[command(flatten)]
     pub unsupported: ServerUnsupported,
 }
 
-/// Options that Varpulis has and this build does not: known, so that the answer can say so.
+/// Varpulis options that rarog does not support. They are parsed so that the error can name them.
 #[derive(Clone, Debug, Default, Args)]
 pub struct ServerUnsupported {
     #[arg(long, hide = true)]
@@ -264,7 +267,7 @@ pub struct ServerUnsupported {
 }
 
 impl ServerUnsupported {
-    /// The first of them that was given.
+    /// Returns the first unsupported option that was given.
     pub fn given(&self) -> Option<&'static str> {
         let given = [
             (self.nats.is_some(), "--nats"),
@@ -277,10 +280,9 @@ impl ServerUnsupported {
     }
 }
 
-/// Forms of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum LogFormat {
-    /// For people
+    /// Human-readable text
     Text,
     /// One JSON object per line
     Json,

@@ -5,40 +5,39 @@ use std::ffi::OsString;
 
 const EXAMPLES: &str = "\
 Examples:
-  rarog config show                          what files say
-  rarog config show --origin coordinator     every option of a command, and who says so
+  rarog config show                          the options set in configuration files
+  rarog config show --origin coordinator     every option of a command, and where it is set
   rarog config show --origin ls --timeout 3s
 
-Every option of every command can stand in a file:
-  [all]                                      each command that has the option
+Every option of every command can be set in a configuration file:
+  [all]                                      applies to every command that has the option
   coordinator = \"http://10.0.0.1:9100\"
-  [coordinator]                              rarog coordinator alone
+  [coordinator]                              applies only to rarog coordinator
   raft-peers = [\"http://10.0.0.1:9100\", \"http://10.0.0.2:9100\"]
 
-rarog.toml counts, in this folder or the nearest one above, then $XDG_CONFIG_HOME/rarog/config.toml (~/.config/rarog); with
---config FILE or RAROG_CONFIG that file alone. The command line wins over the environment, and that over files.";
+Files, in order of precedence: rarog.toml in the current directory or its nearest ancestor, then
+$XDG_CONFIG_HOME/rarog/config.toml (~/.config/rarog). With --config FILE or RAROG_CONFIG, only that file is read.
+The command line overrides the environment, which overrides files.";
 
 /// Arguments of `config`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ConfigArgs {
-    /// What to do
     #[command(subcommand)]
     pub action: ConfigAction,
 }
 
-/// What can be done with options.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ConfigAction {
-    /// Show which values options have; secrets are hidden
+    /// Show the effective option values, with secrets redacted
     Show {
-        /// Print one JSON object with its "schema"
+        /// Print one JSON object with a "schema" field
         #[arg(long)]
         json: bool,
-        /// Say of each where it comes from: the command line, a variable, a line of a file
+        /// Show where each value is set: the command line, an environment variable, or a line of a file
         #[arg(long)]
         origin: bool,
-        /// The command whose options are shown, and what it would be given; by default all that files say is shown
+        /// Command whose options to show, followed by its arguments; by default all options set in files are shown
         #[arg(value_name = "COMMAND", trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<OsString>,
     },

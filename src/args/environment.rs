@@ -1,14 +1,14 @@
-//! Options of servers from the environment: `RAROG_<OPTION>` wins over `VARPULIS_<OPTION>`.
+//! Server options from environment variables. `RAROG_<OPTION>` takes precedence over `VARPULIS_<OPTION>`.
 //!
-//! An option whose name several programs could mean is also read with the subcommand in its name, as in
-//! `RAROG_COORDINATOR_RATE_LIMIT`. Invariant: what is given on the command line wins over both.
+//! A variable can also include the subcommand, as in `RAROG_COORDINATOR_RATE_LIMIT`, to disambiguate an option that
+//! several subcommands have. The command line takes precedence over all variables.
 
 use clap::{Arg, Command};
 
-/// Subcommands whose options may stand in the environment.
+/// Subcommands whose options can be set in the environment.
 const SUBCOMMANDS: [&str; 2] = ["coordinator", "server"];
 
-/// The command with the variables that its options are read from.
+/// Attaches an environment variable to each server option.
 pub fn named(mut command: Command) -> Command {
     for subcommand in SUBCOMMANDS {
         command = command.mut_subcommand(subcommand, |of| of.mut_args(|arg| with_variable(subcommand, arg)));
@@ -32,18 +32,18 @@ fn with_variable(subcommand: &str, arg: Arg) -> Arg {
     arg.env(name).hide_env(true)
 }
 
-/// Variables that say which cluster is meant. They are read by whoever calls it, because one of them replaces the others.
+/// Variables that select the cluster. The client reads them itself, because one of them overrides the others.
 const OF_CLIENTS: [(&str, &str); 3] =
     [("coordinator", "RAROG_COORDINATOR"), ("context", "RAROG_CONTEXT"), ("api-key", "RAROG_API_KEY")];
 
-/// The variable that says something of an option of a command that talks to a cluster, if it is set.
+/// Returns the name of the environment variable for this option of a client command, if the variable is set.
 pub fn variable_of(command: &Command, arg: &Arg) -> Option<String> {
     let is_client = command.get_arguments().any(|arg| arg.get_long() == Some("context"));
     let (_, variable) = OF_CLIENTS.iter().find(|(option, _)| is_client && arg.get_long() == Some(option))?;
     std::env::var_os(variable).filter(|value| !value.is_empty()).map(|_| variable.to_string())
 }
 
-/// Must its value not show?
+/// Returns whether the option's value must be redacted.
 pub fn is_secret(arg: &Arg) -> bool {
     arg.is_hide_env_values_set()
 }

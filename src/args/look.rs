@@ -10,31 +10,31 @@ Examples:
   rarog look mqtt://localhost 'tele/#' --for 10s
   rarog look mqtts://user:password@broker 'zigbee2mqtt/+' --program > first.vpl
   rarog look readings.csv
-  rarog look http://localhost:8080/events --count 1   what a device posts to this machine
+  rarog look http://localhost:8080/events --count 1   a request that a device posts to this machine
 
-While it looks, it shows each topic with its last record. At the end it writes VPL to standard output. Nobody else at the
-broker notices it: it has a session of its own, which ends with it.";
+While running, it shows the latest record of each topic. On exit it writes VPL to standard output. Other clients of the
+broker are not affected: it uses its own session, which ends when the command exits.";
 
 /// Arguments of `look`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct LookArgs {
-    /// A broker, or a file: a URL such as mqtt://localhost, a path, or `-` for standard input
+    /// Broker or file: a URL such as mqtt://localhost, a path, or `-` for standard input
     #[arg(value_name = "SOURCE")]
     pub source: String,
-    /// Topics of a broker; `+` stands for a level, `#` for all that follow [default: #]
+    /// Topic filters; `+` matches one level, `#` all remaining levels [default: #]
     #[arg(value_name = "TOPIC")]
     pub topics: Vec<String>,
-    /// End after this time; by default it goes on until Ctrl-C, or to the end of a file
+    /// Stop after this time; by default run until Ctrl-C or the end of the file
     #[arg(long = "for", value_name = "D", value_parser = duration)]
     pub duration: Option<Duration>,
-    /// End after so many records
+    /// Stop after N records
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub count: Option<u64>,
-    /// Write a whole program, which also puts something out
+    /// Write a complete program, including an output stream
     #[arg(long)]
     pub program: bool,
-    /// Give up with exit code 3 if a broker cannot be reached in this time
+    /// Exit with code 3 if a broker cannot be reached within this time
     #[arg(long, value_name = "D", value_parser = duration, default_value = "10s")]
     pub connect_timeout: Duration,
 }

@@ -1,4 +1,4 @@
-//! The command line, as clap reads it: one type per subcommand. What the options do stands with those who do it.
+//! Command-line definitions for clap, one type per subcommand. The commands are implemented in other modules.
 
 mod cases;
 mod client;
@@ -26,38 +26,38 @@ use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
 Examples:
-  rarog example hot                          a program to begin with, and its input
+  rarog example hot                          write a starter program and sample input
   rarog run hot.vpl --input hot.jsonl        run a program on a file of events
   rarog run hot.vpl                          run it live, on its connectors
-  rarog look mqtt://localhost 'tele/#'       see what comes, before there is a program for it
-  rarog check hot.vpl                        all mistakes of a program at once
-  rarog explain hot.vpl                      what it reads, keeps and promises
-  rarog demo                                 broker, sensors and alerts in one process
-  rarog coordinator                          a cluster, and with `rarog server --coordinator URL` a worker for it
-  rarog apply -f sensors                     run a folder of programs on the cluster
-  rarog status                               is everything all right there?
+  rarog look mqtt://localhost 'tele/#'       inspect messages before writing a program
+  rarog check hot.vpl                        report all errors in a program
+  rarog explain hot.vpl                      describe its inputs, state and guarantees
+  rarog demo                                 run a broker, sensors and alerts in one process
+  rarog coordinator                          start a cluster; `rarog server --coordinator URL` adds a worker
+  rarog apply -f sensors                     deploy a directory of programs to the cluster
+  rarog status                               check the health of the cluster
 
-Exit codes: 0 ok, 1 a check failed or something differs, 2 usage or unreadable file, 3 cannot reach a connector or the
-cluster, 4 refused or taken over, 5 not in time";
+Exit codes: 0 success, 1 check failed or differences found, 2 usage error or unreadable file, 3 connector or cluster
+unreachable, 4 rejected or taken over, 5 timeout";
 
 /// Complex event processing: VPL pipelines on timely dataflow
 #[derive(Debug, Parser)]
 #[command(name = "rarog", version, arg_required_else_help = true, after_help = EXAMPLES)]
 pub struct Cli {
-    /// Read options from this file alone; see `rarog config --help`
+    /// Read options only from this file; see `rarog config --help`
     #[arg(long, value_name = "FILE", global = true, hide = true)]
     pub config: Option<PathBuf>,
-    /// What to do
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// The whole command line, for what is made from it.
+/// Builds the clap command, including its environment variables.
 pub fn command() -> clap::Command {
     environment::named(Cli::command())
 }
 
-/// Reads the command line and what files add to it; ends the process if it cannot be used, or with the help that it asks for.
+/// Parses the command line and merges in the configuration files. Exits the process on a usage error or after printing
+/// help.
 pub fn parse() -> Cli {
     let completed = crate::config::complete(std::env::args_os().collect()).unwrap_or_else(|why| {
         say_line!("rarog: {why}");
@@ -80,47 +80,46 @@ pub fn parse() -> Cli {
     })
 }
 
-/// The subcommand that was probably meant: also of letters that were exchanged.
+/// Returns the subcommand closest to a mistyped one. Unlike clap's own suggestions, this handles transposed letters.
 fn meant(typed: &str) -> Option<String> {
     let command = Cli::command();
     nearest(typed, command.get_subcommands().map(clap::Command::get_name)).map(String::from)
 }
 
-/// Subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Run programs on a file, on standard input, or live on their connectors
     Run(RunArgs),
-    /// Show what comes from a broker or a file, and write the declarations that fit it
+    /// Inspect messages from a broker or a file, and infer declarations for them
     Look(LookArgs),
-    /// Run a program on a file of events (the form that Varpulis has)
+    /// Run a program on a file of events (for compatibility with Varpulis)
     Simulate(SimulateArgs),
-    /// Check programs: all diagnostics at once
+    /// Check programs and report all diagnostics
     Check(CheckArgs),
     /// Format programs in place
     Fmt(FmtArgs),
-    /// Say in words what a program reads, keeps, promises and loses
+    /// Describe a program's inputs, state and delivery guarantees, and what it can lose
     Explain(ExplainArgs),
-    /// Draw the graph of a program, or show what the operators of a running pipeline do
+    /// Draw the dataflow graph of a program, or show live operator metrics of a pipeline
     Graph(GraphArgs),
-    /// Write a program to begin with, and its input, into this folder
+    /// Write a starter program and sample input to the current directory
     Example(ExampleArgs),
-    /// Show it all at once: a broker, sensors and alerts in this process
+    /// Run a demo with a broker, sensors and alerts in one process
     #[cfg(feature = "demo")]
     Demo(DemoArgs),
-    /// Write events out of a seed, as JSON lines
+    /// Generate events from a seed, as JSON lines
     Generate(GenerateArgs),
-    /// Decide where pipelines run: one of the coordinators of a cluster
+    /// Start a coordinator, which schedules the pipelines of a cluster
     Coordinator(Box<CoordinatorArgs>),
-    /// Run pipelines: a worker of a cluster
+    /// Start a worker, which runs pipelines
     Server(Box<ServerArgs>),
-    /// Run the cases of a project: what has to come out of recorded input
+    /// Run test cases: compare the output for recorded input with the expected output
     Test(TestArgs),
     /// Compare two versions of a program on recorded input
     Replay(ReplayArgs),
-    /// Say on one screen whether a cluster is all right, and if not, what to do
+    /// Summarize the health of a cluster and suggest fixes
     Status(StatusArgs),
-    /// Make a cluster run what folders and programs say
+    /// Update a cluster to match directories and program files
     Apply(ApplyArgs),
     /// Show what `apply` would change, and which state would be lost
     Diff(DiffArgs),
@@ -128,26 +127,26 @@ pub enum Command {
     Deploy(DeployArgs),
     /// List the groups and pipelines of a cluster
     #[command(
-        after_help = "Examples:\n  rarog ls\n  rarog ls --watch\n  rarog ls --json | jq '.pipeline_groups[].name'\n  rarog ls --server http://127.0.0.1:9000     what one worker runs"
+        after_help = "Examples:\n  rarog ls\n  rarog ls --watch\n  rarog ls --json | jq '.pipeline_groups[].name'\n  rarog ls --server http://127.0.0.1:9000     the pipelines of one worker"
     )]
     Ls(ReadArgs),
     /// Show a group, a pipeline, a worker or a connector
     Get(GetArgs),
-    /// Show what a pipeline puts out, as it comes
+    /// Follow the output of a pipeline
     Logs(LogsArgs),
-    /// Show records as they pass through a pipeline, without slowing it
+    /// Show records as they pass through a pipeline, without slowing it down
     Tap(TapArgs),
-    /// Record what comes into a pipeline, as a case for `test` and `replay`
+    /// Record the input of a pipeline as a test case for `test` and `replay`
     Record(RecordArgs),
-    /// Show the rows of a table or view, as they are at one moment
+    /// Show a consistent snapshot of the rows of a table or view
     Query(QueryArgs),
-    /// Count, show, replay and delete the records that a pipeline could not use
+    /// Count, show, replay and delete the dead letters of a pipeline
     Dlq(DlqArgs),
-    /// Show which pipelines do most, cost most, or are most behind
+    /// Rank pipelines by throughput, resource usage or lag
     Top(TopArgs),
-    /// Say which input holds the event time of a pipeline, and since when
+    /// Show which input holds back the watermark of a pipeline, and since when
     WhyStalled(WhyStalledArgs),
-    /// Show which worker runs what
+    /// Show which pipelines run on which worker
     #[command(after_help = "Example:\n  rarog topology")]
     Topology(ReadArgs),
     /// Delete a group of pipelines
@@ -156,47 +155,47 @@ pub enum Command {
     Migrate(MigrateArgs),
     /// Change the number of replicas of a pipeline
     Rescale(RescaleArgs),
-    /// Save what the operators of a running pipeline hold
+    /// Save the operator state of a running pipeline to a file
     Checkpoint(CheckpointArgs),
-    /// Let a pipeline go on with what was saved
+    /// Restore the state of a pipeline from a checkpoint file
     Restore(RestoreArgs),
-    /// Spread the pipelines over the workers, with as few moves as possible
+    /// Balance pipelines across workers with as few migrations as possible
     Rebalance(RebalanceArgs),
-    /// Move everything away from a worker, so that it can be stopped
+    /// Move all pipelines off a worker so that it can be stopped
     Drain(DrainArgs),
-    /// List, register and forget connectors that programs may name
+    /// List, register and remove the connectors that programs can refer to
     Connectors(ConnectorsArgs),
     /// List the coordinators of a cluster, or recover it
     Members(MembersArgs),
-    /// List the workers of a cluster, forget one, or free one from another cluster
+    /// List the workers of a cluster, remove one, or detach one from its previous cluster
     Workers(WorkersArgs),
-    /// Ask a coordinator or worker whether it is well; exit code 0 if it is
+    /// Check the health of a coordinator or worker; exit code 0 if it is healthy
     Health(HealthArgs),
-    /// Name the clusters that you work with, and choose one
+    /// Manage named cluster connections and select the current one
     Context(ContextArgs),
-    /// Show which options count, and where they come from
+    /// Show the effective options and where they are set
     Config(ConfigArgs),
-    /// Print what the REST interface offers, as an OpenAPI document
+    /// Print the OpenAPI document of the REST API
     Openapi(OpenapiArgs),
-    /// Print what a shell needs to complete command lines
+    /// Print a shell completion script
     Completions(CompletionsArgs),
-    /// Write manual pages
+    /// Generate man pages
     Man(ManArgs),
 }
 
 /// Formats of diagnostics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum DiagnosticFormat {
-    /// With the lines of the program, on stderr
+    /// Human-readable text with source lines, on stderr
     Human,
-    /// One object per diagnostic, on stdout
+    /// One JSON object per diagnostic, on stdout
     Json,
 }
 
 /// Connectors given on the command line.
 #[derive(Clone, Debug, Default, Args)]
 pub struct ConnectorArgs {
-    /// Where a connector of the program is, whatever the program says: broker=mqtt://localhost:1883
+    /// Set or override the URL of a connector, for example broker=mqtt://localhost:1883
     #[arg(long = "connector", value_name = "NAME=URL")]
     pub urls: Vec<String>,
 }
@@ -204,13 +203,13 @@ pub struct ConnectorArgs {
 /// Arguments of `check`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog check hot.vpl\n  rarog check sensors                         a folder of programs\n  rarog check --format json hot.vpl | jq .message"
+    after_help = "Examples:\n  rarog check hot.vpl\n  rarog check sensors                         a directory of programs\n  rarog check --format json hot.vpl | jq .message"
 )]
 pub struct CheckArgs {
-    /// Programs, or folders of them; `-` is standard input
+    /// Program files or directories; `-` is standard input
     #[arg(required = true, value_name = "PROGRAM")]
     pub programs: Vec<PathBuf>,
-    /// How to print diagnostics
+    /// Output format of diagnostics
     #[arg(long, value_enum, default_value = "human")]
     pub format: DiagnosticFormat,
     #[command(flatten)]
@@ -221,10 +220,10 @@ pub struct CheckArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  rarog fmt hot.vpl\n  rarog fmt --check *.vpl")]
 pub struct FmtArgs {
-    /// Programs; `-` is standard input, and what is formatted goes to standard output
+    /// Program files; `-` reads standard input and writes to standard output
     #[arg(required = true, value_name = "PROGRAM")]
     pub programs: Vec<PathBuf>,
-    /// Change nothing; exit code 1 if a program is not formatted
+    /// Do not modify files; exit code 1 if a program is not formatted
     #[arg(long)]
     pub check: bool,
 }
@@ -233,7 +232,7 @@ pub struct FmtArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  rarog explain hot.vpl")]
 pub struct ExplainArgs {
-    /// The program; `-` is standard input
+    /// Program file; `-` is standard input
     #[arg(value_name = "PROGRAM")]
     pub program: PathBuf,
     #[command(flatten)]
@@ -243,13 +242,13 @@ pub struct ExplainArgs {
 /// Formats of a graph.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum GraphFormat {
-    /// Text
+    /// Plain text
     Ascii,
     /// Graphviz
     Dot,
-    /// A diagram for Markdown
+    /// Mermaid diagram, for Markdown
     Mermaid,
-    /// A picture
+    /// SVG image
     Svg,
     /// JSON
     Json,
@@ -258,25 +257,25 @@ pub enum GraphFormat {
 /// Arguments of `graph`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog graph hot.vpl\n  rarog graph --format svg hot.vpl > hot.svg\n  rarog graph --live hot                     what the operators of a pipeline do at the moment\n  rarog graph --live sensors/hot --json | jq '.operators[].busy'"
+    after_help = "Examples:\n  rarog graph hot.vpl\n  rarog graph --format svg hot.vpl > hot.svg\n  rarog graph --live hot                     live operator metrics of a pipeline\n  rarog graph --live sensors/hot --json | jq '.operators[].busy'"
 )]
 pub struct GraphArgs {
-    /// The program; `-` is standard input. With --live a pipeline: NAME, or GROUP/NAME; NAME#1 is one of its replicas
+    /// Program file; `-` is standard input. With --live: a pipeline, as NAME or GROUP/NAME; NAME#1 selects one replica
     #[arg(value_name = "PROGRAM")]
     pub program: PathBuf,
-    /// Look into a pipeline that runs, until Ctrl-C: rates, what passes, how old records are, load, state, event time
+    /// Monitor a running pipeline until Ctrl-C: rates, selectivity, record age, load, state size, event time
     #[arg(long, conflicts_with = "urls")]
     pub live: bool,
-    /// With --live: measure once, and end
+    /// With --live: measure once and exit
     #[arg(long, requires = "live")]
     pub once: bool,
-    /// The same as --format json; with --live measured once
+    /// Same as --format json; with --live, measure once
     #[arg(long, conflicts_with = "format")]
     pub json: bool,
-    /// With --live: what rates are measured over
+    /// With --live: interval over which rates are measured
     #[arg(long, value_name = "D", default_value = "1s", value_parser = run::duration)]
     pub every: std::time::Duration,
-    /// How to draw it
+    /// Output format
     #[arg(long, value_enum, default_value = "ascii")]
     pub format: GraphFormat,
     #[command(flatten)]
@@ -286,7 +285,7 @@ pub struct GraphArgs {
 }
 
 impl GraphArgs {
-    /// How to draw it, in whatever way that is said.
+    /// Returns the output format, taking `--json` into account.
     pub fn shape(&self) -> GraphFormat {
         if self.json { GraphFormat::Json } else { self.format }
     }
@@ -302,19 +301,19 @@ pub struct DemoArgs {
     /// Start a cluster on this machine, kill a worker and then the leader, and account for every event; needs mosquitto
     #[arg(long)]
     pub cluster: bool,
-    /// With --cluster: print the account as one JSON object
+    /// With --cluster: print the report as one JSON object
     #[arg(long, requires = "cluster")]
     pub json: bool,
-    /// With --cluster: write the last screen here, as SVG
+    /// With --cluster: write the final screen to this file as SVG
     #[arg(long, value_name = "FILE", requires = "cluster", hide = true)]
     pub picture: Option<PathBuf>,
-    /// End after this time, with a summary; by default it goes on until Ctrl-C, with --cluster for 10 s
+    /// Stop after N seconds and print a summary; by default run until Ctrl-C, or for 10 s with --cluster
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub seconds: Option<u64>,
     /// Sensor readings per second [default: 1000, with --cluster 2000]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     pub rate: Option<u64>,
-    /// Serve its pages here: a port of this machine, or HOST:PORT [default: 9180, or a free port if that one is taken]
+    /// Address of the web UI: a local port, or HOST:PORT [default: 9180, or a free port if 9180 is in use]
     #[arg(long, value_name = "ADDR", conflicts_with = "cluster")]
     pub ui_address: Option<String>,
 }
@@ -322,10 +321,10 @@ pub struct DemoArgs {
 /// Arguments of `example`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog example                              what there is\n  rarog example hot && rarog run hot.vpl --input hot.jsonl\n\nNo file is written over."
+    after_help = "Examples:\n  rarog example                              list the examples\n  rarog example hot && rarog run hot.vpl --input hot.jsonl\n\nExisting files are never overwritten."
 )]
 pub struct ExampleArgs {
-    /// Which one; without it they are listed
+    /// Name of the example; omit it to list all examples
     #[arg(value_name = "NAME")]
     pub name: Option<String>,
 }
@@ -336,22 +335,22 @@ pub struct ExampleArgs {
     after_help = "Examples:\n  rarog generate --count 5\n  rarog generate readings --rate 100 | rarog run examples/sensors.vpl --input -\n  rarog generate sensors --count 1000000 --output sensors.jsonl"
 )]
 pub struct GenerateArgs {
-    /// Which events
+    /// Data set to generate
     #[arg(value_enum, default_value = "readings")]
     pub set: crate::generate::Set,
-    /// How many; by default 1000, and readings with a --rate go on until they are stopped
+    /// Number of events; by default 1000, or unlimited for readings with --rate
     #[arg(long, value_name = "N")]
     pub count: Option<u64>,
-    /// What the events depend on; each set has its own default
+    /// Random seed; each data set has its own default
     #[arg(long, value_name = "N")]
     pub seed: Option<u64>,
-    /// How many different sensors the readings have (100)
+    /// Number of distinct sensors in readings [default: 100]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub keys: Option<u64>,
-    /// Readings per second; by default as fast as they are taken
+    /// Readings per second; by default as fast as the consumer reads them
     #[arg(long, value_name = "N", value_parser = rate, allow_negative_numbers = true)]
     pub rate: Option<f64>,
-    /// Write here instead of to standard output
+    /// Write to this file instead of standard output
     #[arg(short, long, value_name = "FILE")]
     pub output: Option<PathBuf>,
 }
@@ -359,7 +358,7 @@ pub struct GenerateArgs {
 fn rate(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(rate) if rate.is_finite() && rate > 0.0 => Ok(rate),
-        _ => Err("a rate is a positive number of events per second".into()),
+        _ => Err("expected a positive number of events per second".into()),
     }
 }
 

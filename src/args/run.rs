@@ -1,4 +1,4 @@
-//! Arguments of `run`, and of `simulate`, which is another form of it.
+//! Arguments of `run` and of its Varpulis-compatible form, `simulate`.
 
 use super::ConnectorArgs;
 use clap::{Args, ValueEnum};
@@ -15,10 +15,10 @@ use std::time::Duration;
 pub enum InputFormat {
     /// One event per line: `Type { k: v }`, with `@offset` and BATCH
     Evt,
-    /// JSON: one object per line, an array of them, or indented ones
+    /// JSON: one object per line, an array of objects, or pretty-printed objects
     #[value(alias = "json")]
     Jsonl,
-    /// A table with the names of its columns above it
+    /// CSV with a header row
     Csv,
 }
 
@@ -27,11 +27,11 @@ pub enum InputFormat {
 pub enum OutputFormat {
     /// One JSON object per line
     Jsonl,
-    /// For people
+    /// Human-readable text
     Pretty,
-    /// One table for a spreadsheet, with a column for each field of any output
+    /// One CSV table, with a column for every field of every output
     Csv,
-    /// Everything is evaluated and counted, nothing is printed
+    /// Evaluate and count results, but print nothing
     None,
 }
 
@@ -46,7 +46,7 @@ impl From<InputFormat> for TextFormat {
 }
 
 impl OutputFormat {
-    /// The form of the results of these programs.
+    /// Returns the result format for these plans.
     pub fn of_results<'p>(self, plans: impl IntoIterator<Item = &'p Plan>) -> ResultFormat {
         match self {
             OutputFormat::Jsonl => ResultFormat::Jsonl,
@@ -60,87 +60,88 @@ impl OutputFormat {
 const EXAMPLES: &str = "\
 Examples:
   rarog run hot.vpl --input events.jsonl
-  rarog run hot.vpl --input readings.csv     saved by a spreadsheet; fields between , ; | or tabs
+  rarog run hot.vpl --input readings.csv     a spreadsheet export, delimited by , ; | or tabs
   rarog run hot.vpl --input readings.csv --table Devices=devices.csv
   cat events.evt | rarog run hot.vpl --input - --input-format evt
   rarog run totals.vpl --input big.jsonl --output none --workers 2
   rarog run hot.vpl --connector broker=mqtt://localhost:1883 --name hot
   rarog run hot.vpl cold.vpl                 two pipelines side by side, live
-  rarog run hot.vpl --ui                     and a page to watch it at http://127.0.0.1:9180/
-  rarog run hot.vpl --metrics 9090           and numbers for Prometheus at http://127.0.0.1:9090/metrics
+  rarog run hot.vpl --ui                     with a web UI at http://127.0.0.1:9180/
+  rarog run hot.vpl --metrics 9090           with Prometheus metrics at http://127.0.0.1:9090/metrics
 
-Without --input the programs are live: their connectors are opened, and Ctrl-C ends the run with a summary.";
+Without --input the programs run live on their connectors. Ctrl-C stops the run and prints a summary.";
 
 /// Arguments of `run`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct RunArgs {
-    /// Programs; each is a pipeline of its own
+    /// Program files; each runs as a separate pipeline
     #[arg(required_unless_present = "file", value_name = "PROGRAM")]
     pub programs: Vec<PathBuf>,
-    /// The same as PROGRAM (the form that Varpulis has)
+    /// Same as PROGRAM (for compatibility with Varpulis)
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     pub file: Option<PathBuf>,
-    /// Read events from here instead of every `.from`; `-` is standard input
+    /// Read events from this file instead of the `.from` sources; `-` is standard input
     #[arg(short, long, value_name = "FILE")]
     pub input: Option<PathBuf>,
-    /// Format of the input; by default the file's extension decides, and without one its content
+    /// Input format; by default detected from the file extension or, if there is none, from the content
     #[arg(long, value_enum, requires = "input")]
     pub input_format: Option<InputFormat>,
-    /// Read the rows of a table from this file, before the input; by default a table reads its own file, if it has one
+    /// Load a table from this file before reading the input; by default a table reads its own file source, if it has
+    /// one
     #[arg(long = "table", value_name = "NAME=FILE", requires = "input", value_parser = table_file)]
     pub tables: Vec<(String, PathBuf)>,
-    /// What an event is that does not say its type [default: the only event type that the program reads]
+    /// Event type of input events that do not specify one [default: the only event type that the program reads]
     #[arg(long, value_name = "TYPE")]
     pub event: Option<String>,
-    /// What to print on stdout [default: jsonl; none if the program is live and has a `.to`]
+    /// Output format on stdout [default: jsonl; none if the program runs live and has a `.to`]
     #[arg(short, long, value_enum)]
     pub output: Option<OutputFormat>,
-    /// Write records that cannot be used here, one JSON object per line; a live run adds to what is there
+    /// Write dead letters to this file, one JSON object per line; a live run appends to it
     #[arg(long, value_name = "FILE")]
     pub dead_letters: Option<PathBuf>,
-    /// Threads for each pipeline
+    /// Number of threads per pipeline
     #[arg(short, long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub workers: u16,
     #[command(flatten)]
     pub connectors: ConnectorArgs,
-    /// Who the run is towards brokers [default: the program's file name without extension]
+    /// Name that identifies the run to brokers [default: the program's file name without extension]
     #[arg(long, value_name = "N", conflicts_with = "input")]
     pub name: Option<String>,
-    /// Remove what brokers hold for this name, and its checkpoints, and begin anew
+    /// Delete the broker sessions and checkpoints of this name, and start from scratch
     #[arg(long)]
     pub forget: bool,
-    /// Store checkpoints here, and go on from the last one
+    /// Store checkpoints in this directory, and resume from the latest one
     #[arg(long, value_name = "DIR")]
     pub checkpoint_dir: Option<PathBuf>,
-    /// Time from one checkpoint to the next [default: 1s live, 10s with --input]
+    /// Interval between checkpoints [default: 1s live, 10s with --input]
     #[arg(long, value_name = "D", value_parser = duration, requires = "checkpoint_dir")]
     pub checkpoint_interval: Option<Duration>,
-    /// A checkpoint behind every chunk, and end hard behind the first
+    /// Checkpoint after every chunk, and abort after the first checkpoint
     #[arg(long, hide = true, requires = "checkpoint_dir")]
     pub checkpoint_cut: bool,
-    /// Give up with exit code 3 if a connector cannot be reached in this time [default: try for ever]
+    /// Exit with code 3 if a connector cannot be reached within this time [default: retry forever]
     #[arg(long, value_name = "D", value_parser = duration, conflicts_with = "input")]
     pub connect_timeout: Option<Duration>,
-    /// Calls, turns of loops and the like that one evaluation may take
+    /// Maximum number of steps (function calls, loop iterations) in one evaluation
     #[arg(long, value_name = "N", default_value_t = EVAL_STEPS, value_parser = clap::value_parser!(u32).range(1..))]
     pub eval_steps: u32,
-    /// Offer /metrics (Prometheus), /health and /ready here: a port of this machine, or HOST:PORT; 0 takes a free one
+    /// Serve /metrics (Prometheus), /health and /ready on a local port or HOST:PORT; 0 picks a free port
     #[arg(long, value_name = "ADDR", conflicts_with = "input")]
     pub metrics: Option<String>,
-    /// Serve pages that show what the run does, at http://127.0.0.1:9180/, or on a free port if that one is taken
+    /// Serve the web UI at http://127.0.0.1:9180/, or on a free port if 9180 is in use
     #[arg(long, conflicts_with = "input")]
     pub ui: bool,
-    /// Serve them here: a port of this machine, or HOST:PORT; 0 takes a free one
+    /// Address of the web UI: a local port, or HOST:PORT; 0 picks a free port
     #[arg(long, value_name = "ADDR", conflicts_with = "input")]
     pub ui_address: Option<String>,
-    /// The key that the pages ask for; in the environment RAROG_UI_KEY
+    /// Key required to access the web UI [env: RAROG_UI_KEY]
     #[arg(long, value_name = "KEY", env = "RAROG_UI_KEY", hide_env = true, hide_env_values = true)]
     pub ui_key: Option<String>,
-    /// End with code 0 also if not one event could be used: for tests, which compare the dead letters
+    /// Exit with code 0 even if every event is rejected; for tests that compare dead letters
     #[arg(long, hide = true, requires = "input")]
     pub accept_unusable: bool,
-    /// Records per chunk at the most
+    /// Maximum number of records per chunk
     #[arg(long, hide = true, value_parser = rows)]
     pub batch_rows: Option<usize>,
     /// Print each event on standard error as it is read
@@ -152,28 +153,28 @@ pub struct RunArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  rarog simulate -p hot.vpl -e events.evt -w 2")]
 pub struct SimulateArgs {
-    /// The program
+    /// Program file
     #[arg(short = 'p', long, value_name = "FILE")]
     pub program: PathBuf,
-    /// The events
+    /// Event file
     #[arg(short = 'e', long, value_name = "FILE")]
     pub events: PathBuf,
-    /// Threads for the pipeline
+    /// Number of threads
     #[arg(short = 'w', long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub workers: u16,
-    /// Print no results
+    /// Do not print results
     #[arg(short = 'q', long)]
     pub quiet: bool,
     /// Also print each event on standard error, as it is read
     #[arg(short = 'v', long)]
     pub verbose: bool,
-    /// Has no effect: events are always taken as fast as they can be read
+    /// Ignored: events are always processed as fast as they can be read
     #[arg(long)]
     pub immediate: bool,
-    /// Has no effect: a file of any size is read piece by piece
+    /// Ignored: files of any size are streamed
     #[arg(long)]
     pub preload: bool,
-    /// Has no effect: threads share the work by the keys of the program
+    /// Ignored: work is partitioned across threads by the keys of the program
     #[arg(long, value_name = "FIELD")]
     pub partition_by: Option<String>,
 }
@@ -230,11 +231,14 @@ fn table_file(text: &str) -> Result<(String, PathBuf), String> {
     let parts = text.split_once('=').filter(|(name, path)| !name.is_empty() && !path.is_empty());
     parts
         .map(|(name, path)| (name.into(), path.into()))
-        .ok_or_else(|| "a table and a file, such as Devices=devices.csv".into())
+        .ok_or_else(|| "expected NAME=FILE, such as Devices=devices.csv".into())
 }
 
 fn rows(text: &str) -> Result<usize, String> {
-    text.parse().ok().filter(|rows| (1..=1 << 20).contains(rows)).ok_or_else(|| "a number from 1 to 1048576".into())
+    text.parse()
+        .ok()
+        .filter(|rows| (1..=1 << 20).contains(rows))
+        .ok_or_else(|| "expected a number from 1 to 1048576".into())
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::path::PathBuf;
     after_help = "Examples:\n  rarog completions bash > ~/.local/share/bash-completion/completions/rarog\n  rarog completions zsh > ~/.zfunc/_rarog\n  rarog completions fish > ~/.config/fish/completions/rarog.fish"
 )]
 pub struct CompletionsArgs {
-    /// Which shell
+    /// Shell to generate completions for
     #[arg(value_enum, value_name = "SHELL")]
     pub shell: clap_complete::Shell,
 }
@@ -18,7 +18,7 @@ pub struct CompletionsArgs {
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "Example:\n  rarog man --dir ~/.local/share/man/man1 && man rarog-run")]
 pub struct ManArgs {
-    /// Write a page for each command here; without it that of `rarog` is printed
+    /// Write one page per command to this directory; by default the page of `rarog` is printed
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
 }
@@ -26,10 +26,10 @@ pub struct ManArgs {
 /// Arguments of `openapi`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog openapi > coordinator.json\n  rarog openapi --worker | jq '.paths | keys'\n  curl http://127.0.0.1:9100/openapi.json        the same from a server"
+    after_help = "Examples:\n  rarog openapi > coordinator.json\n  rarog openapi --worker | jq '.paths | keys'\n  curl http://127.0.0.1:9100/openapi.json        fetch it from a running server"
 )]
 pub struct OpenapiArgs {
-    /// What a worker offers, instead of a coordinator
+    /// Describe the API of a worker instead of a coordinator
     #[arg(long)]
     pub worker: bool,
 }

@@ -5,42 +5,41 @@ use clap::{Args, Subcommand};
 /// Arguments of `context`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog context set plant --coordinator http://10.0.0.1:9100,http://10.0.0.2:9100\n  rarog context set plant --api-key -      the key comes on standard input\n  rarog context use plant\n  rarog ls --context test                   another one, for one command\n\nThey are kept in $XDG_CONFIG_HOME/rarog/contexts.json (~/.config/rarog), or where RAROG_CONTEXTS says."
+    after_help = "Examples:\n  rarog context set plant --coordinator http://10.0.0.1:9100,http://10.0.0.2:9100\n  rarog context set plant --api-key -      read the key from standard input\n  rarog context use plant\n  rarog ls --context test                   use another context for one command\n\nContexts are stored in $XDG_CONFIG_HOME/rarog/contexts.json (~/.config/rarog), or at the path in RAROG_CONTEXTS."
 )]
 pub struct ContextArgs {
-    /// What to do; by default the contexts are listed
+    /// Without a subcommand, the contexts are listed
     #[command(subcommand)]
     pub action: Option<ContextAction>,
 }
 
-/// What can be done with contexts.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ContextAction {
-    /// List the contexts; the one in use has a star
+    /// List the contexts; the current one is marked with an asterisk
     Ls {
         /// Print one JSON object
         #[arg(long)]
         json: bool,
     },
-    /// Use a context from now on
+    /// Set the current context
     Use {
-        /// Its name
+        /// Name of the context
         name: String,
     },
-    /// Make a context, or change what is given here; the first one is in use at once
+    /// Create a context or update the given settings; the first context becomes the current one
     Set {
-        /// Its name
+        /// Name of the context
         name: String,
-        /// Coordinators of the cluster
+        /// Coordinator URLs of the cluster
         #[arg(long, value_name = "URL", value_delimiter = ',')]
         coordinator: Vec<String>,
-        /// Key for it; `-` reads it from standard input, an empty one removes it
+        /// API key; `-` reads it from standard input, an empty value removes it
         #[arg(long, value_name = "KEY", hide_env_values = true)]
         api_key: Option<String>,
     },
-    /// Forget a context
+    /// Remove a context
     Rm {
-        /// Its name
+        /// Name of the context
         name: String,
     },
 }

@@ -10,44 +10,44 @@ use std::path::PathBuf;
     after_help = "Examples:\n  rarog deploy hot.vpl cold.vpl --group sensors\n  rarog deploy hot.vpl --group sensors --replace\n  rarog deploy --server http://127.0.0.1:9000 -f hot.vpl -n hot     on one worker, without a cluster"
 )]
 pub struct DeployArgs {
-    /// Programs; each becomes a pipeline with the name of its file
+    /// Program files; each becomes a pipeline named after its file
     #[arg(value_name = "PROGRAM", required_unless_present = "file")]
     pub programs: Vec<PathBuf>,
-    /// Name of the group [default: the name of the first program's file]
+    /// Name of the group [default: the file name of the first program]
     #[arg(short, long, value_name = "NAME")]
     pub group: Option<String>,
-    /// Change a group of that name to these programs
+    /// Replace the programs of an existing group with this name
     #[arg(long)]
     pub replace: bool,
-    /// Replicas of each pipeline
+    /// Number of replicas of each pipeline
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub replicas: u16,
-    /// The field by which records are divided among replicas
+    /// Field by which records are partitioned across replicas
     #[arg(long, value_name = "FIELD")]
     pub partition_key: Option<String>,
-    /// The same as PROGRAM (the form that Varpulis has)
+    /// Same as PROGRAM (for compatibility with Varpulis)
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     pub file: Option<PathBuf>,
-    /// Name of the pipeline with --server
+    /// With --server: name of the pipeline
     #[arg(short, long, value_name = "NAME", requires = "server")]
     pub name: Option<String>,
     #[command(flatten)]
     pub changing: ChangeArgs,
 }
 
-/// Folders and programs that say what is to run.
+/// Directories and programs that describe the desired state of a cluster.
 #[derive(Clone, Debug, Args)]
 pub struct Files {
-    /// Folders, each a group with a pipeline per .vpl file, and programs, each a group of its own
+    /// Directories (each a group with one pipeline per .vpl file) and programs (each a group of its own)
     #[arg(short = 'f', long = "file", value_name = "PATH", num_args = 1.., required_unless_present = "paths")]
     pub files: Vec<PathBuf>,
-    /// The same as --file
+    /// Same as --file
     #[arg(value_name = "PATH")]
     pub paths: Vec<PathBuf>,
 }
 
 impl Files {
-    /// All of them.
+    /// Returns the paths given with `--file` and as positional arguments.
     pub fn all(&self) -> impl Iterator<Item = &PathBuf> {
         self.files.iter().chain(&self.paths)
     }
@@ -56,12 +56,12 @@ impl Files {
 /// Arguments of `apply`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog apply -f sensors                    a folder is a group\n  rarog apply -f pipelines --wait           a folder of such folders\n  rarog apply -f sensors --keep-state       only if windows and sequences keep what they hold\n  rarog diff -f sensors                     what it would change\n\nA group.toml (or group.json) in the folder says what files cannot:\n  name = \"sensors\"                          by default the folder's name\n  [pipelines.hot]\n  replicas = 2\n  partition_key = \"sensor\"\n  affinity = \"worker-1\"\n  state = \"required\"                        no deployment may lose what it holds\n  [connectors.plant]\n  type = \"mqtt\"\n  host = \"10.0.0.5\"\n  password = \"$PLANT_PASSWORD\"              from the environment"
+    after_help = "Examples:\n  rarog apply -f sensors                    a directory is a group\n  rarog apply -f pipelines --wait           a directory of such directories\n  rarog apply -f sensors --keep-state       only if windows and sequences keep their state\n  rarog diff -f sensors                     preview the changes\n\nA group.toml (or group.json) in the directory holds the deployment settings:\n  name = \"sensors\"                          by default the directory name\n  [pipelines.hot]\n  replicas = 2\n  partition_key = \"sensor\"\n  affinity = \"worker-1\"\n  state = \"required\"                        reject deployments that would lose its state\n  [connectors.plant]\n  type = \"mqtt\"\n  host = \"10.0.0.5\"\n  password = \"$PLANT_PASSWORD\"              from the environment"
 )]
 pub struct ApplyArgs {
     #[command(flatten)]
     pub files: Files,
-    /// Change nothing if an operator would lose what it holds
+    /// Change nothing if an operator would lose its state
     #[arg(long)]
     pub keep_state: bool,
     #[command(flatten)]
@@ -76,7 +76,7 @@ pub struct ApplyArgs {
 pub struct DiffArgs {
     #[command(flatten)]
     pub files: Files,
-    /// Print one JSON object with its "schema"
+    /// Print one JSON object with a "schema" field
     #[arg(long)]
     pub json: bool,
     #[command(flatten)]
@@ -87,14 +87,14 @@ pub struct DiffArgs {
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "Example:\n  rarog delete sensors")]
 pub struct DeleteArgs {
-    /// Name or id of the group; with --server that of a pipeline
+    /// Name or id of the group, or of a pipeline with --server
     #[arg(value_name = "GROUP")]
     pub group: String,
     #[command(flatten)]
     pub changing: ChangeArgs,
 }
 
-/// What `get` knows.
+/// Kinds of resources that `get` can show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum ResourceKind {
     /// A group of pipelines
@@ -113,10 +113,10 @@ pub enum ResourceKind {
     after_help = "Examples:\n  rarog get pipeline hot\n  rarog get pipeline sensors/hot --watch\n  rarog get worker worker-1 --json | jq .status"
 )]
 pub struct GetArgs {
-    /// What it is
+    /// Kind of resource
     #[arg(value_enum, value_name = "KIND")]
     pub kind: ResourceKind,
-    /// What it is called
+    /// Name of the resource
     #[arg(value_name = "NAME")]
     pub name: String,
     #[command(flatten)]
@@ -126,13 +126,13 @@ pub struct GetArgs {
 /// Arguments of `status`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog status\n  rarog status --wait --timeout 30s         until all is well\n  rarog status --wait --workers 3           and three workers are there\n  rarog status --watch\n\nExit code 1 if something is wrong, 5 if that is still so after --wait."
+    after_help = "Examples:\n  rarog status\n  rarog status --wait --timeout 30s         wait until the cluster is healthy\n  rarog status --wait --workers 3           and has at least three workers\n  rarog status --watch\n\nExit code 1 if the cluster is unhealthy, 5 if --wait times out."
 )]
 pub struct StatusArgs {
-    /// Come back when all is well
+    /// Wait until the cluster is healthy
     #[arg(long, conflicts_with = "watch")]
     pub wait: bool,
-    /// With --wait: and at least so many workers are there
+    /// With --wait: also wait for at least N workers
     #[arg(long, value_name = "N", requires = "wait", default_value_t = 0, hide_default_value = true)]
     pub workers: usize,
     #[command(flatten)]
@@ -145,10 +145,10 @@ pub struct StatusArgs {
     after_help = "Examples:\n  rarog logs hot                            until Ctrl-C\n  rarog logs sensors/hot --count 10 --json | jq .data"
 )]
 pub struct LogsArgs {
-    /// The pipeline: NAME, or GROUP/NAME; NAME#1 is one of its replicas
+    /// Pipeline, as NAME or GROUP/NAME; NAME#1 selects one replica
     #[arg(value_name = "PIPELINE")]
     pub pipeline: String,
-    /// End after so many outputs
+    /// Stop after N outputs
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub count: Option<u64>,
     /// Print one JSON object per output

@@ -1,4 +1,4 @@
-//! Arguments of commands that change where pipelines run, and what they hold.
+//! Arguments of the commands that change the placement or state of pipelines.
 
 use super::{ChangeArgs, Cluster};
 use clap::Args;
@@ -7,10 +7,10 @@ use std::path::PathBuf;
 /// Arguments of `drain`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Example:\n  rarog drain worker-1 --wait               then its process may be stopped\n\nThe process takes no part any more; a new one under the same name does."
+    after_help = "Example:\n  rarog drain worker-1 --wait               afterwards its process can be stopped\n\nThe drained process receives no more pipelines; a new process with the same name does."
 )]
 pub struct DrainArgs {
-    /// The worker
+    /// Name of the worker
     #[arg(value_name = "WORKER")]
     pub worker: String,
     #[command(flatten)]
@@ -21,10 +21,10 @@ pub struct DrainArgs {
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "Example:\n  rarog migrate sensors/hot --to worker-2 --wait")]
 pub struct MigrateArgs {
-    /// The pipeline: NAME, or GROUP/NAME; NAME#1 is one of its replicas
+    /// Pipeline, as NAME or GROUP/NAME; NAME#1 selects one replica
     #[arg(value_name = "PIPELINE")]
     pub pipeline: String,
-    /// The worker that is to run it
+    /// Target worker
     #[arg(long, value_name = "WORKER")]
     pub to: String,
     #[command(flatten)]
@@ -42,16 +42,16 @@ pub struct RebalanceArgs {
 /// Arguments of `rescale`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog rescale hot --replicas 3\n  rarog rescale rooms --replicas 2 --partition-key room\n\nWith a partition key the new replicas go on with the state of the old ones. Without one both take records for some\nseconds: these are repeated, none is lost."
+    after_help = "Examples:\n  rarog rescale hot --replicas 3\n  rarog rescale rooms --replicas 2 --partition-key room\n\nWith a partition key, the new replicas resume from the state of the old ones. Without one, old and new replicas overlap\nfor a few seconds: records are duplicated, but none are lost."
 )]
 pub struct RescaleArgs {
-    /// The pipeline: NAME, or GROUP/NAME
+    /// Pipeline, as NAME or GROUP/NAME
     #[arg(value_name = "PIPELINE")]
     pub pipeline: String,
-    /// How many there are to be
+    /// New number of replicas
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]
     pub replicas: u16,
-    /// The field by which records are divided among them [default: as it is]
+    /// Field by which records are partitioned across replicas [default: unchanged]
     #[arg(long, value_name = "FIELD")]
     pub partition_key: Option<String>,
     #[command(flatten)]
@@ -61,13 +61,13 @@ pub struct RescaleArgs {
 /// Arguments of `checkpoint`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog checkpoint sums\n  rarog checkpoint sensors/sums -o backup/sums.checkpoint\n\nThe pipeline goes on meanwhile. Planned moves and upgrades take the state along by themselves; this is for the day when a\nworker is killed: rarog restore sums sums.checkpoint"
+    after_help = "Examples:\n  rarog checkpoint sums\n  rarog checkpoint sensors/sums -o backup/sums.checkpoint\n\nThe pipeline keeps running. Planned migrations and upgrades transfer state automatically; use this file to recover after a\nworker is killed: rarog restore sums sums.checkpoint"
 )]
 pub struct CheckpointArgs {
-    /// The pipeline: NAME, or GROUP/NAME; NAME#1 is one of its replicas
+    /// Pipeline, as NAME or GROUP/NAME; NAME#1 selects one replica
     #[arg(value_name = "PIPELINE")]
     pub pipeline: String,
-    /// Where to write it; a file that is there is replaced [default: ./NAME.checkpoint]
+    /// Output file, overwritten if it exists [default: ./NAME.checkpoint]
     #[arg(short, long, value_name = "FILE")]
     pub output: Option<PathBuf>,
     #[command(flatten)]
@@ -77,16 +77,16 @@ pub struct CheckpointArgs {
 /// Arguments of `restore`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Example:\n  rarog restore sums sums.checkpoint\n\nThe pipeline stops for a moment. What its operators hold now is replaced: of what came since the checkpoint they know nothing.\nMessages that were acknowledged do not come again; files and generators are read from their place at the checkpoint. A\nprogram that has changed takes what its operators know."
+    after_help = "Example:\n  rarog restore sums sums.checkpoint\n\nThe pipeline pauses briefly. Its operator state is replaced, so the effects of events after the checkpoint are lost.\nAcknowledged messages are not redelivered; files and generators resume from their position in the checkpoint. If the\nprogram has changed, state is restored for the operators that still match."
 )]
 pub struct RestoreArgs {
-    /// The pipeline: NAME, or GROUP/NAME; NAME#1 is one of its replicas
+    /// Pipeline, as NAME or GROUP/NAME; NAME#1 selects one replica
     #[arg(value_name = "PIPELINE")]
     pub pipeline: String,
-    /// What `rarog checkpoint` has written
+    /// File written by `rarog checkpoint`
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
-    /// Put it back also if it has nothing for the operators of the pipeline, which then begin anew
+    /// Restore even if the file has no state for the pipeline's operators, which then start empty
     #[arg(long)]
     pub force: bool,
     #[command(flatten)]

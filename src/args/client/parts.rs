@@ -1,4 +1,4 @@
-//! Arguments of commands about what a cluster is made of: coordinators, workers, connectors.
+//! Arguments of the commands that manage coordinators, workers and connectors.
 
 use super::{Cluster, ReadArgs, TrustArgs};
 use clap::{Args, Subcommand};
@@ -11,15 +11,15 @@ use std::time::Duration;
     after_help = "Examples:\n  rarog health                             the coordinator on this machine\n  rarog health http://127.0.0.1:9000       a worker"
 )]
 pub struct HealthArgs {
-    /// The coordinator or worker
+    /// URL of the coordinator or worker
     #[arg(value_name = "URL", default_value = "http://127.0.0.1:9100")]
     pub url: String,
-    /// Print one JSON object with its "schema"
+    /// Print one JSON object with a "schema" field
     #[arg(long)]
     pub json: bool,
     #[command(flatten)]
     pub trust: TrustArgs,
-    /// How long an answer may take
+    /// Request timeout
     #[arg(long, value_name = "D", default_value = "2s", value_parser = crate::args::run::duration)]
     pub timeout: Duration,
 }
@@ -31,19 +31,18 @@ pub struct HealthArgs {
     after_help = "Examples:\n  rarog members\n  rarog members recover --force --coordinator http://10.0.0.2:9100"
 )]
 pub struct MembersArgs {
-    /// What to do; by default the coordinators are listed
+    /// Without a subcommand, the coordinators are listed
     #[command(subcommand)]
     pub action: Option<MembersAction>,
     #[command(flatten)]
     pub reading: ReadArgs,
 }
 
-/// What can be done with coordinators.
 #[derive(Clone, Debug, Subcommand)]
 pub enum MembersAction {
-    /// Go on with what one coordinator knows, after a majority has lost its disks
+    /// Recover the cluster from one coordinator's state after a majority has lost its disks
     Recover {
-        /// Say that you know: what only the lost coordinators knew is gone
+        /// Confirm that changes known only to the lost coordinators are discarded
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -55,35 +54,35 @@ pub enum MembersAction {
 #[derive(Clone, Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
-    after_help = "Examples:\n  rarog workers\n  rarog workers rm worker-3                 one that will not come back\n  rarog workers reset --state-dir ./rarog-data/worker-1"
+    after_help = "Examples:\n  rarog workers\n  rarog workers rm worker-3                 remove a worker permanently\n  rarog workers reset --state-dir ./rarog-data/worker-1"
 )]
 pub struct WorkersArgs {
-    /// What to do; by default the workers are listed
+    /// Without a subcommand, the workers are listed
     #[command(subcommand)]
     pub action: Option<WorkersAction>,
     #[command(flatten)]
     pub reading: ReadArgs,
 }
 
-/// What can be done with a worker that is away.
+/// Operations on a worker that is offline.
 #[derive(Clone, Debug, Subcommand)]
 pub enum WorkersAction {
-    /// Let the cluster forget a worker that will not come back
+    /// Remove a worker that will not return from the cluster
     Rm {
-        /// Its name
+        /// Name of the worker
         worker: String,
         #[command(flatten)]
         cluster: Cluster,
     },
-    /// Let a stopped worker keep its state and join another cluster
+    /// Allow a stopped worker to join another cluster and keep its state
     Adopt {
-        /// Its state directory
+        /// State directory of the worker
         #[arg(long, value_name = "DIR")]
         state_dir: PathBuf,
     },
-    /// Let a stopped worker forget its placements
+    /// Clear the placements of a stopped worker
     Reset {
-        /// Its state directory
+        /// State directory of the worker
         #[arg(long, value_name = "DIR")]
         state_dir: PathBuf,
     },
@@ -96,26 +95,25 @@ pub enum WorkersAction {
     after_help = "Examples:\n  rarog connectors\n  rarog connectors add plant mqtt://10.0.0.5:1883\n  rarog connectors rm plant"
 )]
 pub struct ConnectorsArgs {
-    /// What to do; by default the connectors are listed
+    /// Without a subcommand, the connectors are listed
     #[command(subcommand)]
     pub action: Option<ConnectorsAction>,
     #[command(flatten)]
     pub reading: ReadArgs,
 }
 
-/// What can be done with connectors.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ConnectorsAction {
-    /// List the connectors that programs may name without declaring them
+    /// List the connectors that programs can use without declaring them
     Ls {
         #[command(flatten)]
         reading: ReadArgs,
     },
-    /// Register a connector; the same again changes nothing
+    /// Register a connector; repeating the command has no effect
     Add(AddConnectorArgs),
-    /// Forget a connector that no group uses
+    /// Remove a connector that no group uses
     Rm {
-        /// Its name
+        /// Name of the connector
         name: String,
         #[command(flatten)]
         cluster: Cluster,
@@ -128,14 +126,14 @@ pub enum ConnectorsAction {
     after_help = "Examples:\n  rarog connectors add plant mqtt://user:password@10.0.0.5:1883 --param qos=1\n  rarog connectors add hook https://example.com/hook\n  rarog connectors add plant mqtt://10.0.0.6 --replace"
 )]
 pub struct AddConnectorArgs {
-    /// What programs call it
+    /// Name by which programs refer to the connector
     pub name: String,
-    /// Where it leads, as with `rarog run --connector`
+    /// URL of the connector, as for `rarog run --connector`
     pub url: String,
-    /// A parameter that the URL has no place for
+    /// Additional parameter that the URL cannot express
     #[arg(long = "param", value_name = "NAME=VALUE")]
     pub params: Vec<String>,
-    /// Change the connector of that name to this one; groups that use it follow
+    /// Replace an existing connector with this name; groups that use it are updated
     #[arg(long)]
     pub replace: bool,
     #[command(flatten)]
