@@ -1,4 +1,4 @@
-//! From the text of a program to a plan that can run: reads it with its imports, checks it, says everything that is wrong.
+//! The compiler's entry point: parses a program with its imports, checks it, and returns a plan and all diagnostics.
 //!
 //! ```
 //! use rarog_lang::compile::{CompileOptions, compile};
@@ -18,36 +18,35 @@ use crate::plan::{Connector, Plan};
 use crate::render::SourceText;
 use crate::span::Span;
 
-/// Reads an import: the name of the importing file and the path as written give the name under which the imported file is
-/// shown (equal names are one file) and its text, or why it cannot be read.
+/// Callback that reads an import. It takes the name of the importing file and the path as written, and returns the
+/// display name and text of the imported file, or an error message. Equal display names denote the same file.
 pub type ReadImport<'o> = &'o dyn Fn(&str, &str) -> Result<(String, String), String>;
 
-/// What surrounds a program.
+/// The environment in which a program is compiled.
 #[derive(Clone, Default)]
 pub struct CompileOptions<'o> {
     /// The program's name in diagnostics, usually its path.
     pub name: String,
-    /// How imports are read; `None`: there are no files at hand (E0218).
+    /// Reads imports. With `None`, every import is an error (E0218).
     pub imports: Option<ReadImport<'o>>,
-    /// Connectors that are registered where the program will run: known names.
+    /// Connectors registered on the target cluster, which the program can use without declaring them.
     pub cluster_connectors: &'o [Connector],
-    /// Connectors that win over what the program declares under their names.
+    /// Connectors that override the program's declarations of the same name.
     pub connector_overrides: &'o [ConnectorOverride],
-    /// Kinds of connectors that there are; empty: connectors of any kind are taken, with any parameters.
+    /// The available connector kinds. If empty, any kind and any parameters are accepted.
     pub connector_kinds: &'o [ConnectorKindInfo],
 }
 
-/// What came of it.
+/// The result of a compilation.
 #[derive(Debug)]
 pub struct Compiled {
     /// The plan, if there is no error.
     pub plan: Option<Plan>,
-    /// The plan of a program that is right, but of which this build does not run something yet (E0900): to be shown, not to
-    /// be run.
+    /// The plan of a valid program that uses a feature this build does not support yet (E0900). For display only.
     pub draft: Option<Plan>,
-    /// Everything to be said, in order of position.
+    /// All errors and warnings, in source order.
     pub diagnostics: Vec<Diagnostic>,
-    /// The texts that the diagnostics' spans point into, by file number.
+    /// The source files that the diagnostics' spans refer to, indexed by file number.
     pub sources: Vec<SourceText>,
 }
 

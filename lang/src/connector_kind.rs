@@ -1,4 +1,5 @@
-//! Kinds of connectors as programs name them: plain data that whoever compiles hands in. Nothing here can open one.
+//! Descriptions of connector kinds, which the caller passes to the compiler. They are plain data and cannot open a
+//! connector.
 
 use crate::eval::text::to_text;
 use crate::eval::time::parse_duration;
@@ -10,63 +11,63 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub struct ConnectorKindInfo {
     pub name: &'static str,
-    /// What a connector of this kind may be given.
+    /// The accepted parameters.
     pub parameters: Vec<KindParameter>,
-    /// One of these parameters is needed; empty: none is.
+    /// At least one of these parameters is required, unless the list is empty.
     pub one_of: &'static [&'static str],
-    /// Two parameters that go together.
+    /// Two parameters that must be given together.
     pub pair: Option<[&'static str; 2]>,
-    /// The parameter that says what a `.from` reads, if that is to be explained.
+    /// The parameter that `explain` shows to describe what a `.from` reads.
     pub shown: Option<&'static str>,
-    /// The parameter that says which topics, or which path, a `.from` reads; `None`: it reads all that comes.
+    /// The parameter that selects the topics or path of a `.from`. With `None`, it reads everything.
     pub topic: Option<&'static str>,
-    /// Have topics levels and wildcards, and does their last part tell the type of a message that has none?
+    /// Whether topics have levels and wildcards, and their last level gives the type of an untyped message.
     pub has_wildcards: bool,
-    /// What holds for records that come in; the first that applies counts.
+    /// Descriptions of the guarantees as a source. The first one that matches applies.
     pub source: Vec<ConditionalText>,
-    /// What holds for records that go out.
+    /// Descriptions of the guarantees as a sink.
     pub sink: Vec<ConditionalText>,
 }
 
-/// A parameter of a kind.
+/// A parameter of a connector kind.
 #[derive(Clone, Debug)]
 pub struct KindParameter {
     pub name: &'static str,
     pub takes: ParameterType,
-    /// The value that counts without it, as a text.
+    /// The default value as a string.
     pub default: &'static str,
 }
 
-/// A text that holds if parameters have these values.
+/// A description that applies if parameters have certain values.
 #[derive(Clone, Debug)]
 pub struct ConditionalText {
-    /// Parameters and their values, as texts.
+    /// Parameter names and the required values, as strings.
     pub when: &'static [(&'static str, &'static str)],
     pub text: &'static str,
 }
 
-/// What a parameter takes.
+/// The type of a connector parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ParameterType {
     /// A string.
     Text,
     /// A string or an array of strings.
     Texts,
-    /// An integer from the first to the second.
+    /// An integer in this inclusive range.
     Integer(i64, i64),
-    /// A number that is not negative.
+    /// A non-negative number.
     Number,
-    /// A truth value.
+    /// A boolean.
     Flag,
     Duration,
-    /// One of these strings; those behind the first two are other spellings.
+    /// One of these strings. Any after the first two are synonyms.
     OneOf(&'static [&'static str]),
     /// Any constant.
     Any,
 }
 
 impl ParameterType {
-    /// It in words, and a hint for whoever gave something else.
+    /// Returns a description of the type and a hint, for use in a type error.
     pub fn what(self) -> (String, &'static str) {
         match self {
             ParameterType::Text => ("a string".into(), "write it in quotes"),
@@ -87,7 +88,7 @@ impl ParameterType {
         }
     }
 
-    /// Is this a value that it takes?
+    /// Returns whether `value` has this type.
     pub fn accepts(self, value: &Value) -> bool {
         match (self, value) {
             (ParameterType::Any, _)
@@ -103,7 +104,7 @@ impl ParameterType {
         }
     }
 
-    /// The value that a text stands for where parameters are texts, if it is one that is accepted.
+    /// Parses a parameter given as a string. Returns `None` if the value is invalid.
     pub fn read(self, text: &str) -> Option<Value> {
         let int = || text.parse().ok().map(Value::Int);
         let value = match self {
@@ -122,12 +123,12 @@ impl ParameterType {
 }
 
 impl ConnectorKindInfo {
-    /// A parameter by its name.
+    /// Looks up a parameter by name.
     pub fn parameter(&self, name: &str) -> Option<&KindParameter> {
         self.parameters.iter().find(|parameter| parameter.name == name)
     }
 
-    /// What is missing beside the parameters that are given, and an example of it.
+    /// Returns a description and an example of a required parameter that is not `given`.
     pub fn lacks(&self, given: impl Fn(&str) -> bool) -> Option<(String, &'static str)> {
         if let Some([one, other]) = self.pair
             && given(one) != given(other)
@@ -146,7 +147,8 @@ impl ConnectorKindInfo {
         Some((format!("{} needs {needed}", self.name), self.one_of[0]))
     }
 
-    /// The value of a parameter of one use of a connector, as a text: of the use, of the connector, or the default.
+    /// Returns a parameter's value as a string, taken from the `.from` or `.to`, else from the connector, else the
+    /// default.
     pub fn value(&self, name: &str, of_use: &[(Arc<str>, Value)], connector: &Connector) -> String {
         let of = |list: &[(Arc<str>, Value)]| {
             list.iter().find(|(param, _)| **param == *name).map(|(_, value)| to_text(value).to_string())
@@ -155,7 +157,7 @@ impl ConnectorKindInfo {
         of(of_use).or_else(|| of(&connector.params)).or_else(default).unwrap_or_default()
     }
 
-    /// The first of these texts that holds for a use of a connector.
+    /// Returns the first description that applies to a use of a connector.
     pub fn holds(
         &self,
         texts: &[ConditionalText],

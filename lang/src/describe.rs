@@ -1,5 +1,5 @@
-//! Parts of a plan as text for people: expressions, operators, durations. Not VPL to be parsed again: what was folded or
-//! renamed is shown as it is in the plan.
+//! Human-readable descriptions of expressions, operators and durations in a plan. The output is not parsable VPL, and
+//! shows constants folded and names as they are in the plan.
 
 use crate::composed;
 use crate::describe_tables;
@@ -12,7 +12,7 @@ use crate::value::Value;
 use std::fmt::Write;
 use std::sync::Arc;
 
-/// A duration in ns, such as `10s`.
+/// Formats a duration in ns, for example as `10s`.
 pub fn duration(ns: i64) -> String {
     to_text(&Value::Duration(ns)).to_string()
 }
@@ -26,14 +26,14 @@ fn constant(value: &Value) -> String {
     }
 }
 
-/// Names that an expression's numbers stand for.
+/// The context that maps the indices in an expression to names.
 pub struct ExprNames<'n> {
     pub plan: &'n Plan,
-    /// Layout of the records that it reads.
+    /// Layout of the records that the expression reads.
     pub layout: Option<&'n Layout>,
-    /// The aggregate whose items it is part of, with its keys.
+    /// The enclosing aggregate and its keys.
     pub aggregate: Option<(&'n Aggregate, &'n [Key])>,
-    /// The join or sequence whose parts it reads.
+    /// The enclosing join or sequence.
     pub parts: Option<&'n Node>,
 }
 
@@ -111,7 +111,7 @@ impl ExprNames<'_> {
         if compound { format!("({text})") } else { text }
     }
 
-    /// An expression.
+    /// Formats an expression.
     pub fn expr(&self, expr: &Expr) -> String {
         let two = |a: &Expr, op: &str, b: &Expr| format!("{} {op} {}", self.operand(a), self.operand(b));
         match expr {
@@ -166,7 +166,7 @@ impl ExprNames<'_> {
         }
     }
 
-    /// A call of an aggregate function.
+    /// Formats a call of an aggregate function.
     pub fn aggregate_call(&self, call: &AggregateCall) -> String {
         let argument = call.argument.as_ref().map_or(String::new(), |argument| self.expr(argument));
         let AggregateProperties { names, parameter, .. } = call.function.properties();
@@ -175,7 +175,7 @@ impl ExprNames<'_> {
     }
 }
 
-/// A window's bounds.
+/// Formats the bounds of a window.
 pub fn window(window: &Window) -> String {
     match window {
         Window::Time { size, slide } => period(Period::Time { size: *size, slide: *slide }),
@@ -229,7 +229,7 @@ fn keys(names: &ExprNames, keys: &[Key]) -> String {
     format!(".partition_by({}) ", keys.join(", "))
 }
 
-/// What a node does, in one line.
+/// Describes a node's operator in one line.
 pub fn operator(plan: &Plan, node: &Node) -> String {
     let names = ExprNames { plan, layout: input_layout(plan, node), aggregate: None, parts: None };
     let items = |names: &ExprNames, items: &[Expr]| {
@@ -330,7 +330,7 @@ fn grows(aggregate: &Aggregate) -> Option<&'static str> {
     }
 }
 
-/// What a node keeps between records and how long, in one line.
+/// Describes a node's state and its retention in one line.
 pub fn state(plan: &Plan, node: &Node) -> Option<String> {
     let names = ExprNames { plan, layout: input_layout(plan, node), aggregate: None, parts: None };
     let stream = &plan.streams.get(node.stream as usize)?.name;

@@ -1,39 +1,39 @@
-//! What the front end has to say about a program: one value per problem, in the form of docs/language.md.
+//! Errors and warnings about a program. docs/language.md lists their codes.
 
 use crate::span::Span;
 
-/// Does it stop the program from running?
+/// Whether a diagnostic prevents the program from running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// The program is refused.
+    /// The program is rejected.
     Error,
-    /// The program runs; the user should look.
+    /// The program runs, but may not do what the user intends.
     Warning,
 }
 
-/// One problem: a stable code, a place, what is wrong and (in `help`) the way out.
+/// An error or warning with a stable code, a source location, a message and an optional hint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
     /// `E0206`, `W0201`, …
     pub code: &'static str,
     /// Derived from the code's first letter.
     pub severity: Severity,
-    /// The place that the code's row in the reference names.
+    /// The source location.
     pub span: Span,
-    /// Lower-case, names the thing.
+    /// What is wrong. Starts in lower case and names the offending item.
     pub message: String,
-    /// What to do next.
+    /// How to fix it.
     pub help: Option<String>,
 }
 
 impl Diagnostic {
-    /// A diagnostic whose severity follows from its code.
+    /// Creates a diagnostic whose severity is derived from its code.
     pub fn new(code: &'static str, span: Span, message: impl Into<String>) -> Self {
         let severity = if code.starts_with('W') { Severity::Warning } else { Severity::Error };
         Diagnostic { code, severity, span, message: message.into(), help: None }
     }
 
-    /// The same with a `help:` line.
+    /// Adds a `help:` line.
     pub fn help(mut self, help: impl Into<String>) -> Self {
         self.help = Some(help.into());
         self

@@ -1,4 +1,4 @@
-//! Lines of the `.evt` format (docs/language.md), written for people, as JSON.
+//! Converts lines of the hand-written `.evt` format (docs/language.md) to JSON.
 //!
 //! ```text
 //! # comment
@@ -7,26 +7,26 @@
 //! Login("u1", true)
 //! {"event_type":"A","data":{"i":1}}
 //! ```
-//! One line at a time; what a line means for the time of others is the caller's. Invariant: what is written is valid JSON, unless
-//! the line was JSON already, which stays as it is.
+//! Lines are converted one at a time; the caller tracks time offsets across lines. Invariant: the output is valid JSON,
+//! unless the line was already JSON, which is copied unchanged.
 
 use crate::eval::text::write_json_string;
 use std::collections::HashSet;
 
 const NS_PER_MS: i64 = 1_000_000;
 
-/// What a line is.
+/// The classification of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LineContent<'t> {
     /// Empty, or a comment.
     Nothing,
     /// `BATCH n`: the offset of the events below, ns.
     Batch(i64),
-    /// `@offset`, ns, and what follows.
+    /// An event: its `@offset` in ns, if any, and the rest of the line.
     Event(Option<i64>, &'t str),
 }
 
-/// What a line is, without white space around it; `None`: nothing of these.
+/// Classifies a line, ignoring surrounding whitespace. Returns `None` if it is invalid.
 pub fn content(line: &str) -> Option<LineContent<'_>> {
     if line.is_empty() || line.starts_with('#') || line.starts_with("//") {
         return Some(LineContent::Nothing);
@@ -58,8 +58,8 @@ fn whole_number(digits: &str) -> Option<i64> {
     if all { digits.parse().ok() } else { None }
 }
 
-/// Writes an event as `{"event_type":…,"data":{…}}`, with no more than `levels` brackets inside of each other. JSON stays as it
-/// is; whether it is valid is found out later. `None`: it is no event; what was written then means nothing.
+/// Writes an event as `{"event_type":…,"data":{…}}`, nested at most `levels` deep. JSON input is copied unchanged and
+/// validated later. Returns `None` if the text is not an event; the output must then be discarded.
 ///
 /// ```
 /// use rarog_lang::evt::write_event;
@@ -99,10 +99,10 @@ pub fn write_event(out: &mut String, event: &str, levels: u32) -> Option<JsonEve
     Some(JsonEvent { too_deep: false })
 }
 
-/// An event that has become JSON.
+/// The result of converting an event to JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JsonEvent {
-    /// An array nests deeper than the limit; it must not pass for a text. What was written means nothing then.
+    /// An array exceeded the nesting limit and must not be treated as a string. The output must be discarded.
     pub too_deep: bool,
 }
 

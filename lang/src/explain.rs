@@ -1,5 +1,5 @@
-//! A plan in words: what is read, what is kept and how long, what order and time rules hold, what each sink promises and
-//! what a kill loses.
+//! The output of `rarog explain`: a plan's inputs, state and retention, ordering and time semantics, the delivery
+//! guarantee of each sink, and what a crash loses.
 
 use crate::connector_kind::ConnectorKindInfo;
 use crate::describe::{self, duration, operator};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// Wall-clock silence after which a source no longer holds the watermark, ns.
 pub(crate) const IDLE_NS: i64 = 10_000_000_000;
 
-/// The whole explanation; what is said of connectors is taken from their `kinds`.
+/// Explains a plan. The descriptions of connectors come from `kinds`.
 pub fn explain(plan: &Plan, kinds: &[ConnectorKindInfo]) -> String {
     let mut text = String::new();
     section(&mut text, "What is read", inputs_read(plan).flat_map(|input| read(plan, input, kinds)));

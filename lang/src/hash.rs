@@ -1,4 +1,4 @@
-//! MurmurHash3, x64, 128 bits: stable over versions and machines, which the hashers of Rust's maps are not.
+//! MurmurHash3 (x64, 128 bits). Unlike the hashers of Rust's maps, it is stable across versions and machines.
 
 const C1: u64 = 0x87c3_7b91_1142_53d5;
 const C2: u64 = 0x4cf5_ad43_2745_937f;

@@ -1,10 +1,10 @@
-//! rarog-lang: VPL text to a checked [`plan::Plan`], with every diagnostic at once.
+//! Compiles VPL source to a checked [`plan::Plan`] and reports all diagnostics in one pass.
 //!
 //! ```text
 //! text ─► lexer ─► parser ─► ast ─► checker ─► plan ─► explain, graph
 //!                                     └─► diagnostics
 //! ```
-//! The crate does no I/O: imports are read through a function that the caller gives.
+//! The crate does no I/O: imports are read through a callback that the caller provides.
 
 pub mod ast;
 pub mod check;

@@ -1,37 +1,37 @@
 //! The limits of the front end, each with its unit in its name (docs/language.md, "Limits").
 
-/// Longest program text in bytes (E0109).
+/// Maximum program size in bytes (E0109).
 pub const PROGRAM_BYTES: usize = 1 << 20;
 
-/// Longest text in bytes after its `for` templates are expanded (E0109).
+/// Maximum program size in bytes after `for` templates are expanded (E0109).
 ///
-/// A program of [`PROGRAM_BYTES`] with [`FOR_TURNS`] turns would otherwise grow to ten gigabytes.
+/// A program of [`PROGRAM_BYTES`] with [`FOR_TURNS`] iterations could otherwise expand to ten gigabytes.
 pub const EXPANDED_BYTES: usize = 8 << 20;
 
-/// Deepest nesting of brackets, unary and right-associative operators, lambdas, `if`s and blocks (E0108).
+/// Maximum nesting depth of brackets, unary and right-associative operators, lambdas, `if`s and blocks (E0108).
 pub const NESTING_LEVELS: u32 = 128;
 
-/// Most operators of one precedence, or members and indices, in a row (E0108).
+/// Maximum length of a chain of operators of equal precedence, or of member and index accesses (E0108).
 pub const CHAIN_LINKS: u32 = 1000;
 
-/// Highest expression tree in nodes (E0108). One chain of [`CHAIN_LINKS`] below [`NESTING_LEVELS`] fits; long chains
-/// inside long chains do not, so that whoever walks a tree by recursion knows how deep that goes.
+/// Maximum height of an expression tree (E0108), which bounds the depth of recursive traversals. One chain of
+/// [`CHAIN_LINKS`] below [`NESTING_LEVELS`] fits; long chains nested in long chains do not.
 pub const TREE_LEVELS: u32 = 1200;
 
-/// Most calls, turns of loops and applications of lambdas in all constants of a program together (E0109).
+/// Maximum total of calls, loop iterations and lambda applications across all constants of a program (E0109).
 pub const CONSTANT_STEPS: u32 = 2_000_000;
 
-/// Most members of an AND in a sequence (E0108): a run notes in a word which of them it has.
+/// Maximum number of members of an AND in a sequence (E0108). A run tracks the matched members in a 64-bit mask.
 pub const AND_MEMBERS: usize = 64;
 
-/// Most turns of all `for` templates of a program together (E0112).
+/// Maximum total of iterations across all `for` templates of a program (E0112).
 pub const FOR_TURNS: u64 = 10_000;
 
-/// How far behind the watermark a table keeps all versions of its rows unless it says `.history`, ns.
+/// Default for `.history`: how far behind the watermark a table retains all row versions, in ns.
 pub const HISTORY_NS: i64 = 60_000_000_000;
 
-/// So many versions that are past such a table keeps in any case.
+/// Number of past versions that such a table retains regardless of their age.
 pub const PAST_VERSIONS: usize = 50_000;
 
-/// Answers that one `.enrich` keeps.
+/// Maximum number of responses that one `.enrich` caches.
 pub const CACHED_ANSWERS: usize = 100_000;

@@ -1,13 +1,12 @@
-//! The plan: a checked program as an owned, serialisable graph that knows nothing of the engine that will run it.
+//! The plan: a checked program as an owned, serializable graph that is independent of the engine that runs it.
 //!
 //! ```text
 //! Input(SensorReading) ──► Filter ──► Window ──► Project ──► Emit
 //!        layout 0            0           1          2          2
 //! ```
-//! Nodes stand in topological order (inputs before readers; within that, in the order of the text). Each node has an
-//! output *layout*: the columns that something downstream reads, found by the checker while it resolved names. Filters
-//! share their input's layout. Nothing in here has to be rediscovered later: keys, bounds, delays and the fields that
-//! are read are all said.
+//! Nodes are in topological order, with ties broken by source order. Each node has an output *layout*: the columns that
+//! are read downstream, as determined by the checker during name resolution. A filter shares the layout of its input.
+//! Keys, bounds, delays and accessed fields are all explicit, so later stages never have to infer them.
 
 mod aggregate_function;
 mod division;
@@ -43,14 +42,14 @@ use crate::value::{Type, Value};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Version of this data structure; a reader refuses others.
+/// Version of this data structure. Readers reject any other version.
 pub const PLAN_VERSION: u32 = 1;
 
-/// The parameter of an output that says how often it may arrive after a crash, and its values.
+/// Name of the sink parameter that selects the delivery guarantee.
 pub const DELIVERY: &str = "delivery";
-/// See [`DELIVERY`].
+/// Value of [`DELIVERY`]: outputs may be duplicated after a crash.
 pub const AT_LEAST_ONCE: &str = "at_least_once";
-/// See [`DELIVERY`].
+/// Value of [`DELIVERY`]: outputs are not duplicated after a crash.
 pub const EXACTLY_ONCE: &str = "exactly_once";
 
 /// Index into [`Plan::nodes`].
@@ -62,47 +61,48 @@ pub type StreamId = u32;
 /// Index into [`Plan::inputs`].
 pub type InputId = u32;
 
-/// A whole program.
+/// A compiled program.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
-    /// [`PLAN_VERSION`].
+    /// The [`PLAN_VERSION`] that produced this plan.
     pub version: u32,
-    /// Declared connectors (and those of the cluster that are used).
+    /// Declared connectors, plus the cluster connectors that the program uses.
     pub connectors: Vec<Connector>,
     /// One per `.from`.
     pub subscriptions: Vec<Subscription>,
-    /// Event types that come from outside: those that are read (each has an [`Op::Input`] node), and declared ones that
-    /// are not (none, with an empty layout): their records are checked, too, and move the clock.
+    /// External event types. Each type that is read has an [`Op::Input`] node. A declared type that is not read has no
+    /// node and an empty layout, but its records are still validated and advance the clock.
     pub inputs: Vec<Input>,
-    /// Record layouts.
     pub layouts: Vec<Layout>,
-    /// Operators.
+    /// Operators, in topological order.
     pub nodes: Vec<Node>,
-    /// Streams, tables and views in the order of the text.
+    /// Streams, tables and views in source order.
     pub streams: Vec<Stream>,
     /// User functions that are called.
     pub functions: Vec<Function>,
-    /// What a record is if neither itself nor a topic says it: the only event type that is read.
+    /// Default event type for records whose payload and topic specify none. Set if the program reads exactly one type.
     #[serde(default)]
     pub untyped_event: Option<Arc<str>>,
-    /// Clocks for the values of keys; operators that none of them names go by the watermark of their stream.
+    /// Per-key clocks. Operators that are not listed here use the watermark of their stream.
     #[serde(default)]
     pub key_clocks: Vec<KeyClock>,
-    /// The group of the pipeline that runs it. Tables of one name and group share their memory within a process.
+    /// The pipeline's group. Within a process, tables with the same name and group share memory.
     #[serde(skip)]
     pub group: Option<Arc<str>>,
-    /// In a live run, the sources that only tables read. They do not move the clocks of events that have no `.from`.
+    /// In a live run, the sources that only tables read. They do not advance the clocks of event types without a
+    /// `.from`.
     #[serde(skip)]
     pub table_sources: Vec<u32>,
 }
 
 impl Plan {
-    /// Does a kill without a checkpoint lose something of earlier records that later results need?
+    /// Returns whether later results depend on state from earlier records, which a crash without a checkpoint would
+    /// lose.
     pub fn remembers_records(&self) -> bool {
         self.nodes.iter().any(|node| node.op.remembers_records())
     }
 
-    /// Does it hold outputs in checkpoints until they have arrived, so that they arrive once?
+    /// Returns whether any sink is exactly-once, so that checkpoints hold its outputs until they are delivered.
     pub fn delivers_once(&self) -> bool {
         self.nodes.iter().any(|node| {
             let Op::Send { connector, params, .. } = &node.op else { return false };
@@ -112,17 +112,17 @@ impl Plan {
         })
     }
 
-    /// Does somebody have to store its checkpoints?
+    /// Returns whether the pipeline requires checkpoint storage.
     pub fn needs_checkpoints(&self) -> bool {
         self.remembers_records() || self.delivers_once()
     }
 
-    /// Does anything go by the clocks of single sources?
+    /// Returns whether anything in the plan depends on per-source clocks.
     pub fn needs_source_clocks(&self) -> bool {
         self.nodes.iter().any(|node| node.op.properties().time != TimeDependence::Timeless)
     }
 
-    /// Does anything that the records of an input reach go by event time?
+    /// Returns whether any operator downstream of `input` depends on event time.
     pub fn needs_event_time(&self, input: InputId) -> bool {
         let mut reached = vec![false; self.nodes.len()];
         self.nodes.iter().enumerate().any(|(id, node)| {
@@ -132,7 +132,7 @@ impl Plan {
         })
     }
 
-    /// The event type that the records of a node have, if all have one and the plan says it.
+    /// Returns the event type of a node's records, if it is the same for all of them and statically known.
     pub fn event_of(&self, node: NodeId) -> Option<&Arc<str>> {
         let mut node = &self.nodes[node as usize];
         loop {
@@ -146,7 +146,7 @@ impl Plan {
     }
 }
 
-/// `connector C = kind(…)`; a cluster's connector has the same form.
+/// A connector declaration, `connector C = kind(…)`. Cluster connectors use the same representation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Connector {
     pub name: Arc<str>,
@@ -156,12 +156,12 @@ pub struct Connector {
     pub params: Vec<(Arc<str>, Value)>,
 }
 
-/// What a record carries between two nodes.
+/// The schema of the records on an edge between two nodes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Layout {
     /// Columns in order. For a closed record these are all its fields.
     pub columns: Vec<ColumnDef>,
-    /// An open record has more fields than the columns that are read (it came from outside unchanged).
+    /// Whether records can have fields other than these columns, as unmodified input records do.
     pub open: bool,
 }
 
@@ -169,33 +169,34 @@ pub struct Layout {
 pub struct ColumnDef {
     /// Field name.
     pub name: Arc<str>,
-    /// Static type; `Any` is decided batch by batch.
+    /// Static type. For `Any`, the physical type is chosen per batch.
     pub ty: Type,
-    /// Is a null kept in outputs (the item is the literal `null`)?
+    /// Whether outputs keep a null in this column, which is the case if the item is the literal `null`.
     pub keep_null: bool,
-    /// Is it readable but not a field of the record (`window_start`, `window_end`, `match_*`, an item hidden from outputs)?
+    /// Whether the column is readable without being a field of the record (`window_start`, `window_end`, `match_*`, or
+    /// an item hidden from outputs).
     pub hidden: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Stream {
     pub name: Arc<str>,
-    /// Its last node: what readers of the stream read.
+    /// The stream's last node, whose output downstream streams read.
     pub node: NodeId,
-    /// Its watermark w = min over these of (clock of the input type's sources - delay).
+    /// The watermark is the minimum of `clock - delay` over these terms, where `clock` is that of the input's sources.
     pub clock: Vec<ClockTerm>,
-    /// Does it have an output (`emit`, `to`, `process`) or a reader?
+    /// Whether the stream has an output (`emit`, `to`, `process`) or a reader.
     pub used: bool,
-    /// Place of its name.
+    /// Source location of the name.
     pub span: Span,
 }
 
-/// A term of a stream's watermark. A timer counts like a source that follows all the others.
+/// One term of a stream's watermark. A timer acts like a source that follows all other sources.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ClockTerm {
-    /// The input; `None`: all sources (timers).
+    /// The input, or `None` for all sources (timers).
     pub input: Option<InputId>,
-    /// Sum of `out_of_order` on the (longest) way from there to this stream, its own included, ns ≥ 0.
+    /// Sum of `out_of_order` along the longest path from the input to this stream, inclusive, in ns. Never negative.
     pub delay: i64,
 }
 
@@ -203,13 +204,13 @@ pub struct ClockTerm {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Node {
     pub op: Op,
-    /// Nodes it reads; `Merge`, `Join` and `Sequence` have several.
+    /// Upstream nodes. `Merge`, `Join` and `Sequence` have several.
     pub inputs: Vec<NodeId>,
-    /// Layout of its records.
+    /// Layout of the output records.
     pub layout: LayoutId,
-    /// The stream in whose text it stands (for `Input`: the first reader).
+    /// The stream that defines this node. For `Input`, the first stream that reads it.
     pub stream: StreamId,
-    /// Where its operator stands in the text.
+    /// Source location of the operator.
     pub span: Span,
 }
 
@@ -218,9 +219,9 @@ pub struct Node {
 pub struct Branch {
     /// Index into the node's `inputs`.
     pub input: u32,
-    /// Over the input's layout.
+    /// Filter condition, evaluated on the input's layout.
     pub condition: Option<Expr>,
-    /// For each column of the merge's layout the column of the input, if it has it.
+    /// For each column of the merge's layout, the corresponding input column, if any.
     pub columns: Vec<Option<u32>>,
 }
 
@@ -229,23 +230,23 @@ pub struct Branch {
 pub enum AlertPart {
     /// Literal text.
     Text(Arc<str>),
-    /// `{f}`
+    /// An interpolated field, `{f}`.
     Field(Expr),
 }
 
 /// A key of `partition_by`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Key {
-    /// Its name in results.
+    /// Name of the key in results.
     pub name: Arc<str>,
-    /// Value over the input layout.
+    /// Key expression, evaluated on the input layout.
     pub value: Expr,
 }
 
-/// What `.aggregate` computes. Its layout: columns of the output in order (keys, items, `_partition`).
+/// The computation of an `.aggregate`. Its layout has the output columns in order: keys, items, `_partition`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Aggregate {
-    /// Every call of an aggregate function.
+    /// All calls of aggregate functions.
     pub calls: Vec<AggregateCall>,
     /// One expression per column of the node's layout, over [`Expr::Aggregate`], [`Expr::Key`], [`Expr::Partition`],
     /// [`Expr::WindowStart`], [`Expr::WindowEnd`], [`Expr::Revision`], [`Expr::EventTime`].
@@ -256,69 +257,70 @@ pub struct Aggregate {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AggregateCall {
     pub function: AggregateFn,
-    /// Its argument over the input layout; `count()` has none.
+    /// The argument, evaluated on the input layout. `None` for `count()`.
     pub argument: Option<Expr>,
 }
 
-/// A join (section 11).
+/// A windowed join of streams.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Join {
     /// Which unmatched records are kept.
     pub kind: JoinKind,
-    /// Name of each input, by which its fields are prefixed in the record as a whole.
+    /// Name of each input, used as the prefix of its fields in the whole joined record.
     pub names: Vec<Arc<str>>,
-    /// Own condition of each input, over its layout.
+    /// Filter condition of each input, evaluated on that input's layout.
     pub conditions: Vec<Option<Expr>>,
-    /// Equalities between inputs that all rows obey: for each, the inputs that it is between and the value over each one's
-    /// layout ([`Expr::Column`]). Hash keys; an equality with null holds for nobody.
+    /// Equi-join conditions, used as hash keys. Each lists the inputs that it compares, with an expression on each
+    /// input's layout ([`Expr::Column`]). Null never equals anything.
     pub equalities: Vec<Vec<(u32, Expr)>>,
-    /// What else `.on` asks, over [`Expr::Of`] (input, column of its layout); [`Expr::EventTime`] is the row's, and
-    /// [`Capture::Record`] of an input its record as a map.
+    /// The rest of the `.on` condition, in terms of [`Expr::Of`] (input, column). [`Expr::EventTime`] is the time of
+    /// the joined row, and [`Capture::Record`] of an input is its record as a map.
     pub residual: Option<Expr>,
-    /// ns
+    /// Join window in ns.
     pub window: i64,
-    /// One per column of the node's layout, over the same; the columns of an input without a record are null.
+    /// One expression per output column, in the same terms as `residual`. The columns of an unmatched input are null.
     pub items: Vec<Expr>,
-    /// Does anything need the rows as whole records (all `input_f`, in order)? An input's fields are those of its whole record
-    /// if its layout is open, else its visible columns. If no input is open, the fields are columns instead.
+    /// Whether joined rows are needed as whole records (every `input_f`, in order). An input contributes its whole
+    /// record if its layout is open, and its visible columns otherwise. If no input is open, the fields are columns
+    /// instead.
     pub whole: bool,
 }
 
-/// A sequence or pattern (section 10).
+/// A sequence or pattern.
 ///
-/// Captured records lie in *slots*, which all alternatives share: members of the same name have one slot. A record that is
-/// being tried is read by [`Expr::Column`] over the layout of its input, captured ones by [`Expr::Of`] (slot, column of the
-/// slot: the last record, null if there is none) and [`Expr::Captured`].
+/// Captured records are stored in *slots*, which all alternatives share: members with the same name use the same slot.
+/// [`Expr::Column`] reads the candidate record in the layout of its input. [`Expr::Of`] (slot, column) reads the last
+/// record of a slot, or null if it is empty, and [`Expr::Captured`] reads the slot's other properties.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Sequence {
     /// Alternatives of a top-level OR, each a list of elements.
     pub alternatives: Vec<Vec<Element>>,
-    /// `.not(N where …)`
+    /// Negated events, `.not(N where …)`.
     pub nots: Vec<SequenceEvent>,
-    /// What is kept of captured records.
+    /// Storage for captured records.
     pub slots: Vec<Slot>,
-    /// Keys in the order of the text.
+    /// Partition keys in source order.
     pub key: Vec<SequenceKey>,
-    /// ns
+    /// Time limit of a match in ns.
     pub within: Option<i64>,
     pub mode: SelectionStrategy,
     /// `.each()`
     pub each: bool,
     /// `.max_runs`
     pub max_runs: u64,
-    /// `.after_match`; `None`: a match uses up nothing.
+    /// The `.after_match` skip strategy. With `None`, a match consumes no events.
     #[serde(default)]
     pub skip: Option<MatchSkip>,
-    /// One per column of the node's layout, evaluated at a match: over [`Expr::Of`], [`Expr::Captured`], [`Expr::Key`],
-    /// [`Expr::Partition`], [`Expr::MatchStart`] and [`Expr::EventTime`], which is the match's end.
+    /// One expression per output column, evaluated for each match in terms of [`Expr::Of`], [`Expr::Captured`],
+    /// [`Expr::Key`], [`Expr::Partition`], [`Expr::MatchStart`] and [`Expr::EventTime`] (the end of the match).
     pub items: Vec<Expr>,
-    /// Does anything need the matches as whole records (`alias_f` of all slots that are whole, `_count_alias`, keys,
-    /// `_partition`)? If no input is open, the fields are columns instead.
+    /// Whether matches are needed as whole records (`alias_f` of every whole slot, `_count_alias`, keys, `_partition`).
+    /// If no input is open, the fields are columns instead.
     pub whole: bool,
 }
 
 impl Sequence {
-    /// The events of all steps that capture.
+    /// Returns the events of all capturing steps.
     pub fn captures(&self) -> impl Iterator<Item = &SequenceEvent> {
         self.alternatives.iter().flatten().flat_map(|element| match element {
             Element::Event(event) => std::slice::from_ref(event),
@@ -327,7 +329,7 @@ impl Sequence {
         })
     }
 
-    /// The slots whose records are parts of the match as a whole.
+    /// Returns the slots that contribute fields to the whole match record.
     pub fn parts(&self) -> &[Slot] {
         let members = self.captures().filter_map(|event| event.member.as_ref());
         let first = members.map(|member| member.slot as usize).min();
@@ -335,25 +337,26 @@ impl Sequence {
     }
 }
 
-/// Where captured records of one name lie.
+/// Storage for the records captured under one name.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Slot {
-    /// Alias, or type: what its fields are prefixed with in the record as a whole.
+    /// The alias or event type, used as the prefix of the slot's fields in the whole match record.
     pub name: Arc<str>,
-    /// Its columns: those that conditions and items read.
+    /// The columns that conditions and items read.
     pub columns: Vec<ColumnDef>,
-    /// Is each record kept as a map, too ([`Capture::Record`], [`Capture::Records`], [`Sequence::whole`])?
+    /// Whether each record is also stored as a map, for [`Capture::Record`], [`Capture::Records`] or
+    /// [`Sequence::whole`].
     pub whole: bool,
-    /// Does it hold several records?
+    /// Whether the slot can hold several records.
     pub many: bool,
 }
 
-/// A key of a sequence, evaluated on every record that takes part.
+/// A partition key of a sequence, evaluated on every input record.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SequenceKey {
-    /// Its name in results.
+    /// Name of the key in results.
     pub name: Arc<str>,
-    /// Its value, for each input of the node over that input's layout.
+    /// Key expression for each input of the node, evaluated on that input's layout.
     pub values: Vec<Expr>,
 }
 
@@ -367,23 +370,23 @@ pub enum SelectionStrategy {
     Any,
 }
 
-/// Where the next match may begin.
+/// After-match skip strategy: where the next match may start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MatchSkip {
-    /// Behind the last event of the match.
+    /// After the last event of the match.
     PastLast,
-    /// Behind its first event.
+    /// After the first event of the match.
     ToNext,
     /// At the first event of a slot.
     ToFirst(u32),
-    /// At the last one.
+    /// At the last event of a slot.
     ToLast(u32),
 }
 
 /// An element of a sequence.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Element {
-    /// One event, or a Kleene run of it.
+    /// A single event, or a Kleene repetition of it.
     Event(SequenceEvent),
     /// `not X`
     Absence(SequenceEvent),
@@ -393,79 +396,78 @@ pub enum Element {
     Or(Vec<SequenceEvent>),
 }
 
-/// What takes one record in a sequence.
+/// A step or group member that matches records of one input.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SequenceEvent {
     /// Index into the node's `inputs`.
     pub input: u32,
-    /// Where the record goes; of an absence: nowhere, and this says nothing.
+    /// The slot that captures the record. Unused for an absence.
     pub slot: u32,
-    /// For each column of the slot the column of the input, if it has it.
+    /// For each column of the slot, the corresponding input column, if any.
     pub columns: Vec<Option<u32>>,
-    /// Where the record goes, too: of a member of an OR that has a name of its own beside that of the whole.
+    /// A second slot for the record, if this is an OR member with its own alias in addition to the group's.
     #[serde(default)]
     pub member: Option<MemberSlot>,
-    /// Least number of records: 0 or 1.
+    /// Minimum number of records: 0 or 1.
     pub min: u32,
-    /// Are more taken?
+    /// Whether the step can match more than one record.
     pub many: bool,
-    /// The part of the condition that reads the record alone, over [`Expr::Column`].
+    /// The part of the condition that reads only the candidate record ([`Expr::Column`]).
     pub filter: Option<Expr>,
-    /// Parts of the condition that compare a value of the record ([`Expr::Column`]) for equality with one of what was
-    /// captured before ([`Expr::Of`], [`Expr::Captured`]).
+    /// Equalities between a value of the candidate record ([`Expr::Column`]) and a previously captured value
+    /// ([`Expr::Of`], [`Expr::Captured`]).
     pub equalities: Vec<(Expr, Expr)>,
-    /// What is left of the condition, over both.
+    /// The rest of the condition, which can read both the candidate and the captured records.
     pub condition: Option<Expr>,
-    /// Step limit, ns.
+    /// Time limit of the step in ns.
     pub within: Option<i64>,
-    /// `.increasing(f)` (true), `.decreasing(f)`: the column of the slot.
+    /// Monotonicity constraints on slot columns: `true` for `.increasing(f)`, `false` for `.decreasing(f)`.
     pub monotone: Vec<(bool, u32)>,
-    /// `print` and `log` behind the step, for each record that it captures; expressions as in `condition`.
+    /// `print` and `log` operators after the step, run for each captured record. Expressions are as in `condition`.
     pub notes: Vec<Note>,
 }
 
-/// The slot of a member of an OR, behind those of all steps. Its fields are none of the match as a whole.
+/// The slot of an OR member. It is numbered after the slots of all steps and adds no fields to the whole match record.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct MemberSlot {
-    /// Its number.
     pub slot: u32,
-    /// As in [`SequenceEvent`].
+    /// See [`SequenceEvent::columns`].
     pub columns: Vec<Option<u32>>,
 }
 
-/// What is said of a captured record.
+/// Diagnostic output for a captured record.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Note {
-    /// `print(e…)`; empty: the record.
+    /// `print(e…)`. Without arguments it prints the record.
     Print(Vec<Expr>),
     /// `log(level:, message:, data:)`
     Log {
         /// `error warn info debug trace`
         level: Arc<str>,
-        /// Text.
         message: Option<Expr>,
         data: Option<Expr>,
     },
 }
 
-/// A user function. Locals live in numbered slots of its frame; parameters come first.
+/// A user-defined function. Locals occupy numbered slots of its frame, starting with the parameters.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Function {
     pub name: Arc<str>,
-    /// Name and declared type of each parameter; arguments are converted as event fields are, a misfit is null.
+    /// Name and declared type of each parameter. Arguments are converted like event fields; a failed conversion gives
+    /// null.
     pub params: Vec<(Arc<str>, Type)>,
-    /// Declared result type, converted likewise.
+    /// Declared return type. The result is converted like an argument.
     pub ret: Type,
-    /// Frame size.
+    /// Number of slots in the frame.
     pub slots: u32,
-    /// Statements. The value is `return`'s, or the last statement's.
+    /// The function's value is that of `return`, or of the last statement.
     pub body: Vec<Stmt>,
 }
 
-/// A statement.
+/// A statement in a function or lambda body.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Stmt {
-    /// `let`/`var`, `:=`: store in a slot after conversion to the type.
+    /// `let`, `var` or `:=`: converts the value to the type and stores it in a slot.
     Set(u32, Type, Expr),
     /// Arms in order, then `else`.
     If(Vec<(Expr, Vec<Stmt>)>, Vec<Stmt>),
@@ -473,22 +475,18 @@ pub enum Stmt {
     For(u32, Expr, Vec<Stmt>),
     /// `while e`
     While(Expr, Vec<Stmt>),
-    /// `return`
     Return(Option<Expr>),
-    /// `break`
     Break,
-    /// `continue`
     Continue,
-    /// `emit X(items)`: null items are left out unless they are the literal null.
+    /// `emit X(items)`. Null items are omitted unless they are the literal `null`.
     Emit(Arc<str>, Vec<(Arc<str>, Expr)>),
-    /// Value of the last statement, or evaluated for nothing.
+    /// An expression statement. Its value is discarded unless it is the last statement.
     Expr(Expr),
 }
 
-/// An expression: names resolved, constants folded, named arguments in order, declared conversions explicit.
+/// An expression with names resolved, constants folded, named arguments ordered and conversions made explicit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Expr {
-    /// A constant.
     Const(Value),
     /// A column of the layout.
     Column(u32),
@@ -500,24 +498,20 @@ pub enum Expr {
     Record,
     EventTime,
     EventType,
-    /// Start of the window that is being reported.
+    /// Start of the window that is firing.
     WindowStart,
     WindowEnd,
-    /// How often the window had fired before this result, null if it is the first.
+    /// Number of times the window has fired before, or null on its first firing.
     Revision,
     /// Result of call i of the aggregate.
     Aggregate(u32),
     /// Key i of the aggregate.
     Key(u32),
-    /// The keys' texts joined by `|`, null as `default`.
+    /// The keys as strings, joined by `|`. A null key is written as `default`.
     Partition,
-    /// Unary operator.
     Unary(UnOp, Box<Expr>),
-    /// Binary operator.
     Binary(BinOp, Box<Expr>, Box<Expr>),
-    /// `and`
     And(Box<Expr>, Box<Expr>),
-    /// `or`
     Or(Box<Expr>, Box<Expr>),
     /// `??`
     Coalesce(Box<Expr>, Box<Expr>),
@@ -525,7 +519,7 @@ pub enum Expr {
     In(Box<Expr>, Box<Expr>),
     /// `is null`, `== null`.
     IsNull(Box<Expr>),
-    /// `a..b`; true: b included.
+    /// `a..b`. The flag is true if `b` is included.
     Range(bool, Box<Expr>, Box<Expr>),
     /// `if c then a else b`
     If(Box<Expr>, Box<Expr>, Box<Expr>),
@@ -537,25 +531,26 @@ pub enum Expr {
     Index(Box<Expr>, Box<Expr>),
     /// `a[i:j]`
     Slice(Box<Expr>, Option<Box<Expr>>, Option<Box<Expr>>),
-    /// `m.k` of a value
+    /// Member access on a value, `m.k`.
     Member(Box<Expr>, Arc<str>),
-    /// A built-in function; higher-order ones have a [`Expr::Lambda`] as last argument.
+    /// A call of a built-in function. Higher-order functions take an [`Expr::Lambda`] as their last argument.
     Call(Builtin, Vec<Expr>),
-    /// A user function, all arguments in the order of its parameters.
+    /// A call of a user-defined function, with all arguments in parameter order.
     CallFn(u32, Vec<Expr>),
-    /// Parameters' slots and body; only as an argument of `map filter any all`, or called by [`Expr::Apply`].
+    /// Parameter slots and body of a lambda. Occurs only as an argument of `map`, `filter`, `any` or `all`; see also
+    /// [`Expr::Apply`].
     Lambda(Vec<u32>, Box<Body>),
-    /// A lambda bound by `let` and called: its parameters' slots and body, and the arguments.
+    /// A call of a lambda bound by `let`: parameter slots, body and arguments.
     Apply(Vec<u32>, Box<Body>, Vec<Expr>),
-    /// Conversion to a declared type; a misfit is null.
+    /// Conversion to a declared type. A failed conversion gives null.
     Convert(Type, Box<Expr>),
-    /// Something of the captured records of a slot (sequence), or of the record of an input (join: [`Capture::Record`] only).
+    /// A property of the records captured in a slot (sequence), or an input's record (join, [`Capture::Record`] only).
     Captured(u32, Capture),
     /// Sequences only: time of the first captured record of a match.
     MatchStart,
 }
 
-/// What is read of the captured records of a slot; columns are the slot's.
+/// A property of the records captured in a slot. Column numbers refer to the slot.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Capture {
     /// `b.len`, `b.count`, `count(b)`
@@ -566,28 +561,27 @@ pub enum Capture {
     First(u32),
     /// Column of the last record.
     Last(u32),
-    /// Column of the record before the one that is tried, or null: `prev(b).f`
+    /// Column of the record before the candidate, or null: `prev(b).f`.
     Previous(u32),
-    /// Column of record i, counted as in `a[i]`: negative from the end, null beyond it.
+    /// Column of record `i`, indexed as in `a[i]`: negative indices count from the end, and out of range gives null.
     At(u32, Box<Expr>),
     /// Time of the last record.
     Time,
     /// The only or last record as a map, or null.
     Record,
-    /// An aggregate over the records; [`Expr::Of`] (this slot, column) inside reads the record.
+    /// An aggregate over the records. Its argument reads each record through [`Expr::Of`] on this slot.
     Aggregate(Box<AggregateCall>),
 }
 
 /// Body of a lambda.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Body {
-    /// An expression.
     Expr(Expr),
-    /// Statements; the value is as a function's.
+    /// A block, whose value is determined like that of a function body.
     Block(Vec<Stmt>),
 }
 
-/// Built-in functions (docs/language.md), one variant per name that has a meaning of its own.
+/// Built-in functions (docs/language.md). Synonyms share a variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub enum Builtin {

@@ -1,4 +1,4 @@
-//! Diagnostics as text for people and as JSON for tools (docs/language.md).
+//! Renders diagnostics as human-readable text or as JSON (docs/language.md).
 //!
 //! ```text
 //! error[E0206]: unknown field valeu
@@ -8,8 +8,8 @@
 //!   |            ^^^^^
 //!   = help: did you mean value?
 //! ```
-//! Lines and columns count from 1, columns in characters, ends exclusive. A byte order mark and the `\r` of a line break
-//! are in no column. Rendering is linear in what it prints, also for a megabyte in one line.
+//! Lines and columns start at 1, columns count characters, and ends are exclusive. A byte order mark and the `\r` of a
+//! line break occupy no column. Rendering time is linear in the output, even for a one-megabyte line.
 
 use crate::diagnostic::{Diagnostic, Severity};
 use crate::eval::text::write_json_string;
@@ -25,10 +25,10 @@ const WINDOW_CHARS: usize = 100;
 /// The byte order mark.
 const BOM: char = '\u{feff}';
 
-/// A source file with what it takes to find lines and columns.
+/// A source file with an index for finding lines and columns.
 #[derive(Clone, Debug)]
 pub struct SourceText {
-    /// As it is shown.
+    /// Display name.
     pub name: String,
     pub text: String,
     /// First byte of each line.
@@ -37,7 +37,7 @@ pub struct SourceText {
     blocks: Vec<usize>,
 }
 
-/// A place from 1.
+/// A line and column, both starting at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     pub line: usize,
@@ -46,7 +46,7 @@ pub struct Position {
 }
 
 impl SourceText {
-    /// Counts a file's lines and characters.
+    /// Indexes a file's lines and characters.
     pub fn new(name: String, text: String) -> SourceText {
         let mut lines = vec![0];
         let mut blocks = Vec::with_capacity(text.len() / BLOCK_BYTES + 1);
@@ -63,7 +63,7 @@ impl SourceText {
         SourceText { name, text, lines, blocks }
     }
 
-    /// Where a byte stands.
+    /// Converts a byte offset to a line and column.
     pub fn position(&self, offset: u32) -> Position {
         let offset = (offset as usize).min(self.text.len());
         let line = self.lines.partition_point(|start| *start <= offset) - 1;
@@ -95,7 +95,7 @@ fn begins_char(byte: u8) -> bool {
     byte & 0xC0 != 0x80
 }
 
-/// All diagnostics in order of position, in the form shown above.
+/// Renders all diagnostics in source order, in the format shown in the module documentation.
 pub fn render_human(diagnostics: &[Diagnostic], sources: &[SourceText]) -> String {
     let mut out = String::new();
     for diagnostic in in_order(diagnostics) {
@@ -171,7 +171,7 @@ fn byte_of_char(source: &SourceText, from: usize, chars: usize) -> usize {
     source.text.len()
 }
 
-/// One JSON object per line, in order of position.
+/// Renders one JSON object per line, in source order.
 pub fn render_json(diagnostics: &[Diagnostic], sources: &[SourceText]) -> String {
     let mut out = String::new();
     for diagnostic in in_order(diagnostics) {

@@ -1,9 +1,9 @@
-//! Time zones by the names of the IANA database, or as fixed offsets. The database is in the binary, so the same program gives
-//! the same results on every machine.
+//! Time zones by IANA name or fixed offset. The database is embedded in the binary, so a program gives the same results
+//! on every machine.
 
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
 
-/// The zone with this name, or with this offset from UTC (`+02:00`).
+/// Looks up a zone by name or by UTC offset (`+02:00`).
 pub fn find(name: &str) -> Option<TimeZone> {
     match offset(name) {
         Some(offset) => Some(TimeZone::fixed(offset)),
@@ -27,12 +27,12 @@ fn offset(text: &str) -> Option<Offset> {
     Offset::from_seconds(ahead * (number(hours, 24)? * 3600 + number(minutes, 60)? * 60)).ok()
 }
 
-/// All names.
+/// Returns all zone names.
 pub fn names() -> Vec<String> {
     TimeZoneDatabase::bundled().available().map(|name| name.as_str().to_string()).collect()
 }
 
-/// The zone that is named after a city: `Europe/Berlin` of `Berlin`.
+/// Returns the zone named after a city, for example `Europe/Berlin` for `Berlin`.
 pub fn of_city(city: &str) -> Option<String> {
     let city = city.trim().replace(' ', "_");
     let named = |name: &String| name.rsplit('/').next().is_some_and(|last| last.eq_ignore_ascii_case(&city));

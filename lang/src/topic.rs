@@ -1,4 +1,4 @@
-//! Topics that a `.from` reads, and the fields that their levels give.
+//! Topic patterns of `.from`, and the fields captured from topic levels.
 //!
 //! ```text
 //! tele/{device}/SENSOR   tele/+/SENSOR   device: text
@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// Topics of messages by which pipelines find out where they stand in a session begin with this. They are no records.
+/// Topic prefix of marker messages, which a pipeline uses to find its position in a broker session. Markers are not
+/// records.
 pub const MARKER_TOPICS: &str = "rarog/marker/";
 
 /// One level of a pattern.
@@ -33,7 +34,7 @@ pub struct TopicPattern {
 }
 
 impl TopicPattern {
-    /// Reads `tele/{device}/SENSOR`; the error says what is wrong with it.
+    /// Parses a pattern such as `tele/{device}/SENSOR`.
     pub fn parse(text: &str) -> Result<TopicPattern, String> {
         let group = text.strip_prefix("$share/").and_then(|rest| rest.split_once('/'));
         let plain = group.map_or(text, |(_, plain)| plain);
@@ -41,16 +42,16 @@ impl TopicPattern {
         let levels = levels?;
         let mut seen = HashSet::new();
         if let Some(twice) = levels.iter().filter_map(TopicLevel::name).find(|name| !seen.insert(*name)) {
-            return Err(format!("{twice} stands for two levels"));
+            return Err(format!("{twice} names two topic levels"));
         }
         let is_rest = |level: &TopicLevel| matches!(level, TopicLevel::Rest(Some(_)));
         if levels.iter().rev().skip(1).any(is_rest) {
-            return Err("{name...} stands for the rest of the topic: nothing can follow it".into());
+            return Err("{name...} matches the rest of the topic: nothing can follow it".into());
         }
         Ok(TopicPattern { shared: text[..text.len() - plain.len()].into(), levels })
     }
 
-    /// The same topics with what stands for [variables](crate::variables) in them.
+    /// Returns the pattern with its [variables](crate::variables) substituted.
     pub fn filled_in(&self, fill_in: impl Fn(&str) -> Result<String, String>) -> Result<TopicPattern, String> {
         let mut levels = Vec::with_capacity(self.levels.len());
         for level in &self.levels {
@@ -66,13 +67,13 @@ impl TopicPattern {
         Ok(TopicPattern { shared: self.shared.clone(), levels })
     }
 
-    /// One path of a server, whatever characters it has. It begins with a slash, written or not.
+    /// Creates a pattern for one literal server path, adding a leading slash if it is missing.
     pub fn of_path(text: &str) -> TopicPattern {
         let levels = text.strip_prefix('/').unwrap_or(text).split('/').map(|level| TopicLevel::Text(level.into()));
         TopicPattern { shared: "".into(), levels: std::iter::once(TopicLevel::Text("".into())).chain(levels).collect() }
     }
 
-    /// The filter that a broker is asked for.
+    /// Returns the topic filter to subscribe with.
     pub fn filter(&self) -> String {
         let levels = self.levels.iter().map(|level| match level {
             TopicLevel::Text(text) => text,
@@ -82,7 +83,7 @@ impl TopicPattern {
         format!("{}{}", self.shared, levels.collect::<Vec<_>>().join("/"))
     }
 
-    /// The same topics, with a field for each level that is open: `a/+/#` is `a/{device}/{rest...}`.
+    /// Returns the pattern with a field for each wildcard: `a/+/#` becomes `a/{device}/{rest...}`.
     pub fn with_fields(&self) -> String {
         let mut open = 0;
         let levels = self.levels.iter().map(|level| match level {
@@ -97,17 +98,17 @@ impl TopicPattern {
         TopicPattern { shared: self.shared.clone(), levels: levels.collect() }.to_string()
     }
 
-    /// The fields that its levels give, in order.
+    /// Returns the names of the captured fields, in order.
     pub fn names(&self) -> impl Iterator<Item = &Arc<str>> {
         self.levels.iter().filter_map(TopicLevel::name)
     }
 
-    /// Does it leave some levels open, none of which is a field?
+    /// Returns whether the pattern has wildcards and captures no field.
     pub fn is_wildcard(&self) -> bool {
         self.names().next().is_none() && !self.levels.iter().all(|level| matches!(level, TopicLevel::Text(_)))
     }
 
-    /// Is a topic among these?
+    /// Returns whether `topic` matches the pattern.
     pub fn matches(&self, topic: &str) -> bool {
         let reaches = !topic.starts_with('$') || matches!(self.levels.first(), Some(TopicLevel::Text(_)));
         let mut of_topic = topic.split('/');
@@ -122,7 +123,7 @@ impl TopicPattern {
         reaches && of_topic.next().is_none()
     }
 
-    /// The fields that a topic gives which is among these. The rest of a topic that ends before it is no field.
+    /// Returns the fields captured from a matching topic. A `{rest...}` field is omitted if the topic ends before it.
     pub fn fields<'t>(&self, topic: &'t str) -> Vec<(Arc<str>, &'t str)> {
         let mut fields = Vec::new();
         let mut left = Some(topic);
@@ -173,7 +174,7 @@ fn level(text: &str) -> Result<TopicLevel, String> {
             "+" => Ok(TopicLevel::Any(None)),
             "#" => Ok(TopicLevel::Rest(None)),
             _ if outside(text).contains(['{', '}']) => {
-                Err(format!("in `{text}` the braces are a part of a level: {{name}} stands for a whole one"))
+                Err(format!("in `{text}` the braces cover only part of a level: {{name}} must be a whole level"))
             }
             _ => Ok(TopicLevel::Text(text.into())),
         };
@@ -258,12 +259,12 @@ mod tests {
     #[test]
     fn wrong_patterns_say_what_is_wrong() {
         for (text, expected) in [
-            ("a/x{b}", "a part of a level"),
-            ("a/{b", "a part of a level"),
+            ("a/x{b}", "only part of a level"),
+            ("a/{b", "only part of a level"),
             ("a/{}", "has to name a field"),
             ("a/{living room}", "has to name a field"),
             ("a/{1st}", "has to name a field"),
-            ("{a}/{a}", "a stands for two levels"),
+            ("{a}/{a}", "a names two topic levels"),
             ("{a...}/b", "nothing can follow it"),
         ] {
             let error = TopicPattern::parse(text).expect_err(text);

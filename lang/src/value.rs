@@ -13,50 +13,41 @@ pub type Map = IndexMap<Arc<str>, Value>;
 /// are functions of the `eval` module.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub enum Value {
-    /// Missing, mistyped or impossible.
+    /// A missing or mistyped value, or the result of an undefined operation.
     #[default]
     Null,
-    /// `true` or `false`.
     Bool(bool),
-    /// 64-bit integer.
     Int(i64),
-    /// Finite double.
+    /// Always finite.
     Float(f64),
-    /// Text.
     Str(Arc<str>),
     /// Nanoseconds since the Unix epoch, UTC.
     Time(i64),
     /// Nanoseconds.
     Duration(i64),
     Array(Arc<Vec<Value>>),
-    /// Ordered map.
     Map(Arc<Map>),
 }
 
-/// A static type. `Any` is what nothing is known about.
+/// A static type.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Type {
-    /// Unknown: decided value by value.
+    /// Not statically known; each value has its own type at run time.
     #[default]
     Any,
     /// Only `null`.
     Null,
-    /// `bool`
     Bool,
-    /// `int`
     Int,
-    /// `float`
     Float,
-    /// `str`
     Str,
     /// `timestamp`
     Time,
-    /// `duration`
     Duration,
     /// `[T]`
     Array(Box<Type>),
     /// `{K: V}`; keys are always strings at run time.
     Map(Box<Type>, Box<Type>),
-    /// A declared struct type or event: a map with these fields (others may be there too).
+    /// A declared struct or event type: a map with at least these fields.
     Record(Arc<str>, Arc<Vec<(Arc<str>, Type)>>),
 }

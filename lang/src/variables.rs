@@ -1,7 +1,7 @@
-//! Variables of the environment in the parameters of connectors: `${NAME}`.
+//! Environment variables in connector parameters: `${NAME}`.
 //!
-//! `$${NAME}` is the text `${NAME}`: of the `$` that stand directly before such braces two are one. Every other `$` is a `$`.
-//! Nothing here reads a variable: whoever opens the connector does.
+//! `$${NAME}` escapes the literal text `${NAME}`: directly before such braces, `$$` means `$`. Any other `$` is
+//! literal. This module only parses; variables are read when the connector is opened.
 
 /// `${NAME}` in a text, with all `$` that stand directly before its braces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,12 +21,12 @@ impl BracedName<'_> {
     }
 }
 
-/// A part of a text.
+/// A segment of a parameter value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TextPart<'t> {
-    /// As it is.
+    /// Literal text.
     Text(&'t str),
-    /// What the variable of this name holds.
+    /// A reference to the variable with this name.
     Variable(&'t str),
 }
 
@@ -45,7 +45,7 @@ fn is_of_name(char: char) -> bool {
     char == '_' || char.is_ascii_alphanumeric()
 }
 
-/// The parts of a text, in order.
+/// Splits a string into literal text and variable references.
 pub fn parts(text: &str) -> Vec<TextPart<'_>> {
     let (mut parts, mut from) = (Vec::new(), 0);
     for name in braced_names(text) {
@@ -64,12 +64,12 @@ pub fn parts(text: &str) -> Vec<TextPart<'_>> {
     parts
 }
 
-/// Is a text nothing but a variable?
+/// Returns whether the string consists of a single variable reference.
 pub fn is_variable(text: &str) -> bool {
     matches!(parts(text)[..], [TextPart::Variable(_)])
 }
 
-/// The text that stands for this one where variables are filled in.
+/// Escapes a string so that variable substitution reproduces it.
 pub fn escaped(text: &str) -> String {
     let (mut escaped, mut from) = (String::new(), 0);
     for name in braced_names(text) {
@@ -80,7 +80,7 @@ pub fn escaped(text: &str) -> String {
     escaped + &text[from..]
 }
 
-/// A text without `${NAME}` and `$${NAME}`.
+/// Returns the string with every `${NAME}` and `$${NAME}` removed.
 pub fn outside(text: &str) -> String {
     let (mut rest, mut from) = (String::new(), 0);
     for name in braced_names(text) {

@@ -1,4 +1,4 @@
-//! Connectors and contexts: known kinds, known parameters, constant values. Nothing is opened here.
+//! Checks connectors and contexts: known kinds, known parameters, constant values. No connector is opened.
 
 use super::expression::{Constant, Expressions};
 use super::scope::EmptyScope;
@@ -13,24 +13,24 @@ use std::sync::Arc;
 /// Kinds of other systems that are known and refused (E0904).
 const UNSUPPORTED_KINDS: [&str; 6] = ["websocket", "pulsar", "kinesis", "amqp", "s3", "elasticsearch"];
 
-/// The connectors that a program may name beside its own, and what is known of connectors.
+/// The connectors defined outside the program, and the available kinds.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct KnownConnectors<'k> {
-    /// They win over declarations of the same name.
+    /// These override declarations of the same name.
     pub overrides: &'k [ConnectorOverride],
-    /// They are registered where the program will run; a declaration wins over them.
+    /// Connectors registered on the target cluster. A declaration overrides them.
     pub registered: &'k [plan::Connector],
-    /// Kinds that there are; empty: they are not checked.
+    /// The available kinds. If empty, kinds are not checked.
     pub kinds: &'k [ConnectorKindInfo],
 }
 
-/// A connector that takes the place of one that the program declares.
+/// A connector that overrides one that the program declares.
 ///
-/// If both are of one kind, the parameters of the declaration hold as far as this one says nothing.
+/// If both are of the same kind, the declaration supplies the parameters that the override does not set.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConnectorOverride {
     pub connector: plan::Connector,
-    /// Parameters of the declaration that do not hold, beside those that the connector has itself.
+    /// Parameters of the declaration to drop, in addition to those that the override sets.
     pub replaced: Vec<Arc<str>>,
 }
 
@@ -44,8 +44,8 @@ impl ConnectorOverride {
     }
 }
 
-/// A connector that is registered outside of programs, where all parameters are texts: the same as if it were declared, or
-/// everything that is wrong with it. Without `kinds` all parameters are texts.
+/// Checks a connector that is registered outside a program, with all parameters given as strings. Returns the
+/// equivalent declaration, or all errors. Without `kinds`, all parameters stay strings.
 pub fn registered<'t>(
     kinds: &[ConnectorKindInfo],
     name: &str,
@@ -105,7 +105,7 @@ impl Expressions<'_> {
             let problem = Diagnostic::new("E0204", name.span, format!("unknown connector {}", name.name));
             let declare = || {
                 format!(
-                    "declare it: `connector {} = mqtt(host: \"localhost\")`; a cluster also takes it from `rarog connectors add`",
+                    "declare it: `connector {} = mqtt(host: \"localhost\")`; on a cluster you can also register it with `rarog connectors add`",
                     name.name
                 )
             };
@@ -186,7 +186,10 @@ impl Expressions<'_> {
     fn unknown_kind(&mut self, kind: &Ident) {
         if UNSUPPORTED_KINDS.contains(&&*kind.name) {
             let message = format!("connector kind {} is not supported yet", kind.name);
-            self.report(Diagnostic::new("E0904", kind.span, message).help("mqtt, http, file and console are"));
+            self.report(
+                Diagnostic::new("E0904", kind.span, message)
+                    .help("supported kinds include mqtt, http, file and console"),
+            );
             return;
         }
         let problem = Diagnostic::new("E0210", kind.span, format!("unknown connector kind {}", kind.name));

@@ -98,7 +98,7 @@ impl Expressions<'_> {
         let ty = declared.clone().filter(|ty| *ty != Type::Any).unwrap_or(typed.ty);
         let Some(value) = self.evaluate(&conversion(typed.expr, declared)) else {
             let message = format!(
-                "the constants of this program take more than {CONSTANT_STEPS} calls and turns of loops, with {}",
+                "the constants of this program take more than {CONSTANT_STEPS} calls and loop iterations to evaluate, including {}",
                 global.name.name
             );
             self.report(Diagnostic::new("E0109", global.name.span, message).help("compute it where it is used"));
@@ -224,7 +224,7 @@ impl Expressions<'_> {
         match reassignment {
             Reassignment::Allowed => {}
             Reassignment::Warned(word) => {
-                let problem = Diagnostic::new("W0104", word, format!("{} gets another value below", name.name));
+                let problem = Diagnostic::new("W0104", word, format!("{} is reassigned below", name.name));
                 self.report(problem.help(format!("declare it with `var {}`", name.name)));
             }
             Reassignment::Refused => {
@@ -262,9 +262,9 @@ impl Expressions<'_> {
             _ => self.check(iterated, scope),
         };
         if iterated.ty == Type::Str {
-            let problem = Diagnostic::new("W0301", name.span, "a loop over a text never runs");
+            let problem = Diagnostic::new("W0301", name.span, "a loop over a string never runs");
             self.report(
-                problem.help("for i in 0..len(word): with word[i] takes its letters, split(word, \" \") its words"),
+                problem.help("iterate over characters with for i in 0..len(word): and word[i], or over words with split(word, \" \")"),
             );
         }
         let ty = match iterated.ty {

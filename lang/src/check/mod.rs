@@ -1,11 +1,11 @@
-//! The checker: from the syntax tree to the plan, with every problem at once.
+//! The checker: lowers the syntax tree to a plan and reports all diagnostics in one pass.
 //!
 //! ```text
 //! items ─► Declarations (tables of names) ─► Expressions (functions, globals, connectors, every expression)
 //!                                                ▲ calls back into a Scope, which says what a name means
 //!                                            streams, operators, patterns, joins ─► plan
 //! ```
-//! Nothing here evaluates a record; what is constant is evaluated by the evaluator that also runs programs.
+//! The checker evaluates no records. It folds constants with the same evaluator that runs programs.
 
 mod connector;
 pub mod declared;
@@ -31,9 +31,9 @@ use declared::Declarations;
 use expression::Expressions;
 use problems::Problems;
 
-/// Checks a program: `items` in the order of the text, imports in place. `line` says where a place is, for messages:
-/// `line 3`, `line 3 of other.vpl`. `problems`: what is known to be wrong
-/// already. The plan means something only if no diagnostic is an error.
+/// Checks a program. `items` are in source order with imports inlined. `line` formats a location for messages, as in
+/// `line 3` or `line 3 of other.vpl`. `problems` holds the diagnostics reported so far. The plan is valid only if there
+/// are no errors.
 pub fn check(
     items: Vec<&Item>,
     line: &dyn Fn(Span) -> String,

@@ -1,12 +1,12 @@
-//! Static types: how they are called in messages, which value may stand where, what two branches have in common.
+//! Static types: their names in messages, implicit conversions, and the common type of two branches.
 //!
-//! A static type is a promise about every value but null, which belongs to all of them. It is never wider than true: what
-//! may be an int or a float is `Any`.
+//! A static type holds for every value except null, which belongs to all types. It never claims more than is known: a
+//! value that can be an int or a float has type `Any`.
 
 use crate::value::{Type, Value};
 use std::sync::Arc;
 
-/// The name of a type as a program writes it.
+/// Returns the name of a type in VPL syntax.
 pub fn name(ty: &Type) -> String {
     match ty {
         Type::Any => "any".into(),
@@ -23,7 +23,7 @@ pub fn name(ty: &Type) -> String {
     }
 }
 
-/// A built-in type name.
+/// Looks up a built-in type by name.
 pub fn builtin(name: &str) -> Option<Type> {
     Some(match name {
         "any" => Type::Any,
@@ -40,7 +40,7 @@ pub fn builtin(name: &str) -> Option<Type> {
 /// The names that [`builtin`] knows.
 pub const BUILTIN: [&str; 8] = ["any", "bool", "int", "float", "str", "string", "timestamp", "duration"];
 
-/// A map from text to anything: the type of a record of which nothing is known.
+/// Returns a map from string to any, the type of a record with unknown fields.
 pub fn open_map() -> Type {
     Type::Map(Box::new(Type::Str), Box::new(Type::Any))
 }
@@ -50,7 +50,7 @@ pub fn open_array() -> Type {
     Type::Array(Box::new(Type::Any))
 }
 
-/// What one may know of a value.
+/// Returns the static type of a value.
 pub fn of_value(value: &Value) -> Type {
     match value {
         Value::Null => Type::Null,
@@ -65,13 +65,13 @@ pub fn of_value(value: &Value) -> Type {
     }
 }
 
-/// Nothing is known, or the value is null: it may stand anywhere.
+/// Returns whether the type is `Any` or `Null`, which are accepted everywhere.
 pub fn is_unknown(ty: &Type) -> bool {
     matches!(ty, Type::Any | Type::Null)
 }
 
-/// May a value of type `from` stand where `to` is asked, perhaps after the conversion that declared types bring
-/// (int to float, integral float to int, text or epoch milliseconds to timestamp, text to duration)?
+/// Returns whether a value of type `from` is accepted where `to` is expected, allowing the implicit conversions of
+/// declared types: int to float, integral float to int, string or epoch milliseconds to timestamp, string to duration.
 pub fn converts(from: &Type, to: &Type) -> bool {
     match (from, to) {
         _ if is_unknown(from) || is_unknown(to) => true,
@@ -89,7 +89,7 @@ pub fn converts(from: &Type, to: &Type) -> bool {
     }
 }
 
-/// What is true of a value that is of one of two types.
+/// Returns the common supertype of two types.
 pub fn join(a: Type, b: Type) -> Type {
     match (a, b) {
         (Type::Null, other) | (other, Type::Null) => other,
@@ -100,31 +100,26 @@ pub fn join(a: Type, b: Type) -> Type {
     }
 }
 
-/// [`join`] of any number of types; of none: `Any`.
+/// Returns the [`join`] of any number of types, or `Any` if there are none.
 pub fn join_all(types: impl IntoIterator<Item = Type>) -> Type {
     types.into_iter().reduce(join).unwrap_or(Type::Any)
 }
 
-/// The kinds that `==` tells apart; `None`: unknown.
+/// The categories of values that `==` distinguishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValueKind {
-    /// bool
     Bool,
     /// int, float
     Number,
-    /// str
     Str,
-    /// timestamp
     Time,
-    /// duration
     Duration,
-    /// arrays
     Array,
     /// maps, structs, events
     Map,
 }
 
-/// The kind of a type.
+/// Returns the category of a type, or `None` if it is unknown.
 pub fn kind(ty: &Type) -> Option<ValueKind> {
     Some(match ty {
         Type::Any | Type::Null => return None,

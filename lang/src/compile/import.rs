@@ -1,4 +1,4 @@
-//! Imports: the declarations of a file stand where it is imported, each file once.
+//! Import resolution. The declarations of a file are inlined where it is first imported.
 
 use super::CompileOptions;
 use crate::ast::{Import, Item, Program};
@@ -60,7 +60,7 @@ fn import_of(item: &Item) -> Option<&Import> {
 }
 
 fn read(importing: &str, import: &Import, options: &CompileOptions, files: usize) -> Result<(String, String), String> {
-    let read = options.imports.ok_or("there are no files here: put everything into one program")?;
+    let read = options.imports.ok_or("imports are not available here: put everything into one program")?;
     if files >= PROGRAM_FILES {
         return Err(format!("a program has at most {PROGRAM_FILES} files"));
     }

@@ -1,10 +1,10 @@
-//! The scalar semantics of the language: one truth for constant folding, kernels' fallback and their oracle.
+//! The scalar semantics of the language, shared by constant folding, the kernels' fallback path and their test oracle.
 //!
 //! ```text
 //! effort ◄─ order ◄─ ops ◄─ access ◄─ builtin ◄─ interpreter      (what a value is compared, combined, indexed, called with)
 //! text ◄─ json   time ◄─ convert, written_time          (how it is shown and read)
 //! ```
-//! Everything here is total: what is impossible is null, never a panic.
+//! All functions here are total: an undefined operation returns null and never panics.
 
 pub mod access;
 pub mod builtin;

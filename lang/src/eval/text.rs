@@ -6,12 +6,11 @@ use std::fmt;
 
 const NS_PER_SECOND: i64 = 1_000_000_000;
 
-/// What texts are appended to: a `String`, or bytes that are going to be sent.
+/// A text buffer to append to: a `String`, or bytes to be sent.
 pub trait TextSink {
-    /// Appends.
     fn push_str(&mut self, text: &str);
 
-    /// Appends bytes that are ASCII.
+    /// Appends bytes, which must be ASCII.
     fn push_ascii(&mut self, bytes: &[u8]) {
         self.push_str(ascii(bytes));
     }
@@ -33,14 +32,14 @@ impl TextSink for Vec<u8> {
     }
 }
 
-/// The text form.
+/// Formats a value.
 pub fn to_text(value: &Value) -> String {
     let mut out = String::new();
     write_text(&mut out, value);
     out
 }
 
-/// Appends the text form.
+/// Appends a formatted value.
 pub fn write_text(out: &mut impl TextSink, value: &Value) {
     match value {
         Value::Str(text) => out.push_str(text),
@@ -62,7 +61,7 @@ const PAIRS: [u8; 200] = {
     pairs
 };
 
-/// Digits, with `-` if negative.
+/// Appends an integer in decimal.
 pub fn write_int(out: &mut impl TextSink, int: i64) {
     write_digits(out, int < 0, int.unsigned_abs(), 1);
 }
@@ -93,7 +92,8 @@ fn ascii(bytes: &[u8]) -> &str {
     std::str::from_utf8(bytes).expect("these bytes were written as ASCII")
 }
 
-/// Shortest digits that read back the same, with `.` or exponent; plain for 1e-5 ≤ |x| < 1e16.
+/// Appends the shortest digits that round-trip, always with a `.` or an exponent. There is no exponent for 1e-5 ≤ |x| <
+/// 1e16.
 pub fn write_float(out: &mut impl TextSink, float: f64) {
     if !write_decimal(out, float) {
         write_shortest(out, float);
@@ -161,7 +161,7 @@ impl fmt::Write for FloatText {
     }
 }
 
-/// RFC 3339 in UTC with 0, 3, 6 or 9 fraction digits.
+/// Appends a timestamp as RFC 3339 in UTC, with 0, 3, 6 or 9 fractional digits.
 pub fn write_time(out: &mut impl TextSink, ns: i64) {
     let (seconds, fraction) = (ns.div_euclid(NS_PER_SECOND), ns.rem_euclid(NS_PER_SECOND) as u32);
     let (days, second) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400) as u32);
@@ -213,7 +213,7 @@ fn civil(days: i64) -> (i64, i64, i64) {
     (year_of_era + era * 400 + i64::from(month <= 2), month, day)
 }
 
-/// In the largest unit that divides it: `90s`, `2m`, `1500ms`, `0s`.
+/// Appends a duration in the largest unit that divides it: `90s`, `2m`, `1500ms`, `0s`.
 pub fn write_duration(out: &mut impl TextSink, ns: i64) {
     const UNITS: [(i64, &str); 7] = [
         (86_400 * NS_PER_SECOND, "d"),

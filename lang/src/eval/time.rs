@@ -1,14 +1,14 @@
-//! Reading timestamps and durations from text (docs/language.md). Their text forms are in [`super::text`].
+//! Parsing of timestamps and durations (docs/language.md). Formatting is in [`super::text`].
 //!
-//! Everything is strict: a text is read as a whole or not at all, and what i64 nanoseconds do not hold is not read.
+//! Parsing is strict: the whole string must match, and the value must fit in i64 nanoseconds.
 
 use crate::value::Value;
 
 const NS_PER_MS: i64 = 1_000_000;
 const SECONDS_PER_DAY: i64 = 86_400;
 
-/// An RFC 3339 date and time with its zone, in ns since the epoch. Digits beyond the ninth of a second are dropped; second
-/// 60 is read where a leap second can be, as the second after it.
+/// Parses an RFC 3339 timestamp with a zone into ns since the epoch. Fractional digits after the ninth are dropped.
+/// Second 60 is accepted where a leap second can occur, and maps to the following second.
 pub fn parse_rfc3339(text: &[u8]) -> Option<i64> {
     let (date, rest) = text.split_at_checked(10)?;
     let (separator, rest) = rest.split_first()?;
@@ -20,7 +20,7 @@ pub fn parse_rfc3339(text: &[u8]) -> Option<i64> {
     instant(days, clock, parse_zone(rest)?)
 }
 
-/// What may follow the `@` of a timestamp literal: `YYYY-MM-DD[Thh:mm:ss[.f{1,9}][Z|±hh:mm]]`, in UTC without a zone.
+/// Parses a timestamp literal after its `@`: `YYYY-MM-DD[Thh:mm:ss[.f{1,9}][Z|±hh:mm]]`. The default zone is UTC.
 pub fn parse_timestamp_literal(text: &str) -> Option<i64> {
     let (date, rest) = text.as_bytes().split_at_checked(10)?;
     let days = parse_date(date)?;
@@ -121,12 +121,12 @@ fn instant(days: i64, clock: TimeOfDay, zone: i64) -> Option<i64> {
     i64::try_from(ns).ok()
 }
 
-/// Milliseconds since the epoch as a time: from 0 on, as far as i64 ns reach.
+/// Converts epoch milliseconds to ns. Returns `None` if the value is negative or overflows i64.
 pub fn from_epoch_ms(ms: i64) -> Option<i64> {
     if ms < 0 { None } else { ms.checked_mul(NS_PER_MS) }
 }
 
-/// The readable times of section 7: RFC 3339 text with zone, int epoch ms.
+/// Converts an RFC 3339 string with a zone, or an int of epoch milliseconds, to ns since the epoch.
 pub fn readable_time(value: &Value) -> Option<i64> {
     match value {
         Value::Time(ns) => Some(*ns),
@@ -136,7 +136,7 @@ pub fn readable_time(value: &Value) -> Option<i64> {
     }
 }
 
-/// Nanoseconds of a duration's unit.
+/// Returns the length of a duration unit in ns.
 pub fn unit_ns(unit: &str) -> Option<i64> {
     Some(match unit {
         "ns" => 1,
@@ -150,7 +150,7 @@ pub fn unit_ns(unit: &str) -> Option<i64> {
     })
 }
 
-/// A duration as its text form shows it: `\d+(ns|us|ms|s|m|h|d)`, with `-` before it if it is negative.
+/// Parses a duration of the form `-?\d+(ns|us|ms|s|m|h|d)`.
 pub fn parse_duration(text: &str) -> Option<i64> {
     let (negative, digits) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),

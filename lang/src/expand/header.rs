@@ -101,7 +101,7 @@ impl HeaderReader<'_> {
             _ => None,
         };
         let signed = value.and_then(|value| i64::try_from(if negative { -value } else { value }).ok());
-        let Some(signed) = signed else { return self.fail("an integer or an integer const above") };
+        let Some(signed) = signed else { return self.fail("an integer or an integer const declared earlier") };
         self.at += 1;
         Some(signed)
     }

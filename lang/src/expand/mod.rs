@@ -175,9 +175,9 @@ impl<'a> Expander<'a> {
 
     fn report_turns(&mut self, word: Span) {
         if !std::mem::replace(&mut self.turned_out, true) {
-            let message = format!("for expands to more than {FOR_TURNS} turns");
+            let message = format!("for expands to more than {FOR_TURNS} iterations");
             let help =
-                "the turns of all fors of a program add up, those of an inner for once per turn of the outer one";
+                "the limit covers all for loops of a program; an inner loop counts once per iteration of the outer one";
             self.diagnostics.push(Diagnostic::new("E0112", word, message).help(help));
         }
     }
@@ -187,7 +187,7 @@ impl<'a> Expander<'a> {
         if self.full {
             let message = format!("the program is larger than {} MiB when its for is expanded", EXPANDED_BYTES >> 20);
             self.diagnostics
-                .push(Diagnostic::new("E0109", word, message).help("take fewer turns, or put less into the for"));
+                .push(Diagnostic::new("E0109", word, message).help("use fewer iterations or a smaller loop body"));
         }
         self.full
     }

@@ -90,7 +90,7 @@ impl<'a> TemplateReader<'a> {
         if depth == NESTING_LEVELS {
             let place = self.first_token(line);
             let message = format!("nested deeper than {NESTING_LEVELS}");
-            self.report("E0108", place, &message, "put fewer fors into each other");
+            self.report("E0108", place, &message, "nest fewer for loops");
             while self.lines.get(*at).is_some_and(|next| next.content != LineKind::Code || next.indent > line.indent) {
                 *at += 1;
             }
@@ -104,7 +104,7 @@ impl<'a> TemplateReader<'a> {
                 "E0107",
                 place,
                 "inconsistent indentation",
-                "begin the line with the blanks and tabs of the for",
+                "begin the line with the same spaces and tabs as the for",
             );
         }
         let body = self.block(at, base.clone(), Some(line.indent), depth + 1);

@@ -1,11 +1,11 @@
-//! `rarog fmt`: the one form of a program.
+//! The formatter behind `rarog fmt`.
 //!
 //! ```text
 //! text ─► tokens and comments (pieces) ─► where lines break (chains) ─► indentation and blanks (layout) ─► text
 //! ```
-//! It moves white space only: every token and every comment stays, `for` templates are not expanded, and the result reads
-//! as the same tree. Line breaks of the author stay, except that a long chain of operators has one per line. What is
-//! formatted once is not changed by formatting it again.
+//! It changes only whitespace: all tokens and comments are preserved, `for` templates are not expanded, and the result
+//! parses to the same tree. The author's line breaks are kept, except that a long operator chain gets one operator per
+//! line. Formatting is idempotent.
 
 mod chains;
 mod layout;
@@ -26,7 +26,7 @@ const LINE_COLUMNS: usize = 100;
 /// Operators that may stand in one line.
 const OPERATORS_IN_LINE: usize = 3;
 
-/// Formats a program; one with errors is refused with all of them.
+/// Formats a program, or returns all its errors.
 ///
 /// ```
 /// let text = "stream  S=E .where( a>1 )\n .emit(a:a)";

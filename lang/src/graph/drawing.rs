@@ -1,19 +1,19 @@
-//! Boxes and arrows between them, written for Graphviz, for Mermaid, or as a picture of their own.
+//! Box-and-arrow diagrams, rendered for Graphviz, for Mermaid or as SVG.
 
 use super::picture;
 use std::fmt::Write;
 
-/// What is drawn, in whatever notation.
+/// A diagram, independent of the output format.
 #[derive(Clone, Debug, Default)]
 pub struct Drawing {
     /// The lines in each box.
     pub boxes: Vec<Vec<String>>,
-    /// From which box to which, and what stands beside it.
+    /// Source box, target box and label of each arrow.
     pub arrows: Vec<(usize, usize, String)>,
 }
 
 impl Drawing {
-    /// For `dot -Tsvg`.
+    /// Renders Graphviz DOT.
     pub fn dot(&self) -> String {
         let quoted = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
         let mut text = String::from("digraph pipeline {\n  rankdir=LR;\n  node [shape=box, fontname=\"monospace\"];\n");
@@ -29,7 +29,7 @@ impl Drawing {
         text + "}\n"
     }
 
-    /// For a block of the kind `mermaid` in Markdown.
+    /// Renders Mermaid, for a `mermaid` block in Markdown.
     pub fn mermaid(&self) -> String {
         let quoted = |text: &str| {
             let codes = [('#', "#35;"), ('&', "#amp;"), ('"', "#quot;"), ('<', "#lt;"), ('>', "#gt;"), ('`', "#96;")];
@@ -48,7 +48,7 @@ impl Drawing {
         text
     }
 
-    /// A picture that browsers and pages show as it is.
+    /// Renders a self-contained SVG image.
     pub fn svg(&self) -> String {
         picture::svg(self)
     }

@@ -1,16 +1,16 @@
-//! Where the boxes of a graph stand: each behind all that it reads, as near to their middle as there is room.
+//! Layered graph layout. Each box is placed after all its inputs, as close to their center as space allows.
 
-/// Around everything, and between a box and its text.
+/// Margin around the diagram, and padding between a box and its text.
 pub const EDGE: f64 = 10.0;
 /// Between two boxes of one column.
 const APART: f64 = 16.0;
 
-/// The place of a box.
+/// The bounds of a box.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rectangle {
-    /// Its left side.
+    /// Left edge.
     pub x: f64,
-    /// Its top.
+    /// Top edge.
     pub y: f64,
     pub width: f64,
     pub height: f64,
@@ -22,7 +22,7 @@ impl Rectangle {
     }
 }
 
-/// For boxes of these widths and heights whose arrows point right, with so much room for the arrows between two columns.
+/// Lays out boxes of these widths and heights from left to right, leaving `room` for arrows between columns.
 pub fn rightwards(sizes: &[(f64, f64)], arrows: &[(usize, usize)], room: f64) -> Vec<Rectangle> {
     let columns = columns(sizes.len(), arrows);
     let mut places = vec![Rectangle::default(); sizes.len()];
@@ -44,7 +44,7 @@ pub fn rightwards(sizes: &[(f64, f64)], arrows: &[(usize, usize)], room: f64) ->
     places
 }
 
-/// The same with arrows that point down.
+/// Like [`rightwards`], but from top to bottom.
 pub fn downwards(sizes: &[(f64, f64)], arrows: &[(usize, usize)], room: f64) -> Vec<Rectangle> {
     let turned: Vec<(f64, f64)> = sizes.iter().map(|(width, height)| (*height, *width)).collect();
     let back = |Rectangle { x, y, width, height }| Rectangle { x: y, y: x, width: height, height: width };
@@ -76,7 +76,7 @@ fn columns(count: usize, arrows: &[(usize, usize)]) -> Vec<usize> {
     columns
 }
 
-/// A text in lines of so many characters, broken between words where that can be.
+/// Wraps text to `width` characters, at word boundaries where possible.
 pub fn folded(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {

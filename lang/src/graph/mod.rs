@@ -1,4 +1,4 @@
-//! A plan drawn: as text for a terminal, as boxes and arrows, as JSON.
+//! Renders a plan as terminal text, as a diagram or as JSON.
 
 mod drawing;
 pub mod layout;
@@ -23,7 +23,8 @@ fn stream(plan: &Plan, node: &Node) -> String {
     }
 }
 
-/// A tree for each source; a node with several inputs is drawn below its first, and referred to below the others.
+/// Renders one tree per source. A node with several inputs is drawn under its first input and referenced under the
+/// others.
 ///
 /// ```text
 /// SensorReading
@@ -76,7 +77,7 @@ fn branches(plan: &Plan, id: NodeId, indent: &str, text: &mut String) {
     }
 }
 
-/// As boxes and arrows.
+/// Converts a plan to a diagram of boxes and arrows.
 pub fn drawing(plan: &Plan) -> Drawing {
     let nodes = plan.nodes.iter().enumerate();
     let arrows = nodes.flat_map(|(id, node)| node.inputs.iter().map(move |input| (*input as usize, id, String::new())));

@@ -199,12 +199,12 @@ impl Lexer<'_> {
         let message = format!("unexpected character{} {shown}", if several { "s" } else { "" });
         let help = match run.chars().next() {
             Some('!') => "write not for negation, != for inequality",
-            Some('`' | '“' | '”' | '„' | '‘' | '’') => "strings stand in \" or '",
+            Some('`' | '“' | '”' | '„' | '‘' | '’') => "strings are enclosed in \" or '",
             Some('\u{a0}' | '\u{2009}' | '\u{200b}' | '\u{feff}') => {
-                "this is an invisible character; replace it by a blank"
+                "this is an invisible character; replace it with a space"
             }
             Some(char) if char.is_alphabetic() => {
-                "names have letters A to Z, digits and _; a field with another name stands in quotes"
+                "identifiers consist of letters A to Z, digits and _; put other field names in quotes"
             }
             _ => "remove it, or put it into a string",
         };

@@ -87,11 +87,11 @@ fn malformed(text: &str, kind: TokenKind, tail: &str) -> NumberError {
     if kind == TokenKind::Float {
         return number(match known {
             true => "a duration is a whole number and a unit: 1500ms instead of 1.5s",
-            false => "put a blank or an operator behind the number",
+            false => "put a space or an operator after the number",
         });
     }
     if text.starts_with('0') && tail.starts_with(['x', 'X', 'b', 'B', 'o', 'O']) {
-        return number("only decimal numbers are known");
+        return number("only decimal numbers are supported");
     }
     let several = tail.bytes().any(|byte| byte.is_ascii_digit());
     NumberError {

@@ -129,9 +129,7 @@ impl<'a> Parser<'a> {
     pub fn name(&mut self, what: &str) -> ParseResult<Ident> {
         if is_reserved(self.word()) {
             let diagnostic = expected(what, &self.token(), self.text);
-            return Err(
-                self.report(diagnostic.help(format!("{} is a word of the language; take another name", self.word())))
-            );
+            return Err(self.report(diagnostic.help(format!("{} is a keyword; choose another name", self.word()))));
         }
         self.any_name(what)
     }
@@ -225,7 +223,7 @@ impl<'a> Parser<'a> {
         let (bracket, before) = (self.written(&self.tokens[open]), self.tokens[..open].last());
         let owner = before.filter(|before| before.kind == TokenKind::Word).map(|before| self.written(before));
         let help = match owner {
-            Some(owner) => format!("the {bracket} behind {owner} is not closed"),
+            Some(owner) => format!("the {bracket} after {owner} is not closed"),
             None => format!("a {bracket} is not closed"),
         };
         let place = self.token().span;

@@ -40,7 +40,7 @@ impl Parser<'_> {
     fn top_level_assignment(&mut self) -> Abort {
         let message = format!("assignment to the top-level variable {} is not supported yet", self.word());
         let diagnostic = Diagnostic::new("E0903", self.token().span, message);
-        self.report(diagnostic.help("use an aggregate, or a var inside of a fn, to keep what changes"))
+        self.report(diagnostic.help("use an aggregate, or a var inside of a fn, to keep mutable state"))
     }
 
     fn no_declaration(&mut self) -> Abort {
@@ -48,9 +48,9 @@ impl Parser<'_> {
         if matches!(self.word(), "if" | "for" | "while" | "return" | "break" | "continue" | "emit" | "elif" | "else") {
             let message = format!("{} is not allowed at top level", self.word());
             let help = match self.word() {
-                "for" => "a for that repeats declarations begins in column 0; other loops stand in a fn",
-                "emit" => "as a stream's operator it is .emit(…); as a statement it stands in a fn",
-                _ => "statements stand in a fn",
+                "for" => "a for that repeats declarations begins in column 0; other loops belong in a fn",
+                "emit" => "as a stream's operator it is .emit(…); as a statement it belongs in a fn",
+                _ => "statements belong in a fn",
             };
             return self.report(Diagnostic::new("E0111", token.span, message).help(help));
         }
@@ -68,7 +68,7 @@ impl Parser<'_> {
             && matches!(follows, TokenKind::OpenParen | TokenKind::OpenBracket | TokenKind::Dot)
         {
             let diagnostic = Diagnostic::new("E0111", token.span, "an expression is not allowed at top level");
-            return self.report(diagnostic.help("statements stand in a fn; a stream's operators begin with ."));
+            return self.report(diagnostic.help("statements belong in a fn; a stream's operators begin with ."));
         }
         if self.goes_on_with_condition() {
             let help = "a condition without brackets ends before the next `.name(`: write where (name.len() > 1)";
@@ -163,7 +163,7 @@ impl Parser<'_> {
         let name = if token.kind == TokenKind::Str {
             let name: Arc<str> = quoted::value(self.written(&token)).into();
             if name.is_empty() || name.ends_with(' ') {
-                return Err(self.fail_with(what, "a field's name has characters, and no space at its end"));
+                return Err(self.fail_with(what, "a field name cannot be empty or end with a space"));
             }
             self.bump();
             Ident { name, span: token.span }
@@ -214,7 +214,7 @@ impl Parser<'_> {
         })?;
         let ret = if self.eat(TokenKind::Arrow) { Some(self.type_expr()?) } else { None };
         if self.kind() == TokenKind::OpenBrace {
-            return Err(self.fail_with("`:`", "a body stands behind a colon, or in indented lines below it"));
+            return Err(self.fail_with("`:`", "write the body after a colon, or in indented lines below it"));
         }
         if self.kind() != TokenKind::Colon {
             return Err(self.fail(if ret.is_some() { "`:`" } else { "`:` or `->`" }));
@@ -227,9 +227,9 @@ impl Parser<'_> {
         if self.word() == "fn" {
             return Err(self.unsupported_import("import fn", "import the whole file: import \"file.vpl\""));
         }
-        let token = self.expect(TokenKind::Str, "a file's name in quotes")?;
+        let token = self.expect(TokenKind::Str, "a file name in quotes")?;
         if self.word() == "as" {
-            return Err(self.unsupported_import("import … as", "the file's names are used as they are"));
+            return Err(self.unsupported_import("import … as", "imported names are used without a prefix"));
         }
         Ok(Import { path: quoted::value(self.written(&token)).into(), span: token.span })
     }

@@ -35,23 +35,27 @@ fn found(kind: TokenKind, written: &str) -> String {
 /// What somebody who comes from another language meant.
 fn meant(kind: TokenKind, written: &str) -> Option<&'static str> {
     match kind {
-        TokenKind::Eq => Some("== compares; names get values by let, items by a colon"),
-        TokenKind::Assign => Some("a new name gets its value by =, a var another one by :="),
+        TokenKind::Eq => Some("== compares; bind a name with let, or an item with a colon"),
+        TokenKind::Assign => Some("initialize a new name with =, and reassign a var with :="),
         TokenKind::AndAnd => Some("write and"),
         TokenKind::OrOr => Some("write or"),
-        TokenKind::Semicolon => Some("statements end with their line"),
+        TokenKind::Semicolon => Some("statements end at the end of the line, without a semicolon"),
         TokenKind::Gt => Some("unequal is !="),
-        TokenKind::Star => Some("count() counts records without being told what"),
-        TokenKind::OpenBrace => Some("one or more are X+ as x, and .where(count(x) >= 3) says how many"),
+        TokenKind::Star => Some("to count records, write count() without an argument"),
+        TokenKind::OpenBrace => {
+            Some("write X+ as x for one or more, and constrain the number with .where(count(x) >= 3)")
+        }
         TokenKind::Word => match written {
             "ms" | "s" | "sec" | "secs" | "second" | "seconds" | "m" | "min" | "mins" | "minute" | "minutes" | "h"
-            | "hour" | "hours" | "d" | "day" | "days" => Some("a duration is one word: 500ms, 30s, 5m, 1h, 2d"),
+            | "hour" | "hours" | "d" | "day" | "days" => {
+                Some("write a duration without a space: 500ms, 30s, 5m, 1h, 2d")
+            }
             "between" => Some("write x >= a and x <= b"),
             "like" => Some("write x.contains(…), x.starts_with(…) or x.ends_with(…)"),
             "followedBy" | "followed_by" | "FOLLOWED" => Some("steps are joined by ->"),
             "AND" => Some("between conditions write and; AND joins the members of a pattern"),
             "OR" => Some("between conditions write or; OR joins the members of a pattern"),
-            "NOT" => Some("before a condition write not; NOT stands before a pattern's step"),
+            "NOT" => Some("before a condition write not; NOT negates a step of a pattern"),
             "not" => Some("put not and what it negates into brackets"),
             "else" | "then" => Some("the forms are if c then a else b, and if c: with statements"),
             _ => None,

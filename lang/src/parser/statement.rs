@@ -78,7 +78,7 @@ impl Parser<'_> {
 
     fn inconsistent(&mut self) -> Abort {
         let diagnostic = Diagnostic::new("E0107", self.token().span, "inconsistent indentation");
-        self.block_problem(diagnostic.help("lines of one block begin with the same blanks and tabs"))
+        self.block_problem(diagnostic.help("lines of one block begin with the same spaces and tabs"))
     }
 
     fn block_problem(&mut self, diagnostic: Diagnostic) -> Abort {
@@ -123,7 +123,7 @@ impl Parser<'_> {
                 let name = self.any_name("a name")?;
                 Ok(StmtKind::Emit(name, self.args()?))
             }
-            "elif" | "else" => Err(self.fail_with("a statement", "its if stands in the same column above it")),
+            "elif" | "else" => Err(self.fail_with("a statement", "align it with its if")),
             _ => Ok(StmtKind::Expr(self.whole_expr()?)),
         }
     }

@@ -174,7 +174,7 @@ impl Parser<'_> {
     /// `as ID`; there is one place for it.
     fn alias(&mut self, alias: &mut Option<Ident>) -> ParseResult<()> {
         if alias.is_some() {
-            return Err(self.fail_with("one alias", "it has a name already: remove one of the two as"));
+            return Err(self.fail_with("one alias", "it already has an alias: remove one of the two as"));
         }
         self.bump();
         *alias = Some(self.name("a name")?);
@@ -404,7 +404,9 @@ impl Parser<'_> {
     fn limit(&mut self, step: &mut SequenceStep, word: Span, limit: AstExpr) {
         if step.within.is_some() {
             let diagnostic = Diagnostic::new("E0404", word, "within is given twice");
-            self.report(diagnostic.help("a step has one limit; .within behind the sequence limits all of it"));
+            self.report(
+                diagnostic.help("a step has one time limit; .within after the sequence limits the whole match"),
+            );
         } else {
             step.within = Some((word, limit));
         }

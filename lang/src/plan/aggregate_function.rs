@@ -1,54 +1,45 @@
-//! The aggregate functions, one row of [`AggregateFn::properties`] each. The checker, `explain` and the plan's text read it there;
-//! what a function computes is dataflow's.
+//! The aggregate functions and their [properties](AggregateFn::properties), which the checker, `explain` and plan
+//! descriptions read. The dataflow crate implements the functions.
 
 use crate::value::Type;
 use serde::{Deserialize, Serialize};
 use std::fmt::Display;
 
-/// An aggregate function, with its constant.
+/// An aggregate function with its constant parameter, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub enum AggregateFn {
     /// `count()`
     Count,
     /// `count(x)`
     CountValues,
-    /// `sum`
     Sum,
-    /// `avg`
     Avg,
-    /// `min`
     Min,
-    /// `max`
     Max,
-    /// `variance`
     Variance,
-    /// `stddev`
     Stddev,
-    /// `first`
     First,
-    /// `last`
     Last,
     /// `ema(x, n)`
     Ema(f64),
-    /// `count_distinct` and its other spellings
+    /// `count_distinct` and its synonyms.
     CountDistinct,
-    /// `collect`
     Collect,
     /// `top_k(x, k)`
     TopK(u64),
-    /// `percentile(x, q)` and its other spellings; 0 ≤ q ≤ 1
+    /// `percentile(x, q)` and its synonyms, with 0 ≤ q ≤ 1.
     Percentile(f64),
 }
 
-/// What everybody has to know of an aggregate function.
+/// The static properties of an aggregate function.
 pub struct AggregateProperties<'f> {
-    /// How it can be written; it is shown by the first.
+    /// Its names. The first one is canonical.
     pub names: &'static [&'static str],
-    /// The constant behind the value.
+    /// The constant parameter that follows the value argument.
     pub parameter: Option<AggregateParameter<'f>>,
-    /// What it keeps of a group.
+    /// The state that it keeps per group.
     pub memory: AggregateMemory,
-    /// Is it refused without a window?
+    /// Whether it is rejected without a window.
     pub needs_window: bool,
     result: ResultType,
 }
@@ -57,26 +48,25 @@ pub struct AggregateProperties<'f> {
 #[derive(Clone, Copy)]
 pub struct AggregateParameter<'f> {
     pub name: &'static str,
-    /// What it takes, and the function with it.
+    /// The parameter's type, with a constructor for the function.
     pub kind: ParameterKind,
-    /// May it be left out?
     pub optional: bool,
     pub value: &'f dyn Display,
 }
 
-/// What a constant parameter takes.
+/// The type of a constant parameter.
 #[derive(Clone, Copy)]
 pub enum ParameterKind {
-    /// A whole number above 0.
+    /// A positive integer.
     Count(fn(u64) -> AggregateFn),
-    /// A share of 0 to 1.
+    /// A fraction from 0 to 1.
     Share(fn(f64) -> AggregateFn),
 }
 
-/// What an aggregate function keeps of a group.
+/// The state that an aggregate function keeps per group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AggregateMemory {
-    /// The same few bytes however many records there are.
+    /// A few bytes, regardless of the number of records.
     Constant,
     /// Each value once.
     DistinctValues,
@@ -96,13 +86,12 @@ enum ResultType {
     Sum,
 }
 
-/// A name that programs may use, with the function that it stands for; what takes a constant has its default.
+/// A name that programs can call, and its function. A constant parameter has its default value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct AggregateName {
-    /// As it is written.
     pub name: &'static str,
     pub function: AggregateFn,
-    /// Does the constant belong to the name (`p95`)?
+    /// Whether the name implies the constant, as in `p95`.
     pub is_shorthand: bool,
 }
 
@@ -173,12 +162,12 @@ impl AggregateFn {
         FUNCTIONS.into_iter().flat_map(names).chain(SHORTHANDS.into_iter().map(shorthand))
     }
 
-    /// The function of this name.
+    /// Looks up a function by name.
     pub fn named(name: &str) -> Option<AggregateName> {
         AggregateFn::names().find(|known| known.name == name)
     }
 
-    /// The type of its result over an argument of this type.
+    /// Returns the result type for an argument of this type.
     pub fn result_type(&self, argument: &Type) -> Type {
         match (self.properties().result, argument) {
             (ResultType::Int, _) | (ResultType::Sum, Type::Int) => Type::Int,

@@ -1,36 +1,35 @@
-//! How the state of operators is divided among replicas.
+//! How operator state is partitioned across replicas.
 
 use super::{Distribution, Expr, Input, InputId, LookupWait, MessageForm, NodeId, Op, Plan, Subscription};
 use crate::value::Type;
 use std::collections::HashSet;
 
-/// Among how many replicas records are divided, and by which field.
+/// The number of replicas and the field by which records are partitioned across them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaDivision<'r> {
-    /// How many there are.
     pub replicas: usize,
-    /// Says nothing if there is one.
+    /// Ignored if there is only one replica.
     pub field: Option<&'r str>,
 }
 
-/// What of an operator's state a replica has, if the number of replicas changes.
+/// The part of an operator's state that a replica receives when the pipeline is rescaled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StateDivision {
-    /// The keys whose records it gets.
+    /// The keys that are routed to it.
     Keys,
-    /// All keys: it is the only one.
+    /// All keys, because it is the only replica.
     All,
-    /// All that any of those before it had: each has the same.
+    /// A copy from any previous replica, because all have the same state.
     Copy,
-    /// What the replica of its number had before: this cannot be divided.
+    /// The state of the previous replica with the same number, because the state cannot be partitioned.
     Replica {
-        /// Are there keys in it whose records other replicas may get?
+        /// Whether the state contains keys that may now be routed to other replicas.
         has_keys: bool,
     },
 }
 
 impl Plan {
-    /// How the state of an operator is divided when other replicas take the place of those before them.
+    /// Returns how the state of an operator is redistributed when rescaling from `before` to `now`.
     pub fn state_division(&self, node: NodeId, before: ReplicaDivision<'_>, now: ReplicaDivision<'_>) -> StateDivision {
         let op = &self.nodes[node as usize].op;
         match op {
@@ -50,8 +49,8 @@ impl Plan {
         }
     }
 
-    /// Does an operator keep records apart by this field of what comes in, and by nothing else? Then all that it holds of a value of
-    /// that field is in one bin, and so is what any other such operator holds.
+    /// Returns whether an operator is partitioned by exactly this input field. If so, all its state for one value of
+    /// the field is in one bin, the same bin as for any other such operator.
     ///
     /// ```
     /// use rarog_lang::compile::{CompileOptions, compile};
@@ -92,7 +91,7 @@ impl Plan {
         !values.is_empty() && self.are_field(values, field)
     }
 
-    /// The type that a field has in all event types that come in with it; `None`: they do not agree.
+    /// Returns the type of a field across all input event types that have it, or `None` if they disagree.
     pub fn type_of_field(&self, field: &str) -> Option<Type> {
         let of_input = |input: &Input| {
             let declared = input.declared.iter().flatten().find(|(name, _)| **name == *field).map(|(_, ty)| ty.clone());

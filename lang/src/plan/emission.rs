@@ -1,4 +1,4 @@
-//! How many records a call of a function may emit, as far as its text says it.
+//! Static upper bounds on the number of records that a function call emits.
 
 use super::{Body, Builtin, Expr, Plan, Stmt};
 use crate::eval::access::range;
@@ -9,7 +9,8 @@ use std::cell::Cell;
 const ROUNDS: usize = 4;
 
 impl Plan {
-    /// The most records that a call of each function can emit; `None`: any number, because of its loops or what it calls.
+    /// Returns the maximum number of records that one call of each function can emit, or `None` if loops or callees
+    /// make it unbounded.
     pub fn most_emitted(&self) -> Vec<Option<u64>> {
         let mut known = EmissionBounds(vec![None; self.functions.len()]);
         for _ in 0..ROUNDS {

@@ -1,14 +1,14 @@
-//! The equalities of a join, in the form in which they serve as hash keys.
+//! Normalizes the equalities of a join into hash keys.
 //!
-//! An *equivalence class* has at most one value per input, and all rows have the same in it, whatever inputs they are of.
-//! Classes that say the same of an input are one: from `A.k == B.k and B.k == C.k` comes one class over A, B and C.
+//! An *equivalence class* has at most one expression per input, and these are all equal in a joined row. Classes that
+//! share an expression are merged: `A.k == B.k and B.k == C.k` gives one class over A, B and C.
 
 use super::{Expr, Join};
 
-/// For each input its value in the class, if it has one.
+/// The expression of each input in the class, if it has one.
 pub type EquivalenceClass = Vec<Option<Expr>>;
 
-/// Equalities of a join as classes, and those that remain: two values of one input, `(input, value, value)`.
+/// Returns the equivalence classes of a join, and the remaining equalities within one input as `(input, value, value)`.
 pub fn equivalence_classes(join: &Join) -> (Vec<EquivalenceClass>, Vec<(u32, Expr, Expr)>) {
     let inputs = join.names.len();
     let (mut classes, mut within) = (Vec::<EquivalenceClass>::new(), Vec::new());
@@ -41,7 +41,8 @@ fn unite(classes: &mut Vec<EquivalenceClass>, mut class: EquivalenceClass) {
     classes.push(class);
 }
 
-/// The values of an input in the classes that all inputs have: rows that match have the same. None: there is no such class.
+/// Returns the expressions of input `port` in the classes that span all inputs. Matching rows have equal values for
+/// them. Empty if there is no such class.
 pub fn join_key(join: &Join, port: usize) -> Vec<Expr> {
     let (classes, _) = equivalence_classes(join);
     let covering = classes.into_iter().filter(|class| class.iter().all(Option::is_some));

@@ -1,31 +1,32 @@
-//! Clocks of their own for the values of a key: `.watermark(per:)`.
+//! Per-key clocks and watermarks: `.watermark(per:)`.
 
 use super::{Expr, InputId, NodeId, Plan};
 use serde::{Deserialize, Serialize};
 
-/// A clock for each value of a key.
+/// A separate clock for each value of a key.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct KeyClock {
-    /// The columns of inputs that have the key: every record of these inputs moves the clock of its key.
+    /// The input columns that hold the key. Every record of these inputs advances the clock of its key.
     pub columns: Vec<(InputId, u32)>,
-    /// The operators that go by these clocks.
+    /// The operators that use these clocks.
     pub operators: Vec<KeyClockOperator>,
 }
 
-/// An operator that goes by a clock for each value of a key.
+/// An operator that uses per-key clocks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct KeyClockOperator {
     pub node: NodeId,
-    /// The key, over the records of each input of the node.
+    /// The key expression for each input of the node.
     pub key: Vec<Expr>,
-    /// How far the watermark of a key runs behind its clock, ns.
+    /// How far a key's watermark lags its clock, in ns.
     pub out_of_order: i64,
-    /// Silence after which the clock of a key runs on, ns.
+    /// Idle time in ns after which a key's clock advances without records.
     pub idle: i64,
 }
 
 impl Plan {
-    /// The clock for each value of a key that an operator goes by, and its number; `None`: it goes by the watermark of its stream.
+    /// Returns the index and settings of the per-key clock that a node uses, or `None` if it uses its stream's
+    /// watermark.
     pub fn key_clock(&self, node: NodeId) -> Option<(usize, &KeyClockOperator)> {
         self.key_clocks.iter().enumerate().find_map(|(number, clock)| {
             let operator = clock.operators.iter().find(|operator| operator.node == node)?;

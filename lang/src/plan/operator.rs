@@ -1,7 +1,7 @@
-//! The operators of a plan, and what each of them is.
+//! The operators of a plan and their properties.
 //!
-//! Invariant: [`Op::properties`] is the only place that says it. Checkpoints, routing between threads, metrics, graphs and
-//! warnings read it there, and a new operator does not compile before it has all its properties.
+//! [`Op::properties`] is the single source of these properties. Checkpointing, routing between threads, metrics, graphs
+//! and warnings all read it, and a new operator does not compile until it defines them all.
 
 use super::{
     Aggregate, AlertPart, Branch, Changes, Enrich, Expr, InputId, Join, Key, Lookup, LookupWait, Sequence, SequenceKey,
@@ -11,76 +11,78 @@ use crate::value::Value;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// What a node does.
+/// The operator of a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Op {
-    /// Records of an event type from outside.
+    /// External records of one event type.
     Input(InputId),
-    /// `timer(interval, initial_delay:)`: columns `timestamp` (int, epoch ms) and `tick` (int), as far as they are read.
+    /// `timer(interval, initial_delay:)`. Has the columns `timestamp` (int, epoch ms) and `tick` (int) if they are
+    /// read.
     Timer {
-        /// ns > 0.
+        /// In ns, positive.
         interval: i64,
-        /// ns ≥ 0.
+        /// In ns, not negative.
         initial_delay: i64,
         /// `Timer_<stream>`
         event: Arc<str>,
     },
-    /// `merge(…)`: a record of input node i enters if any condition of a branch on it holds.
+    /// `merge(…)`. A record passes if it satisfies the condition of any branch on its input.
     Merge(Vec<Branch>),
     /// `where`, `filter`, `having`.
     Filter(Expr),
-    /// `select`, `emit`: a new record. The event type becomes `event` if that is given (`emit`: the stream's name or T).
+    /// `select` or `emit`: builds a new record. `emit` also sets the event type, to the stream's name or the given
+    /// type.
     Project {
         /// One per column of the layout.
         items: Vec<Expr>,
         /// New event type.
         event: Option<Arc<str>>,
     },
-    /// Readers of a stream see its name as the event type.
+    /// Sets the event type to the stream's name, which is how downstream streams see its records.
     Retype(Arc<str>),
     /// A window whose aggregate, if any, is computed in the same node.
     Window {
-        /// Bounds.
         window: Window,
-        /// Key of the `partition_by` before it (columns by expression over the input layout).
+        /// Key of the preceding `partition_by`, evaluated on the input layout.
         key: Vec<Key>,
-        /// Fused aggregate; `None`: the window releases its records, with `window_start` and `window_end` as the last
-        /// two (hidden) columns of its layout as far as they are read.
+        /// Fused aggregate. With `None` the window releases its records; `window_start` and `window_end`, if read, are
+        /// the last two (hidden) columns of its layout.
         aggregate: Option<Aggregate>,
         /// `.allowed_lateness`, ns.
         allowed_lateness: i64,
-        /// Does a correction release the whole content again, because an aggregate behind the window computes it anew?
-        /// Otherwise, without a fused aggregate, it releases the late record alone.
+        /// Whether a late record releases the whole window again, so that a downstream aggregate can recompute it.
+        /// Otherwise a window without a fused aggregate releases only the late record.
         releases_again: bool,
     },
-    /// An aggregate over what a window released (there are operators between them, or it groups otherwise): one record
-    /// per released window and key.
+    /// An aggregate that is not fused with its window, because other operators lie between them or its key differs.
+    /// Emits one record per released window and key.
     AggregateReleased {
         /// Key of the last `partition_by`.
         key: Vec<Key>,
         aggregate: Aggregate,
     },
-    /// `pattern`: keeps the records that a window has released together if the condition is true, a lambda over the list of them.
-    /// As a map each has its event type in `event_type`.
+    /// `pattern`: keeps the records released by a window if a lambda over the list of them returns true. Each record is
+    /// passed as a map with its event type in `event_type`.
     ReleasedFilter(Expr),
-    /// An aggregate without a window: the running result per record.
+    /// An aggregate without a window. Emits the running result for each record.
     AggregateRunning {
         /// Key of the last `partition_by`.
         key: Vec<Key>,
         aggregate: Aggregate,
     },
-    /// `distinct`: by these values; empty: the whole record.
+    /// `distinct`: removes duplicate records.
     Distinct {
-        /// Values.
+        /// The values to compare. If empty, whole records are compared.
         by: Vec<Expr>,
-        /// ns.
+        /// How long a value is remembered, in ns.
         within: Option<i64>,
-        /// Behind a window without aggregate: among what it releases together.
+        /// Whether to deduplicate within each release of a preceding window that has no aggregate.
         per_window: bool,
-        /// Behind one that releases late records one by one: the lateness that is allowed, ns. The values say the window.
+        /// The allowed lateness in ns, if the preceding window releases late records individually. The compared values
+        /// then identify the window.
         #[serde(default)]
         corrected: Option<i64>,
-        /// Does the oldest value go when there are too many, instead of the pipeline?
+        /// Whether to evict the oldest value at the size limit instead of failing the pipeline.
         #[serde(default)]
         forgets: bool,
     },
@@ -92,24 +94,24 @@ pub enum Op {
         function: u32,
         /// Arguments over the input layout.
         args: Vec<Expr>,
-        /// What goes along with the records, over the input layout: the first, hidden columns of the node's own.
+        /// Values passed through to the emitted records, evaluated on the input layout. They are the first, hidden
+        /// output columns.
         carried: Vec<Expr>,
     },
-    /// `print(e…)` to stderr; empty: the record.
+    /// `print(e…)` to stderr. Without arguments it prints the record.
     Print(Vec<Expr>),
     /// `log(level:, message:, data:)`.
     Log {
         /// `error warn info debug trace`
         level: Arc<str>,
-        /// Text.
         message: Option<Expr>,
         data: Option<Expr>,
     },
     /// `alert(webhook:, message:)`.
     Alert {
-        /// URL.
+        /// URL of the webhook.
         webhook: Option<Arc<str>>,
-        /// Text around fields.
+        /// Message template.
         message: Vec<AlertPart>,
     },
     /// `to(C, …)`.
@@ -118,70 +120,69 @@ pub enum Op {
         connector: u32,
         /// Constant parameters other than the connector.
         params: Vec<(Arc<str>, Value)>,
-        /// The parts of `topic`, if records have topics of their own; over the layout.
+        /// The template of `topic`, if the topic depends on the record. Evaluated on the node's layout.
         #[serde(default)]
         topic: Vec<TopicPart>,
-        /// Is it an output of the run (a stream without emit)?
+        /// Whether the records are also results of the run, as in a stream without `emit`.
         output: bool,
     },
-    /// An output of the run (behind each emit; behind process in a stream without emit and to).
+    /// A result of the run. Follows each `emit`, and `process` in a stream without `emit` or `to`.
     Emit,
-    /// A join (section 11).
     Join(Join),
-    /// A sequence or pattern (section 10).
+    /// A sequence or pattern.
     Sequence(Box<Sequence>),
-    /// `late(S)`: the late records of its one input, the event-time operator of S, as they stand in front of it.
+    /// `late(S)`: the records that were late at the event-time operator of `S`, which is this node's only input. They
+    /// have the form in which they reached that operator.
     Late {
         /// The stream whose late records these are.
         of: StreamId,
-        /// For each input of that operator, and each column of this node's layout, the column of the input, if it has it.
+        /// For each input of that operator and each column of this node's layout, the corresponding input column, if
+        /// any.
         columns: Vec<Vec<Option<u32>>>,
     },
     /// A `table`, or the rows of a `view`.
     Table(Table),
-    /// What computes a `view`.
+    /// The computation of a `view`.
     View(View),
-    /// `lookup`
     Lookup(Lookup),
     /// `changes`, `every`
     Changes(Changes),
-    /// `enrich`
     Enrich(Enrich),
 }
 
-/// A part of the topic of an output.
+/// A part of the topic template of a sink.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum TopicPart {
     /// Literal text.
     Text(Arc<str>),
     /// `{f}`, `{f...}`
     Field {
-        /// As it is written.
+        /// The field name as written.
         name: Arc<str>,
         value: Expr,
-        /// May it have slashes?
+        /// Whether the value may contain slashes.
         takes_rest: bool,
     },
 }
 
-/// What everybody has to know of an operator.
+/// The static properties of an operator.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct OperatorProperties<'p> {
-    /// The word for it in metrics, graphs and answers.
+    /// Its label in metrics, graphs and API responses.
     pub kind: OperatorKind,
-    /// What it keeps between records.
+    /// The state that it keeps between records.
     pub state: StateKind,
-    /// On which threads it may run.
+    /// How its records may be distributed across threads.
     pub distribution: Distribution<'p>,
-    /// What event time and clocks mean to it.
+    /// How it depends on event time.
     pub time: TimeDependence,
-    /// In which order its results arrive where several streams are read.
+    /// How its results are ordered when several streams are merged.
     pub order: ResultOrder,
     /// The event type of its results.
     pub event: EventName<'p>,
 }
 
-/// The kind of an operator, for people.
+/// The user-visible kind of an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum OperatorKind {
@@ -207,22 +208,23 @@ pub enum OperatorKind {
     Enrich,
 }
 
-/// What an operator keeps between records.
+/// The kind of state that an operator keeps between records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StateKind {
     Stateless,
-    /// How far it has come in time. A checkpoint has that; without one it begins anew, and nothing of any record is lost.
+    /// Only its progress in time. Checkpoints include it; without one the operator restarts, but no record data is
+    /// lost.
     Position,
-    /// What earlier records have left and later results need. Without a checkpoint a kill loses it.
+    /// Data from earlier records that later results depend on. A crash without a checkpoint loses it.
     Records,
 }
 
-/// On which threads the records of an operator may be.
+/// How the input of an operator may be distributed across threads.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Distribution<'p> {
-    /// On any: each record where it is, chunks in any order.
+    /// Any record on any thread, chunks in any order.
     Anywhere,
-    /// On any where whole chunks are: it puts the records of several inputs in order.
+    /// Any thread, but each chunk as a whole, because the operator orders the records of several inputs.
     WholeChunks,
     /// All records with one key on one thread, chunks in order.
     ByKey(PartitionKey<'p>),
@@ -230,54 +232,54 @@ pub enum Distribution<'p> {
     Single,
 }
 
-/// The key by which an operator keeps records apart.
+/// The key by which an operator partitions its records.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum PartitionKey<'p> {
-    /// That of `.partition_by`.
+    /// The key of `.partition_by`.
     Fields(&'p [Key]),
-    /// That of a sequence, which each of its inputs has.
+    /// The key of a sequence, defined for each of its inputs.
     Sequence(&'p [SequenceKey]),
-    /// What is equal in all inputs of a join.
+    /// The values that are equal across all inputs of a join.
     Join(&'p Join),
 }
 
-/// What event time and clocks mean to an operator.
+/// How an operator depends on event time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeDependence {
-    /// Nothing: its results depend on the records and their order.
+    /// Not at all: its results depend only on the records and their order.
     Timeless,
-    /// It forgets what lies behind its stream's watermark. No record is too late for it.
+    /// It expires state as its stream's watermark advances. Records are never late.
     Forgets,
-    /// It gives results when its stream's watermark has passed them. Records behind that are late.
+    /// It emits results when its stream's watermark passes them. Records that arrive afterwards are late.
     Fires,
-    /// It keeps versions of rows, or records that wait, by its stream's watermark and never by a clock for each key. No record is
-    /// too late for it.
+    /// It retains row versions or waiting records according to its stream's watermark, never a per-key clock. Records
+    /// are never late.
     Versions,
-    /// It makes records by the clock.
+    /// It generates records as the clock advances.
     Ticks,
 }
 
-/// How many results an operator makes of one record, which decides their order where several streams are read.
+/// How many results an operator produces per record. This determines their order when several streams are merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResultOrder {
     /// At most one.
     Direct,
-    /// Several, which it numbers.
+    /// Several, which the operator numbers.
     Numbered,
-    /// All results come when the watermark reaches them, and not with a record.
+    /// Results are triggered by the watermark rather than by a record.
     Fired,
 }
 
 /// The event type of an operator's results.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum EventName<'p> {
-    /// That of the input of the plan.
+    /// The type of an input of the plan.
     OfSource(InputId),
-    /// That of the records that it reads.
+    /// The type of the operator's input records.
     OfInput,
-    /// This one.
+    /// A fixed type.
     Given(&'p Arc<str>),
-    /// Each result says it.
+    /// Each result carries its own type.
     OfRecord,
 }
 
@@ -347,22 +349,23 @@ impl Op {
         OperatorProperties { kind, state, distribution, time, order, event }
     }
 
-    /// Is there anything of it in a checkpoint?
+    /// Returns whether the operator contributes to checkpoints.
     pub fn has_state(&self) -> bool {
         self.properties().state != StateKind::Stateless
     }
 
-    /// Does a kill without a checkpoint lose something of earlier records that later results need?
+    /// Returns whether later results depend on state from earlier records, which a crash without a checkpoint would
+    /// lose.
     pub fn remembers_records(&self) -> bool {
         self.properties().state == StateKind::Records
     }
 
-    /// Can records come too late for it?
+    /// Returns whether records can be late at this operator.
     pub fn has_late_records(&self) -> bool {
         self.properties().time == TimeDependence::Fires
     }
 
-    /// Does it hold results back until the watermark has come?
+    /// Returns whether the operator holds back results until the watermark passes them.
     pub fn waits_for_watermark(&self) -> bool {
         self.has_late_records()
             || matches!(
@@ -371,24 +374,24 @@ impl Op {
             )
     }
 
-    /// Does its state depend on its stream's watermark?
+    /// Returns whether the operator's state depends on its stream's watermark.
     pub fn goes_by_watermark(&self) -> bool {
         matches!(self.properties().time, TimeDependence::Fires | TimeDependence::Forgets | TimeDependence::Versions)
     }
 
-    /// Does it put records out of the pipeline?
+    /// Returns whether the operator sends records out of the pipeline.
     pub fn is_sink(&self) -> bool {
         self.properties().kind == OperatorKind::Sink
     }
 
-    /// Are its records results of the run, which `rarog run` prints?
+    /// Returns whether the operator's records are results of the run, which `rarog run` prints.
     pub fn gives_results(&self) -> bool {
         matches!(self, Op::Emit | Op::Send { output: true, .. })
     }
 }
 
 impl OperatorKind {
-    /// In lower case.
+    /// Returns the name in lower case.
     pub fn name(self) -> &'static str {
         match self {
             OperatorKind::Source => "source",
@@ -414,7 +417,7 @@ impl OperatorKind {
         }
     }
 
-    /// Does it let some records pass and drop the others?
+    /// Returns whether the operator passes some records and drops the others.
     pub fn is_selective(self) -> bool {
         match self {
             OperatorKind::Merge | OperatorKind::Filter | OperatorKind::Distinct | OperatorKind::Limit => true,
@@ -438,7 +441,7 @@ impl<'p> PartitionKey<'p> {
         if is_empty { Distribution::Single } else { Distribution::ByKey(self) }
     }
 
-    /// Its values over the records of an input: equal ones, of whatever inputs, are one key.
+    /// Returns the key expressions for one input. Equal values are the same key, whichever input they come from.
     pub fn of_input(self, input: usize) -> Vec<Expr> {
         match self {
             PartitionKey::Fields(key) => key.iter().map(|key| key.value.clone()).collect(),

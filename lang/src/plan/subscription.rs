@@ -1,4 +1,4 @@
-//! What comes in from outside: the messages that a `.from` reads, and the event types that they become.
+//! External input: the messages that a `.from` reads and the event types that they are decoded into.
 
 use super::{Expr, LayoutId, Node, NodeId, Op, Plan, TableSubscription};
 use crate::eval::written_time::TimeNotation;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub struct Subscription {
     /// Index into [`Plan::connectors`](super::Plan::connectors).
     pub connector: u32,
-    /// The event type it stands on.
+    /// The event type that the `.from` applies to.
     pub event: Arc<str>,
     /// Constant parameters for the connector.
     pub params: Vec<(Arc<str>, Value)>,
@@ -21,21 +21,22 @@ pub struct Subscription {
     /// `time_unit:`, `time_zone:`, `time_format:`
     #[serde(default)]
     pub times: TimeNotation,
-    /// `.watermark(idle:)` of the stream it stands on, ns; `None`: the default.
+    /// The `.watermark(idle:)` of the enclosing stream in ns. `None` selects the default.
     pub idle: Option<i64>,
-    /// The topics, or the path, that it reads; `None`: all that comes by the connector.
+    /// The topics or path to read. `None` reads everything that the connector delivers.
     #[serde(default)]
     pub topic: Option<TopicPattern>,
-    /// What a message is that says no type. Plans that do not say it are of a time when its topic always told it.
+    /// The event type of messages that specify none. Older plans lack this field and always took the type from the
+    /// topic.
     #[serde(default = "last_part")]
     pub untyped: UntypedMessage,
-    /// Does it leave out what the broker had kept?
+    /// Whether retained messages are skipped.
     #[serde(default)]
     pub without_retained: bool,
-    /// How its messages become records.
+    /// How messages are decoded into records.
     #[serde(default)]
     pub form: MessageForm,
-    /// If it stands in a table.
+    /// Set if the `.from` belongs to a table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<TableSubscription>,
 }
@@ -44,85 +45,87 @@ fn last_part() -> UntypedMessage {
     UntypedMessage::LastPart
 }
 
-/// What a message is that says no type.
+/// How to determine the event type of a message that specifies none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UntypedMessage {
-    /// The event type that the `.from` stands on, if no other `.from` reads the same; else [`Plan::untyped_event`](super::Plan::untyped_event).
+    /// The event type of the `.from`, unless another `.from` reads the same messages; then
+    /// [`Plan::untyped_event`](super::Plan::untyped_event).
     #[default]
     OnlyEvent,
-    /// The event type that the `.from` stands on.
+    /// The event type of the `.from`.
     OwnEvent,
-    /// What the last part of its topic says.
+    /// The last level of the message's topic.
     LastPart,
 }
 
-/// How messages become records.
+/// How messages are decoded into records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MessageForm {
-    /// What is in them.
     pub format: MessageFormat,
-    /// The array of which each element is a record.
+    /// The array whose elements each become a record.
     pub each: Option<Arc<str>>,
 }
 
-/// What is in a message.
+/// The format of a message payload.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum MessageFormat {
     /// JSON objects.
     #[default]
     Json,
-    /// One value: the field `value`.
+    /// A single value, stored in the field `value`.
     Text,
-    /// Values between delimiters, for these fields; none: the first line names them.
+    /// Delimited values for these fields. If the list is empty, the first line is a header.
     Csv(Vec<Arc<str>>),
-    /// Bytes: the field `value`, in hexadecimal digits.
+    /// Raw bytes, stored hex-encoded in the field `value`.
     Hex,
 }
 
-/// An event type that is read from outside, or declared.
+/// An external event type that is read or declared.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Input {
     /// Type name on the wire.
     pub event: Arc<str>,
-    /// All declared fields in order, parents' first, and behind them the parts of topics; `None`: not declared.
+    /// All declared fields in order: inherited fields first, fields from topic levels last. `None` if the type is
+    /// undeclared.
     pub declared: Option<Vec<(Arc<str>, Type)>>,
     /// The field of `.from(timestamp:)`, else the first one declared `timestamp`.
     pub time_field: Option<Arc<str>>,
-    /// How its times are written: the event time, and fields declared `timestamp`.
+    /// The format of the event time and of fields declared `timestamp`.
     #[serde(default)]
     pub times: TimeNotation,
     /// The columns that are read.
     pub layout: LayoutId,
-    /// Columns that tell something of the message that a record came in.
+    /// Columns that hold metadata of the record's message.
     #[serde(default)]
     pub properties: Vec<(u32, MessageProperty)>,
-    /// Members that are read of undeclared fields: the column, and the member's name.
+    /// Accessed members of undeclared fields, as (column, member name).
     #[serde(default)]
     pub members: Vec<(u32, Arc<str>)>,
-    /// Does anything need the record as it came (`.to` or an output without emit, `distinct()`, an alias as a value)?
+    /// Whether the original record is needed: by `.to` or an output without `emit`, by `distinct()`, or by an alias
+    /// used as a value.
     pub whole: bool,
-    /// The `.from` subscriptions that name this type; empty: it comes from every source.
+    /// The `.from` subscriptions for this type. If empty, it is read from every source.
     pub subscriptions: Vec<u32>,
-    /// Has every stream that reads it a `.from`, so that nobody reads what comes by other ways?
+    /// Whether every stream that reads this type has a `.from`, so that records from other sources are unused.
     #[serde(default)]
     pub subscribed_only: bool,
-    /// Do tables read it, and nothing else?
+    /// Whether only tables read this type.
     #[serde(default)]
     pub tables_only: bool,
 }
 
-/// What is known of the message that a record came in. Without a message all of it is null.
+/// Metadata of the message that a record came from. Null for records that did not come from a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MessageProperty {
     Topic,
-    /// Had the broker kept it?
+    /// Whether it was a retained message.
     Retained,
-    /// Does this subscription read it?
+    /// Whether the message matches this subscription.
     Subscribed(u32),
 }
 
 impl Plan {
-    /// The subscriptions whose messages a node keeps, if it is the filter behind a `.from`.
+    /// Returns the subscriptions whose messages `node` passes, if it is the filter after a `.from`.
     pub fn kept_subscriptions(&self, node: &Node) -> Option<Vec<&Subscription>> {
         match &node.op {
             Op::Filter(condition) => self.asked_for(*node.inputs.first()?, condition),
@@ -142,7 +145,7 @@ impl Plan {
         }
     }
 
-    /// The subscription that a column of a node's records is about, if it is about one.
+    /// Returns the subscription that a column of a node's records refers to, if any.
     pub fn subscription_of(&self, node: NodeId, column: u32) -> Option<&Subscription> {
         let layout = self.nodes[node as usize].layout;
         let of_layout = self.inputs.iter().filter(|input| input.layout == layout);

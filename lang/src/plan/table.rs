@@ -1,41 +1,42 @@
-//! Tables, views, and the operators that read them or ask servers.
+//! Tables, views, and the operators that read them or query external servers.
 //!
 //! ```text
 //! Input ──► Table ──┬──► View ──► Table ──► Changes ──► …
 //!                   └──────────────────┐
 //! Input ───────────────────────────► Lookup ──► Enrich ──► …
 //! ```
-//! Readers take rows out of a table itself: the columns of its node are for those who look into a pipeline.
+//! Readers access the rows of a table directly. The columns of its node exist only for pipeline inspection.
 
 use super::{Aggregate, Expr, InputId, JoinKind, Key, LayoutId, Node, NodeId, Op, Plan, Subscription};
 use crate::value::{Type, Value};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The member of an event that is for tables alone: the name of one, or `""` for all that read it.
+/// The event member that addresses an event to tables only. It holds a table name, or `""` for all tables that read the
+/// event.
 pub const TABLE_MEMBER: &str = "@table";
-/// The member of an event that is no row, but a [`TableCommand`].
+/// The event member that holds a [`TableCommand`].
 pub const CHANGE_MEMBER: &str = "@change";
-/// What `.enrich` adds beside the fields that it is asked for.
+/// The fields that `.enrich` adds to the requested ones.
 pub const ENRICH_FIELDS: [&str; 2] = ["enrich_status", "enrich_latency_ms"];
 
-/// What a record asks of a table, if it is no plain row.
+/// An operation on a table other than a plain upsert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TableCommand {
-    /// Take it as a row that has not always been there, even if it is the first of its key.
+    /// Upserts a row that is not valid retroactively, even if it is the first row of its key.
     Update,
-    /// Remove the row of its key.
+    /// Deletes the row with the record's key.
     Delete,
-    /// All rows follow that the table is to have.
+    /// Begins a full refresh: the complete contents of the table follow.
     Begin,
-    /// Take those that have come since, and remove all others.
+    /// Ends a refresh: applies the rows received since `Begin` and deletes all others.
     End,
-    /// Take those that have come since; some may be missing.
+    /// Ends a possibly incomplete refresh: applies the rows received since `Begin` and keeps the others.
     Merge,
 }
 
 impl TableCommand {
-    /// As [`CHANGE_MEMBER`] says it.
+    /// Returns the command's name in [`CHANGE_MEMBER`].
     pub fn name(self) -> &'static str {
         match self {
             TableCommand::Update => "update",
@@ -46,7 +47,7 @@ impl TableCommand {
         }
     }
 
-    /// The one of this name.
+    /// Parses a command name.
     pub fn named(name: &str) -> Option<TableCommand> {
         [TableCommand::Update, TableCommand::Delete, TableCommand::Begin, TableCommand::End, TableCommand::Merge]
             .into_iter()
@@ -54,30 +55,30 @@ impl TableCommand {
     }
 }
 
-/// Rows by key, with versions by event time. Expressions are over the input's layout.
+/// Keyed rows, versioned by event time. Expressions are evaluated on the input layout.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Table {
-    /// What tells rows apart.
+    /// The primary key.
     pub key: Vec<TableField>,
-    /// The fields that are known.
+    /// The statically known fields.
     pub fields: Vec<TableField>,
-    /// A map with fields that are not known, if there may be some.
+    /// A map of the remaining fields, if records can have any.
     pub others: Option<Expr>,
-    /// Those of them that the program reads. They belong to rows even if records have them beside `data`.
+    /// The remaining fields that the program reads. They belong to the row even if a record has them outside `data`.
     pub read_others: Vec<TableField>,
     /// See [`TABLE_MEMBER`].
     pub addressee: Option<Expr>,
     /// The name of a [`TableCommand`], or null.
     pub command: Option<Expr>,
-    /// Records for which it is not true are ignored.
+    /// Records that do not satisfy this condition are ignored.
     pub condition: Option<Expr>,
-    /// True if a record removes the row of its key.
+    /// Evaluates to true if a record deletes the row with its key.
     pub deletes: Option<Expr>,
-    /// How long a row lasts, ns.
+    /// Time to live of a row in ns.
     pub ttl: Option<i64>,
-    /// How far behind the watermark versions are kept, ns; `None`: the default.
+    /// How far behind the watermark versions are retained, in ns. `None` selects the default.
     pub history: Option<i64>,
-    /// Does it hold the result of a view? Then changes count in the order in which they come, and null is a key.
+    /// Whether the table holds the result of a view. If so, changes apply in arrival order and null is a valid key.
     pub is_view: bool,
 }
 
@@ -85,22 +86,21 @@ pub struct Table {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TableField {
     pub name: Arc<str>,
-    /// Static type.
     pub ty: Type,
     pub value: Expr,
 }
 
-/// What a `.from` has that stands in a table.
+/// The settings of a `.from` in a table.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TableSubscription {
     pub table: Arc<str>,
-    /// How long lookups wait for its first rows at the most, ns.
+    /// Maximum time in ns that lookups wait for the initial load.
     pub load: i64,
-    /// How often all rows are fetched, ns; `None`: as the kind of connector has it.
+    /// Interval between full refreshes in ns. `None` selects the default of the connector kind.
     pub refresh: Option<i64>,
 }
 
-/// Where a column comes from. Numbers of rows: the inputs of a view; of changes 0 is `after` and 1 `before`.
+/// The source of a column. Row numbers are input indices in a view; in a change, 0 is `after` and 1 is `before`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ColumnSource {
     /// This column of the first input.
@@ -111,14 +111,14 @@ pub enum ColumnSource {
     Row(u32),
     /// A part of the key of a row.
     KeyPart(u32, u32),
-    /// The key of a change: its only part, or a map of several.
+    /// The key of a change: its only part, or a map of its parts.
     Key,
-    /// One of [`Enrich::fields`], and behind them of [`ENRICH_FIELDS`].
+    /// An index into [`Enrich::fields`] followed by [`ENRICH_FIELDS`].
     Answer(u32),
 }
 
 impl ColumnSource {
-    /// The number of the row that it is taken of.
+    /// Returns the number of the row that the column is taken from.
     pub fn row(&self) -> Option<u32> {
         match self {
             ColumnSource::Field(row, _) | ColumnSource::Row(row) | ColumnSource::KeyPart(row, _) => Some(*row),
@@ -132,20 +132,19 @@ impl ColumnSource {
 pub struct ColumnSources {
     /// One per column of its layout.
     pub sources: Vec<ColumnSource>,
-    /// If records are needed whole: the columns that are added to them.
+    /// The columns to add to whole records, if those are needed.
     pub whole: Option<Vec<u32>>,
 }
 
-/// `.lookup`: the records of its first input, each with a row of the table that is its second.
+/// `.lookup`: extends each record of the first input with a row of the second input, a table.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Lookup {
-    /// For each part of the table's key its value, over the first input's layout.
+    /// An expression for each part of the table's key, evaluated on the first input's layout.
     pub key: Vec<Expr>,
-    /// What else `on:` asks, over the node's own layout.
+    /// The rest of the `on:` condition, evaluated on the node's own layout.
     pub residual: Option<Expr>,
-    /// Do records without a row go on?
+    /// Whether records without a matching row are kept.
     pub outer: bool,
-    /// What records wait for.
     pub wait: LookupWait,
     pub columns: ColumnSources,
 }
@@ -153,31 +152,31 @@ pub struct Lookup {
 /// What records wait for before they are looked up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LookupWait {
-    /// Nothing: they go on to clocks for each key, which would not wait with them.
+    /// Nothing. The records feed per-key clocks, which would keep advancing while they wait.
     Nothing,
-    /// That tables are loaded.
+    /// The initial load of the tables.
     Load,
-    /// That the watermark has passed them, too.
+    /// The initial load, and the watermark passing the record.
     Watermark,
 }
 
-/// A view over the tables that are its inputs. Its records are upserts and deletes for the table behind it: the columns of the
-/// last step, and a [`TableCommand`].
+/// A view over its input tables. It emits upserts and deletes for the downstream table: the columns of the last step,
+/// plus a [`TableCommand`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct View {
     /// Which unmatched rows are kept.
     pub kind: JoinKind,
-    /// Of rows that are joined.
+    /// Layout of the joined rows.
     pub joined: LayoutId,
-    /// The columns of that.
+    /// The sources of the columns in `joined`.
     pub columns: ColumnSources,
-    /// Own condition of each input.
+    /// Filter condition of each input.
     pub conditions: Vec<Option<Expr>>,
-    /// Values that are equal, each with the input that it is made of.
+    /// Equi-join conditions, as pairs of (input, expression).
     pub equalities: Vec<[(u32, Expr); 2]>,
-    /// What becomes of joined rows; each with the layout behind it.
+    /// The operators applied to the joined rows, each with its output layout.
     pub steps: Vec<(ViewStep, LayoutId)>,
-    /// The columns of the last step that tell its rows apart.
+    /// The columns of the last step that form the primary key.
     pub key: Vec<u32>,
 }
 
@@ -188,40 +187,40 @@ pub enum ViewStep {
     Filter(Expr),
     /// `select`
     Project(Vec<Expr>),
-    /// `group_by` with `aggregate`; `distinct`. With each key its static type.
+    /// `group_by` with `aggregate`, or `distinct`. Each key has its static type.
     Aggregate(Vec<(Key, Type)>, Aggregate),
 }
 
-/// The table that is its input, as a stream.
+/// Converts the input table into a stream.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Changes {
-    /// `.every`, ns: what has changed in such an interval comes together at its end.
+    /// The interval of `.every` in ns. The changes within an interval are emitted together at its end.
     pub every: Option<i64>,
-    /// Are the records all rows, and not the changes?
+    /// Whether to emit all rows instead of the changes.
     pub snapshots: bool,
     pub columns: ColumnSources,
 }
 
-/// `.enrich`: records with what a server answers for their keys.
+/// `.enrich`: extends records with a server's response for their key.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Enrich {
     /// Index into [`Plan::connectors`].
     pub connector: u32,
-    /// Over the input's layout.
+    /// The request key, evaluated on the input layout.
     pub key: Expr,
-    /// What is taken of an answer.
+    /// The fields to take from a response.
     pub fields: Vec<Arc<str>>,
-    /// How long an answer is used again, ns; 0: not at all.
+    /// How long a response is cached, in ns. 0 disables the cache.
     pub cache_ttl: i64,
-    /// ns
+    /// Request timeout in ns.
     pub timeout: i64,
-    /// The value of all fields without an answer; `None`: the record is a dead letter.
+    /// The value of all fields if there is no response. With `None`, the record becomes a dead letter.
     pub fallback: Option<Expr>,
     pub columns: ColumnSources,
 }
 
 impl Op {
-    /// Where the columns come from, if it adds fields to records or makes them of rows.
+    /// Returns the column sources of an operator that adds fields to records or builds records from rows.
     pub fn column_sources(&self) -> Option<&ColumnSources> {
         match self {
             Op::Lookup(Lookup { columns, .. })
@@ -231,7 +230,7 @@ impl Op {
         }
     }
 
-    /// The column of its first input that such an operator passes on as one of its own.
+    /// Returns the column of the first input that such an operator passes through as `column`.
     pub fn passed_column(&self, column: u32) -> Option<u32> {
         match self.column_sources()?.sources.get(column as usize)? {
             ColumnSource::Input(column) => Some(*column),
@@ -241,7 +240,7 @@ impl Op {
 }
 
 impl Plan {
-    /// Its tables and views: node, name, and what it holds.
+    /// Returns the node, name and definition of each table and view.
     pub fn tables(&self) -> impl Iterator<Item = (NodeId, &Arc<str>, &Table)> {
         (0..).zip(&self.nodes).filter_map(|(id, node)| match &node.op {
             Op::Table(table) => Some((id, &self.streams[node.stream as usize].name, table)),
@@ -249,13 +248,13 @@ impl Plan {
         })
     }
 
-    /// The `.from` of a table, with their numbers.
+    /// Returns the `.from` subscriptions of a table with their indices.
     pub fn subscriptions_of_table(&self, table: NodeId) -> impl Iterator<Item = (u32, &Subscription)> {
         let name = &self.streams[self.nodes[table as usize].stream as usize].name;
         (0..).zip(&self.subscriptions).filter(move |(_, of)| of.table.as_ref().is_some_and(|of| of.table == *name))
     }
 
-    /// The event type whose records are the rows of a table, unless a stream or a view makes them.
+    /// Returns the input that feeds a table directly, or `None` if a stream or a view feeds it.
     pub fn input_of_table(&self, table: NodeId) -> Option<InputId> {
         let mut node = &self.nodes[table as usize];
         loop {
@@ -268,7 +267,8 @@ impl Plan {
         }
     }
 
-    /// In a live run with so many sources, those whose clocks count for an input (`None`: for timers); empty: all of them.
+    /// Returns the sources whose clocks apply to `input` (`None` for timers) in a live run with `sources` sources. An
+    /// empty list means all of them.
     pub fn sources_of(&self, input: Option<InputId>, sources: usize) -> Vec<u32> {
         let named = input.map_or(&[][..], |input| &self.inputs[input as usize].subscriptions);
         if !named.is_empty() || self.table_sources.is_empty() {
@@ -277,7 +277,7 @@ impl Plan {
         (0..).take(sources).filter(|source| !self.table_sources.contains(source)).collect()
     }
 
-    /// Is it the filter that keeps from streams what is for tables alone?
+    /// Returns whether `node` is the filter that hides table-only events from streams.
     pub fn leaves_out_table_records(&self, node: &Node) -> bool {
         let Op::Filter(Expr::IsNull(value)) = &node.op else { return false };
         let Expr::Column(column) = **value else { return false };
@@ -285,23 +285,24 @@ impl Plan {
         column.hidden && *column.name == *TABLE_MEMBER
     }
 
-    /// Why several replicas cannot run it because of its tables, and the way out. Each has to have all rows.
+    /// Returns why the plan's tables prevent it from running with several replicas, and how to fix that. Every replica
+    /// needs all rows.
     pub fn why_tables_need_one_replica(&self) -> Option<String> {
         if let Some(node) = self.nodes.iter().find(|node| matches!(node.op, Op::Changes(_))) {
             let stream = &self.streams[node.stream as usize].name;
-            return Some(format!("each replica would put out all changes of stream {stream}; give one replica"));
+            return Some(format!("each replica would emit all changes of stream {stream}; use one replica"));
         }
         let mut tables = self.tables().filter(|(.., table)| !table.is_view);
         tables.find_map(|(node, name, _)| {
             let Some((_, own)) = self.subscriptions_of_table(node).next() else {
                 return Some(format!(
-                    "each replica would have a part of table {name}; give the table a .from, or give one replica"
+                    "each replica would have only part of table {name}; give the table a .from, or use one replica"
                 ));
             };
             let is_read = self.inputs.iter().any(|input| input.event == own.event && !input.tables_only);
             is_read.then(|| {
                 format!(
-                    "each replica gets all of {} for table {name}, and a stream reads these events, too; give one replica",
+                    "each replica gets all of {} for table {name}, and a stream reads these events, too; use one replica",
                     own.event
                 )
             })
@@ -310,7 +311,7 @@ impl Plan {
 }
 
 impl Table {
-    /// A key as `.changes()` and queries show it: its only part, or a map of all.
+    /// Returns a key as `.changes()` and queries show it: its only part, or a map of its parts.
     pub fn shown_key(&self, mut parts: Vec<Value>) -> Value {
         match parts.len() {
             1 => parts.swap_remove(0),

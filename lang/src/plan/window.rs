@@ -1,68 +1,55 @@
-//! Which records a window has (docs/language.md, "Windows").
+//! Window bounds (docs/language.md, "Windows").
 
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Window bounds; times in ns.
+/// The bounds of a window. Times are in ns.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Window {
     /// `[s, s + size)` for every multiple `s` of `slide`; tumbling: `slide == size`.
-    Time {
-        /// ns
-        size: i64,
-        /// ns
-        slide: i64,
-    },
-    /// Chains with gaps ≤ `gap`.
-    Session {
-        /// ns
-        gap: i64,
-    },
-    /// Last `size` records, first when there are that many, then every `slide`.
+    Time { size: i64, slide: i64 },
+    /// Sessions of records at most `gap` apart.
+    Session { gap: i64 },
+    /// The last `size` records. Fires first after `size` records, then after every `slide` records.
     Count {
-        /// Records.
         size: u64,
-        /// Records; tumbling: `slide == size`.
+        /// Equal to `size` for a tumbling window.
         slide: u64,
     },
-    /// Windows of time that begin by a calendar, by the clocks of a zone, or later than at multiples of their size.
+    /// Time windows aligned to a calendar period, a time zone or an offset.
     Calendar(Calendar),
 }
 
-/// By what windows of time begin.
+/// The alignment of time windows.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Calendar {
-    /// How long they are.
+    /// Window length.
     pub period: Period,
-    /// How much later they begin, by the clocks of the zone; ns, shorter than the period.
+    /// Shift of the window start in local time, in ns. Shorter than the period.
     pub offset: i64,
-    /// A name or offset that [`crate::time_zone::find`] knows; `None`: UTC.
+    /// A zone name or UTC offset accepted by [`crate::time_zone::find`]. `None` means UTC.
     pub time_zone: Option<Arc<str>>,
 }
 
-/// The length of a window of a calendar.
+/// The length of a calendar window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Period {
-    /// As in [`Window::Time`]. With the name of a zone, `size` is a multiple of `slide`.
-    Time {
-        /// ns
-        size: i64,
-        /// ns
-        slide: i64,
-    },
-    /// From Monday.
+    /// As in [`Window::Time`], in ns. In a named time zone, `size` is a multiple of `slide`.
+    Time { size: i64, slide: i64 },
+    /// Starts on Monday.
     Week,
-    /// From the first.
+    /// Starts on the first day of the month.
     Month,
-    /// From the first of January.
+    /// Starts on January 1.
     Year,
 }
 
-/// ns
+/// One day in ns.
 pub const DAY: i64 = 86_400_000_000_000;
 
 impl Period {
-    /// Size, slide and where one of the windows begins, ns since the epoch; `None`: they differ in length.
+    /// Returns the size, the slide and the start of one window (since the epoch) in ns, or `None` if windows vary in
+    /// length.
     pub fn even(self) -> Option<(i64, i64, i64)> {
         match self {
             Period::Time { size, slide } => Some((size, slide, 0)),
@@ -72,7 +59,7 @@ impl Period {
         }
     }
 
-    /// How long it is at least and at most, ns. What a zone does to its clocks does not count.
+    /// Returns the minimum and maximum length in ns, ignoring changes of the zone's UTC offset.
     pub fn length(self) -> (i64, i64) {
         match self {
             Period::Time { size, .. } => (size, size),

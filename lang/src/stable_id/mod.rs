@@ -1,17 +1,16 @@
-//! Stable ids: which operators of an edited program are the same as before.
+//! Stable ids, which identify the operators that are unchanged in an edited program.
 //!
 //! ```text
 //!  id of a node   = hash(what it does, ids of the nodes it reads)
 //!  id of a column = hash(the expression that makes it, ids of the columns that it reads)
 //! ```
-//! An operator is the same if it does the same to the same records. So an id depends neither on the text's form, nor on the
-//! names of streams, nor on what else the program does: other streams may make an input carry more columns and move those
-//! of this one, so columns go by where they come from and not by their numbers, and a projection, which makes a record out of
-//! a record, leaves its mark on columns only. Of two operators that are the same in everything, the second in the text has
-//! a mark of its own.
+//! An operator is unchanged if it applies the same computation to the same records. Its id therefore does not depend on
+//! formatting, stream names or the rest of the program. Other streams can add columns to an input and so renumber them;
+//! columns are therefore identified by their origin rather than their index, and a projection affects only the identity
+//! of its columns. If two operators are identical, the later one in the source gets a distinguishing mark.
 //!
-//! Invariant: equal ids mean that the state of one is right for the other. What is hashed is text in which variants go by
-//! their names: a new kind of operator changes no id.
+//! Invariant: if two ids are equal, the state of one operator is valid for the other. The hash input spells variants by
+//! name, so adding an operator kind changes no id.
 
 use crate::hash::hash128;
 use crate::plan::{
@@ -23,7 +22,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write;
 
-/// 128 bits.
+/// A 128-bit hash that identifies an operator across edits of a program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StableId(pub u64, pub u64);
 

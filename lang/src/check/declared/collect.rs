@@ -150,7 +150,7 @@ fn is_new(
         }
         Some((what, first)) => {
             let message = format!("{} is already declared as {what} in {}", name.name, line(*first));
-            problems.report(Diagnostic::new("E0201", name.span, message).help("give one of them another name"));
+            problems.report(Diagnostic::new("E0201", name.span, message).help("rename one of them"));
             false
         }
     }

@@ -106,7 +106,7 @@ pub(super) fn resolve_all<'a>(
         if !whole {
             let name = declarations[component[0]].name();
             let problem = Diagnostic::new("E0215", name.span, format!("{} depends on itself", name.name));
-            problems.report(problem.help("a type is finite: refer to the other record by an id"));
+            problems.report(problem.help("types cannot be recursive: refer to the other record by an id"));
         }
         for index in component {
             let parent_known = whole && !circling.contains(&index);
@@ -205,7 +205,10 @@ impl Resolved {
         if self.inherited > INHERITED_FIELDS {
             self.inherited -= event.fields.len();
             let message = format!("the events of a program inherit more than {INHERITED_FIELDS} fields");
-            problems.report(Diagnostic::new("E0108", name.span, message).help("declare fewer, or fewer levels"));
+            problems.report(
+                Diagnostic::new("E0108", name.span, message)
+                    .help("declare fewer fields, or use fewer levels of inheritance"),
+            );
             return false;
         }
         fields.extend(event.fields.iter().cloned());
@@ -256,6 +259,8 @@ impl Resolved {
     fn too_large(&self, name: &Ident, problems: &mut Problems) {
         let message =
             format!("type {} is nested deeper than {TYPE_DEPTH} or has more than {TYPE_PARTS} parts", name.name);
-        problems.report(Diagnostic::new("E0108", name.span, message).help("use `any` for what need not be checked"));
+        problems.report(
+            Diagnostic::new("E0108", name.span, message).help("use `any` for the parts that need no type checking"),
+        );
     }
 }

@@ -330,7 +330,7 @@ impl Signature {
             Gives::Values => Type::Array(Box::new(element(first))),
             Gives::OneOf => types::join_all(args.iter().cloned()),
             Gives::Contains if !may_contain(&first, &args[1]) => {
-                return Err(("x", format!("what a {} may contain", types::name(&first)), args[1].clone()));
+                return Err(("x", format!("a value that a {} can contain", types::name(&first)), args[1].clone()));
             }
             Gives::Contains => Type::Bool,
             Gives::Mapped => types::open_array(),

@@ -113,20 +113,21 @@ impl Expressions<'_> {
             let message = format!("{} takes 0 arguments, found {}", name.name, args.len());
             return Diagnostic::new("E0303", name.span, message).help(format!("write {}()", name.name));
         }
-        let problem =
-            Diagnostic::new("E0207", name.span, format!("{}() is only known of records as they came", name.name));
+        let problem = Diagnostic::new(
+            "E0207",
+            name.span,
+            format!("{}() is only available on unmodified input records", name.name),
+        );
         problem.help(match &*name.name {
-            "topic" => {
-                "name a part of the topic, which is a field then: .from(C, topic: \"tele/{device}/SENSOR\")".into()
-            }
-            name => format!("take it along: .select({name}: {name}(), …)"),
+            "topic" => "capture a topic level as a field: .from(C, topic: \"tele/{device}/SENSOR\")".into(),
+            name => format!("keep it as a field: .select({name}: {name}(), …)"),
         })
     }
 
     fn aggregate_outside(&self, name: &Ident) -> Diagnostic {
         let message = format!("aggregate {} outside of .aggregate", name.name);
         let problem = Diagnostic::new("E0511", name.span, message);
-        problem.help(format!("write .aggregate(x: {}(…)) and use x behind it", name.name))
+        problem.help(format!("write .aggregate(x: {}(…)) and use x after it", name.name))
     }
 
     fn unknown_function(&self, name: &Ident) -> Diagnostic {
@@ -262,9 +263,12 @@ impl Expressions<'_> {
                     self.check(&AstExpr { kind: ExprKind::Name(name.clone()), span: *span }, scope).expr
                 }
                 None => {
-                    let message = format!("{} reads {name} of its record, which it has only in .process", callee.name);
+                    let message = format!(
+                        "{} reads the record field {name}, which is only available when .process calls it",
+                        callee.name
+                    );
                     let problem = Diagnostic::new("E0207", callee.span, message);
-                    self.report(problem.help(format!("give it {name} as an argument")));
+                    self.report(problem.help(format!("pass {name} as an argument")));
                     return None;
                 }
             });
@@ -290,7 +294,7 @@ impl Expressions<'_> {
         if found > 0 {
             let message = format!("{} takes 0 arguments, found {found}", name.name);
             let problem = Diagnostic::new("E0303", name.span, message);
-            return self.refuse_call(problem.help("only in a sequence it takes one: an alias"), args, scope);
+            return self.refuse_call(problem.help("it takes an argument (an alias) only in a sequence"), args, scope);
         }
         if !scope.has_record() {
             let problem = Diagnostic::new("E0207", name.span, format!("unknown name {} (no record here)", name.name));

@@ -81,8 +81,7 @@ impl Expressions<'_> {
         } else {
             self.did_you_mean(&name, time_zone::names)
         };
-        let form =
-            || "a name of the IANA database, for example \"Europe/Berlin\", or an offset such as \"+02:00\"".into();
+        let form = || "an IANA time zone name, for example \"Europe/Berlin\", or an offset such as \"+02:00\"".into();
         let problem = Diagnostic::new(code, span, format!("there is no time zone {name:?}"));
         self.report(problem.help(help.unwrap_or_else(form)));
         None

@@ -208,7 +208,7 @@ impl Expressions<'_> {
         if self.multiplied_bytes <= MULTIPLIED_BYTES {
             return Some(());
         }
-        let message = format!("the calls of lambdas nest too much: written out, {} is too large", callee.name);
+        let message = format!("lambda calls are nested too deeply: {} is too large when inlined", callee.name);
         self.report(Diagnostic::new("E0108", callee.span, message).help("make it a `fn`"));
         None
     }

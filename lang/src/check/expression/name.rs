@@ -69,7 +69,7 @@ impl Expressions<'_> {
             }
         } else {
             let problem = Diagnostic::new("E0207", name.span, format!("unknown name {} (no record here)", name.name));
-            let no_record = "only parameters, locals and globals are known here, and fields if .process calls the function; give them as arguments";
+            let no_record = "only parameters, locals and globals are in scope here, and fields if .process calls the function; pass other values as arguments";
             problem.help(near.unwrap_or_else(|| no_record.into()))
         };
         self.report(problem);

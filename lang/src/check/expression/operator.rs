@@ -172,11 +172,11 @@ impl Expressions<'_> {
         let problem = Diagnostic::new("E0301", symbol, message);
         let kinds = [left, right].map(types::kind);
         let help = if operator == "+" && kinds.contains(&Some(ValueKind::Str)) {
-            "`+` joins strings: make the other operand a string with `to_string(…)`"
+            "`+` concatenates strings: convert the other operand with `to_string(…)`"
         } else if kinds.contains(&Some(ValueKind::Str)) && kinds.contains(&Some(ValueKind::Number)) {
-            "a string becomes a number with `to_int(…)` or `to_float(…)`, a number a string with `to_string(…)`"
+            "convert a string to a number with `to_int(…)` or `to_float(…)`, or a number to a string with `to_string(…)`"
         } else if kinds.contains(&Some(ValueKind::Duration)) && kinds.contains(&Some(ValueKind::Number)) {
-            "a duration becomes a number with `seconds(…)` or `millis(…)`"
+            "convert a duration to a number with `seconds(…)` or `millis(…)`"
         } else {
             self.report(problem);
             return;

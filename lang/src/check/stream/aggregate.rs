@@ -95,10 +95,7 @@ impl<'s> AggregateScope<'s> {
         }
         let message = format!("{} is used outside an aggregate function", name.name);
         let (function, operator) = if self.is_view { ("min", "group_by") } else { ("last", "partition_by") };
-        let help = format!(
-            "say which of the values: {function}({0}), max({0}), …; or make it a key: .{operator}({0})",
-            name.name
-        );
+        let help = format!("aggregate it: {function}({0}), max({0}), …; or make it a key: .{operator}({0})", name.name);
         expressions.report(Diagnostic::new("E0504", name.span, message).help(help));
         Resolution::Refused
     }
@@ -158,7 +155,7 @@ impl<'s> AggregateScope<'s> {
         // Records are added up as they come, when nobody has called the lambda yet.
         if !argument.expr.outer_locals().is_empty() {
             let message =
-                "a lambda's parameter is unknown inside an aggregate function, which is over the records alone";
+                "a lambda parameter cannot be used inside an aggregate function, which reads only the records";
             expressions.report(Diagnostic::new("E0207", value.span, message).help("aggregate first: sum(v) * k"));
             return expressions.refused();
         }
@@ -254,9 +251,8 @@ impl Scope for AggregateScope<'_> {
         }
         let name = self.records.name_of(object);
         let message = format!("{name} is used outside an aggregate function");
-        expressions.report(
-            Diagnostic::new("E0504", called.span, message).help(format!("say which of the records: last({name})")),
-        );
+        expressions
+            .report(Diagnostic::new("E0504", called.span, message).help(format!("select a record: last({name})")));
         expressions.refused()
     }
 

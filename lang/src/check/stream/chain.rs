@@ -332,7 +332,7 @@ impl<'c, 'a> Chain<'c, 'a> {
         let Some(partition) = self.partition.take() else { return };
         if !partition.used && !self.vague {
             let problem = Diagnostic::new("W0503", partition.word, "partition_by has no effect");
-            self.expressions.report(problem.help("it acts on a window, an aggregate or a sequence behind it"));
+            self.expressions.report(problem.help("it applies to a window, an aggregate or a sequence after it"));
         }
     }
 
@@ -354,7 +354,7 @@ impl<'c, 'a> Chain<'c, 'a> {
             && !self.given.insert(word.name.clone())
         {
             let message = format!(".{} is given twice", word.name);
-            self.expressions.report(Diagnostic::new("E0404", word.span, message).help("leave one of them out"));
+            self.expressions.report(Diagnostic::new("E0404", word.span, message).help("remove one of them"));
         }
     }
 
@@ -369,7 +369,7 @@ impl<'c, 'a> Chain<'c, 'a> {
         let elsewhere = OF_SEQUENCES.contains(&&*word.name) || &*word.name == "on";
         if self.follows("aggregate") && OPERATORS.contains(&&*word.name) && !elsewhere {
             let message = format!(".{} is not allowed here", word.name);
-            let help = "between .window and .aggregate may stand where, select, distinct, partition_by, pattern, print and log";
+            let help = "the operators allowed between .window and .aggregate are where, select, distinct, partition_by, pattern, print and log";
             self.expressions.report(Diagnostic::new("E0404", word.span, message).help(help));
         }
     }
@@ -377,7 +377,7 @@ impl<'c, 'a> Chain<'c, 'a> {
     fn operator(&mut self, word: &Ident, args: &[Arg]) {
         if let Some((name, example)) = OF_TABLES.iter().find(|(name, _)| **name == *word.name) {
             let problem = Diagnostic::new("E0404", word.span, format!(".{name} is not allowed here"));
-            self.expressions.report(problem.help(format!("it stands like this: {example}")));
+            self.expressions.report(problem.help(format!("use it like this: {example}")));
             return self.forget();
         }
         match &*word.name {

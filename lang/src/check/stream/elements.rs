@@ -143,7 +143,7 @@ impl<'e> DraftElements<'e> {
         match &pattern.kind {
             PatternExprKind::Or(members, alias) if members.iter().any(|member| !is_event(member)) => {
                 if let Some(alias) = alias {
-                    self.problems.push(not_yet("an alias of several sequences", alias.span));
+                    self.problems.push(not_yet("an alias for several sequences", alias.span));
                 }
                 for member in members {
                     let list = self.list(member);
@@ -260,7 +260,7 @@ impl<'e> DraftElements<'e> {
         };
         match list {
             Some(element) if plain(&element) => elements.alternatives.push(vec![element]),
-            Some(_) => elements.problems.push(not_yet("other than events in .not", step.span)),
+            Some(_) => elements.problems.push(not_yet("anything other than events in .not", step.span)),
             None => {}
         }
         elements

@@ -42,7 +42,7 @@ impl Chain<'_, '_> {
     pub(super) fn from(&mut self, word: &Ident, args: &[Arg]) {
         let Some(event) = self.event.clone() else {
             let problem = Diagnostic::new("E0404", word.span, ".from is not allowed here");
-            self.expressions.report(problem.help("it stands on an event type: stream S = MyEvent .from(C, …)"));
+            self.expressions.report(problem.help("it applies to an event type: stream S = MyEvent .from(C, …)"));
             return;
         };
         let is_table = self.ast.kind == ChainKind::Table;
@@ -169,10 +169,15 @@ impl Chain<'_, '_> {
                 "json" => Some(MessageFormat::Json),
                 other => {
                     let place = place(args, "format").unwrap_or(word.span);
-                    let problem = Diagnostic::new("W0205", place, format!("format {other} is unknown: JSON is read"));
+                    let problem = Diagnostic::new(
+                        "W0205",
+                        place,
+                        format!("format {other} is unknown: messages are parsed as JSON"),
+                    );
                     let near = did_you_mean(other, FORMATS);
-                    self.expressions
-                        .report(problem.help(near.unwrap_or_else(|| format!("it is one of {}", FORMATS.join(", ")))));
+                    self.expressions.report(
+                        problem.help(near.unwrap_or_else(|| format!("the formats are {}", FORMATS.join(", ")))),
+                    );
                     Some(MessageFormat::Json)
                 }
             },
@@ -182,7 +187,7 @@ impl Chain<'_, '_> {
             params.retain(|(name, _)| &**name != "format");
         }
         if let Some(place) = place(args, "fields").filter(|_| !matches!(format, Some(MessageFormat::Csv(_)))) {
-            let problem = Diagnostic::new("E0304", place, "fields: names the values of format: \"csv\"");
+            let problem = Diagnostic::new("E0304", place, "fields: requires format: \"csv\"");
             self.expressions.report(problem.help("add format: \"csv\""));
         }
         MessageForm { format: format.unwrap_or_default(), each }

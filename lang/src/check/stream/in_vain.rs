@@ -28,8 +28,9 @@ pub(super) fn warn_of_no_numbers(function: AggregateFn, name: &Ident, ty: &Type,
         _ => return,
     };
     if is_no_number(ty) {
-        let message = format!("{} takes numbers, and there are none: it is always {result}", name.name);
-        let help = "use another field, or convert it: to_float(…); count(…) and count_distinct(…) take anything";
+        let message =
+            format!("{} takes numbers, but its argument is never a number: the result is always {result}", name.name);
+        let help = "use another field, or convert it: to_float(…); count(…) and count_distinct(…) accept any type";
         expressions.report(Diagnostic::new("W0507", name.span, message).help(help));
     }
 }
@@ -41,7 +42,7 @@ pub(super) fn warn_of_absent(record: &StreamRecord, name: &Ident, expressions: &
     {
         let message = format!("late({of}) has no field {}, which is always null", name.name);
         let known: Vec<&str> = fields.fields.keys().map(|field| &**field).collect();
-        let help = format!("late records are those that {of} reads, as they came, with {}", known.join(", "));
+        let help = format!("late records are the unmodified input records of {of}, with {}", known.join(", "));
         expressions.report(Diagnostic::new("W0207", name.span, message).help(help));
     }
 }
@@ -76,8 +77,8 @@ impl Chain<'_, '_> {
         let in_time =
             self.window.as_ref().is_some_and(|window| !matches!(window.bounds, Some(Window::Count { .. }) | None));
         if asks_for_none && is_counted && in_time {
-            let message = format!("{name} is never 0: a window without records gives nothing");
-            let help = "a sequence finds out that nothing came: A as last -> not A .within(30s)";
+            let message = format!("{name} is never 0: an empty window produces no result");
+            let help = "use a sequence to detect missing events: A as last -> not A .within(30s)";
             self.expressions.report(Diagnostic::new("W0506", condition.span, message).help(help));
         }
     }

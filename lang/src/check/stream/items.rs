@@ -35,8 +35,7 @@ impl Chain<'_, '_> {
             };
             if !names.insert(name.name.clone()) {
                 let message = format!("field {} is given twice", name.name);
-                self.expressions
-                    .report(Diagnostic::new("E0217", name.span, message).help("give one of them another name"));
+                self.expressions.report(Diagnostic::new("E0217", name.span, message).help("rename one of them"));
             }
             items.push(RecordItem { name, arg });
         }
@@ -147,7 +146,7 @@ impl Chain<'_, '_> {
     pub(super) fn partition_by(&mut self, word: &Ident, args: &[Arg]) {
         if args.is_empty() {
             let problem = Diagnostic::new("E0303", word.span, "partition_by takes at least 1 argument, found 0");
-            self.expressions.report(problem.help("say by which field: .partition_by(sensor_id)"));
+            self.expressions.report(problem.help("name the key field: .partition_by(sensor_id)"));
         }
         self.drop_partition();
         let keys = self.keys(args);

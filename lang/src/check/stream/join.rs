@@ -36,15 +36,17 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         self.refuse_double_inputs(inputs);
         if kind != JoinKind::Inner && inputs.len() > 2 {
             let problem = Diagnostic::new("E0907", word, "outer joins of more than two inputs are not supported yet");
-            self.expressions.report(problem.help("join two of them, and the result with the third"));
+            self.expressions.report(problem.help("join two of them, then join the result with the third"));
         }
         if inputs.len() == 1 {
             let problem = Diagnostic::new("W0509", word, "join has one input: each of its records is a row by itself");
-            self.expressions.report(problem.help("name the other one: join(A, B)"));
+            self.expressions.report(problem.help("add a second input: join(A, B)"));
         }
         if inputs.len() > JOIN_INPUTS {
             let message = format!("a join of more than {JOIN_INPUTS} inputs is not supported yet");
-            self.expressions.report(Diagnostic::new("E0900", word, message).help("join some of them, and the result"));
+            self.expressions.report(
+                Diagnostic::new("E0900", word, message).help("join some of them, then join the result with the rest"),
+            );
         }
         let inputs = &inputs[..inputs.len().min(JOIN_INPUTS)];
         self.ask_for_condition(ast, word, inputs);
@@ -108,7 +110,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
         if !ast.ops.iter().any(|op| is(op, "on")) && inputs.iter().all(|input| input.on.is_empty()) {
             let problem = Diagnostic::new("E0507", word, "join needs .on(condition)");
-            self.expressions.report(problem.help("say which records belong together: .on(A.id == B.id)"));
+            self.expressions.report(problem.help("add a join condition: .on(A.id == B.id)"));
         }
         if !ast.ops.iter().any(|op| is(op, "window")) {
             let problem = Diagnostic::new("W0502", word, "join without window: records wait one minute for each other");
@@ -124,7 +126,7 @@ impl Streams<'_, '_> {
         for name in inputs.iter().map(|input| input.name.as_ref().or(input.alias.as_ref()).unwrap_or(&input.source)) {
             if !seen.insert(&name.name) {
                 let problem = Diagnostic::new("E0213", name.span, format!("{} is used twice", name.name));
-                self.expressions.report(problem.help(format!("give one of them another name: {} as x", name.name)));
+                self.expressions.report(problem.help(format!("give one of them an alias: {} as x", name.name)));
             }
         }
     }
@@ -147,9 +149,10 @@ impl Chain<'_, '_> {
     pub(super) fn on(&mut self, word: &Ident, args: &[Arg]) {
         if !self.is_join() {
             let (message, help) = match &self.ast.source {
-                StreamSource::Join(..) => {
-                    (".on belongs to a join, and here its row has been replaced", "move it in front of that")
-                }
+                StreamSource::Join(..) => (
+                    ".on belongs to a join, but an earlier operator has replaced the joined row",
+                    "move .on before that operator",
+                ),
                 _ => (".on belongs to a join", "use .where(…) for a condition"),
             };
             self.expressions.report(Diagnostic::new("E0507", word.span, message).help(help));
@@ -206,7 +209,7 @@ impl Chain<'_, '_> {
                 args.iter().for_each(|arg| {
                     self.check(&arg.value);
                 });
-                let (what, help) = ("one positive duration", "the first .window is that of the join: .window(1m)");
+                let (what, help) = ("one positive duration", "the first .window sets the join window: .window(1m)");
                 self.expressions.misfit("window", what, help, word.span);
             }
         }

@@ -53,9 +53,8 @@ pub(super) fn key_clocks(
             Some(origins) => _ = keys.insert(*stream, origins),
             None if is_refused => {}
             None => {
-                let message =
-                    format!("per: asks for a field of the events that come in, and {} is made here", clause.field);
-                let help = "say it on a stream that reads the events, or use the field that the value is made of";
+                let message = format!("per: requires a field of the input events, but {} is computed", clause.field);
+                let help = "put it on a stream that reads the events, or use the field that the value is computed from";
                 expressions.report(Diagnostic::new("E0512", clause.span, message).help(help));
             }
         }
@@ -103,11 +102,11 @@ fn lacks_key(op: &Op, own: bool, clause: &KeyClause, stream: &plan::Stream) -> D
         _ => ("window", format!("add .partition_by({field}) before it")),
     };
     if own && !matches!(op, Op::Distinct { .. }) {
-        let message = format!("per: {field} asks for {field} among the keys of the {what}");
+        let message = format!("per: {field} requires {field} among the keys of the {what}");
         return Diagnostic::new("E0513", clause.span, message).help(help);
     }
     let message = format!(
-        "the {what} of {} has one clock, and its records go by a clock for each {field}: those of one that is behind can come too late for it",
+        "the {what} of {} has a single watermark, but its input has one per {field}: records of a lagging key can be late for it",
         stream.name
     );
     Diagnostic::new("W0505", stream.span, message).help(help)

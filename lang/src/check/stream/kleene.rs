@@ -84,7 +84,7 @@ impl MatchScope<'_> {
             [Arg { value: AstExpr { kind: ExprKind::Name(alias), .. }, .. }] => {
                 format!("prev({alias}) outside the condition of Kleene step {alias}")
             }
-            _ => "prev takes the alias of the Kleene step in whose condition it stands".into(),
+            _ => "prev takes the alias of the Kleene step whose condition contains it".into(),
         };
         let problem = Diagnostic::new("E0406", name.span, message);
         expressions.report(problem.help("write it in that step: all X where f > prev(b).f as b"));

@@ -24,7 +24,7 @@ impl Chain<'_, '_> {
         };
         if self.is_taken(&alias.name) {
             let problem = Diagnostic::new("E0213", alias.span, format!("{} is used twice", alias.name));
-            self.expressions.report(problem.help(format!("give the row another name: {name} as x")));
+            self.expressions.report(problem.help(format!("give the row an alias: {name} as x")));
             return self.forget();
         }
         let bound = self.expressions.bind(
@@ -106,7 +106,7 @@ impl Graph {
 fn lacks_key(table: &KnownTable, name: &str, alias: &str, span: Span) -> Diagnostic {
     let parts: Vec<&str> = table.key.iter().map(|(part, _)| &**part).collect();
     let problem =
-        Diagnostic::new("E0703", span, format!("on: has to give the key of {name}, which is {}", parts.join(", ")));
+        Diagnostic::new("E0703", span, format!("on: must specify the key of {name}, which is {}", parts.join(", ")));
     if let Some(part) = parts.iter().find(|part| !table.shape.fields.contains_key(**part)) {
         return problem.help(format!("keep {part} in the .select of {name}"));
     }

@@ -191,7 +191,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 circle.iter().chain(circle.first()).map(|index| &*self.asts[*index].name.name).collect();
             let has_table = circle.iter().any(|index| self.asts[*index].kind != ChainKind::Stream);
             let what = if has_table { "tables and streams" } else { "streams" };
-            let message = format!("{what} read in a circle: {}", names.join(" -> "));
+            let message = format!("{what} form a cycle: {}", names.join(" -> "));
             let problem = Diagnostic::new("E0203", self.asts[circle[0]].name.span, message);
             self.expressions.report(problem.help("let one of them read an event type instead"));
         }
@@ -296,8 +296,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         stream.used = has_output;
         let affordable = record.matched.as_ref().is_none_or(|matched| self.graph.afford(matched));
         if !affordable || std::mem::take(&mut self.graph.overfull) {
-            let problem = Diagnostic::new("E0900", ast.name.span, "a record of so many fields is not supported yet");
-            self.expressions.report(problem.help("emit what is needed: .emit(x: a.x)"));
+            let problem =
+                Diagnostic::new("E0900", ast.name.span, "a record with this many fields is not supported yet");
+            self.expressions.report(problem.help("emit only the fields you need: .emit(x: a.x)"));
         }
         let typed = record.event.as_ref() == Some(&ast.name.name);
         let (node, of_late, revised) = (record.node, of_late.is_some(), record.revised);

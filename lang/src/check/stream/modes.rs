@@ -68,7 +68,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                     if pattern.is_some_and(|pattern| !pattern.within.is_empty()) {
                         let problem =
                             Diagnostic::new("E0404", word.span, ".within is given twice: the pattern has one");
-                        self.expressions.report(problem.help("leave one of them out"));
+                        self.expressions.report(problem.help("remove one of them"));
                     }
                     if let Some(arg) = self.one_argument(word, "d", args) {
                         modes.bound = self.expressions.positive_duration("within", &arg.value);
@@ -126,7 +126,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     /// E0405 for what was given otherwise before.
     fn contradiction(&mut self, word: &Ident) {
         let message = format!(".{} contradicts the selection given before", word.name);
-        self.expressions.report(Diagnostic::new("E0405", word.span, message).help("leave one of them out"));
+        self.expressions.report(Diagnostic::new("E0405", word.span, message).help("remove one of them"));
     }
 
     /// W0402: a Kleene step at the end that no within ends can only mean a match for each of its elements.
@@ -139,7 +139,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let Some((last, _)) = last.find(|(last, first)| last.repeats(*first)) else { return false };
         let problem = Diagnostic::new("W0402", last.span, "nothing ends this step, so there is a match for each event");
         self.expressions
-            .report(problem.help("say so with .each(); with .within(5m) there is one match, when time is up"));
+            .report(problem.help(
+                "add .each() if that is intended, or .within(5m) for a single match when the time limit expires",
+            ));
         modes.each = Some(last.span);
         true
     }
@@ -155,7 +157,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
         if let (Some(each), Some(any)) = (modes.each, modes.any) {
             let problem = Diagnostic::new("E0405", each.max(any), ".each contradicts .skip_till_any");
-            self.expressions.report(problem.help("leave one of them out"));
+            self.expressions.report(problem.help("remove one of them"));
         }
         // What there is to say of the missing within has been said.
         let mut open_ended = is_each_implied;
@@ -164,7 +166,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let trailing_absence = last.kind == ElementKind::Absence;
             if let (true, Some(word)) = (trailing_absence, modes.strict.or(modes.any)) {
                 let message = "a trailing absence contradicts strict and skip_till_any";
-                self.expressions.report(Diagnostic::new("E0405", word, message).help("leave the selection out"));
+                self.expressions.report(Diagnostic::new("E0405", word, message).help("remove the selection strategy"));
             }
             if let Some(word) = modes.any.filter(|_| list.iter().any(|element| element.kind == ElementKind::And)) {
                 self.expressions.report(Diagnostic::new("E0905", word, "AND with skip_till_any is not supported yet"));
@@ -181,7 +183,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             }
         }
         if modes.within.is_none() && !open_ended && !super::chain::is_vague(&ast.ops) {
-            let problem = Diagnostic::new("W0401", ast.name.span, "sequence without within: runs wait for ever");
+            let problem = Diagnostic::new("W0401", ast.name.span, "sequence without within: runs wait forever");
             self.expressions.report(problem.help("add .within(5m)"));
         }
     }

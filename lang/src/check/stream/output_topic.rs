@@ -39,7 +39,7 @@ impl Chain<'_, '_> {
             if matches!(value.ty, Type::Array(_) | Type::Map(..) | Type::Record(..)) {
                 let message =
                     format!("{} is {}, which cannot be a part of a topic", field.path, types::name(&value.ty));
-                let help = "take a text, a number, a bool or a time";
+                let help = "use a string, a number, a bool or a timestamp";
                 self.expressions.report(Diagnostic::new("E0301", span, message).help(help));
             }
             let (name, takes_rest) = (field.path.into(), field.takes_rest);
@@ -50,7 +50,7 @@ impl Chain<'_, '_> {
         let has_brace = |part: &TopicPart| matches!(part, TopicPart::Text(text) if outside(text).contains(['{', '}']));
         if parts.iter().any(has_brace) {
             let help = "for example `alerts/{sensor}`, or `{path...}` for a value that has slashes";
-            self.expressions.misfit(TOPIC, "names of fields in braces", help, span);
+            self.expressions.misfit(TOPIC, "field names in braces", help, span);
         }
         parts.retain(|part| !matches!(part, TopicPart::Text(text) if text.is_empty()));
         let is_same = parts.iter().all(|part| matches!(part, TopicPart::Text(_)));

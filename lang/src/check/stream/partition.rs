@@ -34,7 +34,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let AstOp::Call(word, args) = &ast.ops[index] else { continue };
             if args.is_empty() {
                 let problem = Diagnostic::new("E0303", word.span, "partition_by takes at least 1 argument, found 0");
-                self.expressions.report(problem.help("say by which field: .partition_by(sensor_id)"));
+                self.expressions.report(problem.help("name the key field: .partition_by(sensor_id)"));
             }
             for arg in args {
                 let found = match &arg.value.kind {
@@ -70,7 +70,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
         if keys.iter().any(|key| key.name == name.name) {
             let problem = Diagnostic::new("E0217", name.span, format!("field {} is given twice", name.name));
-            self.expressions.report(problem.help("give one of them another name"));
+            self.expressions.report(problem.help("rename one of them"));
         }
         let (values, ty) = found;
         draft.matched.keys.push((name.name.clone(), ty));

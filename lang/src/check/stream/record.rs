@@ -111,7 +111,7 @@ impl RecordScope<'_> {
     fn item(&mut self, typed: TypedExpr, span: Span, expressions: &mut Expressions) -> TypedExpr {
         let Some(matched) = self.record.matched.as_deref() else { return typed };
         if super::conjuncts::reads(&typed.expr).local {
-            let message = "reading a parameter in what is taken of captured events is not supported yet";
+            let message = "reading a parameter in an expression over captured events is not supported yet";
             expressions.report(Diagnostic::new("E0900", span, message));
             return expressions.refused();
         }
@@ -259,8 +259,8 @@ impl Scope for RecordScope<'_> {
         }
         let hides_global = expressions.declared().global(&name.name).is_some();
         if self.record.replaced.contains(&name.name) && !hides_global {
-            let message = format!("{} is not visible here: the record was replaced before", name.name);
-            let help = format!("take what you need of it along: .select(x: {}.x)", name.name);
+            let message = format!("{} is not visible here: an earlier operator replaced the record", name.name);
+            let help = format!("keep the fields you need: .select(x: {}.x)", name.name);
             expressions.report(Diagnostic::new("E0214", name.span, message).help(help));
             return Resolution::Refused;
         }

@@ -250,7 +250,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         for (span, word) in given_twice.chain(pattern.partition.iter().skip(1).map(|(span, _)| (span, "partition by")))
         {
             let problem = Diagnostic::new("E0404", *span, format!("{word} is given twice"));
-            self.expressions.report(problem.help("leave one of them out"));
+            self.expressions.report(problem.help("remove one of them"));
         }
         for (_, within) in &pattern.within {
             self.expressions.positive_duration("within", within);
@@ -280,12 +280,15 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             };
             if &*word.name == "within" && std::mem::replace(&mut is_limited, true) {
                 let problem = Diagnostic::new("E0404", word.span, ".within is given twice");
-                self.expressions.report(problem.help("a step has one limit"));
+                self.expressions.report(problem.help("a step has one time limit"));
             }
             if !BETWEEN.contains(&&*word.name) && super::chain::is_operator(&word.name) {
                 let problem = Diagnostic::new("E0404", word.span, format!(".{} is not allowed here", word.name));
-                self.expressions
-                    .report(problem.help("between two arrows may stand where, within, print, log and partition_by"));
+                self.expressions.report(
+                    problem.help(
+                        "the operators allowed between two arrows are where, within, print, log and partition_by",
+                    ),
+                );
             }
         }
     }

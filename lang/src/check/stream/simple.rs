@@ -67,8 +67,8 @@ impl Chain<'_, '_> {
         let per_window = self.stage == ChainStage::Windowed;
         if !(per_window && self.corrects && !self.follows("aggregate")) {
             if within.is_none() && !per_window && on_full.is_none() {
-                let message = "distinct without within: the pipeline ends when it has seen 1000000 different values";
-                let help = "within: 1d forgets values in time, on_full: \"forget\" lets the oldest go then";
+                let message = "distinct without within: the pipeline stops after 1000000 distinct values";
+                let help = "within: 1d expires old values; on_full: \"forget\" evicts the oldest at the limit";
                 self.expressions.report(Diagnostic::new("W0508", word.span, message).help(help));
             }
             let forgets = on_full == Some("forget") && within.is_none();

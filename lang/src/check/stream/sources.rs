@@ -188,7 +188,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let Some(late) = &known.late else {
             if !known.vague {
                 let message = format!("stream {} has no late records", of.name);
-                let help = "only time windows, sessions, sequences and joins know late records";
+                let help = "only time windows, sessions, sequences and joins have late records";
                 self.expressions.report(Diagnostic::new("E0510", of.span, message).help(help));
             }
             let (record, ..) = self.nothing(stream, of.span);
@@ -273,7 +273,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         for name in inputs.iter().flat_map(|input| input.name.iter().chain(&input.alias)) {
             if !seen.insert(&name.name) {
                 let problem = Diagnostic::new("E0213", name.span, format!("{} is used twice", name.name));
-                self.expressions.report(problem.help("give one of them another name"));
+                self.expressions.report(problem.help("rename one of them"));
             }
         }
     }
@@ -302,7 +302,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
 /// E0510
 pub(super) fn refuse_late(expressions: &mut Expressions, span: Span) {
     let problem = Diagnostic::new("E0510", span, "late() cannot feed event-time operators");
-    expressions.report(problem.help("late records have missed their time: count them, or send them on"));
+    expressions
+        .report(problem.help("late records are already behind the watermark: count them, or send them to a sink"));
 }
 
 /// All conditions of an input, joined by `and`.

@@ -76,13 +76,14 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         draft: &mut DraftSequence,
     ) -> plan::Element {
         if let (ElementKind::And, Some(beyond)) = (element.kind, element.members.get(AND_MEMBERS)) {
-            let message = format!("an AND has {} members; {AND_MEMBERS} is the most", element.members.len());
+            let message = format!("an AND has {} members; the maximum is {AND_MEMBERS}", element.members.len());
             let problem = Diagnostic::new("E0108", beyond.name.span, message);
-            self.expressions.report(problem.help("make several sequences of it, and a sequence of their matches"));
+            self.expressions
+                .report(problem.help("split it into several sequences, and combine their matches in another sequence"));
         }
         if let (ElementKind::And, Some(alias)) = (element.kind, element.alias) {
-            let message = format!("{} names nothing: an AND takes several records", alias.name);
-            let help = "give its members names of their own: (A as a AND B as b)";
+            let message = format!("alias {} refers to nothing: an AND captures several records", alias.name);
+            let help = "give each member an alias: (A as a AND B as b)";
             self.expressions.report(Diagnostic::new("W0510", alias.span, message).help(help));
         }
         let mut taken = Vec::with_capacity(element.members.len());
@@ -296,7 +297,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             _ => return,
         };
         let problem = Diagnostic::new("E0403", first.span, format!("a pattern cannot start with {what}"));
-        self.expressions.report(problem.help("begin with an event that must come"));
+        self.expressions.report(problem.help("begin with a required event"));
     }
 
     /// E0213
@@ -314,7 +315,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
 
     fn used_twice(&mut self, alias: &Ident) {
         let problem = Diagnostic::new("E0213", alias.span, format!("{} is used twice", alias.name));
-        self.expressions.report(problem.help("give one of them another name"));
+        self.expressions.report(problem.help("rename one of them"));
     }
 
     fn check_group(&mut self, element: &DraftElement) {

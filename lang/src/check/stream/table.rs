@@ -47,7 +47,10 @@ pub(super) fn find(tables: &KnownTables, name: &Ident, expressions: &mut Express
         return known.clone();
     }
     let (message, help) = match expressions.declared().named(&name.name) {
-        Some(_) => (format!("{} is no table", name.name), format!("make one of it: table T = {} .key(…)", name.name)),
+        Some(_) => (
+            format!("{} is not a table", name.name),
+            format!("declare a table from it: table T = {} .key(…)", name.name),
+        ),
         None => {
             let near = near(&name.name, &tables.keys().cloned().collect::<Vec<_>>());
             let declare = || format!("declare it: table {} = MyEvent .key(…)", name.name);
@@ -75,7 +78,7 @@ pub(super) fn allowed<'o>(
     };
     let problem = Diagnostic::new("E0404", span, format!("{word} is not allowed in a {}", kind.word()));
     let others = if kind == ChainKind::Table { "a stream that the table reads" } else { "a stream of its .changes()" };
-    let all = || format!("it has {}; anything else stands in {others}", known.join(", "));
+    let all = || format!("the allowed operators are {}; put any others in {others}", known.join(", "));
     expressions.report(problem.help(did_you_mean(&word[1..], known.iter().copied()).unwrap_or_else(all)));
     None
 }
@@ -88,9 +91,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             if let StreamSource::Step(step) = &ast.source { Some(step).filter(|step| is_plain(step)) } else { None };
         let Some((step, StepTarget::Name(source))) = step.map(|step| (step, &step.target)) else {
             let problem = Diagnostic::new("E0702", ast.name.span, "a table reads one event type or one stream");
-            return self
-                .expressions
-                .report(problem.help("make a stream of this, and a table of that; tables are joined by a view"));
+            return self.expressions.report(
+                problem.help("declare this as a stream and build the table from it; to join tables, use a view"),
+            );
         };
         let reading = self.reading(source, stream);
         let record = reading.record(step.alias.iter().map(|alias| alias.name.clone()));
@@ -135,9 +138,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     /// E0702 where events are read.
     pub(super) fn refuse_table(&mut self, Ident { name, span }: &Ident) {
         if self.tables.contains_key(name) {
-            let problem = Diagnostic::new("E0702", *span, format!("{name} has rows, and events are needed here"));
+            let problem = Diagnostic::new("E0702", *span, format!("{name} has rows, but events are needed here"));
             let help = format!(
-                "read a stream of its own, stream S = {name}.changes(), or look rows up: .lookup({name} as t, on: …)"
+                "read its change stream, stream S = {name}.changes(), or look rows up: .lookup({name} as t, on: …)"
             );
             self.expressions.report(problem.help(help));
         }
@@ -174,13 +177,13 @@ impl Chain<'_, '_> {
             }
         }
         if let Some(per) = &self.per {
-            let problem = Diagnostic::new("E0304", per.span, "a table has no clock for each key");
-            self.expressions.report(problem.help("leave per: out: no row is too late for a table"));
+            let problem = Diagnostic::new("E0304", per.span, "a table has no per-key watermark");
+            self.expressions.report(problem.help("remove per: because rows of a table are never late"));
         }
         if table.key.is_empty() && is_understood {
             let problem =
                 Diagnostic::new("E0701", self.ast.name.span, format!("table {} has no key", self.ast.name.name));
-            self.expressions.report(problem.help("say which fields tell its rows apart: .key(id)"));
+            self.expressions.report(problem.help("name the fields that identify a row: .key(id)"));
         }
         self.table_fields(&mut table);
         table
@@ -224,9 +227,10 @@ impl Chain<'_, '_> {
             .iter()
             .any(|item| matches!(item, Item::Connector(of) if of.name.name == *name));
         if is_stream && !is_connector {
-            let problem = Diagnostic::new("E0204", *span, format!("{name} is a stream, and .from needs a connector"));
-            self.expressions
-                .report(problem.help(format!("a table of it is: table {} = {name} .key(…)", self.ast.name.name)));
+            let problem = Diagnostic::new("E0204", *span, format!("{name} is a stream, but .from needs a connector"));
+            self.expressions.report(
+                problem.help(format!("to build a table from it, write: table {} = {name} .key(…)", self.ast.name.name)),
+            );
         }
         is_stream && !is_connector
     }

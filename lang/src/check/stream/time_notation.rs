@@ -27,7 +27,8 @@ impl Chain<'_, '_> {
         let Some((format, span)) = format.filter(|_| zone != Some(None)) else { return notation };
         let notation = TimeNotation { format: Some(format.clone()), ..notation };
         if let Err(why) = TimeReader::try_from(notation.clone()) {
-            let problem = Diagnostic::new("E0305", span, format!("time_format {format:?} tells no time: {why}"));
+            let problem =
+                Diagnostic::new("E0305", span, format!("time_format {format:?} does not determine a timestamp: {why}"));
             self.expressions
                 .report(problem.help("for example time_format: \"%d.%m.%Y %H:%M\", time_zone: \"Europe/Berlin\""));
         }
@@ -37,7 +38,7 @@ impl Chain<'_, '_> {
     fn time_unit(&mut self, name: &str, span: Span) -> Option<TimeUnit> {
         let unit = TimeUnit::NAMES.iter().find(|(known, _)| *known == name).map(|(_, unit)| *unit);
         if unit.is_none() {
-            let help = "seconds are \"s\", the others \"ms\", \"us\" and \"ns\"";
+            let help = "the units are \"s\", \"ms\", \"us\" and \"ns\"";
             self.expressions.misfit("time_unit", "a unit", help, span);
         }
         unit
@@ -55,7 +56,7 @@ impl Streams<'_, '_> {
         }
         let nothing = || "with no parameter".to_string();
         let message = format!(
-            "the times of {event} are read in two ways: {} here, and {} in the .from of stream {stream}",
+            "the timestamps of {event} are parsed in two ways: {} here, and {} in the .from of stream {stream}",
             notation.parameters().unwrap_or_else(nothing),
             other.parameters().unwrap_or_else(nothing)
         );
@@ -64,7 +65,7 @@ impl Streams<'_, '_> {
             _ => None,
         });
         let problem = Diagnostic::new("E0217", from.unwrap_or(ast.name.span), message);
-        self.expressions.report(problem.help("write the same in both, or give one of them an event type of its own"));
+        self.expressions.report(problem.help("use the same settings in both, or give one of them its own event type"));
     }
 }
 

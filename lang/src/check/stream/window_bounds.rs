@@ -52,7 +52,7 @@ impl Chain<'_, '_> {
                 let period = self.calendar(&calendar.value);
                 let window = self.placed(period, time_zone, offset);
                 let Some(slide) = slide else { return window };
-                let message = "sliding goes with a size, not with calendar:";
+                let message = "sliding requires a size and cannot be used with calendar:";
                 let problem = Diagnostic::new("E0502", slide.value.span, message);
                 self.expressions.report(problem.help("for example .window(7d, sliding: 1d)"));
                 None
@@ -130,7 +130,9 @@ impl Chain<'_, '_> {
             && size % slide != 0
             && !zone.starts_with(['+', '-'])
         {
-            let message = format!("the size must be a multiple of sliding where clocks change, as in {zone}");
+            let message = format!(
+                "the size must be a multiple of sliding in a time zone whose UTC offset changes, such as {zone}"
+            );
             let problem = Diagnostic::new("E0502", arg.value.span, message);
             self.expressions.report(problem.help("for example .window(1d, sliding: 6h)"));
             return None;
@@ -151,7 +153,7 @@ impl Chain<'_, '_> {
         let names = || CALENDARS.map(|(name, _)| name).to_vec();
         let help = self.expressions.did_you_mean(&text, names);
         let message = format!("there is no calendar {text:?}");
-        let help = help.unwrap_or_else(|| "it is \"day\", \"week\", \"month\" or \"year\"".into());
+        let help = help.unwrap_or_else(|| "the calendars are \"day\", \"week\", \"month\" and \"year\"".into());
         self.expressions.report(Diagnostic::new("E0502", value.span, message).help(help));
         None
     }
@@ -192,7 +194,7 @@ impl Chain<'_, '_> {
     /// Windows of a number of records have no place in time.
     fn refuse_place_of_records(&mut self, placed: &Arg) -> Option<Window> {
         let name = placed.name.as_ref().map_or("", |name| &name.name);
-        let message = format!("{name} goes with a duration, not with a number of records");
+        let message = format!("{name} requires a time window, not a count window");
         let problem = Diagnostic::new("E0502", placed.value.span, message);
         self.expressions.report(problem.help("give a duration as the size, for example `1d`"));
         None

@@ -10,7 +10,7 @@ impl Chain<'_, '_> {
         let [Arg { value: AstExpr { kind: ExprKind::Lambda(params, body), span }, .. }] = args else {
             let message = "operator .pattern over event types is not supported yet";
             let problem = Diagnostic::new("E0901", word.span, message);
-            self.expressions.report(problem.help("events that follow each other are a stream: stream S = A -> B"));
+            self.expressions.report(problem.help("to match consecutive events, use a sequence: stream S = A -> B"));
             self.forget();
             return;
         };
@@ -24,7 +24,7 @@ impl Chain<'_, '_> {
             if !self.vague {
                 let problem = Diagnostic::new("E0505", word.span, ".pattern needs a window");
                 self.expressions
-                    .report(problem.help("put .window(…) before it; for single records there is .where(…)"));
+                    .report(problem.help("put .window(…) before it; to filter single records, use .where(…)"));
             }
             return;
         }

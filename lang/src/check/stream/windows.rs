@@ -14,8 +14,8 @@ impl Chain<'_, '_> {
     pub(super) fn window(&mut self, word: &Ident, args: &[Arg]) {
         if self.stage != ChainStage::Before {
             let problem =
-                Diagnostic::new("E0501", word.span, "a stream has one window, and its aggregate comes behind it");
-            self.expressions.report(problem.help("make a second stream that reads this one"));
+                Diagnostic::new("E0501", word.span, "a stream has one window, and its aggregate comes after it");
+            self.expressions.report(problem.help("add a second stream that reads this one"));
             return;
         }
         let bounds = self.bounds(word, args);
@@ -60,17 +60,17 @@ impl Chain<'_, '_> {
         let named = self.subscriptions.iter().any(|subscription| subscription.time_field.is_some());
         if !timed && !named {
             let message = format!(
-                "arrival times decide here where records bring no time: {event} has no time field, so a replay can differ"
+                "records without a timestamp use their arrival time here: {event} has no time field, so a replay can differ"
             );
             let problem = Diagnostic::new("W0504", word.span, message);
-            self.expressions.report(problem.help("declare the field that has it: `timestamp: timestamp`"));
+            self.expressions.report(problem.help("declare the time field: `timestamp: timestamp`"));
         }
     }
 
     pub(super) fn aggregate(&mut self, word: &Ident, args: &[Arg]) {
         if self.stage == ChainStage::Aggregated {
             let problem = Diagnostic::new("E0501", word.span, "a stream has one aggregate");
-            self.expressions.report(problem.help("make a second stream that reads this one"));
+            self.expressions.report(problem.help("add a second stream that reads this one"));
             return;
         }
         let windowed = self.stage == ChainStage::Windowed;

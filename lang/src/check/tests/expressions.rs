@@ -202,12 +202,12 @@ fn help_lines_say_what_to_do() {
         ("uper(s)", "did you mean `upper`?"),
         ("tumbling(1)", "windows are .window(5m), .window(5m, sliding: 1m), .window(session: 30s)"),
         ("now()", "use event_time(): results depend on event time only"),
-        ("s + 1", "`+` joins strings: make the other operand a string with `to_string(…)`"),
+        ("s + 1", "`+` concatenates strings: convert the other operand with `to_string(…)`"),
         (
             "i > '5'",
-            "a string becomes a number with `to_int(…)` or `to_float(…)`, a number a string with `to_string(…)`",
+            "convert a string to a number with `to_int(…)` or `to_float(…)`, or a number to a string with `to_string(…)`",
         ),
-        ("d > 5", "a duration becomes a number with `seconds(…)` or `millis(…)`"),
+        ("d > 5", "convert a duration to a number with `seconds(…)` or `millis(…)`"),
         ("sqrt(1, 2)", "sqrt(n)"),
     ] {
         let outcome = outcome("", expr, &mut Record::closed());

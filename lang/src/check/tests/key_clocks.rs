@@ -75,9 +75,9 @@ fn who_lacks_the_key_is_told() {
         (
             format!("stream S = A .select(d: lower(k)) .watermark(per: d) .partition_by(d) {COUNTED} .emit(n)"),
             "E0512",
-            "made here",
+            "is computed",
         ),
-        (format!("{first}stream T = S {COUNTED} .emit(n)"), "W0505", "the window of T has one clock"),
+        (format!("{first}stream T = S {COUNTED} .emit(n)"), "W0505", "the window of T has a single watermark"),
         (format!("{first}stream T = S .distinct(n, within: 1m) .emit(n)"), "W0505", "the distinct of T"),
     ] {
         let found = compiled(&text).diagnostics;

@@ -87,8 +87,8 @@ fn a_path_is_read_as_it_is_served() {
 #[test]
 fn wrong_topics_and_formats_are_refused() {
     for (from, code, message) in [
-        ("topic: \"a/x{d}\"", "E0305", "{name} stands for a whole one"),
-        ("topic: \"{d}/{d}\"", "E0305", "d stands for two levels"),
+        ("topic: \"a/x{d}\"", "E0305", "{name} must be a whole level"),
+        ("topic: \"{d}/{d}\"", "E0305", "d names two topic levels"),
         ("topic: \"a\", fields: [\"x\"]", "E0304", "format: \"csv\""),
         ("topic: \"a\", format: \"jsn\"", "W0205", "format jsn is unknown"),
         ("topic: \"a\", retained: 1", "E0305", "true or false"),
@@ -99,5 +99,8 @@ fn wrong_topics_and_formats_are_refused() {
     }
     let behind = "stream A = R .from(b, topic: \"a\") .emit(x) .where(topic() == \"a\")\n";
     let found = compiled(behind).diagnostics;
-    assert!(found.iter().any(|found| found.code == "E0207" && found.message.contains("as they came")), "{found:?}");
+    assert!(
+        found.iter().any(|found| found.code == "E0207" && found.message.contains("unmodified input records")),
+        "{found:?}"
+    );
 }

@@ -1,8 +1,8 @@
-//! Evaluation of one expression on one record: what folds constants, runs functions with loops, computes the items of
-//! aggregates, and what the vectorised kernels are held against.
+//! Evaluates one expression on one record. The interpreter folds constants, runs functions with loops, computes the
+//! items of aggregates, and is the reference for the vectorized kernels.
 //!
-//! There is no recursion on the program: what is still to be done lies on a stack of its own, so that no nesting of
-//! expressions, calls and chains of operators can overflow the thread's stack. Limits end an evaluation with null.
+//! It uses an explicit work stack instead of recursion, so no nesting of expressions, calls or operator chains can
+//! overflow the thread's stack. An evaluation that exceeds a limit returns null.
 
 mod bulk;
 mod calls;
@@ -19,20 +19,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 
-/// Nested calls of user functions in one evaluation.
+/// Maximum depth of user function calls in one evaluation.
 pub const CALL_DEPTH: u32 = 128;
-/// Steps of one evaluation unless [`set_eval_steps`] says another number: calls of user functions, turns of loops, applications
-/// of lambdas, and what large values cost, together.
+/// Default step limit of one evaluation; see [`set_eval_steps`]. Steps are user function calls, loop iterations, lambda
+/// applications and the cost of large values.
 pub const EVAL_STEPS: u32 = 20_000_000;
 /// What this process allows.
 static ALLOWED_STEPS: AtomicU32 = AtomicU32::new(EVAL_STEPS);
 
-/// Lets evaluations of this process that begin from now on take so many steps.
+/// Sets the process-wide step limit for evaluations that start afterwards.
 pub fn set_eval_steps(steps: u32) {
     ALLOWED_STEPS.store(steps, Relaxed);
 }
 
-/// How many steps an evaluation of this process may take.
+/// Returns the process-wide step limit.
 pub fn eval_steps() -> u32 {
     ALLOWED_STEPS.load(Relaxed)
 }
@@ -40,7 +40,7 @@ pub fn eval_steps() -> u32 {
 /// After so many steps an evaluation looks whether it is still wanted.
 const STEPS_BETWEEN_LOOKS: u32 = 4096;
 
-/// What an expression may read besides its frame. What a kind of record does not have is null.
+/// The data that an expression can read besides its frame. Anything that a kind of record lacks is null.
 pub trait RecordAccess {
     /// A column of its layout.
     fn column(&self, column: u32) -> Value;
@@ -59,11 +59,11 @@ pub trait RecordAccess {
     fn event_type(&self) -> Arc<str> {
         Arc::from("")
     }
-    /// Start and end of the window that is reported, ns.
+    /// Start and end of the window that is firing, in ns.
     fn window(&self) -> Option<(i64, i64)> {
         None
     }
-    /// How often this window had fired before.
+    /// Number of times this window has fired before.
     fn revision(&self) -> u64 {
         0
     }
@@ -75,7 +75,7 @@ pub trait RecordAccess {
     fn key(&self, _key: u32) -> Value {
         Value::Null
     }
-    /// The keys' texts.
+    /// The keys as one string.
     fn partition(&self) -> Value {
         Value::Null
     }
@@ -83,17 +83,17 @@ pub trait RecordAccess {
     fn match_start(&self) -> i64 {
         0
     }
-    /// What a sequence has captured; never asked for [`Capture::At`].
+    /// A property of the records that a sequence has captured. Never called with [`Capture::At`].
     fn captured(&self, _element: u32, _capture: &Capture) -> Value {
         Value::Null
     }
-    /// A column of record `at` (from 0, in range) of those that an element has captured.
+    /// A column of the captured record at index `at`, which is in range.
     fn captured_at(&self, _element: u32, _column: u32, _at: usize) -> Value {
         Value::Null
     }
 }
 
-/// No record: for constants and arguments of `.process`.
+/// An empty record, for evaluating constants and the arguments of `.process`.
 pub struct EmptyRecord;
 
 impl RecordAccess for EmptyRecord {
@@ -102,7 +102,7 @@ impl RecordAccess for EmptyRecord {
     }
 }
 
-/// Evaluates expressions of one plan. It keeps its stacks from one evaluation to the next.
+/// Evaluates the expressions of one plan, reusing its stacks across evaluations.
 ///
 /// `F` holds the plan's functions: `&[Function]`, `Vec<Function>`, `Arc<[Function]>`.
 ///
@@ -126,26 +126,26 @@ pub struct Evaluator<F> {
 /// How far an evaluation may go.
 #[derive(Clone)]
 pub(crate) struct EvalBudget {
-    /// Steps that are left.
+    /// Remaining steps.
     pub steps: u32,
-    /// Is set when nobody wants the value any more.
+    /// Cancellation flag.
     pub halted: Option<Arc<AtomicBool>>,
 }
 
 impl<F: AsRef<[Function]>> Evaluator<F> {
-    /// For expressions that call these functions.
+    /// Creates an evaluator for expressions that call these functions.
     pub fn new(functions: F) -> Evaluator<F> {
         let budget = EvalBudget { steps: eval_steps(), halted: None };
         Evaluator { functions, stacks: Stacks::default(), limit_hit: false, budget }
     }
 
-    /// The same with so many steps for each evaluation.
+    /// Sets the step limit of each evaluation.
     pub fn with_steps(mut self, steps: u32) -> Evaluator<F> {
         self.budget.steps = steps;
         self
     }
 
-    /// The same whose evaluations end, with null and as if at a limit, soon after this is set.
+    /// Sets a cancellation flag. Soon after the flag is set, evaluations return null as if they had exceeded a limit.
     pub fn halted_by(mut self, halted: Arc<AtomicBool>) -> Evaluator<F> {
         self.budget.halted = Some(halted);
         self
@@ -155,7 +155,7 @@ impl<F: AsRef<[Function]>> Evaluator<F> {
         self.functions.as_ref()
     }
 
-    /// The expression's value on a record; null if it ran into a limit.
+    /// Evaluates an expression on a record. Returns null if a limit is exceeded.
     pub fn eval(&mut self, expr: &Expr, record: &dyn RecordAccess) -> Value {
         // Most items are a column or a constant.
         if let Some(value) = read(expr, record) {
@@ -164,7 +164,7 @@ impl<F: AsRef<[Function]>> Evaluator<F> {
         self.eval_counted(expr, record).0
     }
 
-    /// The expression's value, and how many steps are left.
+    /// Evaluates an expression and also returns the number of remaining steps.
     pub fn eval_counted(&mut self, expr: &Expr, record: &dyn RecordAccess) -> (Value, u32) {
         let mut machine = EvalMachine::new(self.functions.as_ref(), record, &self.budget, &mut self.stacks);
         let (value, steps) = (machine.run(expr), machine.steps);
@@ -172,7 +172,7 @@ impl<F: AsRef<[Function]>> Evaluator<F> {
         (value, steps)
     }
 
-    /// Does a condition pass, that is, is it true?
+    /// Returns whether a condition evaluates to true.
     pub fn holds(&mut self, expr: &Expr, record: &dyn RecordAccess) -> bool {
         self.eval(expr, record) == Value::Bool(true)
     }
@@ -182,8 +182,8 @@ impl<F: AsRef<[Function]>> Evaluator<F> {
         self.called(function, args).0
     }
 
-    /// A call in `.process`: what it emits, in order, as event type and fields; null items are left out unless they are
-    /// the literal `null`. If it runs into a limit, it emits nothing.
+    /// Calls a function for `.process` and returns the emitted records in order, as (event type, fields). Null items
+    /// are omitted unless they are the literal `null`. Returns no records if a limit is exceeded.
     pub fn process(&mut self, function: u32, args: Vec<Value>) -> Vec<(Arc<str>, Map)> {
         self.called(function, args).1
     }
@@ -196,12 +196,12 @@ impl<F: AsRef<[Function]>> Evaluator<F> {
         (value, if end.limit_hit { Vec::new() } else { end.emitted })
     }
 
-    /// Did an evaluation since the last [`Evaluator::reset`] run into a limit?
+    /// Returns whether an evaluation has exceeded a limit since the last [`Evaluator::reset`].
     pub fn limit_hit(&self) -> bool {
         self.limit_hit
     }
 
-    /// Forgets limits that were hit: a new record begins.
+    /// Clears the limit flag before the next record.
     pub fn reset(&mut self) {
         self.limit_hit = false;
     }

@@ -1,5 +1,5 @@
-//! Times as devices and exports write them: numbers in any unit, RFC 3339 and what is near to it, or a format that the program
-//! names.
+//! Parses timestamps as devices and exports write them: numbers in any unit, RFC 3339 and its variants, or a format
+//! that the program specifies.
 //!
 //! ```text
 //! 1675439271.25               a number: in the unit that is named, else in the one that its size tells
@@ -7,7 +7,7 @@
 //! 2023-08-20T11:09:07         a local time: in the zone that is named, else it is no time
 //! 20.08.2023 11:09            by the format that is named
 //! ```
-//! Invariant: digits are never rounded, and what can be read in two ways is not read.
+//! Invariant: digits are never rounded, and ambiguous input is rejected.
 
 use super::convert::is_number;
 use super::time::parse_rfc3339;
@@ -28,7 +28,7 @@ const LAST_MS: i64 = i64::MAX / NS_PER_MS;
 /// Digits of a number that count. No time has so many.
 const DIGITS: usize = 30;
 
-/// The unit of times that are numbers.
+/// The unit of numeric timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub enum TimeUnit {
@@ -38,39 +38,39 @@ pub enum TimeUnit {
     Nanoseconds,
 }
 
-/// How the times of an event are written, as far as the program says it.
+/// The timestamp format of an event type, as far as the program specifies it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TimeNotation {
-    /// Of numbers; `None`: their size tells it.
+    /// Unit of numbers. With `None` it is inferred from their magnitude.
     pub unit: Option<TimeUnit>,
-    /// Of local times: see [`time_zone::find`].
+    /// Zone of local times; see [`time_zone::find`].
     pub zone: Option<Arc<str>>,
-    /// Of texts, for `strptime`.
+    /// `strptime` format of strings.
     pub format: Option<Arc<str>>,
 }
 
-/// Why something is no time.
+/// An error while parsing a timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeProblem {
-    /// It is neither a text nor a number.
+    /// The value is neither a string nor a number.
     Kind,
-    /// It is written in no way that is known.
+    /// The format is not recognized.
     Form,
-    /// It does not fit the format.
+    /// The value does not match the specified format.
     Format,
-    /// It is a local time, and no zone is named.
+    /// The value is a local time, and no zone is specified.
     Zone,
-    /// It is a number, and may also be a date in digits: its format.
+    /// The number could also be a date in this all-digit format.
     Digits(&'static str),
-    /// It is a number, and may also be that of a day in a spreadsheet.
+    /// The number could also be a spreadsheet serial date.
     Serial,
-    /// It is a small negative number, which devices send that have no time.
+    /// A small negative number, as sent by devices that do not know the time.
     Negative,
-    /// It is outside of what nanoseconds in 64 bits hold.
+    /// The value overflows 64-bit nanoseconds.
     Range,
 }
 
-/// Reads times that are written in one notation.
+/// Parses timestamps in one notation.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(try_from = "TimeNotation", into = "TimeNotation")]
 pub struct TimeReader {
@@ -83,7 +83,7 @@ pub struct TimeReader {
 }
 
 impl TimeUnit {
-    /// All, by the names that durations have for them.
+    /// All units by name, spelled as in durations.
     pub const NAMES: [(&str, TimeUnit); 4] = [
         ("s", TimeUnit::Seconds),
         ("ms", TimeUnit::Milliseconds),
@@ -113,7 +113,7 @@ impl TimeUnit {
 }
 
 impl TimeNotation {
-    /// The parameters of `.from` that say it; `None`: there are none.
+    /// Returns the `.from` parameters that specify this notation, if any.
     pub fn parameters(&self) -> Option<String> {
         let unit = TimeUnit::NAMES.iter().find(|(_, unit)| Some(*unit) == self.unit).map(|(name, _)| *name);
         let given = [("time_unit", unit), ("time_zone", self.zone.as_deref()), ("time_format", self.format.as_deref())];
@@ -147,18 +147,18 @@ impl From<TimeReader> for TimeNotation {
 }
 
 impl TimeReader {
-    /// Are texts in RFC 3339 and numbers of today's milliseconds what they seem to be?
+    /// Returns whether RFC 3339 strings and present-day epoch milliseconds have their default meaning.
     pub fn is_usual(&self) -> bool {
         !self.is_unusual
     }
 
-    /// The time that a number of milliseconds is from 1973 on, where [`TimeReader::is_usual`].
+    /// Converts epoch milliseconds from 1973 on. Valid only if [`TimeReader::is_usual`].
     #[inline(always)]
     pub fn usual_int(number: i64) -> Option<i64> {
         (FIRST_MS..=LAST_MS).contains(&number).then(|| number * NS_PER_MS)
     }
 
-    /// The time that a whole number is.
+    /// Converts an integer to a timestamp.
     #[inline(always)]
     pub fn int(&self, number: i64) -> Result<i64, TimeProblem> {
         match TimeReader::usual_int(number) {
@@ -176,7 +176,7 @@ impl TimeReader {
         number.checked_mul(10_i64.pow(unit.places())).ok_or(TimeProblem::Range)
     }
 
-    /// The time that a number is, as it is written in JSON.
+    /// Parses a JSON number as a timestamp.
     pub fn number(&self, number: &str) -> Result<i64, TimeProblem> {
         if self.reads_digits {
             return self.text(number);
@@ -185,7 +185,7 @@ impl TimeReader {
         self.scaled(mantissa, exponent)
     }
 
-    /// The time that a text is. RFC 3339 is read at once.
+    /// Parses a string as a timestamp, with a fast path for RFC 3339.
     #[inline(always)]
     pub fn text(&self, text: &str) -> Result<i64, TimeProblem> {
         match parse_rfc3339(text.as_bytes()) {
@@ -283,7 +283,7 @@ impl TimeReader {
         in_range(moment).ok()
     }
 
-    /// What is wrong, and the way out.
+    /// Describes an error and how to fix it.
     pub fn explain(&self, problem: TimeProblem) -> String {
         let format = self.notation.format.as_deref().unwrap_or_default();
         match problem {
@@ -354,7 +354,7 @@ fn decimal(text: &str) -> Option<(i128, i32)> {
     Some((if text.starts_with('-') { -mantissa } else { mantissa }, exponent))
 }
 
-/// What a number may mean that is written as a text, beside the time since 1970.
+/// Returns the ambiguity, if any, of a numeric string that could mean something other than epoch time.
 pub fn other_meaning(number: &str) -> Option<TimeProblem> {
     let format = match number.len() {
         8 => "%Y%m%d",
@@ -418,11 +418,11 @@ fn check_format(format: &str, has_own_zone: bool) -> Result<String, String> {
     if parts.timestamp().is_none() {
         let read = parts.to_datetime().map_err(|error| error.to_string())?;
         if read.date() != sample.date() || (parts.hour().is_some() && read.hour() != sample.hour()) {
-            return Err(format!("what it writes as {written:?} can be read in several ways"));
+            return Err(format!("its output {written:?} is ambiguous"));
         }
     }
     if !has_zone(&parts) && !has_own_zone {
-        return Err("it has no time zone, and no time_zone: is named".into());
+        return Err("it has no time zone, and time_zone: is not set".into());
     }
     Ok(written)
 }

@@ -170,7 +170,7 @@ fn notations_that_read_nothing_are_refused() {
         (None, Some("%d.%m.%Y %H:%M"), "time_zone:"),
         (Some(BERLIN), Some("dd.MM.yyyy HH:mm"), "date"),
         (Some(BERLIN), Some("%H:%M"), "date"),
-        (Some(BERLIN), Some("%d.%m.%Y %I:%M"), "several ways"),
+        (Some(BERLIN), Some("%d.%m.%Y %I:%M"), "is ambiguous"),
         (Some(BERLIN), Some("%Y-%m-%d %J"), "J"),
         (Some(BERLIN), Some("%Y-%m-%d %H:%M %Z"), "abbreviation"),
         (Some(BERLIN), Some("%"), "%"),

@@ -27,7 +27,7 @@ impl DraftView<'_, '_> {
         }
         if inputs.len() > 1 && conditions.is_empty() && !words.contains(&"on") {
             let problem = Diagnostic::new("E0507", self.chain.ast.name.span, "join needs .on(condition)");
-            self.chain.expressions.report(problem.help("say which rows belong together: .on(a.id == b.id)"));
+            self.chain.expressions.report(problem.help("add a join condition: .on(a.id == b.id)"));
         }
         for (input, number) in inputs.iter().zip(0..) {
             input.conditions.iter().for_each(|condition| self.join_condition(extension, condition, Some(number)));
@@ -62,8 +62,8 @@ impl DraftView<'_, '_> {
                 self.view.steps.push((ViewStep::Filter(part), self.view.joined));
             } else if self.chain.expressions.refusals() == refusals {
                 let problem =
-                    Diagnostic::new("E0704", condition.span, "an outer join of tables compares them with == alone");
-                self.chain.expressions.report(problem.help("ask the rest in a .where behind it"));
+                    Diagnostic::new("E0704", condition.span, "an outer join of tables supports only == conditions");
+                self.chain.expressions.report(problem.help("move the other conditions to a .where after it"));
             }
         }
     }

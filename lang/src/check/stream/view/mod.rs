@@ -85,11 +85,11 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             }
             StreamSource::Join(kind, word, inputs) if *kind != JoinKind::Inner && inputs.len() > 2 => {
                 Diagnostic::new("E0907", *word, "outer joins of more than two inputs are not supported yet")
-                    .help("join two of them, and that view with the third")
+                    .help("join two of them, then join that view with the third")
             }
             StreamSource::Join(_, word, inputs) if inputs.len() > JOINED_TABLES => {
-                Diagnostic::new("E0704", *word, format!("a view joins {JOINED_TABLES} tables at the most"))
-                    .help("join some of them, and that view with the others")
+                Diagnostic::new("E0704", *word, format!("a view joins at most {JOINED_TABLES} tables"))
+                    .help("join some of them, then join that view with the others")
             }
             StreamSource::Join(kind, _, inputs) => {
                 self.refuse_double_inputs(inputs);
@@ -115,8 +115,9 @@ impl DraftView<'_, '_> {
     fn refuse_time(&mut self, expr: &Expr, span: Span) {
         let without_keys = expr.map(&|part| matches!(part, Expr::Key(_)).then_some(Expr::Record));
         if conjuncts::reads(&without_keys).other {
-            let problem = Diagnostic::new("E0704", span, "a view knows the fields of rows, and no event time or type");
-            self.chain.expressions.report(problem.help("read the field that has it"));
+            let problem =
+                Diagnostic::new("E0704", span, "a view can read the fields of rows, but not their event time or type");
+            self.chain.expressions.report(problem.help("read a field that holds this value"));
         }
     }
 }

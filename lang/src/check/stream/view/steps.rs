@@ -33,7 +33,7 @@ impl DraftView<'_, '_> {
                     let next = ops.next_if(|op| matches!(op, AstOp::Call(word, _) if &*word.name == "aggregate"));
                     let Some(AstOp::Call(_, items)) = next else {
                         let problem =
-                            Diagnostic::new("E0704", word.span, ".group_by needs an .aggregate right behind it");
+                            Diagnostic::new("E0704", word.span, ".group_by needs an .aggregate directly after it");
                         self.chain.expressions.report(problem.help("add .aggregate(n: count()), or use .distinct(…)"));
                         return None;
                     };
