@@ -5,6 +5,7 @@
 //! the barrier. `first` is the one behind which there is no other to go on from, `whole` a copy that is by itself. `record` is what a
 //! record takes before the first barrier, decoding included: so much does a pipeline that has no checkpoints.
 
+use parking_lot::Mutex;
 use rarog_dataflow::batch::{Barrier, Chunk};
 use rarog_dataflow::decode::{Decoder, TimeCarryChain};
 use rarog_dataflow::operators::ClockMode;
@@ -14,7 +15,7 @@ use rarog_dataflow::rt::{
 use rarog_lang::plan::Plan;
 use std::collections::VecDeque;
 use std::fmt::Write;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 /// Kinds of state. Windows are so long that none fires.
@@ -41,10 +42,6 @@ const LINES: usize = 50_000;
 /// Records that come between two barriers, in thousandths of the keys, and how many barriers there are.
 const CHANGES: [(usize, usize); 3] = [(10, 30), (100, 10), (1000, 3)];
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Time that this thread has had a processor for, where the system tells it; else the time of day.
 fn used() -> Duration {
     static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
@@ -69,11 +66,11 @@ struct OneByOne {
 
 impl Intake for OneByOne {
     fn pull(&self) -> PullResult {
-        let mut under_way = lock(&self.under_way);
+        let mut under_way = self.under_way.lock();
         if under_way.is_some() {
             return PullResult::Pending;
         }
-        let Some((chunk, lines)) = lock(&self.chunks).pop_front() else { return PullResult::End };
+        let Some((chunk, lines)) = self.chunks.lock().pop_front() else { return PullResult::End };
         *under_way = Some(used());
         let decoder = self.decoder.clone().expect("it was made with one");
         let carry = TimeCarryChain::default().carry();
@@ -81,7 +78,7 @@ impl Intake for OneByOne {
     }
 
     fn on_data(&self, wake: Waker) {
-        lock(&self.wakers).push(wake);
+        self.wakers.lock().push(wake);
     }
 }
 
@@ -89,16 +86,16 @@ struct Through(Arc<OneByOne>);
 
 impl Host for Through {
     fn completed(&self, completed: CompletedChunk) {
-        let began = lock(&self.0.under_way).take();
+        let began = self.0.under_way.lock().take();
         let took = used() - began.expect("it was given");
-        let mut barriers = lock(&self.0.barriers);
+        let mut barriers = self.0.barriers.lock();
         match completed.states {
             Some(states) => barriers.push((took, states.values().map(|state| state.len()).sum())),
-            None if barriers.is_empty() => *lock(&self.0.before) += took,
+            None if barriers.is_empty() => *self.0.before.lock() += took,
             None => {}
         }
         drop(barriers);
-        lock(&self.0.wakers).iter().for_each(|wake| wake());
+        self.0.wakers.lock().iter().for_each(|wake| wake());
     }
     fn dead(&self, record: DeadRecord) {
         panic!("every record is used: {record:?}");
@@ -153,7 +150,7 @@ fn measure(name: &str, kind: &str, keys: usize) {
             start: StartPoint::default(),
         };
         rt::run(job, 1).expect("it comes through");
-        let barriers = std::mem::take(&mut *lock(&intake.barriers));
+        let barriers = std::mem::take(&mut *intake.barriers.lock());
         let (first, whole) = (barriers[0], barriers[rounds + 1]);
         let mut between = barriers[1..=rounds].to_vec();
         between.sort_unstable();
@@ -167,7 +164,7 @@ fn measure(name: &str, kind: &str, keys: usize) {
             median.1 as f64 / 1e6,
             ms(first),
             ms(whole),
-            lock(&intake.before).as_nanos() as f64 / keys as f64
+            intake.before.lock().as_nanos() as f64 / keys as f64
         );
     }
 }

@@ -1,16 +1,17 @@
-//! A stream's watermark, record by record.
+//! The watermark of a stream, at record granularity.
 //!
-//! w = min over the stream's active sources of (clock - delay), never falling. An operator that takes chunks in order asks
-//! for w before and behind each record of a chunk, and for the record at which w reached a time.
+//! The watermark is the minimum of `clock - delay` over the stream's active sources, and never decreases. An operator
+//! that processes chunks in order can query it before and after each record, and find the record at which it reached a
+//! given time.
 
 use crate::batch::{Chunk, IdleClock};
 use rarog_lang::plan::{ClockTerm, Plan};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// w before anything has come.
+/// The watermark before any input.
 pub const NEVER: i64 = i64::MIN;
-/// w at the end of input.
+/// The watermark at the end of input.
 pub const FOREVER: i64 = i64::MAX;
 
 /// Which sources a term reads.
@@ -28,7 +29,7 @@ impl Term {
     }
 }
 
-/// The watermark of one stream, as of the chunks that were taken so far.
+/// The watermark of one stream after the chunks processed so far.
 #[derive(Clone, Debug)]
 pub struct Watermark {
     terms: Vec<Term>,
@@ -39,16 +40,14 @@ pub struct Watermark {
     were: Option<Arc<Vec<Option<u32>>>>,
 }
 
-/// Between which times the watermarks of an operator stand, ns.
+/// The range of an operator's watermarks, in ns.
 #[derive(Clone, Copy, Debug)]
 pub struct WatermarkSpan {
-    /// The lowest one.
     pub lowest: i64,
-    /// The highest one.
     pub highest: i64,
 }
 
-/// Where a watermark stands: the clock of each source, and w.
+/// The serializable state of a watermark: its value and the clock of each source.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SavedWatermark {
     clocks: Vec<i64>,
@@ -63,7 +62,7 @@ impl SavedWatermark {
 }
 
 impl Watermark {
-    /// The watermark of a stream with these clock terms. In a replay there is one source, whatever `.from` says.
+    /// Creates the watermark of a stream from its clock terms. A replay has one source, regardless of `.from`.
     pub fn new(plan: &Plan, terms: &[ClockTerm], sources: usize, replay: bool) -> Watermark {
         let terms = terms
             .iter()
@@ -75,17 +74,17 @@ impl Watermark {
         Watermark { terms, clocks: vec![NEVER; sources.max(1)], floor: NEVER, were: None }
     }
 
-    /// Where it stands, to be written down.
+    /// Returns the state to serialize.
     pub fn saved(&self) -> SavedWatermark {
         SavedWatermark { clocks: self.clocks.clone(), floor: self.floor }
     }
 
-    /// States that are restored number their sources in this way.
+    /// Sets the mapping from current source indices to those in restored state.
     pub fn restored_from(self, were: Option<Arc<Vec<Option<u32>>>>) -> Watermark {
         Watermark { were, ..self }
     }
 
-    /// Goes on from where another one stood. A source that it did not have has no clock.
+    /// Resumes from a saved watermark. Sources that it does not contain start without a clock.
     pub fn restore(&mut self, saved: SavedWatermark) {
         for (source, clock) in self.clocks.iter_mut().enumerate() {
             let was = match &self.were {
@@ -97,13 +96,13 @@ impl Watermark {
         self.floor = saved.floor;
     }
 
-    /// Begins anew at w.
+    /// Resets the watermark to `w`.
     pub fn rewind(&mut self, w: i64) {
         self.clocks.fill(NEVER);
         self.floor = w;
     }
 
-    /// Goes back to the lowest time of a span, and with the next chunk on to the highest.
+    /// Moves back to the lowest time of `span`, and advances to the highest with the next chunk.
     pub fn step_back(&mut self, span: WatermarkSpan) {
         for (source, clock) in (0..).zip(&mut self.clocks) {
             let delays = self.terms.iter().filter(|term| term.reads(source)).map(|term| term.delay);
@@ -112,12 +111,12 @@ impl Watermark {
         self.floor = span.lowest;
     }
 
-    /// w behind the chunks taken so far.
+    /// Returns the watermark after the chunks processed so far.
     pub fn now(&self) -> i64 {
         self.floor
     }
 
-    /// A view on w over the records of the next chunk.
+    /// Returns the watermark's progress over the records of the next chunk.
     pub fn over<'c>(&self, chunk: &'c Chunk) -> Progress<'c> {
         let own = chunk.source;
         let mut bound = FOREVER;
@@ -162,7 +161,7 @@ impl Watermark {
         }
     }
 
-    /// Takes a chunk as done.
+    /// Advances past a chunk.
     pub fn pass(&mut self, chunk: &Chunk) {
         self.floor = self.over(chunk).last();
         if let (Some(clock), Some(slot)) = (chunk.clocks.last(), self.clocks.get_mut(chunk.source as usize)) {
@@ -175,7 +174,7 @@ fn sub(clock: i64, delay: i64) -> i64 {
     if clock == NEVER || clock == FOREVER { clock } else { clock.saturating_sub(delay) }
 }
 
-/// w over the records of one chunk.
+/// The progress of a watermark over the records of one chunk.
 #[derive(Clone, Debug)]
 pub struct Progress<'c> {
     clocks: &'c [i64],
@@ -198,8 +197,8 @@ impl Progress<'_> {
         }
     }
 
-    /// w before record `index`. Where sources that have fallen silent let it go on, it does so behind the first record: what becomes due
-    /// then is not late for the operators that follow.
+    /// Returns the watermark before record `index`. An advance caused by idle sources takes effect after the first
+    /// record, so that the results it fires are not late downstream.
     #[inline(always)]
     pub fn before(&self, index: usize) -> i64 {
         let moved = if self.records.is_empty() { index } else { self.moved_before(index) };
@@ -215,7 +214,7 @@ impl Progress<'_> {
         records.partition_point(|record| (*record as usize) < index)
     }
 
-    /// w behind the whole chunk; at the end of input ∞.
+    /// Returns the watermark after the chunk, which is [`FOREVER`] at the end of input.
     pub fn last(&self) -> i64 {
         if self.end {
             return FOREVER;
@@ -224,12 +223,13 @@ impl Progress<'_> {
         self.at_clock(clock.max(self.run_on))
     }
 
-    /// w behind the whole chunk; at the end of input beyond every time, those included that i64 cannot tell.
+    /// Like [`Progress::last`], but at the end of input it also exceeds all times that overflow i64.
     pub fn reached(&self) -> i128 {
         if self.end { i128::MAX } else { self.last().into() }
     }
 
-    /// Index of the record behind which w has reached `time`; the number of records if only the chunk's end reaches it.
+    /// Returns the index of the record after which the watermark reaches `time`, or the number of records if it does so
+    /// only at the end of the chunk.
     pub fn reaches(&self, time: impl Into<i128>) -> usize {
         let time = time.into();
         let moved = match i64::try_from(time) {

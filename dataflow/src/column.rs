@@ -1,4 +1,4 @@
-//! Columns: the physical form of a field over the rows of a batch.
+//! Columns: the physical representation of one field across the rows of a batch.
 //!
 //! A column whose static type is `any` takes the narrowest physical type that holds its values in this batch; mixed and
 //! nested values are tagged ([`Column::Any`]). `2` and `2.0` stay distinct. Columns are cheap to clone (shared buffers).
@@ -23,20 +23,19 @@ pub const NULL_SPAN: u32 = u32::MAX;
 /// Set in the start of a span that points into [`StrColumn::extra`].
 pub const EXTRA_BIT: u32 = 1 << 31;
 
-/// Texts as spans into shared buffers: `text` is usually the input chunk itself (nothing is copied), `extra` holds what
-/// had to be unescaped or computed. A start of [`NULL_SPAN`] is null; [`EXTRA_BIT`] selects `extra`.
+/// Strings as spans into shared buffers. `text` is usually the input chunk itself (zero-copy), and `extra` holds
+/// unescaped or computed strings. A start of [`NULL_SPAN`] is null, and [`EXTRA_BIT`] selects `extra`.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub struct StrColumn {
-    /// Main buffer.
     pub text: Arc<str>,
-    /// Second buffer.
     pub extra: Arc<str>,
     /// One per row.
     pub spans: Arc<Vec<StrSpan>>,
 }
 
 impl StrColumn {
-    /// Bytes of a row's text; `None` is null. Comparing bytes spares the look for the characters' bounds.
+    /// Returns the bytes of a row's string, or `None` for null. This avoids the character boundary checks of
+    /// [`StrColumn::get`].
     #[inline]
     pub fn bytes(&self, row: usize) -> Option<&[u8]> {
         let (start, len) = self.spans[row];
@@ -66,7 +65,7 @@ impl StrColumn {
         Some(&buffer[start..start + len as usize])
     }
 
-    /// Copies texts into one buffer; more than spans can address stay values.
+    /// Copies strings into one buffer. Falls back to [`Column::Any`] if they are too large for spans to address.
     pub fn from_texts<'t>(texts: impl Iterator<Item = Option<&'t str>> + Clone) -> Column {
         let bytes: usize = texts.clone().map(|text| text.map_or(0, str::len)).sum();
         StrColumn::build(bytes, texts.clone(), |buffer, text| buffer.push_str(text)).unwrap_or_else(|| {
@@ -106,17 +105,14 @@ impl StrColumn {
 pub enum Column {
     /// All rows are null.
     Null(usize),
-    /// bool
     Bool(Prim<bool>),
-    /// int
     Int(Prim<i64>),
-    /// float, always finite
+    /// Always finite.
     Float(Prim<f64>),
-    /// timestamp, ns
+    /// Nanoseconds since the Unix epoch.
     Time(Prim<i64>),
-    /// duration, ns
+    /// Nanoseconds.
     Duration(Prim<i64>),
-    /// str
     Str(StrColumn),
     /// Mixed or nested values.
     Any(Arc<Vec<Value>>),
@@ -173,7 +169,6 @@ impl<T: Copy> Prim<T> {
 }
 
 impl Column {
-    /// Number of rows.
     pub fn len(&self) -> usize {
         match self {
             Column::Null(len) => *len,
@@ -185,7 +180,6 @@ impl Column {
         }
     }
 
-    /// No rows?
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -205,7 +199,7 @@ impl Column {
         value.unwrap_or_default()
     }
 
-    /// The rows with these indices, in this order.
+    /// Gathers the rows with these indices, in this order.
     pub fn take(&self, rows: &[u32]) -> Column {
         match self {
             Column::Null(_) => Column::Null(rows.len()),
@@ -225,8 +219,7 @@ impl Column {
         }
     }
 
-    /// All rows of the parts, one part after the other. Parts of one physical type are appended as they are; others go
-    /// into the narrowest type that holds them.
+    /// Concatenates columns. If their physical types differ, the result has the narrowest type that holds all values.
     pub fn concat(parts: &[&Column]) -> Column {
         if let [only] = parts {
             return (*only).clone();

@@ -1,7 +1,7 @@
-//! How many records a chunk may have, so that what functions emit for them does not fill the memory.
+//! Limits the chunk size so that the records that functions emit do not exhaust memory.
 //!
-//! What a chunk causes is in memory at once. A function that may emit any number of records gets one record at first, and
-//! more as long as calls emit little.
+//! All results of a chunk are in memory at once. A function with unbounded output starts with one record per chunk, and
+//! gets more as long as its calls emit few.
 
 use rarog_lang::plan::{Op, Plan};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,7 +23,6 @@ pub struct EmissionPace {
 }
 
 impl EmissionPace {
-    /// For the functions of a plan.
     pub fn new(plan: &Plan) -> EmissionPace {
         let emitted = plan.most_emitted();
         let emits_much = |op: &Op| match op {
@@ -40,18 +39,18 @@ impl EmissionPace {
         }
     }
 
-    /// Records and ticks of the next chunk at the most, if it matters.
+    /// Returns the maximum number of records and timer ticks in the next chunk, if there is a limit.
     pub fn records(&self) -> Option<usize> {
         let most = self.most.load(Ordering::Relaxed).max(1);
         self.is_limited.then(|| (EMITTED_PER_CHUNK / most).clamp(1, MOST_RECORDS))
     }
 
-    /// Shortest interval of a timer, ns, if there is one.
+    /// Returns the shortest timer interval in ns, if there are timers.
     pub fn interval(&self) -> Option<i64> {
         self.interval
     }
 
-    /// For a chunk, one call has emitted so many records, and no other one more.
+    /// Reports the largest number of records that one call emitted in a chunk.
     pub fn emitted(&self, most: usize) {
         let before = self.most.load(Ordering::Relaxed);
         self.most.store(most.max(before - before.div_ceil(16)), Ordering::Relaxed);

@@ -1,13 +1,14 @@
-//! What each operator does, for those who look at a pipeline that runs.
+//! Per-operator metrics and taps for inspecting a running pipeline.
 //!
-//! Invariant: this costs a few counters per chunk and operator and nothing per record. What would cost more (the size of a state,
-//! the records themselves) is only done for somebody who has asked, and never waits for them.
+//! Invariant: the overhead is a few counter updates per chunk and operator, and none per record. More expensive work
+//! (measuring state, observing records) happens only on request and never waits for the requester.
 
 use crate::batch::{Chunk, Rows};
+use parking_lot::RwLock;
 use rarog_lang::plan::{NodeId, Op, Plan};
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, LazyLock, PoisonError, RwLock};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// What times are counted from.
@@ -16,19 +17,19 @@ static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
 /// A state is weighed at most for this share of the time.
 const WEIGHING_SHARE: u32 = 100;
 
-/// What has passed an operator so far.
+/// Cumulative metrics of one operator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OperatorCounts {
     pub chunks: u64,
-    /// Rows that it took.
+    /// Input rows.
     pub taken: u64,
-    /// Rows that it gave.
+    /// Output rows.
     pub given: u64,
-    /// Time that it has worked.
+    /// Processing time.
     pub busy_ns: u64,
-    /// How old its chunks were when it took them, added up: since they were cut (live runs only).
+    /// Sum of the ages of chunks when the operator received them, measured from their creation (live runs only).
     pub waited_ns: u64,
-    /// What its state takes in a checkpoint, about, at the last one or when it was last weighed.
+    /// Approximate serialized size of the state, as of the last checkpoint or measurement.
     pub state_bytes: Option<u64>,
 }
 
@@ -43,11 +44,11 @@ struct Gauge {
     is_weighed: AtomicBool,
 }
 
-/// Sees records as they pass.
+/// Observes the records that flow through a pipeline.
 pub trait RecordObserver: Debug + Send + Sync {
-    /// These were given by a node. The pipeline waits until this returns.
+    /// Receives the output rows of a node. The pipeline blocks until this returns.
     fn see(&self, node: NodeId, rows: &Rows);
-    /// Has it seen enough?
+    /// Returns whether the observer can be removed.
     fn is_done(&self) -> bool;
 }
 
@@ -67,7 +68,7 @@ pub struct Gauges {
 }
 
 impl Gauges {
-    /// For the nodes of a plan.
+    /// Creates the gauges for the nodes of a plan.
     pub fn new(plan: &Plan) -> Gauges {
         let node_of = |input: usize| {
             let reads = |node: &rarog_lang::plan::Node| matches!(node.op, Op::Input(of) if of as usize == input);
@@ -80,13 +81,14 @@ impl Gauges {
         }
     }
 
-    /// By node. States are weighed behind one of the next chunks, for whoever asks again.
+    /// Returns the metrics of each node, and requests a measurement of state sizes after one of the next chunks, for a
+    /// later call.
     pub fn read(&self) -> Vec<OperatorCounts> {
         self.asked.fetch_add(1, Relaxed);
         self.counts()
     }
 
-    /// The same for whoever does not care for the sizes of states: nothing is weighed.
+    /// Returns the metrics of each node without requesting a measurement of state sizes.
     pub fn counts(&self) -> Vec<OperatorCounts> {
         let passed = |of: &Gauge| OperatorCounts {
             chunks: of.chunks.load(Relaxed),
@@ -99,9 +101,9 @@ impl Gauges {
         self.nodes.iter().map(passed).collect()
     }
 
-    /// Shows somebody what passes from now on.
+    /// Registers an observer for all subsequent records.
     pub fn watch(&self, observer: Arc<dyn RecordObserver>) {
-        self.observers.write().unwrap_or_else(PoisonError::into_inner).push(observer);
+        self.observers.write().push(observer);
         self.is_watched.store(true, Relaxed);
     }
 
@@ -113,11 +115,11 @@ impl Gauges {
     /// A node has given rows.
     pub(crate) fn show(&self, node: NodeId, rows: Option<&Rows>) {
         let (true, Some(rows)) = (self.is_watched(), rows) else { return };
-        let observers = self.observers.read().unwrap_or_else(PoisonError::into_inner);
+        let observers = self.observers.read();
         observers.iter().for_each(|observer| observer.see(node, rows));
         if observers.iter().any(|observer| observer.is_done()) {
             drop(observers);
-            let mut observers = self.observers.write().unwrap_or_else(PoisonError::into_inner);
+            let mut observers = self.observers.write();
             observers.retain(|observer| !observer.is_done());
             self.is_watched.store(!observers.is_empty(), Relaxed);
         }
@@ -150,7 +152,7 @@ impl Gauges {
         self.turn_began.store(0, Relaxed);
     }
 
-    /// The operator that is at work on a part of the input, and for how long it has been.
+    /// Returns the operator that is currently processing input, and for how long it has been doing so.
     pub fn turn(&self) -> Option<(NodeId, Duration)> {
         let began = self.turn_began.load(Relaxed);
         let age = FIRST.elapsed().saturating_sub(Duration::from_nanos(began));
@@ -169,13 +171,13 @@ impl Gauges {
     }
 }
 
-/// Measures the way of a chunk through nodes that one operator of timely takes together.
+/// Times a chunk as it passes through the nodes that are fused into one timely operator.
 pub struct Stopwatch {
     last: Instant,
     age_ns: u64,
 }
 
-/// What one node took of it.
+/// The timing of one node.
 #[derive(Clone, Copy, Default)]
 pub struct Lap {
     busy_ns: u64,
@@ -183,7 +185,7 @@ pub struct Lap {
 }
 
 impl Stopwatch {
-    /// The first node takes a chunk now.
+    /// Starts timing when the first node receives a chunk.
     pub fn start(chunk: &Chunk) -> Stopwatch {
         let age = chunk.now.and_then(|cut| {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
@@ -192,12 +194,12 @@ impl Stopwatch {
         Stopwatch { last: Instant::now(), age_ns: age.unwrap_or(0) }
     }
 
-    /// When the last lap began.
+    /// Returns when the last lap began.
     pub fn last(&self) -> Instant {
         self.last
     }
 
-    /// A node is done with it, and the next one takes it.
+    /// Ends the lap of one node and starts that of the next.
     pub fn lap(&mut self) -> Lap {
         let now = Instant::now();
         let lap = Lap { busy_ns: nanos(now - self.last), waited_ns: self.age_ns };
@@ -210,7 +212,7 @@ impl Stopwatch {
 /// What a barrier has told about the size of a state is new enough for so long.
 const KNOWN_FOR: Duration = Duration::from_secs(2);
 
-/// Weighs the state of one operator at one peer when somebody has asked.
+/// Measures the state size of one operator on one peer, on request.
 #[derive(Default)]
 pub struct StateSizeMeter {
     asked: u64,
@@ -220,18 +222,18 @@ pub struct StateSizeMeter {
 }
 
 impl StateSizeMeter {
-    /// Has somebody asked, and has it cost little enough so far?
+    /// Returns whether a measurement was requested and fits the time budget.
     pub fn is_due(&self, gauges: &Gauges) -> bool {
         gauges.asked.load(Relaxed) != self.asked && self.rests_until.is_none_or(|until| until <= Instant::now())
     }
 
-    /// The state has this size; it took since `began` to find out.
+    /// Records a measurement that started at `began`.
     pub fn weighed(&mut self, gauges: &Gauges, node: NodeId, bytes: u64, began: Instant) {
         self.tell(gauges, node, bytes);
         self.rests_until = Some(Instant::now() + began.elapsed() * WEIGHING_SHARE);
     }
 
-    /// A barrier has told that the state has this size.
+    /// Records a size that is known from a snapshot.
     pub fn known(&mut self, gauges: &Gauges, node: NodeId, bytes: u64) {
         self.tell(gauges, node, bytes);
         self.rests_until = Some(Instant::now() + KNOWN_FOR);

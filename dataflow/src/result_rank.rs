@@ -1,13 +1,13 @@
-//! The order of results of one cause and time, however many peers give them.
+//! A deterministic order for results with the same cause and time, independent of the number of peers.
 
 use crate::batch::{Rows, phase};
 use serde::{Deserialize, Serialize};
 
-/// Bits of the number behind each part of a way.
+/// Width of the result number that follows each segment of a path.
 pub const NUMBER_BITS: u32 = 32;
 const NUMBER: u64 = (1 << NUMBER_BITS) - 1;
 
-/// Where a result stands among those of one cause and time.
+/// The sort key of a result among those with the same cause and time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ResultRank {
     /// Of a direct result: the parts of the way that it came, each with the number of the result at its end
@@ -21,7 +21,8 @@ pub struct ResultRank {
 }
 
 impl ResultRank {
-    /// Of what a window fires, a join or a sequence: the record with which it began, that one's number, the hash of its key.
+    /// Returns the rank of a result fired by a window, join or sequence, from its first record, that record's number,
+    /// and the hash of its key.
     pub fn fired(record: u64, number: u32, key: u64) -> ResultRank {
         ResultRank { parts: [0, record, u64::from(number)], key, numbers: NestedNumbers::default() }
     }
@@ -31,8 +32,8 @@ impl ResultRank {
         rows.rank.as_ref().map_or_else(ResultRank::default, |rank| rank[row])
     }
 
-    /// The rank of the result with this number that an operator made of a row at this position: results of one row keep their
-    /// order wherever their keys send them.
+    /// Returns the rank of result `number` of the row at `pos`. The results of one row keep their order on whichever
+    /// peers their keys send them to.
     pub fn numbered(mut self, pos: u64, number: u64) -> ResultRank {
         let free = self.parts.iter_mut().find(|part| !is_fired(pos) && **part & NUMBER == 0);
         match free {
@@ -42,12 +43,12 @@ impl ResultRank {
         self
     }
 
-    /// Tells results of a window that fires at one time apart, in every run.
+    /// Returns a value that distinguishes the results of one window firing, and is the same in every run.
     pub fn in_firing(&self) -> u64 {
         self.key.saturating_add(self.numbers.sum())
     }
 
-    /// Tells windows apart that fire at one time.
+    /// Returns a value that distinguishes windows that fire at the same time.
     pub fn fingerprint(&self, instance: u64) -> u64 {
         /// An odd number whose products scatter.
         const MIX: u64 = 0x9E37_79B9_7F4A_7C15;
@@ -100,12 +101,12 @@ impl NestedNumbers {
     }
 }
 
-/// Is this the position of something that the advance of w fired?
+/// Returns whether `pos` is the position of a result fired by the watermark.
 pub fn is_fired(pos: u64) -> bool {
     pos & ((1 << phase::BITS) - 1) == phase::FIRED
 }
 
-/// Gives results of one cause and time that stand in order with one rank the ranks by which they stay in it.
+/// Breaks ties between results with equal cause, time and rank, so that they keep their current order.
 pub fn number_ties(pos: &[u64], time: &[i64], rank: &mut [ResultRank]) {
     let mut first = 0;
     while first < rank.len() {
@@ -118,8 +119,8 @@ pub fn number_ties(pos: &[u64], time: &[i64], rank: &mut [ResultRank]) {
     }
 }
 
-/// The rank of the correction with this number that a late row brings about at once. Corrections by what was fired stand
-/// where other results that are fired do, and go by their windows.
+/// Returns the rank of correction `number` that a late row causes directly. Corrections caused by fired rows are
+/// ordered like other fired results, by their windows.
 pub fn corrected(rows: &Rows, row: usize, number: u64) -> Option<ResultRank> {
     let pos = rows.pos[row];
     (!is_fired(pos)).then(|| ResultRank::of(rows, row).numbered(pos, number))

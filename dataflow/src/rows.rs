@@ -1,4 +1,4 @@
-//! Row-wise operations on batches: selection, concatenation, and putting parts of a chunk back into order.
+//! Row-wise operations on batches: selection, concatenation, and reordering the parts of a chunk.
 
 use crate::batch::{EventTypes, Rows, phase};
 use crate::column::Column;
@@ -7,7 +7,7 @@ use crate::whole::Whole;
 use std::sync::Arc;
 
 impl EventTypes {
-    /// Type of a row.
+    /// Returns the event type of a row.
     pub fn get(&self, row: usize) -> &Arc<str> {
         match self {
             EventTypes::One(event) => event,
@@ -26,7 +26,7 @@ impl EventTypes {
 }
 
 impl Rows {
-    /// Rows that have nothing beside their columns.
+    /// Creates rows without any of the optional hidden columns.
     pub fn new(pos: Vec<u64>, time: Vec<i64>, event: EventTypes, columns: Vec<Column>) -> Rows {
         Rows {
             pos: Arc::new(pos),
@@ -40,7 +40,7 @@ impl Rows {
         }
     }
 
-    /// The rows with these indices, in this order.
+    /// Gathers the rows with these indices, in this order.
     pub fn take(&self, rows: &[u32]) -> Rows {
         Rows {
             pos: Arc::new(rows.iter().map(|&row| self.pos[row as usize]).collect()),
@@ -54,7 +54,7 @@ impl Rows {
         }
     }
 
-    /// Keeps the rows with these indices; `None` if that is none, and the same rows again if it is all.
+    /// Keeps the rows with these indices. Returns `None` if there are none, and `self` unchanged if all are selected.
     pub fn select(self, rows: &[u32]) -> Option<Rows> {
         match rows.len() {
             0 => None,
@@ -63,7 +63,7 @@ impl Rows {
         }
     }
 
-    /// All rows of `parts`, one after the other. They must have one layout.
+    /// Concatenates `parts`, which must have the same layout.
     pub fn concat(mut parts: Vec<Rows>) -> Option<Rows> {
         if parts.len() < 2 {
             return parts.pop();
@@ -96,15 +96,15 @@ impl Rows {
         })
     }
 
-    /// Parts of one chunk of one stream in the stream's order: by position, what timers or one record fired by result time,
-    /// and that by rank.
+    /// Merges the parts of one chunk of a stream into stream order: by position, then (for rows fired by timers or by
+    /// one record) by result time, then by rank.
     pub fn in_order(parts: Vec<Rows>) -> Option<Rows> {
         let single = parts.len() < 2;
         let rows = Rows::concat(parts)?;
         Some(if single { rows } else { rows.sorted() })
     }
 
-    /// The rows in their stream's order.
+    /// Sorts the rows into stream order.
     pub fn sorted(self) -> Rows {
         let key = |row: u32| {
             let pos = self.pos[row as usize];

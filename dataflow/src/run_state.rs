@@ -1,4 +1,4 @@
-//! What the peers of one run share: the plan, counters, the way to dead letters and to the host's sinks.
+//! State shared by the peers of one run: the plan, counters, and the host that receives outputs and dead letters.
 
 use crate::arrival_order::ArrivalOrders;
 use crate::batch::{Chunk, Rows};
@@ -8,43 +8,43 @@ use crate::operators::EnrichRequest;
 use crate::rt::{PreparedOperators, RunError};
 use crate::snapshot::{OperatorState, OperatorStates, SnapshotWriter};
 use crate::table::Tables;
+use parking_lot::Mutex;
 use rarog_lang::plan::{NodeId, Plan};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// A record that could not be used, as an operator met it.
+/// A rejected record, as reported by the decoder or an operator.
 #[derive(Clone, Debug)]
 pub struct DeadRecord {
     /// `late`, `bad_json`, … (docs/dead-letters.md).
     pub reason: &'static str,
-    /// The chunk it came in.
+    /// Number of its chunk.
     pub chunk: u64,
-    /// Index of the record in its chunk, or of the line or message if it never became a record.
+    /// Index of the record in its chunk, or of the line or message if decoding failed.
     pub index: u64,
-    /// Where its line begins, in bytes: in the chunk as the decoder tells, in the input once the intake has added where
-    /// the chunk begins. `None`: it is no line, or an operator met it.
+    /// Byte offset of its line. The decoder sets it relative to the chunk, and the intake makes it relative to the
+    /// input. `None` if the record is not a line or an operator rejected it.
     pub position: Option<u64>,
-    /// The stream at which it happened, if it got that far.
+    /// The stream that rejected it, if it reached one.
     pub stream: Option<Arc<str>>,
-    /// What is wrong, in words.
+    /// Human-readable error message.
     pub detail: String,
-    /// The bytes as they came, or the record as JSON.
+    /// The original bytes, or the record as JSON.
     pub raw: Vec<u8>,
 }
 
-/// Something that people should know of a record, though it is used.
+/// A warning about a record that was accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordRemark {
-    /// The chunk it came in.
+    /// Number of its chunk.
     pub chunk: u64,
     /// Index of its line or message in the chunk.
     pub index: u64,
     /// As [`DeadRecord::position`].
     pub position: Option<u64>,
-    /// What is said.
     pub text: String,
 }
 
@@ -57,41 +57,41 @@ pub struct OutputRows {
     pub rows: Rows,
 }
 
-/// A chunk all of whose effects have reached the collector.
+/// A chunk whose results have all reached the collector.
 pub struct CompletedChunk {
     pub chunk: Arc<Chunk>,
-    /// Per output node that had rows, in the order of the plan.
+    /// One entry per output node that produced rows, in plan order.
     pub outputs: Vec<OutputRows>,
-    /// Behind a barrier: the states of all operators that have one.
+    /// The states of all stateful operators, if the chunk has a barrier.
     pub states: Option<OperatorStates>,
-    /// How long the operators took to write them down.
+    /// How long the operators took to serialize their states.
     pub pause: SnapshotPause,
 }
 
-/// What the program around the engine provides.
+/// Callbacks that the embedding application provides to the engine.
 pub trait Host: Send + Sync {
-    /// A chunk is through: called in the order of chunks, by one thread.
+    /// Receives a fully processed chunk. Called in chunk order, from one thread.
     fn completed(&self, completed: CompletedChunk);
-    /// A record is unusable. Called by any thread, before the chunk's `completed`.
+    /// Receives a rejected record. Called from any thread, before `completed` for its chunk.
     fn dead(&self, record: DeadRecord);
-    /// Something is to be said of a record. Called by any thread, before the chunk's `completed`.
+    /// Receives a warning about a record. Called from any thread, before `completed` for its chunk.
     fn remark(&self, remark: RecordRemark) {
         self.log("warn", remark.text);
     }
-    /// A line for stderr (`print`).
+    /// Receives a line from `print`, for stderr.
     fn print(&self, line: String);
-    /// A log entry (`log`): level and text.
+    /// Receives an entry from `log`.
     fn log(&self, level: &str, line: String);
-    /// Asks the server of an `.enrich`, in the order of chunks and without waiting.
+    /// Starts the request of an `.enrich`. Called in chunk order, and must not block.
     fn enrich(&self, request: EnrichRequest) {
         request.fail("nobody can be asked here");
     }
 }
 
-/// Rows in and out of one stream.
+/// The counters of one stream.
 #[derive(Debug, Default)]
 pub struct StreamCounts {
-    /// Rows that its last node gave.
+    /// Rows emitted by its last node.
     pub out: AtomicU64,
     /// Alerts raised.
     pub alerts: AtomicU64,
@@ -102,34 +102,32 @@ pub struct StreamCounts {
 pub struct Counters {
     /// Records accepted.
     pub records: AtomicU64,
-    /// Records of types that nobody reads.
+    /// Records whose type no stream reads.
     pub no_reader: AtomicU64,
-    /// In a replay: what the first of them was, and what would read it.
+    /// In a replay, a description of the first such record and of how to read it.
     pub unread: OnceLock<String>,
-    /// Records that a lookup has left out, because its table had no row for them.
+    /// Records that a lookup dropped because its table had no matching row.
     pub no_row: AtomicU64,
-    /// Records for which an `.enrich` has got no answer.
+    /// Records for which an `.enrich` received no response.
     pub no_answer: AtomicU64,
-    /// Late records.
     pub late: AtomicU64,
     /// Windows, sessions and incomplete count windows that were open when the run was stopped.
     pub discarded: AtomicU64,
-    /// Runs of sequences that were dropped because their key had more than `max_runs`.
+    /// Sequence runs that were dropped because their key exceeded `max_runs`.
     pub run_dropped: AtomicU64,
-    /// By stream of the plan.
+    /// Indexed by stream.
     pub streams: Vec<StreamCounts>,
-    /// By node of the plan.
+    /// Per-node metrics.
     pub gauges: Gauges,
-    /// How fast records come in where functions emit many.
+    /// Throttles the input if functions emit many records.
     pub pace: Arc<EmissionPace>,
-    /// The rows of its tables and views.
+    /// The rows of the run's tables and views.
     pub tables: Arc<Tables>,
 }
 
-/// Shared by all peers of a run.
+/// State shared by all peers of a run.
 pub struct RunState {
     pub plan: Arc<Plan>,
-    /// Where results go.
     pub host: Arc<dyn Host>,
     pub counters: Arc<Counters>,
     /// In which order rows arrive where several nodes are read.
@@ -153,12 +151,12 @@ pub struct RunState {
 
 type SourceWaker = Box<dyn Fn() + Send + Sync>;
 
-/// For how long a pipeline stood still while its operators wrote their states down.
+/// How long a pipeline was paused while its operators serialized their states.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotPause {
-    /// The slowest peer.
+    /// The pause of the slowest peer.
     pub lasted: Duration,
-    /// Was it most of what there is? Then a snapshot behind more records takes hardly longer.
+    /// Whether the snapshot covered most of the state. If so, a snapshot after more records takes hardly longer.
     pub was_of_most: bool,
 }
 
@@ -171,23 +169,23 @@ struct PendingSnapshot {
     took: BTreeMap<usize, Duration>,
 }
 
-/// Where a run begins: at its beginning by default, else behind a checkpoint.
+/// Where a run starts: at the beginning by default, or from a checkpoint.
 #[derive(Clone, Debug, Default)]
 pub struct StartPoint {
     /// Number of the first chunk.
     pub chunk: u64,
-    /// States to take over. Operators without one begin without anything.
+    /// States to restore. Operators without one start empty.
     pub states: Arc<OperatorStates>,
-    /// Operators that have theirs already.
+    /// Operators that are already restored.
     pub operators: Option<Arc<PreparedOperators>>,
-    /// For each source the one that it was when the states were written; `None`: they are the same.
+    /// For each source, its index at the time of the snapshot. `None` if the indices are unchanged.
     pub sources: Option<Arc<Vec<Option<u32>>>>,
-    /// Does it run only until others go on with what it holds? Then it may hold any number of keys.
+    /// Whether the run exists only to hand its state over to other replicas. If so, the key limit does not apply.
     pub hands_over: bool,
 }
 
 impl StartPoint {
-    /// Does an operator go on with a state?
+    /// Returns whether an operator resumes from saved state.
     pub fn has_state(&self, node: NodeId) -> bool {
         self.states.contains_key(&node) || self.operators.as_ref().is_some_and(|prepared| prepared.has_state(node))
     }
@@ -227,7 +225,7 @@ impl RunState {
         snapshot: SnapshotWriter,
         (peer, took): (usize, Duration),
     ) {
-        let mut snapshots = self.snapshots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut snapshots = self.snapshots.lock();
         let pending = snapshots.entry(chunk).or_default();
         pending.parts.entry(node).or_default().push(snapshot);
         *pending.took.entry(peer).or_default() += took;
@@ -236,7 +234,7 @@ impl RunState {
     /// The states behind a chunk that is through: then every operator has applied it. And how long it took to write
     /// them down.
     pub(crate) fn take_states(&self, chunk: u64) -> (OperatorStates, SnapshotPause) {
-        let pending = self.snapshots.lock().unwrap_or_else(PoisonError::into_inner).remove(&chunk);
+        let pending = self.snapshots.lock().remove(&chunk);
         let PendingSnapshot { parts, took } = pending.unwrap_or_default();
         let sizes = parts.values().flatten().map(|part| (part.written_bytes(), part.state_bytes()));
         let (written, all) = sizes.fold((0, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1));
@@ -269,14 +267,14 @@ impl RunState {
 
     /// Wakes those that wait for credits or answers.
     pub(crate) fn wake_sources(&self) {
-        for wake in self.wakers.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).iter() {
+        for wake in self.wakers.lock().iter() {
             wake();
         }
     }
 
     /// Calls this when a chunk is through.
     pub(crate) fn on_credit(&self, wake: SourceWaker) {
-        self.wakers.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).push(wake);
+        self.wakers.lock().push(wake);
     }
 
     /// Everything that came in has reached the collector, and nothing follows.
@@ -315,14 +313,14 @@ impl RunState {
         }
     }
 
-    /// Has an operator of this pipeline failed, or is it given up?
+    /// Returns whether an operator has failed or the run was cancelled.
     pub fn failed(&self) -> bool {
         self.failed.load(Ordering::Acquire)
     }
 
     /// Marks the pipeline as failed; the first reason is kept.
     pub fn fail(&self, reason: String) {
-        let mut failure = self.failure.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut failure = self.failure.lock();
         failure.get_or_insert(reason);
         self.failed.store(true, Ordering::Release);
         self.changes.fetch_add(1, Ordering::AcqRel);
@@ -331,7 +329,7 @@ impl RunState {
 
     /// How a run ended of which nothing goes on.
     pub(crate) fn ended(&self) -> Result<(), RunError> {
-        match self.failure.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).clone() {
+        match self.failure.lock().clone() {
             Some(reason) => Err(RunError::Failed(reason)),
             None if self.failed() => Err(RunError::Dropped),
             None => Ok(()),

@@ -1,8 +1,8 @@
-//! Records as they came: kept as raw spans of their chunk until somebody needs a value, so that a filter in front of an
-//! output pays only for what passes.
+//! Original records, kept as raw spans of their chunk and materialized lazily, so that a filter before an output pays
+//! only for the records that pass.
 //!
-//! Invariant: what a raw row materialises to is what the decoder would have put into columns: declared fields converted,
-//! the key that gave the type left out, of a double key the last.
+//! Invariant: a raw row materializes to the values that the decoder would have put into columns. Declared fields are
+//! converted, the key that specified the type is omitted, and the last of duplicate keys wins.
 
 use crate::batch::Rows;
 use crate::decode;
@@ -11,19 +11,18 @@ use rarog_lang::plan::Layout;
 use rarog_lang::value::{Map, Type, Value};
 use std::sync::Arc;
 
-/// What the program says of the fields of an event type; of one that is not declared it knows none.
+/// The declared fields of an event type. Empty for an undeclared type.
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct DeclaredFields {
-    /// Names and types.
     pub fields: Vec<(Arc<str>, Type)>,
-    /// Reads those that are declared `timestamp`.
+    /// Parses the fields declared `timestamp`.
     pub times: TimeReader,
 }
 
-/// That of each input, by which raw records are converted when they are materialised.
+/// The declared fields of each input, used to convert raw records when they are materialized.
 pub type DeclaredInputs = Arc<Vec<DeclaredFields>>;
 
-/// Records of a batch in full, one per row. Either still text or already values.
+/// The complete records of a batch, one per row, as raw text or as values.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub enum Whole {
     /// Spans of JSON objects in one chunk.
@@ -35,24 +34,24 @@ pub enum Whole {
         /// Declared types by input.
         declared: DeclaredInputs,
     },
-    /// Materialised: each is a [`Value::Map`].
+    /// Materialized records, each a [`Value::Map`].
     Values(Arc<Vec<Value>>),
 }
 
-/// A record in its chunk.
+/// The location of a record in its chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RawRow {
     /// First byte of the object.
     pub start: u32,
-    /// Its length.
+    /// Length in bytes.
     pub len: u32,
     /// Index into the plan's inputs.
     pub input: u32,
-    /// Which key gave the type and is therefore no field: 0 none, 1 `event_type`, 2 `type`; or [`IN_DATA`].
+    /// The key that specified the type and is therefore not a field: 0 none, 1 `event_type`, 2 `type`; or [`IN_DATA`].
     pub type_key: u8,
 }
 
-/// [`RawRow::type_key`] of an object that holds the fields in the object in its `data`.
+/// [`RawRow::type_key`] of an object whose fields are nested in its `data` member.
 pub const IN_DATA: u8 = 3;
 
 /// The key that gave the type, as [`RawRow::type_key`] says.
@@ -75,7 +74,6 @@ fn materialise(text: &str, row: RawRow, declared: &DeclaredInputs) -> Map {
 }
 
 impl Whole {
-    /// Number of rows.
     pub fn len(&self) -> usize {
         match self {
             Whole::Raw { rows, .. } => rows.len(),
@@ -83,12 +81,11 @@ impl Whole {
         }
     }
 
-    /// No rows?
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The record of a row: a map of its fields in order.
+    /// Returns the record of a row as an ordered map.
     pub fn get(&self, row: usize) -> Value {
         match self {
             Whole::Raw { text, rows, declared } => Value::Map(Arc::new(materialise(text, rows[row], declared))),
@@ -96,7 +93,7 @@ impl Whole {
         }
     }
 
-    /// The input of the plan that a row came in by, where that is known.
+    /// Returns the plan input that a row came from, if known.
     pub fn input(&self, row: usize) -> Option<u32> {
         match self {
             Whole::Raw { rows, .. } => Some(rows[row].input),
@@ -104,7 +101,7 @@ impl Whole {
         }
     }
 
-    /// The rows with these indices, in this order.
+    /// Gathers the rows with these indices, in this order.
     pub fn take(&self, indices: &[u32]) -> Whole {
         match self {
             Whole::Raw { text, rows, declared } => {
@@ -117,7 +114,7 @@ impl Whole {
         }
     }
 
-    /// All rows of the parts, one part after the other. Parts of one chunk stay text.
+    /// Concatenates `parts`. Parts of the same chunk stay raw.
     pub fn concat(parts: &[&Whole]) -> Whole {
         if let [only] = parts {
             return (*only).clone();
@@ -144,13 +141,13 @@ impl Whole {
         Some(Whole::Raw { text: text.clone(), rows: Arc::new(all), declared: declared.clone() })
     }
 
-    /// Records with the fields that the layout shows: nulls left out unless they are kept.
+    /// Builds records from the visible columns of a layout, omitting nulls unless the column keeps them.
     pub fn of_columns(rows: &Rows, layout: &Layout) -> Whole {
         let record = |row| Value::Map(Arc::new(Whole::fields(rows, layout, row)));
         Whole::Values(Arc::new((0..rows.len()).map(record).collect()))
     }
 
-    /// The fields of a row that the layout shows.
+    /// Returns the visible fields of a row.
     pub fn fields(rows: &Rows, layout: &Layout, row: usize) -> Map {
         let mut map = Map::default();
         for (column, def) in rows.columns.iter().zip(&layout.columns).filter(|(_, def)| !def.hidden) {

@@ -2,11 +2,11 @@
 
 use super::tables::{InputTable, KeyId};
 use crate::column::Column;
+use parking_lot::Mutex;
 use rarog_lang::plan::{Expr, Op, PartitionKey, Plan};
 use rarog_lang::value::Value;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 /// From here on integers are floats.
 const BEYOND_INT: f64 = 9_223_372_036_854_775_808.0;
@@ -30,7 +30,7 @@ pub(super) struct Advice {
 impl Advice {
     #[cold]
     pub fn add(&self, text: String) {
-        let mut texts = self.texts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut texts = self.texts.lock();
         if texts.0.insert(text.clone()) {
             texts.1.push(text);
             self.has_new.store(true, Ordering::Release);
@@ -42,7 +42,7 @@ impl Advice {
         if !self.has_new.swap(false, Ordering::AcqRel) {
             return Vec::new();
         }
-        std::mem::take(&mut self.texts.lock().unwrap_or_else(PoisonError::into_inner).1)
+        std::mem::take(&mut self.texts.lock().1)
     }
 
     /// A key `Mem.total` came, and the program reads a field `Mem`, which did not.

@@ -1,4 +1,4 @@
-//! The decoder: chunks in, rows of the plan's inputs and dead letters out.
+//! Decodes chunks into rows for the plan's inputs, and dead letters.
 
 use super::csv::CsvLayout;
 use super::error::{DecodeError, Reason};
@@ -18,9 +18,10 @@ use crate::batch::Chunk;
 use crate::rt::DecodedChunk;
 use crate::run_state::{DeadRecord, RecordRemark};
 use crate::text::{TextChunk, TextSyntax};
+use parking_lot::Mutex;
 use rarog_lang::plan::Plan;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Decodes chunks for the inputs of a plan.
 pub struct Decoder {
@@ -46,18 +47,14 @@ struct PooledScanner {
 }
 
 impl ScannerPool {
-    fn lock(&self) -> MutexGuard<'_, Vec<PooledScanner>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn take(&self, inputs: usize) -> PooledScanner {
-        let mut kept = self.lock().pop().unwrap_or_default();
+        let mut kept = self.0.lock().pop().unwrap_or_default();
         kept.expected.resize(inputs, 0);
         kept
     }
 
     fn put(&self, kept: PooledScanner) {
-        self.lock().push(kept);
+        self.0.lock().push(kept);
     }
 }
 
@@ -124,12 +121,12 @@ fn utf8(bytes: &[u8], parts: impl FnOnce(&[u8]) -> Vec<(usize, usize)>) -> (Arc<
 /// A decoded chunk of messages.
 pub struct DecodedMessages {
     pub chunk: DecodedChunk,
-    /// For each of its records the index of the message that it is of.
+    /// For each record, the index of the message that it came from.
     pub messages: Vec<u32>,
 }
 
 impl Decoder {
-    /// A decoder for the inputs of a plan.
+    /// Creates a decoder for the inputs of a plan.
     pub fn new(plan: &Plan) -> Decoder {
         let readings = TopicReadings::new(plan);
         Decoder {
@@ -141,24 +138,24 @@ impl Decoder {
         }
     }
 
-    /// How messages are read, by their topics.
+    /// Returns the decoding rules for each topic.
     pub fn readings(&self) -> &Arc<TopicReadings> {
         &self.readings
     }
 
-    /// Decodes JSON lines of a file that stands in the place of all sources; see [`Decoder::lines_of`].
+    /// Decodes JSON lines from a file that replaces all sources; see [`Decoder::lines_of`].
     ///
     /// # Panics
-    /// Above [`CHUNK_BYTES`].
+    /// If the input is larger than [`CHUNK_BYTES`].
     pub fn lines(&self, chunk: Chunk, bytes: &[u8], carry: &TimeCarry) -> DecodedChunk {
         self.lines_of(&self.all_lines, chunk, bytes, carry)
     }
 
-    /// Decodes JSON lines; the last one may lack its line break. `chunk` has everything but the clocks; `carry` knows the
-    /// time of the last record before.
+    /// Decodes JSON lines. The last line may lack a terminator. `chunk` is complete except for its clocks, and `carry`
+    /// supplies the time of the preceding record.
     ///
     /// # Panics
-    /// Above [`CHUNK_BYTES`].
+    /// If the input is larger than [`CHUNK_BYTES`].
     pub fn lines_of(&self, reading: &TopicReading, chunk: Chunk, bytes: &[u8], carry: &TimeCarry) -> DecodedChunk {
         assert!(bytes.len() <= CHUNK_BYTES, "a chunk's spans have 31 bits");
         let (text, invalid) = utf8(bytes, line_spans);
@@ -183,18 +180,18 @@ impl Decoder {
         self.take_apart(chunk, &messages, times, dead).chunk
     }
 
-    /// Decodes lines of `.evt` of a file that stands in the place of all sources; see [`Decoder::evt_of`].
+    /// Decodes `.evt` lines from a file that replaces all sources; see [`Decoder::evt_of`].
     ///
     /// # Panics
-    /// Above [`CHUNK_BYTES`].
+    /// If the input is larger than [`CHUNK_BYTES`].
     pub fn evt(&self, chunk: Chunk, bytes: &[u8], batch: i64) -> DecodedChunk {
         self.evt_of(&self.all_lines, chunk, bytes, batch)
     }
 
-    /// Decodes lines of `.evt`. `batch`: the offset of the last BATCH line before this chunk, ns.
+    /// Decodes `.evt` lines. `batch` is the offset in ns of the last BATCH line before this chunk.
     ///
     /// # Panics
-    /// Above [`CHUNK_BYTES`].
+    /// If the input is larger than [`CHUNK_BYTES`].
     pub fn evt_of(&self, reading: &TopicReading, chunk: Chunk, bytes: &[u8], batch: i64) -> DecodedChunk {
         assert!(bytes.len() <= CHUNK_BYTES / 8, "a chunk's spans have 31 bits, and JSON takes more room");
         let (original, invalid) = utf8(bytes, line_spans);
@@ -203,19 +200,19 @@ impl Decoder {
         self.translated(reading, chunk, (&original, &invalid), translation, (DefaultTime::At(0), None))
     }
 
-    /// Decodes records of a text that stands in the place of all sources; see [`Decoder::text_of`].
+    /// Decodes records from a text file that replaces all sources; see [`Decoder::text_of`].
     ///
     /// # Panics
-    /// Above [`CHUNK_BYTES`] / 8.
+    /// If the input is larger than [`CHUNK_BYTES`] / 8.
     pub fn text(&self, chunk: Chunk, part: &TextChunk, batch: i64, carry: &TimeCarry) -> DecodedChunk {
         self.text_of(&self.all_lines, chunk, part, (batch, carry))
     }
 
-    /// Decodes records of a text, whatever they look like. Dead letters say where in the original they stand. The last two are what
-    /// [`Decoder::evt_of`] and [`Decoder::lines_of`] need.
+    /// Decodes records in any text format. Dead letters carry their offset in the original input. `batch` and `carry`
+    /// are as in [`Decoder::evt_of`] and [`Decoder::lines_of`].
     ///
     /// # Panics
-    /// Above [`CHUNK_BYTES`] / 8.
+    /// If the input is larger than [`CHUNK_BYTES`] / 8.
     pub fn text_of(
         &self,
         reading: &TopicReading,
@@ -243,7 +240,7 @@ impl Decoder {
         decoded
     }
 
-    /// The records of a text as lines of JSON, for whoever wants to see them; those that are none are left out.
+    /// Converts the records of a text chunk to JSON lines for display, skipping invalid ones.
     pub fn json_lines(&self, part: &TextChunk) -> Vec<u8> {
         if part.syntax == TextSyntax::JsonLines {
             return part.text.clone();
@@ -269,7 +266,8 @@ impl Decoder {
         self.tables.input(event).is_some_and(|input| self.tables.inputs[input as usize].declares_data)
     }
 
-    /// The fields that the plan reads and the columns of a text lack, in words. `None`: it stands in the place of all sources.
+    /// Describes the fields that the plan reads but the text has no columns for. `reading` is `None` for a file that
+    /// replaces all sources.
     pub fn missing_columns(&self, reading: Option<&TopicReading>, syntax: &TextSyntax) -> Option<String> {
         let TextSyntax::Csv(layout) = syntax else { return None };
         let input = reading.unwrap_or(&self.all_lines).0.first()?.untyped.input??;
@@ -317,7 +315,7 @@ impl Decoder {
         decoded
     }
 
-    /// Decodes messages that arrived at `chunk.now` (without it: 1970).
+    /// Decodes messages that arrived at `chunk.now`, which defaults to the Unix epoch.
     pub fn messages(&self, chunk: Chunk, messages: &[IncomingMessage<'_>]) -> DecodedMessages {
         let (seq, arrival) = (chunk.seq, DefaultTime::At(chunk.now.unwrap_or_default()));
         let dead = |refused: InvalidRecord, part: Option<Vec<u8>>| {

@@ -1,4 +1,4 @@
-//! What could not be used, and why (docs/dead-letters.md).
+//! Rejected records and the reasons for rejection (docs/dead-letters.md).
 
 /// Why a line or message is no record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -26,7 +26,7 @@ pub(super) enum Reason {
 }
 
 impl Reason {
-    /// The name that dead letters and metrics carry.
+    /// Returns the name used in dead letters and metrics.
     pub fn name(self) -> &'static str {
         match self {
             Reason::BadJson => "bad_json",
@@ -47,7 +47,7 @@ impl Reason {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DecodeError {
     pub reason: Reason,
-    /// What is wrong, in words.
+    /// Human-readable error message.
     pub detail: String,
 }
 

@@ -1,4 +1,4 @@
-//! Messages, and lines that are read like them: taken apart into JSON objects in one buffer, and decoded together.
+//! Decodes messages, and lines that are treated as messages, by splitting them into JSON objects in one shared buffer.
 //!
 //! ```text
 //!  [{"v":1},{"v":2}] at plc/line7  ──>  {"v":1,"line":"line7"}  {"v":2,"line":"line7"}
@@ -16,11 +16,11 @@ use rarog_lang::eval::text::write_json_string;
 /// Stands behind each record: JSON has it nowhere, so that no record runs into the next.
 const BEHIND: u8 = 0;
 
-/// A message as it came.
+/// A message as received.
 #[derive(Clone, Copy, Debug)]
 pub struct IncomingMessage<'m> {
     pub payload: &'m [u8],
-    /// How messages of its topic are read.
+    /// The decoding rules for its topic.
     pub reading: &'m TopicReading,
 }
 

@@ -1,14 +1,14 @@
-//! Bytes to columnar rows: JSON lines, JSON messages and `.evt` (docs/language.md).
+//! Decodes JSON lines, JSON messages and `.evt` into columnar rows (docs/language.md).
 //!
 //! ```text
 //! bytes ─► scanner ─► tokens ─► recipe ─► columns of the input
 //!            │                     │
 //!            └─ learned sequences ─┘
 //! ```
-//! One pass: every byte of a document is validated; only fields that the plan reads become columns; declared fields are
-//! checked, read or not. Any number of threads decode chunks at the same time with one [`Decoder`].
+//! Decoding takes a single pass. Every byte of a document is validated, and declared fields are type-checked even if
+//! unused, but only the fields that the plan reads become columns. Any number of threads can share one [`Decoder`].
 //!
-//! Not in here: where bytes come from (connectors), and what happens to records that cannot be used (the host).
+//! Connectors supply the bytes, and the host handles rejected records.
 
 mod advice;
 mod column_builder;
@@ -52,13 +52,13 @@ pub(crate) use token::{JsonKind, JsonToken};
 pub use unread::{TypeOrigin, UnreadRecord};
 pub(crate) use value::{read, read_as, read_fields};
 
-/// Longest line or message, without its line end.
+/// Maximum size of a line or message, excluding the line terminator.
 pub const MESSAGE_BYTES: usize = 1024 * 1024;
-/// Deepest nesting of brackets in a JSON document.
+/// Maximum nesting depth of a JSON document.
 pub const JSON_DEPTH: u32 = 64;
-/// Live: how far a time may be ahead of the wall clock.
+/// How far an event time may be ahead of the wall clock in a live run.
 pub const MAX_AHEAD_NS: i64 = 60 * 1_000_000_000;
-/// Longest text of a chunk: spans have 31 bits.
+/// Maximum size of a chunk's text, because spans have 31 bits.
 pub const CHUNK_BYTES: usize = 1 << 30;
 /// Live: times before 2000 are perhaps seconds that were taken for milliseconds.
 const EARLY_BEFORE_NS: i64 = 946_684_800 * 1_000_000_000;

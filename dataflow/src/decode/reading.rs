@@ -1,11 +1,11 @@
-//! How the messages of a topic become records: what the `.from` of a program that read the topic say together.
+//! Decoding rules for the messages of a topic, combined from all `.from` subscriptions that match it.
 //!
 //! ```text
 //! zigbee2mqtt/kitchen ── Climate .from(…, topic: "zigbee2mqtt/{device}") ──> Climate, device: "kitchen"
 //!                     └─ Contact .from(…, topic: "zigbee2mqtt/+")        ──> kitchen
 //! ```
-//! A message that says its type is one record. One that does not is a record of each event type that a `.from` on its topic
-//! stands for.
+//! A message that specifies its type becomes one record. An untyped message becomes one record for each event type that
+//! has a `.from` on its topic.
 
 use super::csv::WantedColumns;
 use super::tables::TIME_NAMES;
@@ -86,12 +86,12 @@ impl FormReading {
     }
 }
 
-/// How the messages of one topic become records.
+/// The decoding rules for the messages of one topic.
 #[derive(Debug)]
 pub struct TopicReading(pub(super) Box<[FormReading]>);
 
 impl TopicReading {
-    /// Of messages that are no records.
+    /// Returns rules that produce no records.
     pub fn of_nothing() -> TopicReading {
         TopicReading(Box::default())
     }
@@ -115,7 +115,7 @@ struct KnownEvent {
     subscribed_only: bool,
 }
 
-/// All that a program subscribes to.
+/// The decoding rules for all subscriptions of a program.
 #[derive(Debug)]
 pub struct TopicReadings {
     subscriptions: Vec<Subscription>,
@@ -129,7 +129,6 @@ pub struct TopicReadings {
 type Numbered<'s> = (u32, &'s Subscription);
 
 impl TopicReadings {
-    /// What a plan subscribes to.
     pub fn new(plan: &Plan) -> TopicReadings {
         fn declared(input: &Input) -> impl Iterator<Item = &Arc<str>> {
             input.declared.iter().flatten().map(|(name, _)| name)
@@ -145,31 +144,31 @@ impl TopicReadings {
         TopicReadings { subscriptions, known, untyped: plan.untyped_event.clone(), columns: wanted_columns(plan) }
     }
 
-    /// What a table has to have in its header.
+    /// Returns the columns that a CSV header must contain.
     pub fn columns(&self) -> &WantedColumns {
         &self.columns
     }
 
-    /// Messages of a topic, or path, that came for these subscriptions.
+    /// Returns the rules for messages that these subscriptions received on a topic or path.
     pub fn of_messages(&self, subscriptions: &[u32], topic: &Arc<str>, retained: bool) -> TopicReading {
         let numbered = subscriptions.iter().map(|number| (*number, &self.subscriptions[*number as usize]));
         self.reading(numbered.collect(), Some(topic), retained)
     }
 
-    /// What a topic gives for a field of the records that these subscriptions read.
+    /// Returns the value that these subscriptions capture from `topic` for `field`.
     pub fn topic_field<'t>(&self, subscriptions: &[u32], topic: &'t str, field: &str) -> Option<&'t str> {
         let patterns = subscriptions.iter().filter_map(|number| self.subscriptions[*number as usize].topic.as_ref());
         let fields = patterns.flat_map(|pattern| pattern.fields(topic));
         fields.into_iter().find_map(|(name, value)| (*name == *field).then_some(value))
     }
 
-    /// Lines that say that they came by this topic.
+    /// Returns the rules for recorded lines that name this topic.
     pub fn of_recorded(&self, topic: &Arc<str>, retained: bool) -> TopicReading {
         let takes = |(_, of): &Numbered<'_>| of.topic.as_ref().is_none_or(|pattern| pattern.matches(topic));
         self.reading((0..).zip(&self.subscriptions).filter(takes).collect(), Some(topic), retained)
     }
 
-    /// Lines of a source that these subscriptions read; `None`: of a file that stands in the place of all sources.
+    /// Returns the rules for lines read by these subscriptions, or with `None` for a file that replaces all sources.
     pub fn of_lines(&self, subscriptions: Option<&[u32]>) -> TopicReading {
         let reads = |(number, _): &Numbered<'_>| subscriptions.is_none_or(|numbers| numbers.contains(number));
         let mut reading = self.reading((0..).zip(&self.subscriptions).filter(reads).collect(), None, false);
@@ -182,7 +181,7 @@ impl TopicReadings {
         reading
     }
 
-    /// The records of a text that has rows for a table, which reads this event type by these subscriptions.
+    /// Returns the rules for a file of rows for `table`, which reads `event` through these subscriptions.
     pub fn of_table(&self, table: &str, event: &Arc<str>, subscriptions: &[u32]) -> TopicReading {
         let form =
             subscriptions.first().map(|number| self.subscriptions[*number as usize].form.clone()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The value by which records are divided among replicas: that of a field, as the operators have it.
+//! Extracts the key by which records are partitioned across replicas, with the same value that operators see.
 
 use super::unpack::unpacked;
 use super::value::read_as;
@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use std::fmt;
 use std::sync::Arc;
 
-/// A field by which records are divided. What is no value of its type is null, as in records.
+/// A partition key field. As in records, a value of the wrong type is null.
 #[derive(Clone, Debug)]
 pub struct RecordKey {
     field: Arc<str>,
@@ -18,12 +18,11 @@ pub struct RecordKey {
 }
 
 impl RecordKey {
-    /// A field of this type.
     pub fn new(field: &str, ty: Type) -> RecordKey {
         RecordKey { field: field.into(), ty }
     }
 
-    /// Of a message as a whole: that of the first record in it that has the field.
+    /// Returns the key of a message, taken from its first record that has the field.
     pub fn of_message(&self, payload: &[u8]) -> Value {
         let Ok(text) = unpacked(payload) else { return Value::Null };
         let found = match text.trim_ascii_start().first() {
@@ -36,14 +35,14 @@ impl RecordKey {
         found.map_or(Value::Null, |json| self.of_json(json.get()))
     }
 
-    /// Of a message whose topic gives the field.
+    /// Returns the key for a field that is captured from the topic.
     pub fn of_topic(&self, value: &str) -> Value {
         let mut json = String::new();
         write_json_string(&mut json, value);
         self.of_json(&json)
     }
 
-    /// Of a record that has this value in the field.
+    /// Returns the key for this JSON value of the field.
     pub fn of_json(&self, json: &str) -> Value {
         read_as(json, &self.ty, &TimeReader::default()).unwrap_or_default()
     }

@@ -1,14 +1,15 @@
-//! The time of the last record, handed from chunk to chunk: records of a file that have no time take that of the record
-//! before, which may be in a chunk that another thread is decoding.
+//! Passes the time of the last record from chunk to chunk. A file record without a timestamp inherits that of the
+//! previous record, which may be in a chunk that another thread is decoding.
 //!
 //! ```text
 //! chunk 0 ──carry──► chunk 1 ──carry──► chunk 2
 //! ```
-//! Nobody waits for ever: a chunk waits only for the one before it, which was cut earlier and waits for nothing later; and
-//! a carry that is dropped without having been passed lets the next chunk go.
+//! This cannot deadlock: a chunk waits only for its predecessor, and dropping a carry without passing it on unblocks
+//! the next chunk.
 
 use super::row_builder::DefaultTime;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use parking_lot::{Condvar, Mutex};
+use std::sync::Arc;
 
 #[derive(Debug, Default)]
 struct CarriedTime {
@@ -18,22 +19,22 @@ struct CarriedTime {
 
 impl CarriedTime {
     fn put(&self, time: i64) {
-        self.time.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(time);
+        self.time.lock().get_or_insert(time);
         self.passed.notify_all();
     }
 
     fn wait(&self) -> i64 {
-        let mut time = self.time.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut time = self.time.lock();
         loop {
             if let Some(time) = *time {
                 return time;
             }
-            time = self.passed.wait(time).unwrap_or_else(PoisonError::into_inner);
+            self.passed.wait(&mut time);
         }
     }
 }
 
-/// Makes the carries of consecutive chunks.
+/// Creates the carries of consecutive chunks.
 #[derive(Debug)]
 pub struct TimeCarryChain {
     last: Arc<CarriedTime>,
@@ -46,38 +47,38 @@ impl Default for TimeCarryChain {
 }
 
 impl TimeCarryChain {
-    /// Before the first chunk, the last record had this time, ns.
+    /// Starts a chain in which the record before the first chunk has this time, in ns.
     pub fn starting_at(time: i64) -> TimeCarryChain {
         let last = CarriedTime::default();
         last.put(time);
         TimeCarryChain { last: Arc::new(last) }
     }
 
-    /// The carry of the next chunk; in the order in which chunks are cut.
+    /// Returns the carry of the next chunk. Must be called in chunk order.
     pub fn carry(&mut self) -> TimeCarry {
         let after = Arc::new(CarriedTime::default());
         let before = std::mem::replace(&mut self.last, after.clone());
         TimeCarry { before, after, default_time: DefaultTime::Before(None) }
     }
 
-    /// The time of the last record up to here.
+    /// Returns a handle to the time of the last record so far.
     pub fn last_time(&self) -> LastTime {
         LastTime(self.last.clone())
     }
 }
 
-/// The time of the last record of the chunks that have got a carry.
+/// The time of the last record in the chunks that have received a carry.
 #[derive(Debug)]
 pub struct LastTime(Arc<CarriedTime>);
 
 impl LastTime {
-    /// The time, ns; waits until they are decoded.
+    /// Blocks until these chunks are decoded, and returns the time in ns.
     pub fn time(&self) -> i64 {
         self.0.wait()
     }
 }
 
-/// What a chunk gets from the one before it and owes to the next.
+/// Receives the last record time from the previous chunk and passes it on to the next.
 #[derive(Debug)]
 pub struct TimeCarry {
     before: Arc<CarriedTime>,
@@ -86,7 +87,7 @@ pub struct TimeCarry {
 }
 
 impl TimeCarry {
-    /// For a chunk whose records take nothing from each other: those without a time have this one, ns.
+    /// Creates a carry under which records inherit nothing: those without a timestamp get `time`, in ns.
     pub fn fixed(time: i64) -> TimeCarry {
         TimeCarry {
             before: TimeCarryChain::starting_at(time).last,

@@ -1,26 +1,24 @@
-//! A message that no stream reads, as far as one has to know it to find out why.
+//! Details of a message that no stream reads, for explaining why.
 
 use std::sync::Arc;
 
-/// What told the type of a record.
+/// Where the event type of a record came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TypeOrigin {
-    /// `event_type`
+    /// The `event_type` member.
     EventType,
-    /// `type`
+    /// The `type` member.
     Type,
-    /// Its topic, or nothing.
+    /// The topic, or a default.
     Topic,
 }
 
-/// A record of a message that no stream reads.
+/// A record from a message that no stream reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnreadRecord {
-    /// The topic that it came by.
     pub topic: Option<Arc<str>>,
-    /// Its event type.
     pub event: String,
-    /// What told that.
+    /// Where `event` came from.
     pub told_by: TypeOrigin,
 }
 

@@ -1,13 +1,14 @@
-//! Rows of all outputs as one table: CSV as RFC 4180 has it.
+//! Serializes the rows of all outputs as one RFC 4180 CSV table.
 //!
 //! ```text
 //! event_type,timestamp,sensor,fahrenheit,room,mean
 //! Hot,2026-01-01T08:00:35Z,s1,142.7,,
 //! Rooms,2026-01-01T08:01:00Z,,,oven,55.0
 //! ```
-//! A spreadsheet opens one table with one header, and filters it by type. Each name of a field is a column, whichever output has it.
+//! A single table with one header can be opened in a spreadsheet and filtered by type. There is one column per field
+//! name, across all outputs.
 //!
-//! Invariant: no text is a formula. Spreadsheets run what begins like one, so that gets an apostrophe in front.
+//! Invariant: no string is interpreted as a formula. A string that starts like one is prefixed with an apostrophe.
 
 use super::{Encoder, time};
 use crate::batch::Rows;
@@ -30,7 +31,7 @@ pub struct CsvTable {
 }
 
 impl CsvTable {
-    /// A table for records of these layouts.
+    /// Creates a table for records of these layouts.
     pub fn new<'l>(layouts: impl IntoIterator<Item = &'l Layout>) -> CsvTable {
         let mut table = CsvTable { columns: ENVELOPE.map(Arc::from).to_vec(), has_others: false };
         for layout in layouts {
@@ -44,7 +45,7 @@ impl CsvTable {
         table
     }
 
-    /// Appends the line with the names of the columns.
+    /// Appends the header row.
     pub fn header(&self, out: &mut Vec<u8>) {
         let others = self.has_others.then_some(OTHERS);
         for (index, name) in self.columns.iter().map(|name| &**name).chain(others).enumerate() {

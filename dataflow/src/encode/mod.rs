@@ -1,7 +1,7 @@
-//! Rows to JSON: the line of stdout, the flat object of sinks, and the fields alone.
+//! Serializes rows as JSON: the envelope for stdout, the flat object for sinks, or only the fields.
 //!
-//! Shown are the fields of a record: all of a whole record in order, else the columns that are not hidden, nulls left
-//! out unless the item keeps them. Invariant: the keys of an object are unique.
+//! A whole record is written with all its fields in order. Otherwise the visible columns are written, omitting nulls
+//! unless the item keeps them. Invariant: the keys of an object are unique.
 
 pub mod csv;
 mod raw;
@@ -16,7 +16,7 @@ use rarog_lang::value::{Map, Value};
 use raw::RawFields;
 use std::sync::Arc;
 
-/// Writes the records of one layout.
+/// Serializes the records of one layout.
 #[derive(Clone, Debug)]
 pub struct Encoder {
     fields: Vec<EncodedColumn>,
@@ -42,7 +42,6 @@ struct EnvelopeKeys {
 }
 
 impl Encoder {
-    /// An encoder for the records of a layout.
     pub fn new(layout: &Layout) -> Encoder {
         let shown = || layout.columns.iter().enumerate().filter(|(_, column)| !column.hidden);
         let fields = shown().map(|(column, def)| {
@@ -67,8 +66,8 @@ impl Encoder {
         out.extend_from_slice(b"}\n");
     }
 
-    /// Appends the flat object of sinks: `{"event_type":…,"timestamp":…,fields…}`. Fields of these names take the
-    /// envelope's place.
+    /// Appends the flat object that sinks send: `{"event_type":…,"timestamp":…,fields…}`. Fields with these two names
+    /// override the envelope.
     pub fn flat(&self, out: &mut Vec<u8>, rows: &Rows, row: usize) {
         let record = FieldSource::of(rows, row);
         let taken = match &record {
@@ -95,7 +94,7 @@ impl Encoder {
         self.fields(out, &record, rows, row, separator);
     }
 
-    /// Appends the fields alone: `{…}`.
+    /// Appends only the fields: `{…}`.
     pub fn record(&self, out: &mut Vec<u8>, rows: &Rows, row: usize) {
         self.fields(out, &FieldSource::of(rows, row), rows, row, b'{');
     }
@@ -223,17 +222,17 @@ fn cell(out: &mut Vec<u8>, column: &Column, row: usize) -> bool {
     }
 }
 
-/// Appends the line of `--output jsonl` of a row.
+/// Appends a row as a line of `--output jsonl`.
 pub fn encode_jsonl(out: &mut Vec<u8>, rows: &Rows, layout: &Layout, row: usize) {
     Encoder::new(layout).jsonl(out, rows, row);
 }
 
-/// Appends the flat object that sinks send of a row.
+/// Appends a row as the flat object that sinks send.
 pub fn encode_flat(out: &mut Vec<u8>, rows: &Rows, layout: &Layout, row: usize) {
     Encoder::new(layout).flat(out, rows, row);
 }
 
-/// The fields of a row as a JSON object.
+/// Serializes the fields of a row as a JSON object.
 pub fn record_json(rows: &Rows, layout: &Layout, row: usize) -> Vec<u8> {
     let mut out = Vec::new();
     Encoder::new(layout).record(&mut out, rows, row);

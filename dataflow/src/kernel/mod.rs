@@ -1,13 +1,13 @@
-//! Kernels: expressions of the plan as loops over columns.
+//! Kernels: plan expressions compiled to loops over columns.
 //!
 //! ```text
 //! Expr ──compile──► KernelNode ──eval, batch by batch──► Operand (one value, or a column)
 //!                    │                             └──► flags ──► row indices            (select)
 //!                    └ Row: what only the interpreter knows, row by row
 //! ```
-//! A kernel gives for every row what `rarog_lang::eval::interpreter` gives for it; the interpreter is the definition, a
-//! kernel is only faster. Physical types are known batch by batch, so loops are picked when a batch is there. What an
-//! evaluation that runs into a limit leaves is reported by row.
+//! For every row, a kernel returns the same value as `rarog_lang::eval::interpreter`, which defines the semantics.
+//! Physical types vary between batches, so the loops are selected per batch. Exceeded evaluation limits are reported
+//! per row.
 
 mod arithmetic;
 mod call;
@@ -52,12 +52,12 @@ impl Kernel {
         Kernel { node, layout: layout.clone(), evaluator: Evaluator::new(functions), hits: Vec::new() }
     }
 
-    /// The same whose evaluation ends, as if at a limit, soon after this is set.
+    /// Sets a cancellation flag. Soon after the flag is set, evaluation stops as if it had exceeded a limit.
     pub fn halted_by(self, halted: Arc<AtomicBool>) -> Kernel {
         Kernel { evaluator: self.evaluator.halted_by(halted), ..self }
     }
 
-    /// Its value for every row.
+    /// Evaluates the expression for every row.
     pub fn eval(&mut self, rows: &Rows) -> Column {
         let (node, mut run) = self.run();
         let column = run.eval(node, &RowScope::all(rows)).into_column(rows.len());
@@ -69,7 +69,7 @@ impl Kernel {
         from_values(values)
     }
 
-    /// Indices of the rows for which it is true, ascending.
+    /// Returns the indices of the rows for which the expression is true, in ascending order.
     pub fn select(&mut self, rows: &Rows) -> Vec<u32> {
         let (node, mut run) = self.run();
         let mask = match run.holds(node, true, &RowScope::all(rows)) {
@@ -89,7 +89,7 @@ impl Kernel {
         (node, Evaluation { evaluator, layout, frame: Vec::new(), hits })
     }
 
-    /// Rows of the last call, ascending, whose evaluation ran into a limit.
+    /// Returns the rows whose evaluation exceeded a limit in the last call, in ascending order.
     pub fn limit_hits(&mut self) -> Vec<u32> {
         std::mem::take(&mut self.hits)
     }

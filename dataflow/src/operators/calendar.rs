@@ -14,8 +14,9 @@
 use jiff::Timestamp;
 use jiff::civil::date;
 use jiff::tz::{Offset, TimeZone};
+use parking_lot::Mutex;
 use rarog_lang::plan::{Calendar, Period};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// Years that hold all times of i64.
 const YEARS: std::ops::RangeInclusive<i16> = 1677..=2262;
@@ -59,7 +60,7 @@ static SHARED: Mutex<Vec<(Calendar, Weak<Slots>)>> = Mutex::new(Vec::new());
 impl Slots {
     /// Those of a calendar in its zone.
     pub fn of(calendar: &Calendar, zone: &TimeZone) -> Arc<Slots> {
-        let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shared = SHARED.lock();
         shared.retain(|(_, slots)| slots.strong_count() > 0);
         let known = shared.iter().find(|(of, _)| of == calendar).and_then(|(_, slots)| slots.upgrade());
         known.unwrap_or_else(|| {

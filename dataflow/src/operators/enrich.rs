@@ -1,7 +1,8 @@
-//! `enrich`: records with what a server answers for their keys.
+//! `enrich`: extends records with a server's response for their key.
 //!
-//! The host is asked as soon as a chunk is complete, for several chunks at a time; a chunk is applied when all its answers are there.
-//! So records keep their order, the thread never waits, and no checkpoint has a request that is under way.
+//! Requests go to the host as soon as a chunk is complete, for several chunks concurrently, and a chunk is applied once
+//! all its responses have arrived. Records therefore keep their order, the thread never blocks, and no checkpoint
+//! contains an in-flight request.
 
 use super::extended::extended;
 use super::{OperatorContext, StatelessOperator};
@@ -18,43 +19,41 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
-/// `enrich_status`
+/// The values of `enrich_status`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AnswerStatus {
-    /// The server has answered.
+    /// The server responded.
     Ok,
-    /// It has for an earlier record.
+    /// The response was cached from an earlier record.
     Cached,
-    /// It has not, or knows nothing of the key.
+    /// The request failed, or the server does not know the key.
     Error,
-    /// It took too long.
+    /// The request timed out.
     Timeout,
 }
 
-/// What has come for a record.
+/// The response for one record.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EnrichAnswer {
-    /// How it went.
     pub status: AnswerStatus,
-    /// How long that took.
     pub latency_ms: u32,
-    /// The fields, or why there are none.
+    /// The fields, or an error message.
     pub fields: Result<Arc<Map>, Arc<str>>,
 }
 
 impl EnrichAnswer {
-    /// There is none.
+    /// Creates a failed response.
     pub fn error(why: &str) -> EnrichAnswer {
         EnrichAnswer { status: AnswerStatus::Error, latency_ms: 0, fields: Err(why.into()) }
     }
 
-    /// These fields have come for an earlier record.
+    /// Creates a response from cached fields.
     pub fn cached(fields: Arc<Map>) -> EnrichAnswer {
         EnrichAnswer { status: AnswerStatus::Cached, latency_ms: 0, fields: Ok(fields) }
     }
 
-    /// These fields of a JSON object.
+    /// Extracts the `wanted` fields from a JSON object.
     pub fn of_json(json: &[u8], wanted: &[Arc<str>]) -> EnrichAnswer {
         let text =
             std::str::from_utf8(json).ok().filter(|text| serde_json::from_str::<serde_json::Value>(text).is_ok());
@@ -75,26 +74,25 @@ impl EnrichAnswer {
     }
 }
 
-/// What an `.enrich` asks for one chunk.
+/// The requests of an `.enrich` for one chunk.
 pub struct EnrichRequest {
-    /// Who asks.
+    /// The requesting node.
     pub node: NodeId,
     /// The number of the chunk.
     pub chunk: u64,
-    /// For each record its key as a text; `None`: null.
+    /// The key of each record as a string, or `None` for null.
     pub keys: Vec<Option<Arc<str>>>,
-    /// Takes an answer for each of them, on any thread.
+    /// Callback that takes one response per key. It may be called from any thread.
     pub reply: Box<dyn FnOnce(Vec<EnrichAnswer>) + Send>,
 }
 
 impl EnrichRequest {
-    /// No record gets an answer.
+    /// Fails the request for all records.
     pub fn fail(self, why: &str) {
         (self.reply)(vec![EnrichAnswer::error(why); self.keys.len()]);
     }
 }
 
-/// The operator.
 pub struct Enrich {
     plan: plan::Enrich,
     key: Kernel,

@@ -1,6 +1,6 @@
-//! One file per node of the plan. An operator takes the rows of one chunk and gives the rows that they cause.
+//! The operators, one module per kind of plan node. An operator maps the input rows of one chunk to output rows.
 //!
-//! Operators know nothing of peers or timely: `rt` puts the rows of a chunk together, in order where that matters.
+//! Operators are independent of timely and its peers: `rt` assembles the rows of a chunk, in order where that matters.
 
 use crate::arrival_order::{ArrivalOrder, ArrivalOrders};
 use crate::batch::{Chunk, Rows};
@@ -64,7 +64,7 @@ pub use key::KeyEvaluator;
 pub use per_key::key_times;
 pub(crate) use view::View;
 
-/// Keys that one operator keeps whose state has no bound in time; beyond it the pipeline stops.
+/// Maximum number of keys in an operator whose state never expires. The pipeline fails if it is exceeded.
 pub const MAX_KEYS: usize = 1_000_000;
 
 /// What an evaluation made that ran into a limit.
@@ -73,41 +73,41 @@ fn limits() -> String {
     format!("more than {CALL_DEPTH} nested calls, or more than {steps} calls and turns of loops (--eval-steps)")
 }
 
-/// What an operator may use besides its rows.
+/// The environment of an operator.
 pub struct OperatorContext {
     /// Plan, counters, dead letters.
     pub shared: Arc<RunState>,
     pub node: NodeId,
     /// User functions.
     pub functions: Arc<[Function]>,
-    /// Number of sources and whether this is a replay.
+    /// The number of sources, and whether this is a replay.
     pub clock_mode: ClockMode,
     late: late::LateCollector,
 }
 
-/// How many clocks there are and who drives them.
+/// The number of source clocks and what drives them.
 #[derive(Clone, Copy, Debug)]
 pub struct ClockMode {
-    /// Sources (subscriptions) of a live run; 1 in a replay.
+    /// Number of sources (subscriptions) in a live run; 1 in a replay.
     pub sources: usize,
-    /// The input file replaces every `.from`.
+    /// Whether an input file replaces every `.from`.
     pub replay: bool,
 }
 
 impl OperatorContext {
-    /// What the operator at `node` may use.
+    /// Creates the context for the operator at `node`.
     pub fn new(shared: Arc<RunState>, node: NodeId, clock_mode: ClockMode) -> OperatorContext {
         let late = late::LateCollector::new(&shared.plan, node);
         let functions = shared.plan.functions.clone().into();
         OperatorContext { shared, node, functions, clock_mode, late }
     }
 
-    /// An expression over records of this layout, whose evaluation ends with the run.
+    /// Compiles an expression for records of this layout. Its evaluation is cancelled when the run ends.
     pub fn kernel(&self, expr: &Expr, layout: &Layout) -> Kernel {
         Kernel::compile(expr, layout, self.functions.clone()).halted_by(self.shared.halted())
     }
 
-    /// What evaluates expressions record by record, as long as the run lasts.
+    /// Creates a row-by-row evaluator that is cancelled when the run ends.
     pub fn evaluator(&self) -> Evaluator<Arc<[Function]>> {
         Evaluator::new(self.functions.clone()).halted_by(self.shared.halted())
     }
@@ -120,7 +120,7 @@ impl OperatorContext {
         &self.shared.plan
     }
 
-    /// Name of the stream in whose text the node stands.
+    /// Returns the name of the stream that defines the node.
     pub fn stream(&self) -> Arc<str> {
         self.plan().streams[self.node().stream as usize].name.clone()
     }
@@ -134,7 +134,7 @@ impl OperatorContext {
         self.arrivals().at(self.node)
     }
 
-    /// The same, if the operator asks for the numbers of its rows.
+    /// Returns the arrival order of the inputs, if the operator needs row numbers.
     pub fn numbering(&self) -> Option<Arc<ArrivalOrder>> {
         self.arrivals().numbers(self.node).then(|| self.arrival_order())
     }
@@ -150,7 +150,8 @@ impl OperatorContext {
         &self.plan().layouts[self.node().layout as usize]
     }
 
-    /// Watermark of the node's stream; of an operator of one key that of the key, which its chunks say.
+    /// Returns the watermark of the node's stream. A per-key operator gets the watermark of its key, which its chunks
+    /// carry.
     pub fn watermark(&self) -> crate::clock::Watermark {
         if self.plan().key_clock(self.node).is_some() {
             let clock = ClockTerm { input: None, delay: 0 };
@@ -177,7 +178,7 @@ impl OperatorContext {
             .restored_from(start.clone())
     }
 
-    /// Stops the pipeline: an operator whose state has no bound in time has more than [`MAX_KEYS`] keys.
+    /// Fails the pipeline because an operator whose state never expires has more than [`MAX_KEYS`] keys.
     pub fn too_many_keys(&self, operator: &str, way_out: &str) {
         if self.shared.start.hands_over {
             return;
@@ -188,12 +189,12 @@ impl OperatorContext {
         ));
     }
 
-    /// Reports records of the first input whose evaluation ran into a limit.
+    /// Reports the records of the first input whose evaluation exceeded a limit.
     pub fn limit_hits(&self, chunk: &Chunk, rows: &Rows, hits: &[u32]) {
         self.limit_hits_of(0, chunk, rows, hits);
     }
 
-    /// Reports a result whose computation ran into a limit, by the index of the record that caused it.
+    /// Reports a result whose computation exceeded a limit. `index` identifies the record that caused it.
     pub fn result_limit(&self, chunk: &Chunk, index: u64) {
         self.shared.dead(DeadRecord {
             reason: "eval_limit",
@@ -206,7 +207,7 @@ impl OperatorContext {
         });
     }
 
-    /// Reports records of input `port` whose evaluation ran into a limit.
+    /// Reports the records of input `port` whose evaluation exceeded a limit.
     pub fn limit_hits_of(&self, port: usize, chunk: &Chunk, rows: &Rows, hits: &[u32]) {
         self.limit_hits_over(self.input_layout(port), chunk, rows, hits);
     }
@@ -239,64 +240,66 @@ impl OperatorContext {
     }
 }
 
-/// An operator with its state.
+/// A dataflow operator and its state.
 pub trait Operator {
-    /// At the first peer: it has its state. So have those that it reads, and they have taken no chunk.
+    /// Called on the first peer once this operator and its upstream operators are restored, before any of them applies
+    /// a chunk.
     fn begin(&mut self, _context: &OperatorContext) {}
 
-    /// A chunk is complete, and will be applied behind those before it: asks for what that needs.
+    /// Called when the input of a chunk is complete, possibly before earlier chunks are applied. Starts the requests
+    /// that the chunk needs.
     fn request(&mut self, _chunk: &Chunk, _ports: &[Option<Rows>], _context: &OperatorContext) {}
 
-    /// Has it what the next chunk needs?
+    /// Returns whether the operator has everything it needs to apply the next chunk.
     fn is_ready(&self) -> bool {
         true
     }
 
-    /// Takes the rows of the next chunk, per input port, each in its stream's order.
+    /// Processes the next chunk. `ports` holds the rows of each input in stream order.
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows>;
 
-    /// Version of the form in which it writes its state; `None`: it has none between chunks.
+    /// Returns the version of the serialized state format, or `None` if the operator keeps no state between chunks.
     fn state_version(&self) -> Option<u32>;
 
-    /// Version of the form in which it writes changes, where a state that is put together from them has another one.
+    /// Returns the format version of incremental snapshots, if it differs from that of full snapshots.
     fn changes_version(&self) -> Option<u32> {
         self.state_version()
     }
 
-    /// Can it take over a state of this version?
+    /// Returns whether the operator can restore state of this version.
     fn reads_version(&self, version: u32) -> bool {
         self.state_version() == Some(version)
     }
 
-    /// Writes down the state behind the chunks applied so far. What goes by the watermark of its stream writes first where that stands, into
-    /// the common part.
+    /// Serializes the state after the last applied chunk. An operator that depends on its stream's watermark writes the
+    /// watermark first, into the common part.
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext);
 
-    /// Takes a state over, before the first chunk. Afterwards the operator behaves as the one that wrote it would have
-    /// gone on, whatever the number of peers was then and is now.
+    /// Restores a snapshot before the first chunk. The operator then behaves exactly as the one that wrote the snapshot
+    /// would have, even if the number of peers has changed.
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError>;
 
-    /// Can [`Operator::restore`] also add changes to a state that was taken over before? Then it forgets what they
-    /// [replace](SnapshotReader::replaced) first.
+    /// Returns whether [`Operator::restore`] can apply an incremental snapshot on top of restored state. If so, it must
+    /// first remove the [replaced](SnapshotReader::replaced) entries.
     fn takes_changes(&self) -> bool {
         false
     }
 
-    /// What is open, in things that a user counts (windows), for the report of a stopped run.
+    /// Returns the number of open windows or similar user-visible items, for the summary of a stopped run.
     fn open(&self) -> u64 {
         0
     }
 
-    /// The next time at which the watermark lets something fire or be forgotten, ns.
+    /// Returns the next watermark, in ns, at which something fires or expires.
     fn due(&mut self) -> Option<i128> {
         None
     }
 
-    /// It holds nothing: lets it begin anew with this watermark.
+    /// Resets the watermark of an operator that holds no state.
     fn rewind(&mut self, _watermark: i64) {}
 
-    /// Keys of others come to its own, whose watermarks stand within this span: lets its watermark go back for them. For its own keys
-    /// nothing fires again.
+    /// Moves the watermark back before merging in keys whose watermarks lie within `span`. Nothing fires again for the
+    /// existing keys.
     fn step_back(&mut self, _span: WatermarkSpan) {}
 }
 
@@ -346,7 +349,7 @@ impl<O: StatelessOperator> Operator for O {
     }
 }
 
-/// Makes the operator of a node, or that of each of its keys if these have clocks of their own.
+/// Builds the operator of a node, with one instance per key if it uses per-key clocks.
 pub fn build(context: &OperatorContext) -> Result<Box<dyn Operator + Send>, String> {
     match context.plan().key_clock(context.node) {
         Some((number, operator)) => Ok(Box::new(per_key::PerKey::new(number, operator, context)?)),

@@ -1,4 +1,4 @@
-//! The runtime around the operators: the only place that names timely, but for the workers inside of views.
+//! Runs operators as a timely dataflow. Apart from the workers inside views, only this module uses timely.
 //!
 //! ```text
 //! intake ─► source ─► Input ─► operators … ─► collector ─► the host's sink

@@ -1,4 +1,4 @@
-//! The order of what a chunk has caused at several outputs.
+//! Orders the results of one chunk across several outputs.
 
 use crate::batch::phase;
 use crate::result_rank::ResultRank;
@@ -9,8 +9,8 @@ use std::collections::HashMap;
 /// Position, time of a tick, stream, time of what was fired, order among both, output, row.
 type OutputPlace = (u64, i64, usize, i64, ResultRank, usize, usize);
 
-/// Outputs and rows by the records that caused them. What a record has caused in one stream comes in the stream's order,
-/// whichever of its outputs put it out.
+/// Returns (output, row) index pairs, ordered by the record that caused each row. The results of one record within one
+/// stream keep the stream's order across all its outputs.
 pub fn outputs_in_order(plan: &Plan, outputs: &[&OutputRows]) -> Vec<(usize, usize)> {
     let mut first: HashMap<StreamId, usize> = HashMap::new();
     let mut places: Vec<OutputPlace> = Vec::with_capacity(outputs.iter().map(|output| output.rows.len()).sum());

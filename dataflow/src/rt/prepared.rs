@@ -1,21 +1,23 @@
-//! Operators with their states, made before their pipeline runs and on any thread: those that share a worker thread with it do not
-//! wait until a large state is read.
+//! Operators that are built and restored on any thread before their pipeline starts, so that deserializing a large
+//! state does not block other pipelines on the same worker thread.
 //!
-//! Invariant: they stand behind one snapshot, whole; what follows it is added whole, or they are of no use.
+//! Invariant: the operators reflect exactly one snapshot. A later snapshot is applied completely, or they become
+//! unusable.
 
 use crate::clock::WatermarkSpan;
 use crate::operators::{self, ClockMode, Operator, OperatorContext};
 use crate::run_state::{CompletedChunk, Counters, DeadRecord, Host, RunState, StartPoint};
 use crate::snapshot::{LaterState, OperatorState, OperatorStates, SnapshotReader, SnapshotWriter};
+use parking_lot::Mutex;
 use rarog_lang::plan::{NodeId, Op, Plan};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
 
 type OperatorsByNode = BTreeMap<NodeId, Box<dyn Operator + Send>>;
 
-/// For a pipeline on one thread.
+/// The restored operators of a single-threaded pipeline.
 pub struct PreparedOperators {
     shared: Arc<RunState>,
     clock_mode: ClockMode,
@@ -41,7 +43,7 @@ impl fmt::Debug for PreparedOperators {
 }
 
 impl PreparedOperators {
-    /// The operators of a plan, with the states of this start; why one cannot take its state over.
+    /// Builds the operators of a plan and restores the states in `start`. Fails if a state cannot be restored.
     pub fn new(plan: &Arc<Plan>, clock_mode: ClockMode, start: &StartPoint) -> Result<PreparedOperators, String> {
         let begins = StartPoint { states: Arc::default(), ..start.clone() };
         let counters = Arc::new(Counters::new(plan));
@@ -63,9 +65,9 @@ impl PreparedOperators {
         })
     }
 
-    /// Adds what was written since. `later` has for each operator with a state either what has changed or all of it.
+    /// Applies a later snapshot. `later` has the changes or the full state of each stateful operator.
     pub fn follow(&self, later: &BTreeMap<NodeId, LaterState>) -> Result<(), String> {
-        let mut operators = self.operators.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut operators = self.operators.lock();
         let follow = || {
             for (id, state) in later {
                 let context = OperatorContext::new(self.shared.clone(), *id, self.clock_mode);
@@ -88,7 +90,7 @@ impl PreparedOperators {
 
     /// The states of these operators, written down anew with their watermarks at the lowest time of a span.
     pub(super) fn states_within(&self, spans: &BTreeMap<NodeId, WatermarkSpan>) -> Result<OperatorStates, String> {
-        let mut operators = self.operators.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut operators = self.operators.lock();
         let written = |(id, span): (&NodeId, &WatermarkSpan)| {
             let operator = operators.get_mut(id)?;
             operator.step_back(*span);
@@ -100,9 +102,9 @@ impl PreparedOperators {
         states.ok_or_else(|| "its state cannot be written down".into())
     }
 
-    /// Can an operator add changes to the state that it has?
+    /// Returns whether an operator can apply incremental changes to its state.
     pub fn takes_changes(&self, id: NodeId) -> bool {
-        let operators = self.operators.lock().unwrap_or_else(PoisonError::into_inner);
+        let operators = self.operators.lock();
         operators.get(&id).is_some_and(|operator| operator.takes_changes())
     }
 
@@ -118,7 +120,7 @@ impl PreparedOperators {
 
     /// The operator of a node, once.
     pub(super) fn take(&self, id: NodeId) -> Option<Box<dyn Operator + Send>> {
-        self.operators.lock().unwrap_or_else(PoisonError::into_inner).remove(&id)
+        self.operators.lock().remove(&id)
     }
 }
 

@@ -1,10 +1,10 @@
-//! What replicas of a pipeline hold, each of its own keys, so that one goes on with all of it.
+//! Merges the keyed state of several replicas so that one replica can resume from all of it.
 //!
-//! Each replica had its own records, so their watermarks differ:
+//! Each replica processed different records, so their watermarks differ:
 //!
 //! ```text
 //!   replica 0   fired until 10:01   ──┐
-//!   replica 1   fired until 10:00   ──┴──> goes on at 10:00, and is at 10:01 behind its first chunk, which has no records: the
+//!   replica 1   fired until 10:00   ──┴──> resumes at 10:00, and is at 10:01 after its first chunk, which has no records: the
 //!                                          windows between fire then, for the keys of replica 1 alone
 //! ```
 
@@ -17,16 +17,15 @@ use rarog_lang::plan::{NodeId, Plan};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The states that one replica has left.
+/// The final operator states of one replica.
 #[derive(Default)]
 pub struct ReplicaStates {
-    /// By node.
     pub states: OperatorStates,
     /// See [`StartPoint::sources`].
     pub sources: Option<Arc<Vec<Option<u32>>>>,
 }
 
-/// Lets the watermarks of these replicas stand at one time. Their bins can be put together then.
+/// Aligns the watermarks of these replicas so that their bins can be merged.
 pub fn join_watermarks(
     plan: &Arc<Plan>,
     clock_mode: ClockMode,

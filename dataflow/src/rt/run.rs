@@ -1,4 +1,4 @@
-//! Runs one pipeline to its end on `n` timely threads.
+//! Runs one pipeline to completion on `n` timely threads.
 
 use super::render::render;
 use super::tick::Tick;
@@ -13,13 +13,13 @@ use std::sync::Arc;
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RunError {
-    /// The plan was made by another version.
+    /// The plan has an unsupported version.
     #[error("the plan has version {0}, this build runs version {PLAN_VERSION}; compile the program again")]
     Version(u32),
     /// An operator failed.
     #[error("{0}")]
     Failed(String),
-    /// It was dropped while it ran.
+    /// The pipeline was dropped while running.
     #[error("the pipeline was dropped")]
     Dropped,
     /// Threads could not be started.
@@ -28,7 +28,7 @@ pub enum RunError {
 }
 
 impl Counters {
-    /// Counters for a plan.
+    /// Creates the counters for a plan.
     pub fn new(plan: &Plan) -> Counters {
         Counters {
             streams: plan.streams.iter().map(|_| StreamCounts::default()).collect(),
@@ -39,8 +39,8 @@ impl Counters {
     }
 }
 
-/// Runs a pipeline on `workers` threads until the intake ends, all that came in has been handed to the host, and every
-/// peer has let go of its state.
+/// Runs a pipeline on `workers` threads. Returns once the intake has ended, the host has received all results, and
+/// every peer has released its state.
 pub fn run(job: PipelineJob, workers: usize) -> Result<(), RunError> {
     match workers {
         0 | 1 => WorkerThread::start("rarog-worker")?.install(job)?.wait(),
@@ -48,7 +48,7 @@ pub fn run(job: PipelineJob, workers: usize) -> Result<(), RunError> {
     }
 }
 
-/// One pipeline on `workers` timely threads of its own, until it has ended or is given up.
+/// Runs a pipeline on `workers` dedicated timely threads until it ends or is cancelled.
 pub fn run_wide(job: PipelineJob, workers: usize, end: &RunOutcome) -> Result<(), RunError> {
     if job.plan.version != PLAN_VERSION {
         return Err(RunError::Version(job.plan.version));

@@ -1,7 +1,7 @@
-//! The head of a graph: each peer pulls the next chunk, decodes it and sends it into the graph.
+//! The source operator: each peer pulls the next chunk, decodes it and sends it into the graph.
 //!
-//! Chunks are cut by the intake under its own lock, so their numbers have no gaps and the peers share the work as they
-//! find time. At most a few chunks per peer are under way: the collector gives the credits back.
+//! The intake creates chunks under its own lock, so their numbers have no gaps and whichever peer is free takes the
+//! next one. Credits, which the collector returns, limit the chunks in flight to a few per peer.
 
 use super::tick::Tick;
 use super::unread::explain_unread;
@@ -21,26 +21,25 @@ use timely::scheduling::SyncActivator;
 const CHUNKS_IN_FLIGHT_PER_PEER: u64 = 4;
 
 pub struct DecodedChunk {
-    /// Number, clocks, end.
     pub chunk: Chunk,
     /// Rows of each input of the plan.
     pub inputs: Vec<Option<Rows>>,
-    /// What could not be used.
+    /// Rejected records.
     pub dead: Vec<DeadRecord>,
-    /// Records accepted.
+    /// Number of accepted records.
     pub records: u64,
-    /// Of these, of types that no stream reads.
+    /// Number of accepted records whose type no stream reads.
     pub no_reader: u64,
-    /// One of them, if it came as a message.
+    /// An example of such a record, if it came from a message.
     pub unread: Option<UnreadRecord>,
-    /// What users should know of how their fields are read.
+    /// Hints for the user about how fields were decoded.
     pub advice: Vec<String>,
-    /// What is to be said of some.
+    /// Warnings about individual records.
     pub remarks: Vec<RecordRemark>,
 }
 
 impl DecodedChunk {
-    /// A chunk without records, for a plan with so many inputs.
+    /// Creates a chunk without records for a plan with `inputs` inputs.
     pub fn empty(chunk: Chunk, inputs: usize) -> DecodedChunk {
         DecodedChunk {
             chunk,
@@ -55,28 +54,27 @@ impl DecodedChunk {
     }
 }
 
-/// What the intake has for a peer.
+/// The result of [`Intake::pull`].
 pub enum PullResult {
-    /// The next chunk, still to be decoded: outside of the intake's lock, by the peer that pulled it.
+    /// A closure that decodes the next chunk. The pulling peer calls it outside the intake's lock.
     Chunk(Box<dyn FnOnce() -> DecodedChunk + Send>),
-    /// Nothing at the moment; the wakers are called when there is.
+    /// No data is available. The wakers are called when some arrives.
     Pending,
-    /// Nothing follows.
+    /// The input has ended.
     End,
 }
 
-/// Where chunks come from: a file, standard input, brokers.
+/// A source of chunks, such as a file, standard input or brokers.
 pub trait Intake: Send + Sync {
-    /// Cuts the next chunk; numbers run from 0 without gaps.
+    /// Returns the next chunk. Chunks are numbered from 0 without gaps.
     fn pull(&self) -> PullResult;
-    /// Gives a way to wake a peer that was told [`PullResult::Pending`].
+    /// Registers a callback that wakes a peer after [`PullResult::Pending`].
     fn on_data(&self, wake: Box<dyn Fn() + Send + Sync>);
 }
 
 /// A decoded chunk on its way to the inputs of the plan.
 #[derive(Clone)]
 pub struct SourceBatch {
-    /// Number, clocks, end.
     pub chunk: Arc<Chunk>,
     /// Rows of each input of the plan.
     pub inputs: Arc<Vec<Option<Rows>>>,
@@ -105,7 +103,7 @@ fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> Sou
     SourceBatch { chunk: Arc::new(Chunk { key_times, ..decoded.chunk }), inputs: Arc::new(decoded.inputs) }
 }
 
-/// The source operator of one peer.
+/// Builds the source operator of one peer.
 pub fn render<'scope>(
     scope: Scope<'scope, Tick>,
     peers: usize,

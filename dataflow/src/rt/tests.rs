@@ -4,10 +4,11 @@ use super::*;
 use crate::batch::{Chunk, EventTypes, Rows, phase};
 use crate::column::from_values;
 use crate::operators::ClockMode;
+use parking_lot::Mutex;
 use rarog_lang::plan::*;
 use rarog_lang::value::{Type, Value};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 const SECOND: i64 = 1_000_000_000;
 
@@ -119,7 +120,7 @@ impl Chunks {
     }
 
     pub(crate) fn push(&self, decode: impl FnOnce() -> DecodedChunk + Send + 'static) {
-        self.queue.lock().unwrap().push_back(Box::new(decode));
+        self.queue.lock().push_back(Box::new(decode));
         self.wake();
     }
 
@@ -129,14 +130,14 @@ impl Chunks {
     }
 
     fn wake(&self) {
-        self.wakers.lock().unwrap().iter().for_each(|wake| wake());
+        self.wakers.lock().iter().for_each(|wake| wake());
     }
 }
 
 impl Intake for Chunks {
     fn pull(&self) -> PullResult {
         let ended = self.ended.load(std::sync::atomic::Ordering::SeqCst);
-        match self.queue.lock().unwrap().pop_front() {
+        match self.queue.lock().pop_front() {
             Some(decode) => PullResult::Chunk(decode),
             None if ended => PullResult::End,
             None => PullResult::Pending,
@@ -144,7 +145,7 @@ impl Intake for Chunks {
     }
 
     fn on_data(&self, wake: Wake) {
-        self.wakers.lock().unwrap().push(wake);
+        self.wakers.lock().push(wake);
     }
 }
 
@@ -162,12 +163,12 @@ impl Host for Kept {
         for output in completed.outputs {
             for row in 0..output.rows.len() {
                 let values: Vec<Value> = output.rows.columns.iter().map(|column| column.get(row)).collect();
-                self.lines.lock().unwrap().push(format!("{} {values:?}", output.rows.time[row]));
+                self.lines.lock().push(format!("{} {values:?}", output.rows.time[row]));
             }
         }
     }
     fn dead(&self, record: DeadRecord) {
-        *self.dead.lock().unwrap().entry(record.reason).or_default() += 1;
+        *self.dead.lock().entry(record.reason).or_default() += 1;
     }
     fn print(&self, _: String) {}
     fn log(&self, _: &str, _: String) {}
@@ -249,8 +250,8 @@ fn results_are_the_same_however_the_input_is_cut_and_shared() {
                 let (job, kept) = job(plan(out_of_order), Chunks::of(&readings, size));
                 run(job, workers).unwrap();
                 let case = format!("{workers} workers, chunks of {size}, {out_of_order} ns out of order");
-                assert_eq!(*kept.lines.lock().unwrap(), lines, "{case}");
-                assert_eq!(kept.dead.lock().unwrap().get("late"), Some(&late), "{case}");
+                assert_eq!(*kept.lines.lock(), lines, "{case}");
+                assert_eq!(kept.dead.lock().get("late"), Some(&late), "{case}");
             }
         }
     }
@@ -288,7 +289,7 @@ fn a_pipeline_that_fails_leaves_its_neighbours_alone() {
     }
     for (running, kept) in neighbours {
         running.wait().unwrap();
-        assert_eq!(*kept.lines.lock().unwrap(), lines);
+        assert_eq!(*kept.lines.lock(), lines);
     }
 }
 
@@ -322,7 +323,7 @@ fn pipelines_come_and_go_while_others_run() {
             }
             let (job, kept) = job(plan(0), Chunks::of(&readings, 64));
             thread.install(job).unwrap().wait().unwrap();
-            assert_eq!(*kept.lines.lock().unwrap(), lines);
+            assert_eq!(*kept.lines.lock(), lines);
         }
     }
     for (index, (chunks, running, kept)) in open.iter().enumerate().take(20) {
@@ -330,7 +331,7 @@ fn pipelines_come_and_go_while_others_run() {
         chunks.end();
         running.wait().unwrap();
         let own: Vec<Reading> = readings.iter().skip(index % 2).step_by(2).copied().collect();
-        assert_eq!(*kept.lines.lock().unwrap(), expected(&own, 0).0);
+        assert_eq!(*kept.lines.lock(), expected(&own, 0).0);
     }
 }
 
@@ -343,10 +344,10 @@ struct Seen {
 
 impl RecordObserver for Seen {
     fn see(&self, node: u32, rows: &Rows) {
-        *self.rows.lock().unwrap().entry(node).or_default() += rows.len() as u64;
+        *self.rows.lock().entry(node).or_default() += rows.len() as u64;
     }
     fn is_done(&self) -> bool {
-        self.rows.lock().unwrap().get(&0).copied().unwrap_or(0) >= self.limit
+        self.rows.lock().get(&0).copied().unwrap_or(0) >= self.limit
     }
 }
 
@@ -371,8 +372,8 @@ fn what_passes_each_operator_is_counted_and_shown() {
         assert!(passed.iter().all(|it| it.chunks > 0 && it.busy_ns > 0), "{passed:?}");
         let weighed: Vec<bool> = passed.iter().map(|it| it.state_bytes > Some(0)).collect();
         assert_eq!(weighed, [false, false, true, false], "only the window keeps something, and somebody had asked");
-        let seen: Vec<u64> = all.rows.lock().unwrap().values().copied().collect();
+        let seen: Vec<u64> = all.rows.lock().values().copied().collect();
         assert_eq!(seen, [total, above, results, results]);
-        assert!(some.rows.lock().unwrap()[&0] < total, "who has seen enough is not shown more");
+        assert!(some.rows.lock()[&0] < total, "who has seen enough is not shown more");
     }
 }

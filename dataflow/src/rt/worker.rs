@@ -1,8 +1,8 @@
-//! A thread that runs many narrow pipelines: one single-peer timely worker, into which pipelines are installed and from
-//! which they are dropped while the others go on.
+//! A thread that runs many single-threaded pipelines on one timely worker. Pipelines are installed and dropped while
+//! the others keep running.
 //!
-//! An idle pipeline costs nothing: the worker parks until a source is woken or a command comes. A pipeline that fails is
-//! dropped; its neighbours do not notice.
+//! Idle pipelines use no CPU: the worker parks until a source wakes it or a command arrives. A failed pipeline is
+//! dropped without affecting the others.
 
 use super::prepared::PreparedOperators;
 use super::render::render;
@@ -11,12 +11,13 @@ use super::source::Intake;
 use super::tick::Tick;
 use crate::operators::ClockMode;
 use crate::run_state::{Counters, Host, RunState, StartPoint};
+use parking_lot::{Condvar, Mutex};
 use rarog_lang::plan::{PLAN_VERSION, Plan};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
-use std::sync::{Arc, Condvar, Mutex};
 use std::thread::{JoinHandle, Thread};
 use std::time::Instant;
 use timely::WorkerConfig;
@@ -26,19 +27,18 @@ use timely::worker::Worker;
 /// A pipeline to run.
 pub struct PipelineJob {
     pub plan: Arc<Plan>,
-    /// Where its results go.
+    /// Receives the results.
     pub host: Arc<dyn Host>,
     pub counters: Arc<Counters>,
-    /// Where its chunks come from.
+    /// Supplies the chunks.
     pub intake: Arc<dyn Intake>,
     pub clock_mode: ClockMode,
-    /// Where it begins.
     pub start: StartPoint,
 }
 
 impl PipelineJob {
-    /// Takes the states over that it begins with, so that the thread which it is for need not. If that fails, it fails when it is
-    /// installed.
+    /// Restores the initial state on the calling thread, so that the worker thread does not have to. A failure is
+    /// reported when the pipeline is installed.
     pub fn prepare(&mut self) {
         let start = &mut self.start;
         if start.operators.is_none() && !start.states.is_empty() {
@@ -63,7 +63,7 @@ enum ThreadCommand {
     Leave,
 }
 
-/// How a pipeline ended, once it has.
+/// The eventual result of a pipeline run.
 #[derive(Default)]
 pub struct RunOutcome {
     result: Mutex<Option<Result<(), RunError>>>,
@@ -81,51 +81,52 @@ impl RunOutcome {
         RunOutcome { given_up, ..RunOutcome::default() }
     }
 
-    /// It has ended, if it had not before.
+    /// Sets the result unless it is already set, and wakes all waiters.
     pub fn set(&self, result: Result<(), RunError>) {
-        self.result.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).get_or_insert(result);
+        self.result.lock().get_or_insert(result);
         self.ended.notify_all();
         self.wake();
     }
 
-    /// Calls this when it has ended, at once if it has. One that was set before is forgotten.
+    /// Registers a callback for the end of the run, replacing any previous one. Calls it immediately if the run has
+    /// ended.
     pub fn on_end(&self, waker: impl FnOnce() + Send + 'static) {
-        *self.waker.lock().unwrap_or_else(|poisoned| poisoned.into_inner()) = Some(Box::new(waker));
+        *self.waker.lock() = Some(Box::new(waker));
         // An end either finds the waker or is seen here.
         if self.get().is_some() {
             self.wake();
         }
     }
 
-    /// Lets what is under way end, whatever it evaluates: nothing of it counts.
+    /// Cancels the run, interrupting evaluations in progress. Their results are discarded.
     pub fn give_up(&self) {
         self.given_up.store(true, Ordering::Release);
     }
 
     fn wake(&self) {
-        let waker = self.waker.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).take();
+        let waker = self.waker.lock().take();
         waker.into_iter().for_each(|wake| wake());
     }
 
-    /// How it has ended, if it has.
+    /// Returns the result if the run has ended.
     pub fn get(&self) -> Option<Result<(), RunError>> {
-        self.result.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).clone()
+        self.result.lock().clone()
     }
 
-    /// Waits until it has.
+    /// Blocks until the run ends.
     pub fn wait(&self) -> Result<(), RunError> {
-        let mut result = self.result.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut result = self.result.lock();
         loop {
             match &*result {
                 Some(result) => return result.clone(),
-                None => result = self.ended.wait(result).unwrap_or_else(|poisoned| poisoned.into_inner()),
+                None => self.ended.wait(&mut result),
             }
         }
     }
 }
 
-/// A pipeline that was installed. It ends when the intake has and everything that came in is through, or when it fails or is
-/// dropped.
+/// A handle to an installed pipeline. The pipeline ends when its intake has ended and all input is processed, or when
+/// it fails or is dropped.
 pub struct RunHandle {
     end: Arc<RunOutcome>,
     commands: Sender<ThreadCommand>,
@@ -133,22 +134,22 @@ pub struct RunHandle {
 }
 
 impl RunHandle {
-    /// Waits until it has ended; how it did.
+    /// Blocks until the pipeline ends.
     pub fn wait(&self) -> Result<(), RunError> {
         self.end.wait()
     }
 
-    /// How it ended, if it has.
+    /// Returns the result if the pipeline has ended.
     pub fn ended(&self) -> Option<Result<(), RunError>> {
         self.end.get()
     }
 
-    /// How it ends, or has.
+    /// Returns the shared outcome.
     pub fn end(&self) -> &Arc<RunOutcome> {
         &self.end
     }
 
-    /// Drops the pipeline with its state and all that is under way; returns when it is gone.
+    /// Drops the pipeline with its state and in-flight data, and blocks until it is gone.
     pub fn drop_now(&self) {
         self.end.give_up();
         // A thread that has ended has ended its pipelines.
@@ -175,7 +176,6 @@ impl WorkerThread {
         Ok(WorkerThread { commands, join: Some(join) })
     }
 
-    /// Installs a pipeline.
     pub fn install(&self, job: PipelineJob) -> Result<RunHandle, RunError> {
         if job.plan.version != PLAN_VERSION {
             return Err(RunError::Version(job.plan.version));
@@ -190,7 +190,7 @@ impl WorkerThread {
 }
 
 impl WorkerThread {
-    /// Leaves the thread to itself: it ends with its last pipeline.
+    /// Detaches the thread, which exits when its last pipeline ends.
     pub fn detach(mut self) {
         // What is dropped now tells the thread to leave, and has nobody to wait for.
         drop(self.join.take());

@@ -1,24 +1,19 @@
-//! The codec of states: postcard, which is compact and the same on every machine.
+//! State is serialized with postcard, which is compact and platform-independent.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Why a state cannot be taken over.
+/// An error while restoring state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
-    /// It was written in another form.
+    /// The state has an unsupported format version.
     #[error("it has version {found}, and this build reads version {wanted}")]
-    Version {
-        /// The form that it has.
-        found: u32,
-        /// The form that is read.
-        wanted: u32,
-    },
-    /// Its bytes are not what was written.
+    Version { found: u32, wanted: u32 },
+    /// The bytes are corrupt.
     #[error("it is damaged")]
     Damaged,
-    /// It is right, but does not fit the operator.
+    /// The state is intact but incompatible with the operator.
     #[error("{0}")]
     Misfit(String),
 }

@@ -1,23 +1,23 @@
-//! States as changes: what a snapshot holds that was asked only for what is new since the one before.
+//! Incremental snapshots, which contain only the changes since the previous snapshot.
 //!
 //! ```text
 //!   snapshot 7   a=1 b=2 c=3          since 7
 //!   snapshot 8   a=4 -b               since 7      7 and 8 together:  a=4 c=3
 //!   snapshot 9   c=3 a=4              since 9      all entries were written again: 7 and 8 are not needed any more
 //! ```
-//! Each snapshot also writes some entries that have not changed, in turn, so that old ones are soon not needed.
+//! Each snapshot also rewrites some unchanged entries in rotation, so that old snapshots soon become obsolete.
 //!
-//! Invariant: all snapshots from `since` on together hold exactly what the operator held behind the last of them.
+//! Invariant: the snapshots from `since` on together contain exactly the operator's state at the last of them.
 
 use super::bytes::SnapshotError;
 use super::state::OperatorState;
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
-/// Names an entry of a state, whatever was written of it before: two independent hashes of its key.
+/// Identifies a state entry across snapshots by two independent hashes of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryId {
-    /// That by which bins go.
+    /// The hash that selects the bin.
     pub hash: u64,
     pub check: u64,
 }
@@ -46,16 +46,12 @@ impl Hasher for IdHasher {
     }
 }
 
-/// A state whose bytes somebody else has.
+/// A borrowed view of an [`OperatorState`].
 #[derive(Clone, Debug)]
 pub struct StateView<'s> {
-    /// See [`OperatorState::version`].
     pub version: u32,
-    /// See [`OperatorState::common`].
     pub common: &'s [u8],
-    /// See [`OperatorState::bins`].
     pub bins: Vec<(u8, &'s [u8])>,
-    /// See [`OperatorState::since`].
     pub since: Option<u64>,
 }
 
@@ -73,23 +69,23 @@ impl<'s> From<&StateView<'s>> for StateView<'s> {
     }
 }
 
-/// What an operator holds behind a snapshot, for one that has the state behind an earlier one.
+/// An operator's state at a snapshot, for a consumer that already has the state at an earlier one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LaterState {
-    /// What has changed since.
+    /// The changes since the earlier snapshot.
     Changes(StateChanges),
     Whole(OperatorState),
 }
 
 impl LaterState {
-    /// Adds what is written down apart from the bins: the version, and what is the same at every peer.
+    /// Adds the parts that are stored separately from the bins: the version and the common state.
     pub fn complete(&mut self, with: &OperatorState) {
         let (LaterState::Changes(StateChanges(state)) | LaterState::Whole(state)) = self;
         (state.version, state.common) = (with.version, with.common.clone());
     }
 }
 
-/// A state whose bins hold only what has changed since an earlier one, in the form of this file.
+/// A state whose bins contain only the changes since an earlier snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateChanges(pub(super) OperatorState);
 
@@ -97,7 +93,7 @@ pub struct StateChanges(pub(super) OperatorState);
 const GONE: u32 = u32::MAX;
 
 impl EntryId {
-    /// An entry of the same key that belongs to one of several parts of a state, such as a window.
+    /// Derives the id of this key's entry in one part of a state, such as a window.
     pub fn within(self, part: i128) -> EntryId {
         const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
         let part = (part as u64).wrapping_add((part >> 64) as u64);
@@ -217,7 +213,8 @@ where
     snapshots.range(since..).filter_map(|(_, states)| states.get(operator)).map(Into::into).collect()
 }
 
-/// The states behind the last of several snapshots, by the number of each, and by what names an operator. Changes can go on from them.
+/// Merges numbered snapshots into the state of each operator at the last one. Incremental snapshots can continue from
+/// the result.
 pub fn newest_states<'s, K: Ord + Clone, S>(
     snapshots: &'s BTreeMap<u64, BTreeMap<K, S>>,
 ) -> Result<BTreeMap<K, OperatorState>, SnapshotError>
@@ -231,7 +228,8 @@ where
     Ok(later_states(snapshots, 0, |_| false)?.into_iter().map(whole).collect())
 }
 
-/// The same for whoever has the states behind the snapshot `known`: of operators that take changes, those alone.
+/// Like [`newest_states`], for a consumer that has the states at snapshot `known`. Operators that accept changes get
+/// only those.
 pub fn later_states<'s, K: Ord + Clone, S>(
     snapshots: &'s BTreeMap<u64, BTreeMap<K, S>>,
     known: u64,

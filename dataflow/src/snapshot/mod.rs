@@ -1,15 +1,15 @@
-//! Snapshots: the state of operators as bytes, behind a numbered chunk.
+//! Snapshots: the serialized state of operators after a numbered chunk.
 //!
 //! ```text
 //!  chunk N with a barrier ──► operator at peer 0: SnapshotWriter ─┐
 //!                         └─► operator at peer 1: SnapshotWriter ─┴─► OperatorState ──► bytes with checksums
 //! ```
-//! Every operator applies chunks in order, so its state behind chunk N is a function of the input alone, and the states of
-//! all operators behind the same chunk fit together. Keyed state lies in [`BINS`] bins by the hash of its key: a bin is at
-//! one peer whole, so a run with another number of peers takes the bins over as they are. What is the same at every peer
-//! (watermarks) or belongs to no key is *common*; unkeyed entries lie in bin 0.
+//! Every operator applies chunks in order, so its state after chunk N depends only on the input, and the states of all
+//! operators after the same chunk are consistent. Keyed state is hashed into [`BINS`] bins. Each bin belongs to exactly
+//! one peer, so a run with a different number of peers can restore the bins unchanged. State that is equal on every
+//! peer (watermarks) or belongs to no key is *common*; unkeyed entries are in bin 0.
 //!
-//! Invariant: what an operator restores is what it wrote, byte for byte; anything else is an error and never a guess.
+//! Invariant: an operator restores exactly the bytes that it wrote. Any mismatch is an error.
 
 mod bytes;
 mod changes;
@@ -26,22 +26,22 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use size::SizeEstimate;
 
-/// Bins of keyed state.
+/// Number of bins of keyed state.
 pub const BINS: usize = 256;
 
-/// The bin of a key's hash.
+/// Returns the bin for a key's hash.
 #[inline]
 pub fn bin(hash: u64) -> u8 {
     (hash >> 32) as u8
 }
 
-/// The peer that has a bin.
+/// Returns the peer that owns a bin.
 #[inline]
 pub fn peer(bin: u8, peers: usize) -> usize {
     usize::from(bin) % peers
 }
 
-/// The state of one operator at one peer, being written.
+/// Serializes the state of one operator on one peer.
 #[derive(Debug)]
 pub struct SnapshotWriter {
     version: u32,
@@ -77,7 +77,7 @@ const ALL_WEIGHED: usize = 4096;
 const WEIGHED_SHARE: usize = 16;
 
 impl SnapshotWriter {
-    /// Nothing written so far, in this version of the operator's form.
+    /// Creates a writer for a full snapshot in this version of the operator's format.
     pub fn new(version: u32) -> SnapshotWriter {
         let bins = vec![Vec::new(); BINS];
         SnapshotWriter {
@@ -95,59 +95,61 @@ impl SnapshotWriter {
         }
     }
 
-    /// The same for changes since the last snapshot of this kind. `number` is larger than that one's.
+    /// Creates a writer for the changes since the previous incremental snapshot, whose number must be less than
+    /// `number`.
     pub fn of_changes(version: u32, number: u64) -> SnapshotWriter {
         SnapshotWriter { changes: Some(number), ..SnapshotWriter::new(version) }
     }
 
-    /// The same, with all that is there and that no snapshot has so far.
+    /// Requires the snapshot to include all state that no earlier snapshot contains.
     pub fn complete(self) -> SnapshotWriter {
         SnapshotWriter { is_to_be_complete: true, ..self }
     }
 
-    /// Must all be written that no snapshot has?
+    /// Returns whether [`SnapshotWriter::complete`] was requested.
     pub fn is_to_be_complete(&self) -> bool {
         self.is_to_be_complete
     }
 
-    /// Something is left out that no snapshot has: later ones will.
+    /// Marks the snapshot as partial: it omits state that no snapshot contains yet, and that later ones will.
     pub fn leave_out(&mut self) {
         self.is_partial = true;
     }
 
-    /// The same at one of several peers.
+    /// Sets the index of this peer and the number of peers.
     pub fn at_peer(self, peer: (usize, usize)) -> SnapshotWriter {
         SnapshotWriter { peer, ..self }
     }
 
-    /// Has this peer the bin of a key? Of what every peer has it writes no more.
+    /// Returns whether this peer owns the bin of a key. Of state that every peer holds, a peer writes only its own
+    /// bins.
     pub fn has_bin_of(&self, hash: u64) -> bool {
         peer(bin(hash), self.peer.1) == self.peer.0
     }
 
-    /// One that only finds out how much there is to write, which takes no memory.
+    /// Creates a writer that only measures the serialized size, without buffering anything.
     pub fn weighing(version: u32) -> SnapshotWriter {
         let weighed = Some(WeighedEntries::default());
         SnapshotWriter { bins: vec![Vec::new()], weighed, ..SnapshotWriter::new(version) }
     }
 
-    /// Says which of the next entries stand for some that are not written.
+    /// Declares the next entries a sample of a larger set, for estimating the state size.
     pub fn samples(&mut self, sample: EntrySample) {
         self.entries.begin(sample);
     }
 
-    /// The number of the snapshot, if only changes are wanted. An operator that does not know them writes everything by
-    /// [`SnapshotWriter::keyed`]; any other writes all its entries by [`SnapshotWriter::entry`].
+    /// Returns the snapshot's number if it is incremental. An operator that does not track changes writes everything
+    /// with [`SnapshotWriter::keyed`]; one that does writes all its entries with [`SnapshotWriter::entry`].
     pub fn changes(&self) -> Option<u64> {
         self.changes
     }
 
-    /// All that is not written now was by this snapshot or later ones.
+    /// Declares that every entry not written now is contained in `snapshot` or a later one.
     pub fn since(&mut self, snapshot: u64) {
         self.since = Some(self.since.map_or(snapshot, |since| since.min(snapshot)));
     }
 
-    /// Writes an entry that may change or go.
+    /// Writes an entry that a later snapshot may update or delete.
     pub fn entry(&mut self, id: EntryId, entry: &impl Serialize) {
         if self.changes.is_none() {
             return self.keyed(id.hash, entry);
@@ -159,20 +161,20 @@ impl SnapshotWriter {
         self.entry_bytes += bytes.len() - before;
     }
 
-    /// An entry is gone that an earlier snapshot may have. Before all entries that are there.
+    /// Writes a tombstone for an entry that an earlier snapshot may contain. Tombstones must precede all live entries.
     pub fn gone(&mut self, id: EntryId) {
         if self.changes.is_some() {
             changes::write_gone(&mut self.bins[usize::from(bin(id.hash))], id);
         }
     }
 
-    /// Writes what is the same at every peer. Read back in the order of writing.
+    /// Writes state that is equal on every peer. It is read back in the order of writing.
     pub fn common(&mut self, state: &impl Serialize) {
         bytes::write(&mut self.common, state);
     }
 
-    /// Writes an entry that belongs to the key with this hash; 0 for what belongs to none. An operator with a key writes
-    /// nothing under 0 but what each of its peers may add to, since a bin of another run may be at another peer.
+    /// Writes an entry for the key with this hash, or with hash 0 for unkeyed state. A keyed operator may use 0 only
+    /// for entries that each of its peers can add to, because another run may assign the bin to a different peer.
     pub fn keyed(&mut self, hash: u64, entry: &impl Serialize) {
         let Some(weighed) = &mut self.weighed else {
             return bytes::write(&mut self.bins[usize::from(bin(hash))], entry);
@@ -187,7 +189,7 @@ impl SnapshotWriter {
         self.bins[0].clear();
     }
 
-    /// What was written, as [`OperatorState::parts`] gives it; nothing is left here.
+    /// Takes the serialized parts, in the form of [`OperatorState::parts`], and leaves the writer empty.
     pub fn take_parts(&mut self) -> StateParts {
         let bins = (0..=u8::MAX).zip(&mut self.bins).filter(|(_, bytes)| !bytes.is_empty());
         let bins = bins.map(|(bin, bytes)| (Some(bin), std::mem::take(bytes)));
@@ -206,7 +208,7 @@ impl SnapshotWriter {
     }
 }
 
-/// The state of one operator, being taken over by one of its peers.
+/// Deserializes the state of one operator for one of its peers.
 #[derive(Clone, Copy)]
 pub struct SnapshotReader<'s> {
     state: &'s OperatorState,
@@ -217,22 +219,22 @@ pub struct SnapshotReader<'s> {
 }
 
 impl<'s> SnapshotReader<'s> {
-    /// What this peer of so many has of a state; an operator that runs at one peer alone has all of it.
+    /// Creates a reader for the share of `peer` among `peers`. An operator that runs on a single peer reads everything.
     pub fn new(state: &'s OperatorState, peer: usize, peers: usize) -> SnapshotReader<'s> {
         SnapshotReader { state, peer, peers, follows: false }
     }
 
-    /// What has changed since the state that an operator has, which runs at one peer alone.
+    /// Creates a reader for incremental changes to the state of an operator that runs on a single peer.
     pub fn of_changes(changes: &'s StateChanges) -> SnapshotReader<'s> {
         SnapshotReader { state: &changes.0, peer: 0, peers: 1, follows: true }
     }
 
-    /// The number of the oldest snapshot that its entries are from, if the next one may be of changes.
+    /// Returns the number of the oldest snapshot that contributed entries, if the next snapshot may be incremental.
     pub fn goes_on_since(&self) -> Option<u64> {
         self.state.since
     }
 
-    /// The version that wrote it.
+    /// Returns the format version of the state.
     pub fn version(&self) -> u32 {
         self.state.version
     }
@@ -250,7 +252,7 @@ impl<'s> SnapshotReader<'s> {
         }
     }
 
-    /// Reads the common part, all of it: several writes are read back as a tuple.
+    /// Deserializes the entire common part. Several writes are read back as one tuple.
     pub fn common<T: DeserializeOwned>(&self) -> Result<T, SnapshotError> {
         let (value, rest) = bytes::read(&self.state.common)?;
         if rest.is_empty() { Ok(value) } else { Err(SnapshotError::Damaged) }
@@ -261,7 +263,7 @@ impl<'s> SnapshotReader<'s> {
         bytes::read(&self.state.common).map(|(value, _)| value)
     }
 
-    /// Names every entry that the operator has to forget, if these are changes: it is gone, or is read anew.
+    /// For an incremental snapshot, calls `forget` with every entry that was deleted or is about to be read again.
     pub fn replaced(&self, mut forget: impl FnMut(EntryId)) -> Result<(), SnapshotError> {
         for mut rest in self.state.bins.values().filter(|_| self.follows).map(Vec::as_slice) {
             while !rest.is_empty() {
@@ -273,7 +275,7 @@ impl<'s> SnapshotReader<'s> {
         Ok(())
     }
 
-    /// Reads every entry of this peer's bins: bins in order, entries as they were written.
+    /// Deserializes every entry in this peer's bins, in bin order and then in the order of writing.
     pub fn each<T: DeserializeOwned>(
         &self,
         mut take: impl FnMut(T) -> Result<(), SnapshotError>,
@@ -281,7 +283,7 @@ impl<'s> SnapshotReader<'s> {
         self.read(|is_own| is_own, |entry, _| take(entry))
     }
 
-    /// Reads every entry of all bins, and whether the bin is this peer's.
+    /// Deserializes every entry in all bins, and tells the callback whether this peer owns the bin.
     pub fn each_of_all<T: DeserializeOwned>(
         &self,
         take: impl FnMut(T, bool) -> Result<(), SnapshotError>,

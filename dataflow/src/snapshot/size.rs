@@ -1,19 +1,20 @@
-//! How large a state is, from a snapshot that writes only some of its entries: those that have changed, and in turn some others. The
-//! entries that it does not write are taken to be like the others, since what changes often may be far larger.
+//! Estimates the size of a state from an incremental snapshot, which writes the changed entries and a rotating sample
+//! of the others. Unwritten entries are extrapolated from that sample only, because frequently changed entries can be
+//! much larger.
 
-/// Which of the next entries stand for some that are not written.
+/// Describes the next entries as a sample of a larger set.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct EntrySample {
-    /// So many of the next ones do; those behind them only for themselves.
+    /// Number of following entries in the sample. Entries after them are not extrapolated.
     pub entries: usize,
-    /// To have them, so many places were looked at. Some may be empty.
+    /// Number of slots that were scanned to find them, including empty ones.
     pub looked_at: usize,
-    /// The places that they stand for, themselves included.
+    /// Total number of slots that the sample represents, including the scanned ones.
     pub all: usize,
 }
 
 impl EntrySample {
-    /// All that follow are some of so many.
+    /// Describes the following `written` entries as a sample of `all` entries.
     pub fn of_all(written: usize, all: usize) -> EntrySample {
         EntrySample { entries: usize::MAX, looked_at: written, all }
     }
@@ -31,12 +32,12 @@ pub struct SizeEstimate {
 }
 
 impl SizeEstimate {
-    /// Another sample begins.
+    /// Starts a new sample.
     pub fn begin(&mut self, sample: EntrySample) {
         *self = SizeEstimate { sample, others: self.bytes(), ..SizeEstimate::default() };
     }
 
-    /// The next entry has so many bytes.
+    /// Records the size of the next entry.
     pub fn add(&mut self, bytes: usize) {
         if self.sample.entries == 0 {
             self.others += bytes as u64;
@@ -48,8 +49,8 @@ impl SizeEstimate {
         self.largest = self.largest.max(bytes);
     }
 
-    /// The size of all entries, whether they are written or not. The largest of some that stand for others stands for itself: one key
-    /// may have far more than all others, and the pipeline is not to end for that.
+    /// Returns the estimated size of all entries, written or not. The largest entry of a sample is not extrapolated, so
+    /// that a single large key cannot inflate the estimate and stop the pipeline.
     pub fn bytes(&self) -> u64 {
         let EntrySample { looked_at, all, .. } = self.sample;
         let alone = if self.entries > 1 && all > looked_at { 1 } else { 0 };

@@ -1,30 +1,31 @@
-//! The state of an operator over all its peers, and of all operators behind one chunk.
+//! The serialized state of one operator across its peers, and of all operators after one chunk.
 
 use super::SnapshotWriter;
 use super::bytes::SnapshotError;
 use rarog_lang::plan::NodeId;
 use std::collections::BTreeMap;
 
-/// The state of one operator.
+/// The serialized state of one operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OperatorState {
-    /// Version of the operator's form.
+    /// Version of the operator's state format.
     pub version: u32,
-    /// What is the same at every peer.
+    /// State that is equal on every peer.
     pub common: Vec<u8>,
-    /// Bins that are not empty.
+    /// The non-empty bins.
     pub bins: BTreeMap<u8, Vec<u8>>,
-    /// From an operator: its bins are changes, and together with those from this snapshot on they are the state. For an operator:
-    /// the oldest snapshot that the state is from, if changes go on from there.
+    /// When written by an operator: the bins are incremental, and the full state consists of all snapshots from this
+    /// number on. When restored: the oldest snapshot that contributed to the state, if incremental snapshots continue
+    /// from it.
     pub since: Option<u64>,
-    /// Is something missing that a later snapshot will have? Nobody can go on from it.
+    /// Whether state is missing that a later snapshot will contain. A partial state cannot be restored.
     pub is_partial: bool,
 }
 
-/// The parts of a state, each by itself: the common one under `None`, and the bins.
+/// The parts of a state: the common part under `None`, and each bin under its number.
 pub type StateParts = Vec<(Option<u8>, Vec<u8>)>;
 
-/// States by node, behind one chunk.
+/// The state of each node after one chunk.
 pub type OperatorStates = BTreeMap<NodeId, OperatorState>;
 
 impl OperatorState {
@@ -46,23 +47,22 @@ impl OperatorState {
         state
     }
 
-    /// Bytes of content.
+    /// Returns the size of the contents in bytes.
     pub fn len(&self) -> usize {
         self.common.len() + self.bins.values().map(Vec::len).sum::<usize>()
     }
 
-    /// Nothing at all?
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Its parts, each to be stored with its length and checksum: the common one under `None`, and the bins.
+    /// Returns the common part (under `None`) and the bins. Each is to be stored with its length and checksum.
     pub fn parts(&self) -> impl Iterator<Item = (Option<u8>, &[u8])> {
         let bins = self.bins.iter().map(|(bin, bytes)| (Some(*bin), &bytes[..]));
         std::iter::once((None, &self.common[..])).chain(bins)
     }
 
-    /// Adds a part that was stored.
+    /// Adds a part that was read from storage.
     pub fn add_part(&mut self, bin: Option<u8>, bytes: Vec<u8>) -> Result<(), SnapshotError> {
         match bin {
             None if self.common.is_empty() => self.common = bytes,

@@ -1,4 +1,4 @@
-//! All versions of a table's rows, as records that give them to another table.
+//! Exports all row versions of a table as records that can rebuild it.
 
 use super::TableRows;
 use super::packed::Packed;
@@ -30,7 +30,7 @@ impl TableExport {
         }
     }
 
-    /// The records as maps, with their event times and in the order of these.
+    /// Returns the records as maps with their event times, in event-time order.
     pub fn records(mut self) -> impl Iterator<Item = (i64, Value)> + Send {
         // A key may be computed from any fields, so a removal is told with one of its rows.
         let rows: HashMap<Packed, Packed> =

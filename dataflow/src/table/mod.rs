@@ -6,8 +6,8 @@
 //!                  ▲     └─► lookups, views, changes, queries
 //!           its operator writes
 //! ```
-//! Invariant: a pipeline has the rows that its own input gave it, so its results and checkpoints depend on nobody else. What it
-//! has in common with others of its group takes memory once.
+//! Invariant: a pipeline sees only the rows from its own input, so its results and checkpoints are independent of other
+//! pipelines. Rows that it has in common with others in its group are stored once.
 
 mod expiry;
 mod export;
@@ -37,7 +37,7 @@ use store::{RowStore, SharedStore};
 use undo_log::{RecordStamp, UndoLog};
 use versions::{DELETED, Version, Versions};
 
-/// The event time of rows that have been there all along. They never expire.
+/// The event time of rows that have always been valid. They never expire.
 pub const TIMELESS: i64 = i64::MIN;
 
 /// The row of a key has become another one.

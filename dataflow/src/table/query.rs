@@ -1,6 +1,6 @@
-//! The tables of a run, for its operators and for those who ask from outside.
+//! The tables of a run, shared by its operators and external queries.
 //!
-//! Invariant: an answer is what a table was behind one chunk.
+//! Invariant: a query sees a table as it was at a chunk boundary.
 
 use super::packed::{CellForm, Packed, cells, compare_cells};
 use super::{SharedTable, TableExport, TableRows};
@@ -20,12 +20,12 @@ pub struct Tables {
     requests: Mutex<Vec<(NodeId, u64, Sender<TableExport>)>>,
 }
 
-/// What a table has.
+/// The result of a table query.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QueryResult {
-    /// The first rows in the order of their keys, as maps.
+    /// The selected rows as maps, in key order.
     pub rows: Vec<Value>,
-    /// How many there are without a limit.
+    /// Number of matching rows, ignoring the limit.
     pub total: usize,
 }
 
@@ -45,13 +45,13 @@ impl Tables {
         self.running.lock().get(&node).cloned()
     }
 
-    /// How many rows a table has; `None`: it does not run yet.
+    /// Returns the number of rows in a table, or `None` if it is not running yet.
     pub fn count(&self, node: NodeId) -> Option<usize> {
         Some(self.get(node)?.read().versions.count())
     }
 
-    /// At most `limit` rows of those whose keys begin with these parts, as people write them, behind the first `offset`. `None`: it
-    /// does not run yet. The error says what is wrong with the key.
+    /// Returns at most `limit` rows whose key starts with the given parts (as typed by a user), skipping the first
+    /// `offset`. Returns `None` if the table is not running yet, and an error if the key is invalid.
     pub fn query(
         &self,
         node: NodeId,
@@ -76,7 +76,8 @@ impl Tables {
         }))
     }
 
-    /// Asks for what a table has in front of a chunk that is still to be cut. It is there when that chunk is through.
+    /// Requests the contents of a table just before `chunk`, which must not exist yet. The export is available once
+    /// that chunk is processed.
     pub fn request_export(&self, node: NodeId, chunk: u64) -> Receiver<TableExport> {
         let (sender, receiver) = channel();
         self.requests.lock().push((node, chunk, sender));

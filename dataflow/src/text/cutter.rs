@@ -1,10 +1,11 @@
-//! A text into chunks of whole records.
+//! Splits a text into chunks of complete records.
 //!
 //! ```text
 //!  bytes ─► UTF-8 ─► …;1\n…;"2\n3"\n…  ─► chunk: the text of some records, where each ends, where they stand in the original
 //! ```
-//! Pure: bytes are pushed in, chunks are taken out. Of a record that is longer than a message may be, enough is kept to refuse it, so
-//! that memory stays bounded. Invariant: where records end depends on the text alone, not on the pieces in which it comes.
+//! The cutter does no I/O: the caller pushes bytes and takes chunks. Of an oversized record it keeps only enough to
+//! reject it, so memory stays bounded. Invariant: record boundaries depend only on the text, not on how it is split
+//! into pushes.
 
 use super::encoding::TextDecoder;
 use super::json::{JsonScanner, value_span};
@@ -63,7 +64,8 @@ pub struct TextCutter {
 }
 
 impl TextCutter {
-    /// Reads from a place of the original on, where a record begins. `rows`: so many records per chunk; `None`: by size.
+    /// Creates a cutter that starts at `offset`, a record boundary in the original. Chunks have `rows` records each, or
+    /// with `None` are cut by size.
     pub fn new(form: &TextForm, offset: u64, rows: Option<usize>) -> TextCutter {
         TextCutter {
             syntax: form.syntax.clone(),
@@ -82,7 +84,7 @@ impl TextCutter {
         }
     }
 
-    /// The next chunks have so many records at the most.
+    /// Limits the number of records in subsequent chunks.
     pub fn limit(&mut self, records: usize) {
         self.most = records.max(1);
     }
@@ -97,24 +99,24 @@ impl TextCutter {
         }
     }
 
-    /// Nothing follows.
+    /// Signals the end of input.
     pub fn end(&mut self) {
         self.ended = true;
         self.push(&[]);
     }
 
-    /// Nothing is left, and nothing follows.
+    /// Returns whether the input has ended and is fully consumed.
     pub fn is_empty(&self) -> bool {
         self.ended && self.text.is_empty()
     }
 
-    /// Where the next chunk begins in the original.
+    /// Returns the offset of the next chunk in the original.
     pub fn position(&self) -> u64 {
         self.offset
     }
 
-    /// The next chunk, if there is enough for one; the last one may be empty. `quiet`: what is there is enough, as far as records
-    /// are whole. `spare` may have a buffer to go on with.
+    /// Returns the next chunk if enough data is buffered; the last chunk may be empty. With `quiet`, any complete
+    /// records are enough. `spare` may supply a buffer for reuse.
     pub fn cut(&mut self, quiet: bool, spare: impl FnOnce() -> Option<Vec<u8>>) -> Option<TextChunk> {
         while !self.is_full() && self.find_end() {}
         let end = self.behind_records();

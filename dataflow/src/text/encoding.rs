@@ -1,24 +1,21 @@
-//! Texts of other encodings as UTF-8, in whatever pieces they come.
+//! Incremental transcoding to UTF-8.
 //!
-//! Two encodings need no tables worth a dependency: UTF-16, which spreadsheets and shells of Windows write, and cp1252, its code
-//! page in the west of Europe and in America.
+//! The two supported encodings are too simple to justify a dependency: UTF-16, which Windows spreadsheets and shells
+//! write, and cp1252, the Windows code page for Western Europe and the Americas.
 //!
-//! Invariant: from the UTF-8 it can be told how long the original was ([`TextEncoding::width`]), so that places in it have names.
+//! Invariant: the original length can be computed from the UTF-8 ([`TextEncoding::width`]), so offsets in the original
+//! can be reported.
 
 use serde::{Deserialize, Serialize};
 
-/// How characters are stored.
+/// A character encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TextEncoding {
-    /// UTF-8.
     Utf8,
-    /// UTF-16, the low byte first.
     Utf16Le,
-    /// UTF-16, the high byte first.
     Utf16Be,
-    /// The code page cp1252.
     Windows1252,
-    /// Nothing but ASCII so far: the first other character tells whether it is UTF-8 or cp1252.
+    /// Only ASCII so far. The first other character decides between UTF-8 and cp1252.
     Ascii,
 }
 
@@ -29,7 +26,7 @@ const WINDOWS_1252: [char; 32] = [
 ];
 
 impl TextEncoding {
-    /// The encoding that the first bytes of a text show, and the length of the byte order mark among them.
+    /// Detects the encoding from the first bytes, and returns it with the length of the byte order mark.
     pub fn of(head: &[u8]) -> (TextEncoding, usize) {
         match head {
             [0xef, 0xbb, 0xbf, ..] => (TextEncoding::Utf8, 3),
@@ -61,7 +58,7 @@ impl TextEncoding {
         }
     }
 
-    /// Bytes that a piece of text had in the original.
+    /// Returns the length in bytes that `text` had in the original encoding.
     pub fn width(self, text: &[u8]) -> u64 {
         let is_first = |byte: &&u8| **byte & 0xc0 != 0x80;
         let width = match self {
@@ -93,7 +90,7 @@ impl TextDecoder {
         self.encoding
     }
 
-    /// Appends a piece as UTF-8. Bytes of a text in UTF-8 stay as they are, valid or not. `is_last`: nothing follows.
+    /// Appends `piece` as UTF-8. UTF-8 input is copied without validation. `is_last` marks the end of input.
     pub fn push(&mut self, piece: &[u8], is_last: bool, text: &mut Vec<u8>) {
         if self.begun.is_empty() {
             let used = self.read(piece, is_last, text);

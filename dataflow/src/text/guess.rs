@@ -1,6 +1,6 @@
-//! What a text is, out of its first bytes.
+//! Detects the format of a text from its first bytes.
 //!
-//! Invariant: what is not understood is refused with its cause, or read as lines, of which each says what is wrong with it.
+//! Invariant: unrecognized input is either rejected with a reason, or read as lines that each report their own error.
 
 use super::encoding::{TextDecoder, TextEncoding};
 use super::json::JsonScanner;
@@ -8,7 +8,7 @@ use super::{TextForm, TextSyntax};
 use crate::decode::csv::{self, CsvGuess, DecimalMark, WantedColumns, delimiter_name};
 use std::sync::Arc;
 
-/// What somebody says that a text is.
+/// A format specified by the user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TextFormat {
     /// JSON: a record per line, or one document.
@@ -19,22 +19,22 @@ pub enum TextFormat {
     Csv,
 }
 
-/// What the first bytes of a text show.
+/// The result of format detection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FormGuess {
-    /// Lines in UTF-8, which the decoder takes as they are: JSON, or else `.evt`.
+    /// UTF-8 lines that the decoder reads directly: JSON, or else `.evt`.
     Lines { json: bool },
-    /// Something that has to be cut into records first.
+    /// A format that must be split into records first.
     Form {
         form: TextForm,
-        /// Where its first record begins, in bytes.
+        /// Byte offset of the first record.
         begin: u64,
-        /// What was taken, in words, if somebody may want to know.
+        /// A description of the detected format, if it is worth reporting.
         taken: Option<String>,
     },
     /// More bytes are needed.
     Open,
-    /// It cannot be read: why, and the way out.
+    /// The text is unreadable. Holds the reason and a suggested fix.
     Refused(String),
 }
 
@@ -50,8 +50,8 @@ const BINARY: [(&[u8], &str); 8] = [
     (b"SQLite format 3\0", "it is a database; export a table as CSV"),
 ];
 
-/// Guesses what a text is. `is_whole`: no more bytes come, or are waited for. `format`: what it is said to be, if anything. `wanted`:
-/// what is looked for in a header.
+/// Detects the format of a text. `is_whole` means that no more bytes will be awaited, `format` is the specified format
+/// if any, and `wanted` lists the columns to look for in a header.
 pub fn guess(head: &[u8], is_whole: bool, format: Option<TextFormat>, wanted: &WantedColumns) -> FormGuess {
     if let Some((_, cause)) = BINARY.iter().find(|(first, _)| head.starts_with(first)) {
         return FormGuess::Refused((*cause).into());

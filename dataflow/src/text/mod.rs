@@ -1,12 +1,12 @@
-//! Files as people have them: what a text is, and where its records end.
+//! Detects the encoding and format of a text file, and splits it into records.
 //!
 //! ```text
 //! first bytes ─► guess ─► TextForm: encoding, syntax, columns
 //!                            │
 //! bytes ────────────────► TextCutter ─► chunks of whole records ─► decoder
 //! ```
-//! Lines of JSON and `.evt` in UTF-8, which are most of what comes, need none of this: they are cut at line breaks, and the decoder
-//! takes them as they are. Not in here: reading files.
+//! UTF-8 JSON lines and `.evt`, the common cases, bypass this: they are split at line breaks and decoded directly. This
+//! module does no I/O.
 
 mod cutter;
 mod encoding;
@@ -21,46 +21,43 @@ use crate::decode::csv::CsvLayout;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// What has to be known of a text to read it from any record on.
+/// The information needed to resume parsing a text at any record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TextForm {
-    /// How characters are stored.
     pub encoding: TextEncoding,
-    /// What its records look like.
     pub syntax: TextSyntax,
 }
 
-/// What records look like.
+/// The record syntax of a text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TextSyntax {
     /// JSON, one object per line.
     JsonLines,
     /// Lines of `.evt`.
     Evt,
-    /// JSON with other line breaks, or in an array.
+    /// Pretty-printed JSON, or a JSON array.
     Json,
     /// Rows of CSV.
     Csv(Arc<CsvLayout>),
 }
 
-/// Some records of a text.
+/// Consecutive records of a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TextChunk {
-    /// Whole records, as UTF-8 if they were valid.
+    /// Complete records, transcoded to UTF-8 if they were valid.
     pub text: Vec<u8>,
-    /// Where each of them ends; nothing for lines, which end with their breaks.
+    /// The end offset of each record. Empty for line-based formats.
     pub ends: Vec<u32>,
-    /// Where the first one begins in the original, in bytes.
+    /// Byte offset of the first record in the original.
     pub offset: u64,
-    /// Where what follows them begins.
+    /// Byte offset after the last record in the original.
     pub behind: u64,
-    /// How the original stores characters.
+    /// The encoding of the original.
     pub encoding: TextEncoding,
-    /// What they look like.
     pub syntax: TextSyntax,
 }
 
-/// Finds places of a chunk in the original. What lies between two places is looked at once if they are asked for in order.
+/// Maps offsets in a chunk to offsets in the original. Ascending queries scan each byte only once.
 pub struct PlaceFinder<'c> {
     chunk: &'c TextChunk,
     /// A byte of the text, and where it stands in the original.
@@ -68,7 +65,7 @@ pub struct PlaceFinder<'c> {
 }
 
 impl PlaceFinder<'_> {
-    /// Where a byte of the text stands in the original.
+    /// Returns the offset in the original of the byte at `at`.
     pub fn place(&mut self, at: u64) -> u64 {
         let (text, encoding, at) = (&self.chunk.text, self.chunk.encoding, at as usize);
         let (from, place) = if self.known.0 <= at { self.known } else { (0, self.chunk.offset) };
@@ -78,13 +75,13 @@ impl PlaceFinder<'_> {
 }
 
 impl TextChunk {
-    /// Lines in UTF-8, as they stand at a place of a file.
+    /// Creates a chunk of UTF-8 lines that start at `offset` in a file.
     pub fn lines(syntax: TextSyntax, text: Vec<u8>, offset: u64) -> TextChunk {
         let behind = offset + text.len() as u64;
         TextChunk { text, ends: Vec::new(), offset, behind, encoding: TextEncoding::Utf8, syntax }
     }
 
-    /// Finds places in the original.
+    /// Returns a mapper to offsets in the original.
     pub fn places(&self) -> PlaceFinder<'_> {
         PlaceFinder { chunk: self, known: (0, self.offset) }
     }

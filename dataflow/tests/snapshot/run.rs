@@ -1,5 +1,6 @@
 //! Runs a part of an input, from a barrier to a barrier.
 
+use parking_lot::Mutex;
 use rarog_dataflow::batch::{Barrier, Chunk};
 use rarog_dataflow::decode::{Decoder, TimeCarryChain};
 use rarog_dataflow::encode::Encoder;
@@ -10,7 +11,7 @@ use rarog_dataflow::rt::{
 use rarog_dataflow::snapshot::{OperatorState, OperatorStates, later_states, newest_states};
 use rarog_lang::plan::{Op, Plan};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// Chunks `first..=last` of an input that is cut into chunks of so many lines; one empty chunk, the end, is behind them.
 #[derive(Clone)]
@@ -61,7 +62,7 @@ struct Kept {
 
 impl Host for Kept {
     fn completed(&self, completed: CompletedChunk) {
-        let mut ran = self.ran.lock().unwrap();
+        let mut ran = self.ran.lock();
         for output in &completed.outputs {
             let Some(encoder) = &self.encoders[output.node as usize] else { continue };
             for row in 0..output.rows.len() {
@@ -75,7 +76,7 @@ impl Host for Kept {
         }
     }
     fn dead(&self, _: DeadRecord) {
-        self.ran.lock().unwrap().dead += 1;
+        self.ran.lock().dead += 1;
     }
     fn print(&self, _: String) {}
     fn log(&self, _: &str, _: String) {}
@@ -85,7 +86,7 @@ struct Chunks(Mutex<std::vec::IntoIter<Box<dyn FnOnce() -> rt::DecodedChunk + Se
 
 impl Intake for Chunks {
     fn pull(&self) -> PullResult {
-        self.0.lock().unwrap().next().map_or(PullResult::End, PullResult::Chunk)
+        self.0.lock().next().map_or(PullResult::End, PullResult::Chunk)
     }
     fn on_data(&self, _: Box<dyn Fn() + Send + Sync>) {}
 }
@@ -125,7 +126,7 @@ pub fn run(plan: &Arc<Plan>, part: Part<'_>, workers: usize) -> Ran {
         },
     };
     rt::run(job, workers).unwrap();
-    let mut ran = std::mem::take(&mut *kept.ran.lock().unwrap());
+    let mut ran = std::mem::take(&mut *kept.ran.lock());
     ran.outputs.sort_by_key(|(node, _)| *node);
     ran
 }

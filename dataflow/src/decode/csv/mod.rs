@@ -1,13 +1,13 @@
-//! Rows of CSV as JSON objects.
+//! Converts CSV rows to JSON objects.
 //!
 //! ```text
 //! sensor;celsius;note
 //! 007;21,5;"dry; warm"     ─►  {"sensor":"007","celsius":21.5,"note":"dry; warm"}
 //! ```
-//! A [`CsvLayout`] says what the rows have in common. It is given, or guessed from the first lines of a text ([`guess`]). The
-//! crate `csv` is of no use here: it does not tell which fields were in quotes, and numbers in quotes are texts.
+//! A [`CsvLayout`] describes the dialect and columns. It is either given or inferred from the first lines ([`guess`]).
+//! The `csv` crate is unsuitable because it does not report which fields were quoted, and quoted numbers are strings.
 //!
-//! Invariant: a number is written with the digits that it has, and what could be more than one number stays a text.
+//! Invariant: numbers keep their exact digits, and an ambiguous number stays a string.
 
 mod cells;
 mod declared;
@@ -25,79 +25,74 @@ use rarog_lang::eval::written_time::other_meaning;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// What the rows of a text have in common.
+/// The dialect and columns of a CSV file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CsvLayout {
-    /// Between the fields: an ASCII character.
+    /// The field delimiter, an ASCII character.
     pub delimiter: u8,
-    /// How numbers are written.
     pub decimal_mark: DecimalMark,
-    /// Every field is in quotes, so that these say nothing: numbers in quotes are numbers.
+    /// Whether every field is quoted. If so, quotes carry no information and quoted numbers are numbers.
     pub all_quoted: bool,
-    /// In order.
     pub columns: Vec<CsvColumn>,
 }
 
-/// What stands before the fraction of a number.
+/// The decimal separator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DecimalMark {
     /// `21.5`, and `1,234.5`
     Point,
     /// `21,5`, and `1.234,5`
     Comma,
-    /// Nothing shows it: `21.5` and `21,5` are the same number.
+    /// Undetermined: `21.5` and `21,5` are the same number.
     Unknown,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CsvColumn {
-    /// The name of its fields.
     pub name: Arc<str>,
-    /// What its fields hold.
     pub content: CellContent,
-    /// The header has no name for it: fields without a value are left out.
+    /// Whether the header has no name for the column. If so, its empty fields are omitted.
     pub unnamed: bool,
 }
 
-/// What the fields of a column hold.
+/// The type of the values in a column.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CellContent {
-    /// A number if it is written as one and can be no other, else a text.
+    /// A number if the field is unambiguously one, otherwise a string.
     #[default]
     Any,
-    /// Numbers, which may have separators between thousands.
+    /// Numbers, optionally with thousands separators.
     Number,
-    /// Texts, whatever they look like.
+    /// Strings, even if they look like numbers.
     Text,
-    /// Times: a number that may also be a date is a text, of which that can be said.
+    /// Timestamps. A number that could also be a date stays a string, so that the ambiguity can be reported.
     Time,
-    /// Whole numbers: `1.234` has no fraction.
+    /// Integers: `1.234` has no fractional part.
     Integer,
-    /// Times as days since the end of 1899, as spreadsheets count them: they become local times. What is no time stays a number.
+    /// Spreadsheet serial dates (days since the end of 1899), converted to local times. Invalid dates stay numbers.
     Day,
 }
 
-/// Why a row is no record.
+/// An error in a CSV row.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CsvError {
-    /// It has more fields than there are columns.
+    /// The row has more fields than there are columns.
     #[error("{fields} fields, and there are {columns} columns; a text with {} in it belongs in quotes", delimiter_name(*.delimiter))]
     TooManyFields {
-        /// Up to the last one that is not empty.
+        /// Number of fields up to the last non-empty one.
         fields: usize,
         columns: usize,
-        /// Between the fields.
         delimiter: u8,
     },
     /// A field begins with a quote and does not end with one.
     #[error("the quotes of field {field} do not close at its end; quotes inside of quotes are written twice")]
     Quotes {
-        /// Its number, from 1.
+        /// The field's number, starting at 1.
         field: usize,
     },
 }
 
-/// A delimiter, for people.
+/// Returns a human-readable name for a delimiter.
 pub fn delimiter_name(delimiter: u8) -> String {
     match delimiter {
         b'\t' => "a tab".into(),
@@ -106,7 +101,7 @@ pub fn delimiter_name(delimiter: u8) -> String {
 }
 
 impl CsvLayout {
-    /// Columns of these names.
+    /// Creates a layout with these column names.
     pub fn new(delimiter: u8, names: impl IntoIterator<Item = impl Into<Arc<str>>>) -> CsvLayout {
         let column = |name: Arc<str>| CsvColumn { name, content: CellContent::Any, unnamed: false };
         let columns = names.into_iter().map(|name| column(name.into())).collect();
@@ -114,7 +109,8 @@ impl CsvLayout {
         CsvLayout { delimiter, decimal_mark, all_quoted: false, columns }
     }
 
-    /// Appends a row, which may end with its line break, as a JSON object on one line. False, and nothing, if all fields are empty.
+    /// Appends a row, with or without its line terminator, as a one-line JSON object. Appends nothing and returns false
+    /// if all fields are empty.
     ///
     /// ```
     /// use rarog_dataflow::decode::csv::CsvLayout;

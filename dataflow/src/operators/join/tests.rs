@@ -165,8 +165,8 @@ fn outcome(case: &Case, events: &[Event], size: usize, workers: usize, merged: b
     chunks.end();
     let (job, kept) = job(plan(case, merged), chunks);
     run(job, workers).unwrap();
-    let lines = kept.lines.lock().unwrap().clone();
-    let late = kept.dead.lock().unwrap().get("late").copied();
+    let lines = kept.lines.lock().clone();
+    let late = kept.dead.lock().get("late").copied();
     (lines, late.unwrap_or(0))
 }
 

@@ -6,10 +6,11 @@ use crate::column::from_values;
 use crate::operators::{ClockMode, Operator, OperatorContext};
 use crate::rt::{CompletedChunk, Counters, DeadRecord, Host, Intake, PipelineJob, PullResult, StartPoint};
 use crate::snapshot::{OperatorState, SnapshotReader, SnapshotWriter};
+use parking_lot::Mutex;
 use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::*;
 use rarog_lang::value::{Type, Value};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 pub const SECOND: i64 = 1_000_000_000;
 pub const TYPES: [&str; 5] = ["A", "B", "C", "N", "Z"];
@@ -108,13 +109,13 @@ struct Quiet(Mutex<Vec<String>>);
 impl Host for Quiet {
     fn completed(&self, _: CompletedChunk) {}
     fn dead(&self, record: DeadRecord) {
-        self.0.lock().unwrap().push(record.reason.to_string());
+        self.0.lock().push(record.reason.to_string());
     }
     fn print(&self, line: String) {
-        self.0.lock().unwrap().push(line);
+        self.0.lock().push(line);
     }
     fn log(&self, level: &str, line: String) {
-        self.0.lock().unwrap().push(format!("{level} {line}"));
+        self.0.lock().push(format!("{level} {line}"));
     }
 }
 
