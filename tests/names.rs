@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Source folders of the crates.
-const CRATES: [&str; 6] = ["connectors/src", "control/src", "dataflow/src", "lang/src", "runtime/src", "src"];
+const CRATES: [&str; 7] = ["connectors/src", "control/src", "dataflow/src", "lang/src", "runtime/src", "src", "ui/src"];
 
 /// Names that mean the same wherever they stand: the error of a module, and the private half of a type that is shared.
 const IDIOMS: [&str; 2] = ["Error", "Inner"];

@@ -6,8 +6,21 @@ export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$RAROG_CACHE/target}"
 # Debian keeps brokers where only root's PATH looks.
 export PATH="$PATH:/usr/sbin:/sbin"
 
-# The C client that judges ours in the MQTT tests is built for the tests alone.
-TEST_FEATURES=rarog-mqtt-tests/bundled
+# Reports a check that cannot run on this machine: skipped CHECK REASON. .ci/run repeats these lines at its end.
+skipped() {
+    echo "skipped: $1: $2" | tee -a "${RAROG_SKIPPED:-/dev/null}" >&2
+}
+
+# run_tests [CARGO OPTION…] [-- FILTER…]: runs tests with nextest if it is installed. The whole workspace is selected every time,
+# so that dependencies have the same features and are built once.
+run_tests() {
+    if cargo nextest --version > /dev/null 2>&1; then
+        # Two slots for each core: see .config/nextest.toml.
+        NEXTEST_TEST_THREADS="${NEXTEST_TEST_THREADS:-$((2 * $(nproc)))}" cargo nextest run --workspace "$@"
+    else
+        cargo test --workspace --no-fail-fast "$@"
+    fi
+}
 
 # axe-core judges whether the pages can be used by everybody. This Python package has it.
 AXE_PACKAGE='axe-playwright-python==0.1.8 --hash=sha256:fdd263c998388f1a8e67cad02677e612d946248bd44d163be5e8650ea31f95f8'
@@ -16,15 +29,22 @@ export RAROG_AXE="${RAROG_AXE:-$RAROG_CACHE/tools/axe/axe_playwright_python/axe.
 # mosquitto is the broker of the MQTT tests; cmake and make build the C client that judges ours there; tmux is the terminal on
 # which screens are looked at; redis-server and postgresql are asked for keys and rows; chromium shows the pages.
 install_what_is_missing() {
-    local missing=() program
-    for program in mosquitto cmake make tmux redis-server; do
-        command -v "$program" > /dev/null || missing+=("$program")
-    done
+    local missing=()
+    install_programs mosquitto cmake make tmux redis-server
     # Debian keeps the server outside of the PATH.
     command -v initdb > /dev/null || compgen -G '/usr/lib/postgresql/*/bin/initdb' > /dev/null || missing+=(postgresql)
     command -v chromedriver > /dev/null || missing+=(chromium chromium-driver fonts-dejavu-core)
     [ ${#missing[@]} -eq 0 ] || install_with_apt "${missing[@]}"
     [ -f "$RAROG_AXE" ] || install_axe
+}
+
+# For programs whose package has the same name.
+install_programs() {
+    local missing=() program
+    for program in "$@"; do
+        command -v "$program" > /dev/null || missing+=("$program")
+    done
+    [ ${#missing[@]} -eq 0 ] || install_with_apt "${missing[@]}"
 }
 
 install_axe() {

@@ -1,6 +1,6 @@
 //! The manual's tables of parameters are what the kinds declare: they stand between marks, and are made from that.
 //!
-//! `BLESS=1 cargo test -p rarog-connectors --test documentation` writes them anew.
+//! `BLESS=1 cargo test -p rarog-connectors --test connectors documentation` writes them anew.
 
 use rarog_connectors::KINDS;
 use rarog_connectors::declaration::{KindDeclaration, SettingType};
@@ -68,7 +68,7 @@ fn the_tables_of_the_manual_are_those_of_the_kinds() {
         if std::env::var_os("BLESS").is_some() {
             std::fs::write(&path, &expected).expect("the page can be written");
         } else {
-            let way_out = "run BLESS=1 cargo test -p rarog-connectors --test documentation";
+            let way_out = "run BLESS=1 cargo test -p rarog-connectors --test connectors documentation";
             assert!(page == expected, "{} is out of date: {way_out}", path.display());
         }
     }

@@ -14,8 +14,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-#[path = "../../tests/support/ports.rs"]
-mod ports;
+use crate::ports;
+
 #[path = "../../tests/support/silent_port.rs"]
 mod silent_port;
 

@@ -24,10 +24,7 @@ fn settings(port: u16) -> ConnectorSettings {
 
 /// Listens on a port that no client and no other test gets, so that it stays free when the listener is dropped.
 fn listener() -> TcpListener {
-    static TRIED: AtomicU64 = AtomicU64::new(0);
-    let first = 20_000 + u64::from(std::process::id() % 5_000);
-    let mut ports = std::iter::repeat_with(|| (first + TRIED.fetch_add(1, Ordering::AcqRel)) as u16).take(5_000);
-    ports.find_map(|port| TcpListener::bind(("127.0.0.1", port)).ok()).expect("there is a free port")
+    TcpListener::bind(("127.0.0.1", crate::ports::free_port())).expect("the port is reserved")
 }
 
 fn port(listener: &TcpListener) -> u16 {

@@ -1,8 +1,8 @@
 //! Who gets in, as an operator meets it before the port is opened.
 
-use crate::process::{self, Finished};
-use crate::rarog;
-use crate::scratch::Scratch;
+use crate::cli::process::{self, Finished};
+use crate::cli::rarog;
+use crate::cli::scratch::Scratch;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 

@@ -1,10 +1,10 @@
 //! What workers let programs use: files, servers, ports. Real workers on loopback, with files of the test's own.
 
-use crate::cluster::Cluster;
-use crate::looks::until;
-use crate::ports::free_port;
-use crate::process::Finished;
-use crate::rarog;
+use crate::cli::cluster::Cluster;
+use crate::cli::looks::until;
+use crate::cli::ports::free_port;
+use crate::cli::process::Finished;
+use crate::cli::rarog;
 use serde_json::Value;
 use std::fs;
 use std::io::ErrorKind;

@@ -1,9 +1,9 @@
 //! A coordinator and workers as real processes, gone when the test is.
 
-use crate::ports::free_port;
-use crate::process::{Finished, LIMIT};
-use crate::scratch::Scratch;
-use crate::{checkout, process, rarog};
+use crate::cli::ports::free_port;
+use crate::cli::process::{Finished, LIMIT};
+use crate::cli::scratch::Scratch;
+use crate::cli::{checkout, process, rarog};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::channel;
 use std::thread;

@@ -1,6 +1,6 @@
 //! The compose files, as they are written: a key that is set for all reaches every process that needs it.
 
-use crate::checkout;
+use crate::cli::checkout;
 use std::fs;
 
 /// A line with what is indented below it.

@@ -1,8 +1,8 @@
 //! Options from files, without any cluster.
 
-use crate::process::Finished;
-use crate::scratch::Scratch;
-use crate::shown;
+use crate::cli::process::Finished;
+use crate::cli::scratch::Scratch;
+use crate::cli::shown;
 use std::fs;
 use std::process::{Command, Stdio};
 

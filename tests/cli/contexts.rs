@@ -1,8 +1,8 @@
 //! Which cluster a command talks to, without any cluster.
 
-use crate::checkout;
-use crate::process::Finished;
-use crate::scratch::Scratch;
+use crate::cli::checkout;
+use crate::cli::process::Finished;
+use crate::cli::scratch::Scratch;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};

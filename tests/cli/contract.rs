@@ -1,7 +1,7 @@
 //! The REST interface as its document has it: who may do what, on servers that run.
 
-use crate::cluster::Cluster;
-use crate::{rarog, shown};
+use crate::cli::cluster::Cluster;
+use crate::cli::{rarog, shown};
 use axum::http::Method;
 use bytes::Bytes;
 use rarog_control::http_client::HttpClient;

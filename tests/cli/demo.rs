@@ -1,8 +1,8 @@
 //! `demo`: it runs by itself, shows alerts and ends with a summary; with `--cluster` it accounts for every event.
 
-use crate::process::{self, LIMIT};
-use crate::shown::{check, members};
-use crate::{checkout, rarog};
+use crate::cli::process::{self, LIMIT};
+use crate::cli::shown::{check, members};
+use crate::cli::{checkout, rarog};
 use serde_json::Value;
 use std::fs;
 use std::thread;

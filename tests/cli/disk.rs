@@ -1,10 +1,10 @@
 //! A disk that fails: what was not written is not taken for written. The failure is made by a library that is loaded first.
 
-use crate::cluster::Cluster;
-use crate::looks::until;
-use crate::process::{Finished, drain, finish};
-use crate::rarog;
-use crate::scratch::Scratch;
+use crate::cli::cluster::Cluster;
+use crate::cli::looks::until;
+use crate::cli::process::{Finished, drain, finish};
+use crate::cli::rarog;
+use crate::cli::scratch::Scratch;
 use serde_json::Value;
 use std::fs::{File, canonicalize, create_dir};
 use std::process::{Command, Stdio};

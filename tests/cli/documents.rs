@@ -1,7 +1,7 @@
 //! What documents show is what the binary prints: every `$ rarog …` in a console block is run, every program is checked.
 
-use crate::scratch::Scratch;
-use crate::{checkout, process, rarog};
+use crate::cli::scratch::Scratch;
+use crate::cli::{checkout, process, rarog};
 use std::fs;
 use std::path::Path;
 

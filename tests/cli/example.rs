@@ -1,7 +1,7 @@
 //! `example`: from an empty folder to a program that runs.
 
-use crate::scratch::Scratch;
-use crate::{checkout, process, rarog};
+use crate::cli::scratch::Scratch;
+use crate::cli::{checkout, process, rarog};
 use process::Finished;
 use std::fs;
 use std::path::Path;

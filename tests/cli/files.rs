@@ -1,7 +1,7 @@
 //! Files as spreadsheets, shells and people save them: the same table gives the same results, and what cannot be read says why.
 
-use crate::scratch::Scratch;
-use crate::{rarog, rarog_with};
+use crate::cli::scratch::Scratch;
+use crate::cli::{rarog, rarog_with};
 use serde_json::Value;
 use std::fs::File;
 use std::process::{Command, Stdio};

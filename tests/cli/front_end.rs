@@ -1,7 +1,7 @@
 //! `check`, `fmt`, `explain`, `graph`.
 
-use crate::scratch::Scratch;
-use crate::{checkout, rarog, rarog_with};
+use crate::cli::scratch::Scratch;
+use crate::cli::{checkout, rarog, rarog_with};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,7 +1,7 @@
 //! `generate`: the same events for the same arguments, into a file or on stdout.
 
-use crate::scratch::Scratch;
-use crate::{rarog, rarog_with};
+use crate::cli::scratch::Scratch;
+use crate::cli::{rarog, rarog_with};
 use serde_json::Value;
 
 #[test]

@@ -1,6 +1,6 @@
 //! The help of every command, as it is shown.
 
-use crate::{rarog, shown};
+use crate::cli::{rarog, shown};
 
 /// The names below `Commands:`.
 fn commands(help: &str) -> Vec<String> {
@@ -37,7 +37,7 @@ fn shells_and_man_know_every_command() {
         let script = rarog(&["completions", shell]).exits(0).stdout;
         assert!(script.contains("rescale") && script.contains("partition-key"), "{shell}: {script}");
     }
-    let scratch = crate::scratch::Scratch::new("man");
+    let scratch = crate::cli::scratch::Scratch::new("man");
     rarog(&["man", "--dir", &scratch.path("")]).exits(0);
     let page = scratch.read("rarog-rescale.1");
     assert!(page.contains(".TH rarog-rescale 1") && page.contains("replicas"), "{page}");

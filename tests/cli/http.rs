@@ -1,9 +1,9 @@
 //! What others send to this machine over HTTP, as `rarog run` and `rarog look` take it.
 
-use crate::checkout;
-use crate::ports::free_port;
-use crate::process::{self, drain, finish};
-use crate::scratch::Scratch;
+use crate::cli::checkout;
+use crate::cli::ports::free_port;
+use crate::cli::process::{self, drain, finish};
+use crate::cli::scratch::Scratch;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

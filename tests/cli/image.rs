@@ -1,9 +1,9 @@
 //! The health check of the image, without containers: it looks at another process than that with the number 1, and asks a `rarog`
 //! that never gets an answer.
 
-use crate::checkout;
-use crate::process::start;
-use crate::scratch::Scratch;
+use crate::cli::checkout;
+use crate::cli::process::start;
+use crate::cli::scratch::Scratch;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;

@@ -1,6 +1,6 @@
 //! What `cargo install --git` finds in the repository.
 
-use crate::checkout;
+use crate::cli::checkout;
 use serde_json::Value;
 use std::process::Command;
 

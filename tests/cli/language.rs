@@ -3,8 +3,8 @@
 //! An example is three fenced blocks in a row: `vpl`, `evt` or `csv`, `jsonl`. `BLESS=1` writes what the programs put out into
 //! the page instead of failing.
 
-use crate::scratch::Scratch;
-use crate::{checkout, rarog};
+use crate::cli::scratch::Scratch;
+use crate::cli::{checkout, rarog};
 use std::fs;
 use std::ops::Range;
 

@@ -1,10 +1,10 @@
 //! The life of a group on a cluster, as somebody leads it from the command line. Real processes, no broker.
 
-use crate::cluster::Cluster;
-use crate::looks::until;
-use crate::process::{Finished, LIMIT, drain};
-use crate::rarog;
-use crate::shown::{check, members, settled};
+use crate::cli::cluster::Cluster;
+use crate::cli::looks::until;
+use crate::cli::process::{Finished, LIMIT, drain};
+use crate::cli::rarog;
+use crate::cli::shown::{check, members, settled};
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -172,7 +172,7 @@ fn connectors_are_registered_and_changed() {
     connectors(&["rm", "disk"]).exits(0);
     assert_eq!(json(&connectors(&["ls", "--json"]).exits(0))["total"], 0);
     let on_a_worker = ["rebalance", "--server", "http://127.0.0.1:1"].map(String::from);
-    crate::process::rarog(crate::checkout(), &on_a_worker, Vec::new())
+    crate::cli::process::rarog(crate::cli::checkout(), &on_a_worker, Vec::new())
         .expect("it ends")
         .exits(2)
         .says(&["--coordinator"]);

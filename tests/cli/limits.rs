@@ -1,8 +1,8 @@
 //! Pipelines that take more than their share of a worker: the others go on, and it is said which one it is.
 
-use crate::cluster::Cluster;
-use crate::looks::until;
-use crate::rarog;
+use crate::cli::cluster::Cluster;
+use crate::cli::looks::until;
+use crate::cli::rarog;
 use std::time::Duration;
 
 /// Counts what comes, beside the pipeline that takes too much.

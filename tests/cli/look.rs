@@ -1,7 +1,7 @@
 //! `look`: what it writes of files is a program that runs on them. With a broker: tests/mqtt.
 
-use crate::scratch::Scratch;
-use crate::{rarog, rarog_with};
+use crate::cli::scratch::Scratch;
+use crate::cli::{rarog, rarog_with};
 
 #[test]
 fn what_it_writes_of_a_file_runs_on_it() {

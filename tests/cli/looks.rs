@@ -1,9 +1,9 @@
 //! Looks into pipelines that run: what their operators do, records as they pass, and what holds event time.
 
-use crate::cluster::Cluster;
-use crate::process::LIMIT;
-use crate::rarog;
-use crate::shown::{check, members, settled};
+use crate::cli::cluster::Cluster;
+use crate::cli::process::LIMIT;
+use crate::cli::rarog;
+use crate::cli::shown::{check, members, settled};
 use serde_json::Value;
 use std::time::Instant;
 

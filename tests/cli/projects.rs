@@ -1,7 +1,7 @@
 //! `rarog test` and `rarog replay`: cases of somebody's own project.
 
-use crate::rarog;
-use crate::scratch::Scratch;
+use crate::cli::rarog;
+use crate::cli::scratch::Scratch;
 use std::fs;
 
 const PROGRAM: &str = "event Reading:\n    at: timestamp\n    v: int\nstream Hot = Reading\n    .from(plant, topic: \"a\")\n    \

@@ -1,8 +1,8 @@
 //! `run` and `simulate` on files and standard input.
 
-use crate::ports::free_port;
-use crate::scratch::Scratch;
-use crate::{checkout, rarog, rarog_with};
+use crate::cli::ports::free_port;
+use crate::cli::scratch::Scratch;
+use crate::cli::{checkout, rarog, rarog_with};
 use serde_json::Value;
 use std::fs;
 

@@ -1,8 +1,8 @@
 //! Screens of a real terminal, which is tmux: what changes is drawn in place, what there is no room for is counted, and the
 //! terminal is left as it was.
 
-use crate::cluster::Cluster;
-use crate::looks::{FREE, HELD, until};
+use crate::cli::cluster::Cluster;
+use crate::cli::looks::{FREE, HELD, until};
 use std::process::Command;
 
 /// A terminal of 100 columns with a shell in it; gone when this is dropped.

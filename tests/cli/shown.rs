@@ -1,8 +1,8 @@
-//! What commands show, kept in files: `BLESS=1 cargo test --test cli` writes them anew, and the diff is the review.
+//! What commands show, kept in files: `BLESS=1 ./test cli::` writes them anew, and the diff is the review.
 //!
 //! What differs from run to run (ids, times, ports, counts of events) is replaced, and columns are drawn together.
 
-use crate::checkout;
+use crate::cli::checkout;
 use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;

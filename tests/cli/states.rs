@@ -1,8 +1,8 @@
 //! Copies of what pipelines hold, put back into the right one and into another.
 
-use crate::cluster::Cluster;
-use crate::disk::UNUSABLE;
-use crate::looks::until;
+use crate::cli::cluster::Cluster;
+use crate::cli::disk::UNUSABLE;
+use crate::cli::looks::until;
 
 /// Two pipelines with state that have no operator in common.
 const PROGRAMS: [(&str, &str); 2] = [("sums", "n: count()"), ("highs", "high: max(temperature)")];

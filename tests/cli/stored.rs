@@ -1,9 +1,9 @@
 //! What an earlier release stored opens, and goes on with the right answers: a copy of `tests/stored`, whose README says what it is.
 
-use crate::cluster::Cluster;
-use crate::process::{self, Finished, LIMIT};
-use crate::scratch::Scratch;
-use crate::{checkout, contexts, rarog};
+use crate::cli::cluster::Cluster;
+use crate::cli::process::{self, Finished, LIMIT};
+use crate::cli::scratch::Scratch;
+use crate::cli::{checkout, contexts, rarog};
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
@@ -22,7 +22,7 @@ fn stored(name: &str) -> Scratch {
     scratch
 }
 
-fn copy(from: &Path, to: &Path) {
+pub fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("the folder is writable");
     for entry in fs::read_dir(from).expect("it was stored").flatten() {
         let (from, to) = (entry.path(), to.join(entry.file_name()));
@@ -55,7 +55,8 @@ fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
 #[test]
 fn a_run_on_a_file_goes_on_behind_its_checkpoint() {
     let scratch = stored("stored-on-file");
-    for (program, folder) in [("operators.vpl", "on-file"), ("tables.vpl", "on-file-tables")] {
+    let runs = [("operators.vpl", "on-file"), ("tables.vpl", "on-file-tables"), ("tables.vpl", "0.2.0/on-file-tables")];
+    for (program, folder) in runs {
         let command = ["run", program, "--input", "input.jsonl", "--checkpoint-dir", folder];
         let finished = rarog_in(&scratch, &command).exits(0).says(&["goes on from checkpoint"]);
         assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);

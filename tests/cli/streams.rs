@@ -1,9 +1,9 @@
 //! Standard streams of a run that does not end by itself: a reader that goes away, a signal.
 
-use crate::checkout;
-use crate::ports::free_port;
-use crate::process::{self, LIMIT, drain, finish};
-use crate::scratch::Scratch;
+use crate::cli::checkout;
+use crate::cli::ports::free_port;
+use crate::cli::process::{self, LIMIT, drain, finish};
+use crate::cli::scratch::Scratch;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command};
 use std::sync::mpsc::channel;

@@ -1,7 +1,7 @@
 //! Tables in runs on files.
 
-use crate::rarog;
-use crate::scratch::Scratch;
+use crate::cli::rarog;
+use crate::cli::scratch::Scratch;
 
 const EXAMPLE: [&str; 4] = ["run", "examples/maintenance/program.vpl", "--input", "examples/maintenance/input.jsonl"];
 

@@ -1,6 +1,6 @@
 //! `docs/tour.md` is run as it stands: every command ends as it says, and shows what it shows but for what differs from run to run.
 //!
-//! `BLESS=1 cargo test --test cli tour` writes anew what the commands show. In the document
+//! `BLESS=1 ./test cli::tour` writes anew what the commands show. In the document
 //! - a block `vpl PATH` is a file of that name, in the folder in which everything runs;
 //! - a block `console` is commands behind `$ `, which go on behind `> `, and what they show. One shell runs them all;
 //! - a command ends with 0, or with the N of its comment `# exit code N`;
@@ -8,9 +8,9 @@
 //!
 //! Ports are free ones; the document has 910x and 900x in their place.
 
-use crate::checkout;
-use crate::process::{LIMIT, drain};
-use crate::scratch::Scratch;
+use crate::cli::checkout;
+use crate::cli::process::{LIMIT, drain};
+use crate::cli::scratch::Scratch;
 use std::fmt::Write as _;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};

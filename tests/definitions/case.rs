@@ -1,12 +1,12 @@
 //! A case: a program and an input. It holds if the engine's answer is the definition's, however the input is cut and spread.
 
-use crate::compare::ExpectedOutputs;
-use crate::define;
-use crate::engine::{self, Answer, Refused, Setting};
-use crate::events::{Event, Format};
-use crate::program::Program;
-use crate::record::Output;
-use crate::text::vpl;
+use crate::definitions::compare::ExpectedOutputs;
+use crate::definitions::define;
+use crate::definitions::engine::{self, Answer, Refused, Setting};
+use crate::definitions::events::{Event, Format};
+use crate::definitions::program::Program;
+use crate::definitions::record::Output;
+use crate::definitions::text::vpl;
 
 /// A program and what goes in.
 #[derive(Clone, Debug)]

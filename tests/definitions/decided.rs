@@ -5,8 +5,8 @@
 //! Kinds of values go by names: a field whose name begins with `k` or `v` may hold 1 as well as 1.0, which are one key of
 //! two looks.
 
-use crate::expr::{Agg, Ex};
-use crate::program::{Item, Op, Program, Source, Stream, Window};
+use crate::definitions::expr::{Agg, Ex};
+use crate::definitions::program::{Item, Op, Program, Source, Stream, Window};
 use std::collections::BTreeSet;
 
 /// Does no order that is free decide anything?

@@ -1,6 +1,6 @@
 //! The engine, in this process: a program's text and an input's lines, cut and spread as a setting says.
 
-use crate::events::Format;
+use crate::definitions::events::Format;
 use rarog_dataflow::batch::{Barrier, Chunk};
 use rarog_dataflow::decode::{Decoder, TimeCarryChain, batch_offset_behind};
 use rarog_dataflow::encode::Encoder;

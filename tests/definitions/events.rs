@@ -1,6 +1,6 @@
 //! What goes in: events, and their lines.
 
-use crate::value::{MILLI, V};
+use crate::definitions::value::{MILLI, V};
 
 /// An event, in order of arrival.
 #[derive(Clone, Debug)]

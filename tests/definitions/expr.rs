@@ -1,6 +1,6 @@
 //! The expressions that programs are made of: their meaning and their text.
 
-use crate::value::{V, finite};
+use crate::definitions::value::{V, finite};
 use std::collections::BTreeSet;
 use std::fmt;
 

@@ -3,11 +3,11 @@
 //!
 //! What is expected is asked of the engine, with an event type for each topic and every event on a line of its own.
 
-use crate::engine::{self, Setting};
-use crate::events::Format;
-use crate::generate;
-use crate::random::Random;
-use crate::run::{PROGRAMS, SEED, number};
+use crate::definitions::engine::{self, Setting};
+use crate::definitions::events::Format;
+use crate::definitions::generate;
+use crate::definitions::random::Random;
+use crate::definitions::run::{PROGRAMS, SEED, number};
 use serde_json::{Map, Value, json};
 
 /// What stands behind a stream's source.

@@ -2,12 +2,12 @@
 //!
 //! What a key alone would give is asked of the engine, without `per:`; windows of keys that fall silent are worked out here.
 
-use crate::engine::{self, Setting};
-use crate::events::Format;
-use crate::generate;
-use crate::random::Random;
-use crate::run::{PROGRAMS, SEED, number};
-use crate::value::{MILLI, SECOND};
+use crate::definitions::engine::{self, Setting};
+use crate::definitions::events::Format;
+use crate::definitions::generate;
+use crate::definitions::random::Random;
+use crate::definitions::run::{PROGRAMS, SEED, number};
+use crate::definitions::value::{MILLI, SECOND};
 use std::collections::BTreeMap;
 
 /// Programs, `W` being what is said of the watermark. None of them depends on the order of records with one time.

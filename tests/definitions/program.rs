@@ -2,8 +2,8 @@
 //!
 //! It is the part of the language that has results of its own: sources, windows, aggregates, joins and sequences.
 
-use crate::expr::Ex;
-use crate::zones::Zone;
+use crate::definitions::expr::Ex;
+use crate::definitions::zones::Zone;
 
 #[derive(Clone, Debug, Default)]
 pub struct Program {

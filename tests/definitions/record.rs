@@ -1,7 +1,7 @@
 //! Records as the definition sees them, and what is put out.
 
-use crate::expr::{Agg, Ex, Scope};
-use crate::value::{V, time_text};
+use crate::definitions::expr::{Agg, Ex, Scope};
+use crate::definitions::value::{V, time_text};
 use std::rc::Rc;
 
 /// A record.
@@ -57,7 +57,7 @@ impl Scope for Rec {
             ("window_end", Some((_, end)), _) => V::Time(end),
             ("match_start", _, Some((start, _))) => V::Time(start),
             ("match_end", _, Some((_, end))) => V::Time(end),
-            ("match_duration_ms", _, Some((start, end))) => V::Int((end - start) / crate::value::MILLI),
+            ("match_duration_ms", _, Some((start, end))) => V::Int((end - start) / crate::definitions::value::MILLI),
             ("_revision", ..) => V::Int(self.revision),
             _ => {
                 let of = |part: &Part| part.records.last().map_or(V::Null, |record| record.field(name));
@@ -94,7 +94,7 @@ impl Scope for Rec {
     fn aggregate(&self, agg: Agg, argument: Option<&Ex>) -> V {
         let alias = argument.and_then(alias_of).unwrap_or_default();
         let records = self.part(&alias).map(|part| part.records.as_slice()).unwrap_or_default();
-        crate::define::aggregate::over_alias(agg, argument, &alias, records)
+        crate::definitions::define::aggregate::over_alias(agg, argument, &alias, records)
     }
 }
 

@@ -1,10 +1,10 @@
 //! Runs an area: many seeds, and what to do about one that fails.
 
-use crate::case::{Case, Verdict};
-use crate::engine::Setting;
-use crate::generate::{self, Area};
-use crate::shrink::shrink;
-use crate::text::vpl;
+use crate::definitions::case::{Case, Verdict};
+use crate::definitions::engine::Setting;
+use crate::definitions::generate::{self, Area};
+use crate::definitions::shrink::shrink;
+use crate::definitions::text::vpl;
 use std::fs;
 use std::path::Path;
 
@@ -75,7 +75,7 @@ fn fail(area: Area, seed: u64, case: &Case, settings: &[Setting], message: &str)
     };
     format!(
         "the engine and the definition differ for seed {seed}: {message}\n\
-         Again: {SEED}={seed} cargo test -p rarog --test definitions -- {}\n\
+         Again: {SEED}={seed} ./test definitions::{}\n\
          Shrunk ({written}): {now}\n{shown}",
         format!("{area:?}").to_lowercase()
     )

@@ -1,10 +1,10 @@
 //! Makes a failing case smaller while it still fails: fewer events, streams, operators, items, fields.
 
-use crate::case::{Case, Verdict};
-use crate::decided::is_decided;
-use crate::engine::Setting;
-use crate::expr::{Ex, Op as Binary};
-use crate::program::{Join, Kept, Mode, Op, Sequence, Source, Step, Times};
+use crate::definitions::case::{Case, Verdict};
+use crate::definitions::decided::is_decided;
+use crate::definitions::engine::Setting;
+use crate::definitions::expr::{Ex, Op as Binary};
+use crate::definitions::program::{Join, Kept, Mode, Op, Sequence, Source, Step, Times};
 
 /// The smallest case found that still differs.
 pub fn shrink(case: &Case, settings: &[Setting]) -> Case {
@@ -94,7 +94,7 @@ fn simpler_programs(case: &Case) -> impl Iterator<Item = Case> + use<> {
 
 /// The operator with an item less.
 fn simpler_ops(op: &Op) -> Vec<Op> {
-    let without = |items: &[crate::program::Item]| {
+    let without = |items: &[crate::definitions::program::Item]| {
         let without = |index| {
             let mut fewer = items.to_vec();
             fewer.remove(index);

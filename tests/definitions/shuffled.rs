@@ -4,15 +4,15 @@
 //! Programs are those of the other areas, as far as they go by event time alone. No two records have one time, for those
 //! would be in order of arrival.
 
-use crate::case::{Case, compare};
-use crate::engine::{self, Answer};
-use crate::events::Event;
-use crate::generate::{self, Area};
-use crate::program::{Op, Program, Source, Window};
-use crate::random::Random;
-use crate::run::{PROGRAMS, SEED, number};
-use crate::text::vpl;
-use crate::value::{MILLI, SECOND, V};
+use crate::definitions::case::{Case, compare};
+use crate::definitions::engine::{self, Answer};
+use crate::definitions::events::Event;
+use crate::definitions::generate::{self, Area};
+use crate::definitions::program::{Op, Program, Source, Window};
+use crate::definitions::random::Random;
+use crate::definitions::run::{PROGRAMS, SEED, number};
+use crate::definitions::text::vpl;
+use crate::definitions::value::{MILLI, SECOND, V};
 
 /// The tolerance of every stream.
 const TOLERANCE: i64 = 5 * SECOND;

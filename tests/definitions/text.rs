@@ -1,11 +1,11 @@
 //! Programs as VPL.
 
-use crate::expr::Ex;
-use crate::program::{Calendar, Period, Times, Window};
-use crate::program::{
+use crate::definitions::expr::Ex;
+use crate::definitions::program::{Calendar, Period, Times, Window};
+use crate::definitions::program::{
     Element, FieldType, Input, Item, Join, Kept, Mode, Op, Program, Sequence, Skip, Source, Step, Stream,
 };
-use crate::value::span_text;
+use crate::definitions::value::span_text;
 use std::collections::BTreeSet;
 
 /// The text of a program.

@@ -63,7 +63,7 @@ build_outside() {
     install_what_is_missing
     # The whole workspace, so that it has the features, and so the build products, of every other build of it.
     local profile=$1 program
-    local build=(cargo build --workspace --features "$TEST_FEATURES" --bins --examples)
+    local build=(cargo build --workspace --features rarog-mqtt-tests/bundled --bins --examples)
     case "$profile" in
         release) "${build[@]}" --release ;;
         debug) "${build[@]}" --tests ;;

@@ -1,17 +1,23 @@
 #!/usr/bin/env bash
-# Looks for inputs that break a target: tests/fuzz/run.sh [SECONDS [TARGET…]]
+# Looks for inputs that break a target: tests/fuzz/run.sh [SECONDS [TARGET…]], or --list to name the targets
 #
 # Runs each target (all of tests/fuzz/src/targets, if none is named) for so many seconds, 600 if nothing is said, as many at a time as
 # there are processors. libFuzzer keeps inputs that reach new code in the cache and begins with them the next time.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . tests/needs.sh
+
+all_targets() { sed -n 's/^ *name: "\(.*\)",$/\1/p' tests/fuzz/src/targets/*.rs; }
+if [ "${1-}" = --list ]; then
+    all_targets
+    exit
+fi
 install_cpp_compiler
 
 seconds=${1:-600}
 targets=("${@:2}")
 if [ ${#targets[@]} -eq 0 ]; then
-    mapfile -t targets < <(sed -n 's/^ *name: "\(.*\)",$/\1/p' tests/fuzz/src/targets/*.rs)
+    mapfile -t targets < <(all_targets)
 fi
 folder="$RAROG_CACHE/fuzz"
 host=$(rustc -vV | sed -n 's/^host: //p')

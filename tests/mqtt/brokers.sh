@@ -46,10 +46,6 @@ build() { # VERSION: the broker and the program that writes its password files, 
     rm -rf "$sources"
 }
 
-tests=()
-for path in tests/mqtt/tests/*; do
-    tests+=(--test "$(basename "$path" .rs)")
-done
 failed=()
 for suite in "${suites[@]}"; do
     version=$(apt-cache madison mosquitto | awk -F ' *[|] *' -v suite=" $suite/" 'index($3, suite) { print $2; exit }')
@@ -57,8 +53,7 @@ for suite in "${suites[@]}"; do
         build "$version" > "$folder/build.log" 2>&1 || { tail -n 30 "$folder/build.log" >&2; exit 1; }
     fi
     printf '\n== mosquitto %s\n' "$version"
-    PATH="$folder/$version:$PATH" env -u APT_CONFIG \
-        cargo test --workspace --features "$TEST_FEATURES" --no-fail-fast "${tests[@]}" || failed+=("$version")
+    (unset APT_CONFIG && PATH="$folder/$version:$PATH" run_tests --test integration -- live::) || failed+=("$version")
 done
 if [ ${#failed[@]} -gt 0 ]; then
     printf 'failed with mosquitto %s\n' "${failed[@]}" >&2

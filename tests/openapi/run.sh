@@ -16,14 +16,14 @@ if ! cmp -s tests/openapi/requirements.txt "$tools/installed.txt"; then
         # An index that answers has what is asked for, or the list is wrong.
         ! pip download --no-deps --dest "$tools" schemathesis || exit 1
         rm -rf "$tools"
-        echo "servers not held to their documents: schemathesis cannot be installed from here" >&2
+        skipped "OpenAPI conformance" "schemathesis cannot be installed from here"
         exit 0
     fi
     cp tests/openapi/requirements.txt "$tools/installed.txt"
 fi
 
 # With the features that tests have, so that nothing is built twice.
-cargo test --workspace --locked --no-run --quiet --test cli
+cargo test --workspace --locked --no-run --quiet --test integration
 rarog="$CARGO_TARGET_DIR/debug/rarog"
 work="$(mktemp -d)"
 servers=()

@@ -1,25 +1,25 @@
-//! Loopback ports for servers that open them themselves.
+//! Loopback ports for servers that bind them themselves.
 //!
-//! They lie below those that the system gives to whoever asks for any, so no connection of another test can have taken one
-//! between the question and the start, or while its server is down. Invariant: a process gets no port twice.
+//! The ports are below the ephemeral range, so no outgoing connection takes one before its server starts or while it is down.
+//! A process reserves a TCP port by holding the UDP port of the same number until it exits, so no two calls return the same
+//! port, not even in concurrent test processes.
 
-use std::net::TcpListener;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::net::{TcpListener, UdpSocket};
 
 const FIRST: u16 = 22_000;
 const COUNT: u16 = 10_000;
 
-/// A port that nobody listens on.
+/// Reserves an unused port for the lifetime of this process.
 pub fn free_port() -> u16 {
-    static TAKEN: AtomicU16 = AtomicU16::new(0);
-    // Processes that run beside each other begin at different places.
-    let begin = std::process::id().wrapping_mul(97) % u32::from(COUNT);
-    loop {
-        let taken = TAKEN.fetch_add(1, Ordering::Relaxed);
-        assert!(taken < COUNT, "there is no free port from {FIRST} on");
-        let port = FIRST + (begin as u16 + taken) % COUNT;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+    // The offset only shortens the search.
+    let offset = (std::process::id().wrapping_mul(97) % u32::from(COUNT)) as u16;
+    for port in (0..COUNT).map(|step| FIRST + (offset + step) % COUNT) {
+        if let Ok(reservation) = UdpSocket::bind(("127.0.0.1", port))
+            && TcpListener::bind(("127.0.0.1", port)).is_ok()
+        {
+            std::mem::forget(reservation);
             return port;
         }
     }
+    panic!("no free port in {FIRST}..{}", FIRST + COUNT);
 }

@@ -1,6 +1,6 @@
 //! Files of tables.
 
-use crate::uses::{Table, hooks, polled};
+use crate::reference_data::uses::{Table, hooks, polled};
 use rarog_connectors::connector::{ConnectionState, SourceError};
 use std::fs;
 

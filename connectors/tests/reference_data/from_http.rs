@@ -1,6 +1,6 @@
 //! Web servers, and with them the queue that all kinds share.
 
-use crate::uses::{Client, LIMIT, Table, wait_for};
+use crate::reference_data::uses::{Client, LIMIT, Table, wait_for};
 use rarog_connectors::request::RequestError;
 use rarog_connectors::text::LineFormat;
 use std::collections::HashSet;

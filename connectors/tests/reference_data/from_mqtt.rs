@@ -1,7 +1,7 @@
 //! Retained messages of mosquitto as rows.
 
-use crate::ports::free_port;
-use crate::uses::{LIMIT, hooks, settings, wait_for};
+use crate::reference_data::ports::free_port;
+use crate::reference_data::uses::{LIMIT, hooks, settings, wait_for};
 use rarog_connectors::client_identity::ClientIdentity;
 use rarog_connectors::connector::{ConnectorKind, MessageSource, OpenConnectorSource, Warnings};
 use rarog_connectors::message::{Message, Output, Qos};

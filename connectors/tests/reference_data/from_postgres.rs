@@ -1,7 +1,7 @@
 //! PostgreSQL. A new database takes a second, so each test has several parts.
 
-use crate::postgres::Postgres;
-use crate::uses::{Client, TLS, Table, wait_for};
+use crate::reference_data::postgres::Postgres;
+use crate::reference_data::uses::{Client, TLS, Table, wait_for};
 use rarog_connectors::request::RequestError;
 
 /// Expressions, and what they become.

@@ -1,8 +1,8 @@
 //! Redis.
 
-use crate::ports::free_port;
-use crate::redis::Redis;
-use crate::uses::{Client, TLS, wait_for};
+use crate::reference_data::ports::free_port;
+use crate::reference_data::redis::Redis;
+use crate::reference_data::uses::{Client, TLS, wait_for};
 use rarog_connectors::request::RequestError;
 
 #[test]

@@ -1,6 +1,6 @@
 //! What is decided before anything is opened.
 
-use crate::uses::{Client, LIMIT, polled, requests};
+use crate::reference_data::uses::{Client, LIMIT, polled, requests};
 use rarog_connectors::access::AccessPolicy;
 use std::net::TcpListener;
 

@@ -1,6 +1,6 @@
 //! Brokers that close connections without a word, or with one.
 
-use crate::broker::*;
+use crate::wire::broker::*;
 use rarog_connectors::message::{Outcome, RefusedOutput};
 use rarog_connectors::mqtt::{LinkState, MqttConfig, MqttError, SinkConfig, TakeoverEvidence};
 use std::net::TcpListener;

@@ -1,6 +1,6 @@
 //! What brokers say that they do not do, and how often and how much they are asked.
 
-use crate::broker::*;
+use crate::wire::broker::*;
 use rarog_connectors::message::{Outcome, Output, Qos};
 use rarog_connectors::mqtt::{LinkState, MqttConfig, MqttSource, SourceConfig};
 use std::io::{ErrorKind, Read};

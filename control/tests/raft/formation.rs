@@ -1,6 +1,6 @@
 //! How clusters come about, and how nodes without a log get into them.
 
-use crate::nodes::{Nodes, await_some};
+use crate::raft::nodes::{Nodes, await_some};
 use rarog_control::model::secret::Secret;
 use rarog_control::raft::{RaftConfig, RaftStartError};
 use rarog_control::seams::real;

@@ -1,6 +1,6 @@
 //! Members that come and go.
 
-use crate::nodes::{Nodes, await_some};
+use crate::raft::nodes::{Nodes, await_some};
 use rarog_control::raft::{MemberError, RaftConfig};
 
 #[test]

@@ -1,6 +1,6 @@
 //! Commands, reads, kills and restarts.
 
-use crate::nodes::{LEADER_PATIENCE, Nodes, PATIENCE, await_some, put};
+use crate::raft::nodes::{LEADER_PATIENCE, Nodes, PATIENCE, await_some, put};
 use rarog_control::model::command::CommandOutcome;
 use rarog_control::raft::{COMMAND_LIMIT_BYTES, Consensus, Flush, RaftConfig, ReadError, SubmitError, Timings};
 use rarog_control::seams::Seams;

@@ -1,7 +1,7 @@
 //! One run: nodes that start at random times, clients, and what is done to them.
 
-use crate::history::History;
-use crate::net::{Host, Seeded};
+use crate::raft_simulation::history::History;
+use crate::simulation::net::{Host, Seeded};
 use rarog_control::model::command::Change;
 use rarog_control::model::spec::ConnectorSpec;
 use rarog_control::raft::{Consensus, Flush, RaftConfig, SubmitError, Timings};

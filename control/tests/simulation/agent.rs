@@ -1,11 +1,11 @@
 //! A simulated worker: the agent of a real one with its copies of checkpoints, and an engine whose pipelines are models.
 
-use crate::broker::Broker;
-use crate::coordinator;
-use crate::copies_disk::CopiesDisk;
-use crate::defects::Defect;
-use crate::engine::ModelEngine;
-use crate::net::Host;
+use crate::simulation::broker::Broker;
+use crate::simulation::coordinator;
+use crate::simulation::copies_disk::CopiesDisk;
+use crate::simulation::defects::Defect;
+use crate::simulation::engine::ModelEngine;
+use crate::simulation::net::Host;
 use axum::Router;
 use axum::body::to_bytes;
 use axum::extract::Request;

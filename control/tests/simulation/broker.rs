@@ -11,9 +11,9 @@
 //! It judges all that arrives: an acknowledged message is in the state with which a placement begins, and in the outputs;
 //! outputs are those of an undisturbed run, and come only from the newest placement that took messages.
 
-use crate::net::Seeded;
-use crate::pipeline_state::{Output, PipelineState, WINDOW};
-use crate::world::World;
+use crate::simulation::net::Seeded;
+use crate::simulation::pipeline_state::{Output, PipelineState, WINDOW};
+use crate::simulation::world::World;
 use parking_lot::Mutex;
 use rarog_control::model::ids::{EpochNumber, PipelineKey};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -1,13 +1,13 @@
 //! The simulated hosts, what can be done to them, and what is seen of them from outside.
 
-use crate::agent::{self, WorkerHost};
-use crate::broker::Broker;
-use crate::coordinator;
-use crate::copies_disk::CopiesDisk;
-use crate::judgement::Judgement;
-use crate::net::{Host, Seeded};
-use crate::user::{self, Wish, Wishes};
-use crate::world::World;
+use crate::simulation::agent::{self, WorkerHost};
+use crate::simulation::broker::Broker;
+use crate::simulation::coordinator;
+use crate::simulation::copies_disk::CopiesDisk;
+use crate::simulation::judgement::Judgement;
+use crate::simulation::net::{Host, Seeded};
+use crate::simulation::user::{self, Wish, Wishes};
+use crate::simulation::world::World;
 use hyper::Method;
 use rarog_control::model::ids::{CoordinatorId, EpochNumber, PipelineKey, WorkerId};
 use rarog_control::model::state::{CheckpointId, ClusterState, CommittedCheckpoint, Phase, WorkerStatus};

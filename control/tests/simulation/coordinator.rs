@@ -1,7 +1,7 @@
 //! A simulated coordinator: a real one over simulated seams.
 
-use crate::net::Host;
-use crate::world::World;
+use crate::simulation::net::Host;
+use crate::simulation::world::World;
 use rarog_control::coordinator::{Coordinator, CoordinatorConfig};
 use rarog_control::model::ids::CoordinatorId;
 use rarog_control::model::state::{ClusterState, Placement};

@@ -3,8 +3,8 @@
 //!
 //! Invariant: as [`Disk`] says, what was written is durable, unless a defect is planted.
 
-use crate::defects::Defect;
-use crate::net::Seeded;
+use crate::simulation::defects::Defect;
+use crate::simulation::net::Seeded;
 use parking_lot::Mutex;
 use rarog_control::seams::Disk;
 use rarog_control::seams::memory::MemoryDisk;

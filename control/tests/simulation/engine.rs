@@ -1,9 +1,9 @@
-//! An engine whose pipelines are models: see [`Placement`](crate::placement::Placement).
+//! An engine whose pipelines are models: see [`Placement`](crate::simulation::placement::Placement).
 
-use crate::broker::Broker;
-use crate::net::Seeded;
-use crate::placement::{Placement, PlacementOrder};
-use crate::world::World;
+use crate::simulation::broker::Broker;
+use crate::simulation::net::Seeded;
+use crate::simulation::placement::{Placement, PlacementOrder};
+use crate::simulation::world::World;
 use parking_lot::Mutex;
 use rarog_control::agent::copies::CopyStore;
 use rarog_control::agent::engine::{Assignment, Engine, EngineEvent, InjectedRecord, Refused, StopMode};

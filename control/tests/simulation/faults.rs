@@ -4,8 +4,8 @@
 //! What may not be lost is what the product promises: one disk at a time is lost for good, and only when the others have what it had.
 //! Everything else comes back, whatever it was. An object store, if that has the checkpoints, loses nothing.
 
-use crate::cluster::{Cluster, PATIENCE_MS};
-use crate::coordinator;
+use crate::simulation::cluster::{Cluster, PATIENCE_MS};
+use crate::simulation::coordinator;
 use hyper::Method;
 use rarog_control::model::ids::{CoordinatorId, PipelineKey};
 use rarog_control::model::state::CheckpointId;

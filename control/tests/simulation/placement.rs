@@ -9,10 +9,10 @@
 //! all outputs of what it covers are confirmed; input is acknowledged when a checkpoint that covers it is committed. A pipeline that
 //! keeps no state acknowledges a message when its output is confirmed.
 
-use crate::broker::{BrokerLink, Delivery};
-use crate::defects::Defect;
-use crate::engine::EngineShared;
-use crate::pipeline_state::{Output, PipelineState, WINDOW};
+use crate::simulation::broker::{BrokerLink, Delivery};
+use crate::simulation::defects::Defect;
+use crate::simulation::engine::EngineShared;
+use crate::simulation::pipeline_state::{Output, PipelineState, WINDOW};
 use rarog_control::agent::copies::{CheckpointCopy, CopyStore, Segment};
 use rarog_control::agent::engine::{
     Assignment, CheckpointContent, CheckpointKeeper, CheckpointOutcome, EngineEvent, ReleasedState, StopMode,

@@ -3,9 +3,9 @@
 //! A process plays one run, because tokio counts its runtimes and what they draw depends on that. The tests run side by side and
 //! share the processors.
 
-use crate::chance;
-use crate::defects::{self, Defect};
-use crate::judgement::Judgement;
+use crate::simulation::chance;
+use crate::simulation::defects::{self, Defect};
+use crate::simulation::judgement::Judgement;
 use std::num::NonZero;
 use std::panic::resume_unwind;
 use std::path::PathBuf;
@@ -77,7 +77,7 @@ impl Run {
     fn command(self) -> String {
         let Run { test, seed, defect } = self;
         let planted = defect.map(|defect| format!("{}={} ", defects::VARIABLE, defect.name())).unwrap_or_default();
-        format!("{planted}RAROG_SEED={seed} cargo test -p rarog-control --test simulation -- --exact {test}")
+        format!("{planted}RAROG_SEED={seed} cargo test -p rarog-control --test control -- --exact {test}")
     }
 
     /// Plays it in a process of its own, once a processor is free. `place`: tells it from others of this seed.

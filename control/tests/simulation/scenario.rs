@@ -1,7 +1,7 @@
 //! What is done to the cluster in a run, and what must hold after each of it.
 
-use crate::cluster::{Cluster, PATIENCE_MS};
-use crate::coordinator::{self, PING_DEADLINE};
+use crate::simulation::cluster::{Cluster, PATIENCE_MS};
+use crate::simulation::coordinator::{self, PING_DEADLINE};
 use hyper::Method;
 use rarog_control::model::ids::CoordinatorId;
 use rarog_control::model::state::WorkerStatus;

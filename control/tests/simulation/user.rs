@@ -1,8 +1,8 @@
 //! Somebody who asks coordinators for things, over REST.
 
-use crate::coordinator;
-use crate::net::Host;
-use crate::world::World;
+use crate::simulation::coordinator;
+use crate::simulation::net::Host;
+use crate::simulation::world::World;
 use hyper::Method;
 use parking_lot::Mutex;
 use rarog_control::http_client::HttpClient;

@@ -1,6 +1,6 @@
 //! Random batches: every physical type, with and without nulls, whatever standing in null rows.
 
-use crate::random::Random;
+use crate::kernel::random::Random;
 use rarog_dataflow::batch::{EventTypes, Released, Rows};
 use rarog_dataflow::column::{Column, EXTRA_BIT, NULL_SPAN, Prim, StrColumn, from_values};
 use rarog_dataflow::whole::Whole;

@@ -1,7 +1,7 @@
 //! Random expressions: mostly of a wanted kind, so that values come out, sometimes of any other.
 
-use crate::batches::{COLUMNS, KINDS, Kind, value};
-use crate::random::Random;
+use crate::kernel::batches::{COLUMNS, KINDS, Kind, value};
+use crate::kernel::random::Random;
 use rarog_lang::plan::{BinOp, Body, Builtin, Expr, Function, Stmt, UnOp};
 use rarog_lang::value::{Type, Value};
 use std::sync::Arc;

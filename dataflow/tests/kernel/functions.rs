@@ -1,8 +1,8 @@
 //! Is every function of the language, with every number of arguments, among the expressions that are compared?
 
-use crate::exprs::{Exprs, FUNCTIONS};
-use crate::pairs;
-use crate::random::Random;
+use crate::kernel::exprs::{Exprs, FUNCTIONS};
+use crate::kernel::pairs;
+use crate::kernel::random::Random;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::{Builtin, Expr, Op};
 use std::cell::RefCell;

@@ -1,7 +1,7 @@
 //! Every operator and function over operands of every kind, columns and constants.
 
-use crate::batches::{COLUMNS, FLOATS, INTS, KINDS, Kind, batch, value};
-use crate::random::Random;
+use crate::kernel::batches::{COLUMNS, FLOATS, INTS, KINDS, Kind, batch, value};
+use crate::kernel::random::Random;
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::column::from_values;
 use rarog_lang::plan::{BinOp, Builtin, Expr, UnOp};

@@ -1,8 +1,8 @@
 //! Replicas that divide the records of a program by its key, each with its own records and so with its own clock, and one run that goes on
 //! with what all of them hold.
 
-use crate::random::Lines;
-use crate::run::{CLOCK, Part, Ran, run, stored};
+use crate::snapshot::random::Lines;
+use crate::snapshot::run::{CLOCK, Part, Ran, run, stored};
 use rarog_dataflow::rt::{ReplicaStates, join_watermarks};
 use rarog_dataflow::snapshot::{OperatorStates, bin, hash_values, newest_states, peer};
 use rarog_lang::plan::Plan;

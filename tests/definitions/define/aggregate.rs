@@ -1,10 +1,10 @@
 //! Aggregates over a list of records: section 9, literally.
 
 use super::key;
-use crate::expr::{Agg, Ex, Scope};
-use crate::program::Item;
-use crate::record::Rec;
-use crate::value::{V, finite};
+use crate::definitions::expr::{Agg, Ex, Scope};
+use crate::definitions::program::Item;
+use crate::definitions::record::Rec;
+use crate::definitions::value::{V, finite};
 
 /// The records of one result.
 struct Content<'c> {

@@ -1,8 +1,8 @@
 //! Where the windows of time lie: section "Windows" of the reference, looked up anew for every record.
 
-use crate::program::{Calendar, Period, Window};
-use crate::value::SECOND;
-use crate::zones::Zone;
+use crate::definitions::program::{Calendar, Period, Window};
+use crate::definitions::value::SECOND;
+use crate::definitions::zones::Zone;
 
 const DAY: i128 = 86_400 * SECOND as i128;
 

@@ -5,10 +5,10 @@ use super::join::Joined;
 use super::key;
 use super::sequence::Matching;
 use super::window::{Taken, Windowed};
-use crate::expr::{Ex, holds};
-use crate::program::{Input, Item, Op, Source, Stream};
-use crate::record::{Output, Rec};
-use crate::value::{SECOND, V};
+use crate::definitions::expr::{Ex, holds};
+use crate::definitions::program::{Input, Item, Op, Source, Stream};
+use crate::definitions::record::{Output, Rec};
+use crate::definitions::value::{SECOND, V};
 use std::rc::Rc;
 
 /// A stream that runs.

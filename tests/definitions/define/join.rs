@@ -1,8 +1,8 @@
 //! Joins: section 11. All rows are looked for among all records, again whenever time advances.
 
-use crate::expr::holds;
-use crate::program::{Input, Join, Kept};
-use crate::record::{Part, Rec};
+use crate::definitions::expr::holds;
+use crate::definitions::program::{Input, Join, Kept};
+use crate::definitions::record::{Part, Rec};
 use std::rc::Rc;
 
 /// So many choices of records a join of a case may have to look at; one that has more is not run.

@@ -1,7 +1,7 @@
 //! Keys: by what records are grouped, and how that is shown.
 
-use crate::record::Rec;
-use crate::value::V;
+use crate::definitions::record::Rec;
+use crate::definitions::value::V;
 
 /// The values of a record's keys.
 pub fn of(record: &Rec) -> Vec<V> {

@@ -15,10 +15,10 @@ pub mod key;
 pub mod sequence;
 pub mod window;
 
-use crate::events::Event;
-use crate::program::{FieldType, Program, Source, Stream};
-use crate::record::{Output, Rec};
-use crate::value::V;
+use crate::definitions::events::Event;
+use crate::definitions::program::{FieldType, Program, Source, Stream};
+use crate::definitions::record::{Output, Rec};
+use crate::definitions::value::V;
 use chain::Chain;
 use std::collections::{BTreeMap, VecDeque};
 

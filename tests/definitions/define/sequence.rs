@@ -1,10 +1,10 @@
 //! Sequences and patterns: section 10, rule by rule. Every run is looked at for every event.
 
 use super::key;
-use crate::expr::{Agg, Ex, Scope, holds};
-use crate::program::{Element, Mode, Sequence, Skip, Step, Times};
-use crate::record::{Part, Rec, alias_of};
-use crate::value::V;
+use crate::definitions::expr::{Agg, Ex, Scope, holds};
+use crate::definitions::program::{Element, Mode, Sequence, Skip, Step, Times};
+use crate::definitions::record::{Part, Rec, alias_of};
+use crate::definitions::value::V;
 use std::rc::Rc;
 
 /// `max_runs` where the program does not say.

@@ -3,9 +3,9 @@
 
 use super::bounds::covering;
 use super::key;
-use crate::program::Window;
-use crate::record::Rec;
-use crate::value::V;
+use crate::definitions::program::Window;
+use crate::definitions::record::Rec;
+use crate::definitions::value::V;
 use std::collections::BTreeMap;
 
 /// A record that a window took.

@@ -1,10 +1,10 @@
 //! Inputs: ties and gaps in time, arrival out of order inside the tolerance and beyond, nulls, missing fields, ints beside
 //! floats.
 
-use crate::events::{Event, Format};
-use crate::program::{FieldType, Program, Source, Stream};
-use crate::random::Random;
-use crate::value::{MILLI, V};
+use crate::definitions::events::{Event, Format};
+use crate::definitions::program::{FieldType, Program, Source, Stream};
+use crate::definitions::random::Random;
+use crate::definitions::value::{MILLI, V};
 
 use super::pace::Pace;
 use super::{FIELDS, TYPES};

@@ -1,9 +1,9 @@
 //! Random expressions over the fields of a record.
 
 use super::{Maker, Readable};
-use crate::expr::{Agg, Ex, Func, Op};
-use crate::program::Item;
-use crate::value::V;
+use crate::definitions::expr::{Agg, Ex, Func, Op};
+use crate::definitions::program::Item;
+use crate::definitions::value::V;
 
 /// Does the field's name begin with one of these letters?
 fn is_of(field: &str, letters: &str) -> bool {

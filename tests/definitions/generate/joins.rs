@@ -1,8 +1,8 @@
 //! Joins: all kinds, two to four inputs, joins with oneself, equalities and other conditions.
 
 use super::{Maker, Readable};
-use crate::expr::{Ex, Op as Binary};
-use crate::program::{Input, Item, Join, Kept, Op, Source, Stream};
+use crate::definitions::expr::{Ex, Op as Binary};
+use crate::definitions::program::{Input, Item, Join, Kept, Op, Source, Stream};
 
 impl Maker<'_> {
     /// A join, and the fields of its results.

@@ -2,9 +2,9 @@
 //! by position.
 
 use super::{Maker, Readable};
-use crate::expr::Ex;
-use crate::program::{Input, Item, Op, Source, Stream, Window};
-use crate::value::V;
+use crate::definitions::expr::Ex;
+use crate::definitions::program::{Input, Item, Op, Source, Stream, Window};
+use crate::definitions::value::V;
 
 impl Maker<'_> {
     /// A stream without state, and the fields of its records.

@@ -10,12 +10,12 @@ mod pace;
 mod sequences;
 mod windows;
 
-use crate::case::Case;
-use crate::decided::is_decided;
-use crate::engine::{Setting, is_ill_typed};
-use crate::program::{FieldType, Program, Source, Stream};
-use crate::random::Random;
-use crate::text::vpl;
+use crate::definitions::case::Case;
+use crate::definitions::decided::is_decided;
+use crate::definitions::engine::{Setting, is_ill_typed};
+use crate::definitions::program::{FieldType, Program, Source, Stream};
+use crate::definitions::random::Random;
+use crate::definitions::text::vpl;
 use pace::Pace;
 
 /// Which part of the language.

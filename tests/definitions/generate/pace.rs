@@ -2,9 +2,9 @@
 //! when some zone sets its clocks.
 
 use super::Area;
-use crate::random::Random;
-use crate::value::SECOND;
-use crate::zones::{IN_2011, IN_2026, Zone};
+use crate::definitions::random::Random;
+use crate::definitions::value::SECOND;
+use crate::definitions::zones::{IN_2011, IN_2026, Zone};
 
 /// When events come.
 #[derive(Clone, Copy, Debug)]

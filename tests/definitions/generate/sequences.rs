@@ -1,9 +1,9 @@
 //! Sequences and patterns: every kind of element, every strategy.
 
 use super::{Maker, Readable};
-use crate::expr::{Agg, Ex, Op as Binary};
-use crate::program::{Element, Item, Mode, Op, Sequence, Skip, Source, Step, Stream, Times};
-use crate::value::SECOND;
+use crate::definitions::expr::{Agg, Ex, Op as Binary};
+use crate::definitions::program::{Element, Item, Mode, Op, Sequence, Skip, Source, Step, Stream, Times};
+use crate::definitions::value::SECOND;
 
 /// What has an alias already.
 #[derive(Clone)]

@@ -1,10 +1,10 @@
 //! Streams with windows, aggregates, distinct and limit over types, streams and merges.
 
 use super::{Area, Maker, Readable};
-use crate::expr::{Ex, Op as Binary};
-use crate::program::{Calendar, Input, Item, Op, Period, Source, Stream, Window};
-use crate::value::SECOND;
-use crate::zones::Zone;
+use crate::definitions::expr::{Ex, Op as Binary};
+use crate::definitions::program::{Calendar, Input, Item, Op, Period, Source, Stream, Window};
+use crate::definitions::value::SECOND;
+use crate::definitions::zones::Zone;
 
 impl Maker<'_> {
     /// A stream, and the fields of its results.

@@ -1,7 +1,7 @@
 //! Expressions of the language's tree in the form of the definition.
 
-use crate::expr::{Agg, Ex, Func, Op};
-use crate::value::V;
+use crate::definitions::expr::{Agg, Ex, Func, Op};
+use crate::definitions::value::V;
 use rarog_lang::ast::{Arg, AstExpr, BinOp, ExprKind, UnOp};
 
 /// The expression, if it can be said.

@@ -1,8 +1,8 @@
 //! Inputs of golden cases, as far as they are plain.
 
-use crate::events::Event;
-use crate::json::Json;
-use crate::value::{MILLI, SECOND, V};
+use crate::definitions::events::Event;
+use crate::definitions::json::Json;
+use crate::definitions::value::{MILLI, SECOND, V};
 
 /// Lines `@offset Type { name: value, … }` with values that are JSON.
 pub fn evt(lines: &str) -> Option<Vec<Event>> {

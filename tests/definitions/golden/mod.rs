@@ -7,9 +7,9 @@ mod input;
 mod programs;
 pub mod tables;
 
-use crate::compare::ExpectedOutputs;
-use crate::define;
-use crate::record::Output;
+use crate::definitions::compare::ExpectedOutputs;
+use crate::definitions::define;
+use crate::definitions::record::Output;
 use rarog_lang::parser::parse;
 use std::fs;
 use std::path::Path;

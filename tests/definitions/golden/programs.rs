@@ -1,10 +1,12 @@
 //! Programs of the language's tree in the form of the definition.
 
 use super::expressions;
-use crate::expr::{Ex, Op as Binary};
-use crate::program::{Calendar, Period, Times, Window};
-use crate::program::{Element, FieldType, Input, Item, Join, Kept, Mode, Op, Program, Sequence, Source, Step, Stream};
-use crate::zones::IN_2026;
+use crate::definitions::expr::{Ex, Op as Binary};
+use crate::definitions::program::{Calendar, Period, Times, Window};
+use crate::definitions::program::{
+    Element, FieldType, Input, Item, Join, Kept, Mode, Op, Program, Sequence, Source, Step, Stream,
+};
+use crate::definitions::zones::IN_2026;
 use rarog_lang::ast::{
     self, Arg, ExprKind, JoinKind, PatternDecl, PatternExpr, PatternExprKind, Quantifier, StepTarget, TypeKind,
 };
@@ -159,7 +161,7 @@ fn join(kind: JoinKind, inputs: &[ast::InputClause], ops: &mut Vec<ast::AstOp>) 
         kept,
         inputs: inputs.iter().map(input).collect::<Option<_>>()?,
         on: inputs.iter().flat_map(|input| &input.on).map(|(_, on)| expressions::of(on)).collect::<Option<_>>()?,
-        window: 60 * crate::value::SECOND,
+        window: 60 * crate::definitions::value::SECOND,
     };
     let mut windowed = false;
     for op in std::mem::take(ops) {
@@ -382,7 +384,7 @@ fn item(argument: &Arg) -> Option<Item> {
     let name = match (&argument.name, &value) {
         (Some(name), _) => name.name.to_string(),
         (None, Ex::Name(name) | Ex::Of(_, name)) => name.clone(),
-        (None, Ex::Agg(crate::expr::Agg::Count, None)) => "count".into(),
+        (None, Ex::Agg(crate::definitions::expr::Agg::Count, None)) => "count".into(),
         _ => return None,
     };
     Some(Item { name, value })

@@ -1,9 +1,9 @@
 //! The tables of the language's description: what it says in them is what the definition must say.
 
 use super::programs;
-use crate::define;
-use crate::events::Event;
-use crate::value::{SECOND, V};
+use crate::definitions::define;
+use crate::definitions::events::Event;
+use crate::definitions::value::{SECOND, V};
 use rarog_lang::parser::parse;
 
 /// A source, what comes in, and the values and times (in s) that come out.

@@ -172,7 +172,7 @@ fn read_answer(stream: &mut impl Read, bytes: &mut Vec<u8>) -> io::Result<()> {
     }
 }
 
-fn parse(bytes: &[u8]) -> Option<Answer> {
+pub fn parse(bytes: &[u8]) -> Option<Answer> {
     let end = bytes.windows(4).position(|window| window == b"\r\n\r\n")?;
     let head = std::str::from_utf8(&bytes[..end]).ok()?;
     let mut lines = head.split("\r\n");
@@ -197,19 +197,5 @@ fn unchunked(mut rest: &[u8]) -> Option<Vec<u8>> {
         }
         body.extend(rest.get(..size)?);
         rest = rest.get(size + 2..)?;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn answers_are_read() {
-        let answer = parse(b"HTTP/1.1 404 Not Found\r\nX-A: b\r\n\r\n{\"a\":1}").expect("it is one");
-        assert_eq!((answer.status, answer.header("x-a"), answer.json()["a"].as_i64()), (404, Some("b"), Some(1)));
-        let answer = parse(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n3\r\nabc\r\n1\r\nd\r\n0\r\n\r\n");
-        assert_eq!(answer.expect("it is one").body, "abcd");
-        assert_eq!(parse(b"garbage"), None);
     }
 }

@@ -4,7 +4,7 @@
 mod scenario;
 mod views;
 
-use crate::{number, random, run};
+use crate::snapshot::{number, random, run};
 use scenario::{EVENT, Scenario, Step, as_of};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

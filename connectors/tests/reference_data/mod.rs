@@ -1,0 +1,15 @@
+//! Requests and the sources of tables, against servers that the tests start.
+
+mod from_files;
+mod from_http;
+mod from_mqtt;
+mod from_postgres;
+mod from_redis;
+#[path = "../../../tests/support/postgres.rs"]
+mod postgres;
+#[path = "../../../tests/support/redis.rs"]
+mod redis;
+mod setups;
+mod uses;
+
+use crate::ports;

@@ -1,0 +1,101 @@
+//! The whole control plane in a simulated network, with simulated time, disks, a broker, pipelines that keep checkpoints, and faults.
+//!
+//! A run is decided by its seed, down to the order in which tasks are woken. `RAROG_SEED=s` plays that seed alone. How many are played
+//! otherwise say `RAROG_SEEDS` for the scenario with one fault of each kind, and `RAROG_FAULT_SEEDS` for faults at random. That these find
+//! what they are for is shown with planted defects: `RAROG_DEFECTS=n` plants those that are found within n seeds.
+
+mod agent;
+mod broker;
+mod chance;
+mod cluster;
+mod coordinator;
+mod copies_disk;
+mod defects;
+mod engine;
+mod faults;
+mod judgement;
+pub mod net;
+mod pipeline_state;
+mod placement;
+mod processes;
+mod scenario;
+mod user;
+mod world;
+
+use defects::Defect;
+use processes::{Run, first_found, play, play_all, seed_of_process};
+use std::thread;
+
+/// Seeds that are played when nobody asks for others.
+const SEEDS: u64 = 3;
+const FAULT_SEEDS: u64 = 5;
+const STORE_SEEDS: u64 = 2;
+
+/// Defects that are found within so many seeds are planted when nobody asks for others.
+const QUICK: u64 = 10;
+
+const SCENARIO: &str = "simulation::every_pipeline_runs_on_one_live_worker_whatever_is_killed_cut_off_or_held";
+const FAULTS: &str = "simulation::no_acknowledged_input_is_lost_whatever_fails";
+const STORE_FAULTS: &str = "simulation::no_acknowledged_input_is_lost_with_an_object_store";
+
+fn number(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().expect("it is to be a number"))
+}
+
+/// Seeds to play; `name` says how many.
+fn seeds(name: &str, usual: u64) -> Vec<u64> {
+    match number("RAROG_SEED") {
+        Some(seed) => vec![seed],
+        None => (number("RAROG_FIRST_SEED").unwrap_or(1)..).take(number(name).unwrap_or(usual) as usize).collect(),
+    }
+}
+
+#[test]
+fn every_pipeline_runs_on_one_live_worker_whatever_is_killed_cut_off_or_held() {
+    match seed_of_process() {
+        Some(seed) => play(seed, scenario::play),
+        None => play_all(SCENARIO, &seeds("RAROG_SEEDS", SEEDS)),
+    }
+}
+
+#[test]
+fn no_acknowledged_input_is_lost_whatever_fails() {
+    match seed_of_process() {
+        Some(seed) => play(seed, faults::play),
+        None => play_all(FAULTS, &seeds("RAROG_FAULT_SEEDS", FAULT_SEEDS)),
+    }
+}
+
+#[test]
+fn no_acknowledged_input_is_lost_with_an_object_store() {
+    match seed_of_process() {
+        Some(seed) => play(seed, faults::play_with_objects),
+        None => play_all(STORE_FAULTS, &seeds("RAROG_FAULT_SEEDS", STORE_SEEDS)),
+    }
+}
+
+#[test]
+fn planted_defects_are_found_within_so_many_seeds() {
+    let limit = number("RAROG_DEFECTS").unwrap_or(QUICK);
+    let planted: Vec<Defect> = Defect::ALL.into_iter().filter(|defect| defect.within() <= limit).collect();
+    assert!(!planted.is_empty(), "no defect is found within {limit} seeds");
+    let find = |defect: Defect| move || (defect, first_found(FAULTS, defect));
+    let found = thread::scope(|scope| {
+        let searches: Vec<_> = planted.into_iter().map(|defect| scope.spawn(find(defect))).collect();
+        searches.into_iter().map(|search| search.join().expect("it said why")).collect::<Vec<_>>()
+    });
+    println!("found by seed: {found:?}");
+    let missed: Vec<_> = found.iter().filter(|(_, seed)| seed.is_none()).map(|(defect, _)| defect).collect();
+    assert!(missed.is_empty(), "not found within the seeds that are stated: {missed:?}");
+}
+
+#[test]
+fn a_seed_gives_the_same_run_every_time() {
+    let run = Run { test: FAULTS, seed: seeds("RAROG_FAULT_SEEDS", FAULT_SEEDS)[0], defect: None };
+    let (first, second) = (run.record("first"), run.record("second"));
+    if let Some(at) = first.iter().zip(&second).position(|(a, b)| a != b) {
+        panic!("seed {} gave two runs, which differ at line {at}:\n{}\n{}", run.seed, first[at], second[at]);
+    }
+    assert_eq!(first.len(), second.len(), "seed {}: one run is longer", run.seed);
+    assert!(first.len() > 100, "a run that does something has a long record");
+}

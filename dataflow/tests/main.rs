@@ -1,0 +1,4 @@
+//! Randomized tests of kernels and snapshots.
+
+mod kernel;
+mod snapshot;

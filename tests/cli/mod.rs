@@ -1,0 +1,79 @@
+//! The command line as a person or a script meets it: exit codes, what goes to which stream, messages with a way out.
+//!
+//! Not about results of the language (tests/golden) nor about brokers (tests/mqtt).
+
+mod access;
+mod allowed;
+mod cluster;
+mod compose;
+mod config;
+mod contexts;
+mod contract;
+mod demo;
+#[cfg(target_os = "linux")]
+mod disk;
+mod documents;
+mod example;
+mod files;
+mod front_end;
+mod generate;
+mod help;
+mod http;
+#[cfg(target_os = "linux")]
+mod image;
+mod install;
+mod language;
+mod life;
+mod limits;
+mod look;
+mod looks;
+#[path = "../support/process.rs"]
+mod process;
+mod projects;
+mod run;
+mod scratch;
+mod screens;
+mod shown;
+mod states;
+pub mod stored;
+mod streams;
+mod tables;
+mod tour;
+
+use process::Finished;
+use rarog_mqtt_tests::ports;
+use std::path::Path;
+
+/// The checkout, in which commands run.
+fn checkout() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+/// Runs `rarog` in the checkout.
+fn rarog(args: &[&str]) -> Finished {
+    rarog_with(args, "")
+}
+
+/// The same with something on standard input.
+fn rarog_with(args: &[&str], stdin: &str) -> Finished {
+    let args: Vec<String> = args.iter().map(ToString::to_string).collect();
+    process::rarog(checkout(), &args, stdin.into()).expect("rarog ends")
+}
+
+impl Finished {
+    /// Checks the exit code.
+    #[track_caller]
+    fn exits(self, code: i32) -> Finished {
+        assert_eq!(self.code, Some(code), "stdout:\n{}\nstderr:\n{}", self.stdout, self.stderr);
+        self
+    }
+
+    /// Checks that stderr says all of this.
+    #[track_caller]
+    fn says(self, parts: &[&str]) -> Finished {
+        for part in parts {
+            assert!(self.stderr.contains(part), "stderr should say {part}:\n{}", self.stderr);
+        }
+        self
+    }
+}

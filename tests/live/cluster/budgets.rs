@@ -1,0 +1,95 @@
+//! Pipelines whose state reaches what it may take.
+
+use crate::live::cluster::PATIENCE;
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
+use rarog_mqtt_tests::{Observer, Publisher};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::thread;
+
+/// Ids of 200 characters: more than a state of 1 MB takes.
+const COUNT: u64 = 8_000;
+const EVENT: &str = "event Seen:\n    id: str\n";
+
+fn start(text: &str) -> Cluster {
+    let cluster = Cluster::start(&Layout::raft(1, &[0, 0]));
+    cluster.wait_for_leader_or_alone();
+    cluster.wait_for_workers(0, 2, PATIENCE);
+    assert_eq!(cluster.register_connector(0, 1).status, 201);
+    let answer = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &bounded(text, "1MB"));
+    assert_eq!(answer.expect("it answers").status, 201);
+    cluster.wait_placed(0, "bounded", "", PATIENCE);
+    cluster
+}
+
+fn bounded(text: &str, max_state: &str) -> Value {
+    json!({"name": "bounded", "pipelines": [{"name": "bounded", "source": text, "max_state": max_state}]})
+}
+
+/// Waits until the pipeline has this phase; why it has.
+fn wait_for(cluster: &Cluster, phase: &str) -> String {
+    let path =
+        format!("/api/v1/cluster/pipeline-groups/{}", cluster.group_id(0, "bounded").expect("the group is listed"));
+    wait_until(phase, PATIENCE, || {
+        let group = cluster.coordinator(0).get(&path).ok()?.json();
+        let placement = &group["placements"][0];
+        (placement["status"] == phase).then(|| placement["reason"].as_str().unwrap_or_default().to_owned())
+    })
+    .0
+}
+
+fn publish(cluster: &Cluster, ids: std::ops::Range<u64>) {
+    let mut publisher = Publisher::connect(&cluster.broker.uri(), "load");
+    ids.for_each(|id| publisher.publish("in", 1, format!(r#"{{"event_type":"Seen","id":"{id:0200}"}}"#)));
+    publisher.finish();
+}
+
+/// How many different ids had each count.
+fn ids_by_count(observer: &Observer) -> Vec<(u64, usize)> {
+    let mut counts = BTreeMap::<u64, BTreeSet<String>>::new();
+    for seen in observer.seen() {
+        let json = seen.json();
+        let id = json["id"].as_str().expect("an id").to_owned();
+        counts.entry(json["n"].as_u64().expect("a number")).or_default().insert(id);
+    }
+    counts.into_iter().map(|(n, ids)| (n, ids.len())).collect()
+}
+
+#[test]
+fn a_state_that_time_frees_makes_the_broker_wait_and_loses_nothing() {
+    let cluster = start(&format!(
+        "{EVENT}stream Ids = Seen\n    .from(mqtt_1, topic: \"in\")\n    .watermark(idle: 300ms)\n    .partition_by(id)\n    .window(session: 4s)\n    \
+         .aggregate(id: id, n: count())\n    .to(mqtt_1, topic: \"out\")\n"
+    ));
+    let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out", 1);
+    thread::scope(|scope| {
+        scope.spawn(|| publish(&cluster, 0..COUNT));
+        let why = wait_for(&cluster, "degraded");
+        assert!(why.contains("may take 1.0 MiB (max_state); the window of stream Ids has "), "{why}");
+    });
+    observer.wait_for(COUNT as usize, PATIENCE);
+    assert_eq!(ids_by_count(&observer), [(1, COUNT as usize)]);
+    wait_for(&cluster, "running");
+}
+
+#[test]
+fn a_state_that_nothing_frees_ends_its_pipeline_which_goes_on_with_a_larger_limit() {
+    let text = format!(
+        "{EVENT}stream Ids = Seen\n    .from(mqtt_1, topic: \"in\")\n    .partition_by(id)\n    .aggregate(id: id, n: count())\n    \
+         .to(mqtt_1, topic: \"out\")\n"
+    );
+    let cluster = start(&text);
+    let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out", 1);
+    publish(&cluster, 0..COUNT);
+    let why = wait_for(&cluster, "failed");
+    assert!(why.contains("the aggregate of stream Ids has ") && why.contains("time does not free it"), "{why}");
+    let group = cluster.group_id(0, "bounded").expect("the group is listed");
+    let path = format!("/api/v1/cluster/pipeline-groups/{group}");
+    let answer = cluster.coordinator(0).put(&path, &bounded(&text, "64MiB")).expect("it answers");
+    assert_eq!(answer.status, 200, "{answer}");
+    wait_for(&cluster, "running");
+    // The first ones are counted again, so their counts say whether the state is still there.
+    publish(&cluster, 0..100);
+    let expected = vec![(1, COUNT as usize), (2, 100)];
+    wait_until("all are counted", PATIENCE, || (ids_by_count(&observer) == expected).then_some(()));
+}

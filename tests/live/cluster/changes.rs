@@ -1,0 +1,163 @@
+//! What people change while a cluster runs: deployments at the same time, moves, numbers of replicas, workers that join.
+
+use crate::live::cluster::scene::{name, running, under_load};
+use crate::live::cluster::{PATIENCE, assert_exact};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, group_of, wait_until};
+use rarog_mqtt_tests::rest::Rest;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+#[test]
+fn one_group_that_is_deployed_everywhere_at_once_is_one() {
+    let (cluster, mut load) = running(&Layout::raft(3, &[0, 1]), &[1]);
+    for n in 2..=4 {
+        assert_eq!(cluster.register_connector(n % 3, n).status, 201);
+        let ids: Vec<String> = std::thread::scope(|scope| {
+            let cluster = &cluster;
+            let deploys: Vec<_> = (0..6).map(|at| scope.spawn(move || cluster.deploy(at % 3, n))).collect();
+            deploys.into_iter().map(|deploy| deploy.join().expect("each of them is answered")).collect()
+        });
+        assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), 1, "{ids:?}");
+        cluster.wait_placed(0, &name(n), "", PATIENCE);
+    }
+    let list = cluster.coordinator(1).get("/api/v1/cluster/pipeline-groups").expect("it answers").json();
+    assert_eq!(list["total"], 4, "{list}");
+    load.publish(400, &[1, 2, 3, 4]);
+    assert_eq!(assert_exact(&load, "deployed at once").repeated, 0, "nothing runs twice");
+}
+
+#[test]
+fn what_no_worker_can_open_changes_nothing() {
+    let (cluster, mut load) = running(&Layout::raft(1, &[0]), &[1]);
+    let rest = cluster.coordinator(0);
+    let good = group_of(1);
+    let source = good["pipelines"][0]["source"].as_str().expect("a text");
+    for (right, wrong) in [("input/", "input/#/"), ("output", "output/#"), ("e2e/output", "")] {
+        let mut spec = good.clone();
+        spec["pipelines"][0]["source"] = json!(source.replace(right, wrong));
+        assert_ne!(spec, good);
+        let answer = rest.post("/api/v1/cluster/pipeline-groups?replace=true", &spec).expect("it answers");
+        assert!(answer.status == 400 && answer.to_string().contains("E0600"), "{wrong}: {answer}");
+    }
+    let connector = |name: &str, kind: &str, params: Value| {
+        let body = json!({"name": name, "connector_type": kind, "params": params});
+        let answer = match name {
+            "new" => rest.post("/api/v1/cluster/connectors", &body),
+            known => rest.put(&format!("/api/v1/cluster/connectors/{known}"), &body),
+        };
+        answer.expect("it answers")
+    };
+    for answer in [
+        connector("new", "mqtt", json!({"host": "x", "port": "70000"})),
+        connector("new", "mqtt", json!({"host": ""})),
+        connector("new", "http", json!({})),
+        connector("mqtt_1", "console", json!({})),
+    ] {
+        assert_eq!((answer.status, &answer.json()["code"]), (400, &json!("connector_validation")), "{answer}");
+    }
+    load.publish(200, &[1]);
+    assert_exact(&load, "after what was refused");
+}
+
+#[test]
+fn more_replicas_and_fewer_lose_nothing() {
+    let inputs = [1];
+    let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0, 0]), &inputs);
+    let id = cluster.group_id(0, "group_1").expect("the group is listed");
+    let replicas = |n: u64| {
+        let mut spec = group_of(1);
+        spec["pipelines"][0]["replicas"] = json!(n);
+        spec["pipelines"][0]["partition_key"] = json!("sensor_id");
+        spec
+    };
+    let put = |cluster: &mut Cluster, n: u64| {
+        let answer = cluster.coordinator(0).put(&format!("/api/v1/cluster/pipeline-groups/{id}"), &replicas(n));
+        let answer = answer.expect("it answers");
+        assert_eq!(answer.status, 200, "{answer}");
+        wait_until(&format!("{n} replicas run"), PATIENCE, || (entries(cluster).len() == n as usize).then_some(()));
+    };
+    under_load(
+        &mut load,
+        &inputs,
+        Duration::from_secs(7),
+        &mut cluster,
+        |cluster| put(cluster, 3),
+        |cluster| put(cluster, 1),
+    );
+    let tally = load.account();
+    println!("1, 3, 1 replicas: {tally:?}");
+    // A new incarnation may read again what the old one has not acknowledged; it has ids of its own.
+    assert_eq!((tally.lost, tally.invented), (0, 0), "{tally:?}");
+}
+
+/// Instances that run.
+fn entries(cluster: &Cluster) -> Vec<Value> {
+    let topology = cluster.coordinator(0).get("/api/v1/cluster/topology").expect("it answers").json();
+    let groups = topology["groups"].as_array().cloned().unwrap_or_default();
+    let pipelines = groups.iter().filter_map(|group| group["pipelines"].as_array()).flatten();
+    pipelines.filter(|entry| entry["status"] == "running").cloned().collect()
+}
+
+#[test]
+fn a_pipeline_whose_broker_is_away_is_degraded_until_it_is_back() {
+    let (mut cluster, mut load) = running(&Layout::raft(1, &[0]), &[1]);
+    cluster.broker.stop();
+    let (entry, _) = wait_until("it is degraded", PATIENCE, || {
+        let topology = cluster.coordinator(0).get("/api/v1/cluster/topology").ok()?.json();
+        let entry = topology["groups"][0]["pipelines"][0].clone();
+        (entry["status"] == "degraded").then_some(entry)
+    });
+    assert!(entry.to_string().contains("mqtt_1"), "the reason is named: {entry}");
+    let metrics = Rest::at(cluster.workers[0].port).get("/metrics").expect("it answers").body;
+    let is_its = |line: &&str| line.starts_with("varpulis_connector_health{") && line.contains("mqtt_1");
+    let health: Vec<&str> = metrics.lines().filter(is_its).collect();
+    assert!(!health.is_empty() && health.iter().all(|line| line.ends_with(" 0")), "{health:?}");
+    cluster.broker.launch();
+    cluster.wait_placed(0, &name(1), "", PATIENCE);
+    load.publish(200, &[1]);
+    assert_exact(&load, "the broker is back");
+}
+
+#[test]
+fn a_worker_that_is_removed_while_it_runs_comes_back_at_once() {
+    let (cluster, mut load) = running(&Layout::raft(3, &[0, 1, 2]), &[1]);
+    // One of them is at home at the leader, the others are not.
+    for worker in ["worker-1", "worker-2", "worker-3"] {
+        let answer = cluster.coordinator(0).delete(&format!("/api/v1/cluster/workers/{worker}")).expect("it answers");
+        assert_eq!(answer.status, 200, "{answer}");
+        let is_back = || (cluster.worker_status(0, worker)? == "ready").then_some(());
+        let took = wait_until(&format!("{worker} is back"), PATIENCE, is_back).1;
+        println!("{worker} is back after {took:?}");
+        cluster.wait_placed(0, &name(1), "", PATIENCE);
+    }
+    load.publish(200, &[1]);
+    assert_exact(&load, "workers were removed");
+}
+
+#[test]
+fn a_worker_that_joins_gets_its_share_and_nothing_is_lost() {
+    let inputs = [1, 2, 3, 4];
+    let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0]), &inputs);
+    let joining = cluster.workers[1].name.clone();
+    cluster.workers[1].kill();
+    cluster.wait_for_workers(0, 1, PATIENCE);
+    for n in inputs {
+        cluster.wait_placed(0, &name(n), &joining, PATIENCE);
+    }
+    under_load(
+        &mut load,
+        &inputs,
+        Duration::from_secs(6),
+        &mut cluster,
+        |cluster| cluster.workers[1].launch(),
+        |cluster| {
+            let share = || {
+                let at = |n: &usize| cluster.place(0, &name(*n)).is_some_and(|(worker, _)| worker == joining);
+                (inputs.iter().filter(|n| at(n)).count() == 2).then_some(())
+            };
+            wait_until("two of four run on the worker that joined", PATIENCE, share);
+        },
+    );
+    assert_exact(&load, "a worker joined");
+}

@@ -1,0 +1,56 @@
+//! What people type while messages flow: replicas, moves and drains from the command line lose nothing.
+
+use crate::live::cluster::PATIENCE;
+use crate::live::cluster::scene::{name, running, under_load};
+use rarog_mqtt_tests::Process;
+use rarog_mqtt_tests::cluster::{Cluster, Layout};
+use rarog_mqtt_tests::rest::Rest;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Runs a command against the cluster, or whom it names: exit code, standard output, standard error.
+pub fn ended(cluster: &Cluster, words: &[&str]) -> (i32, String, String) {
+    let url = format!("http://127.0.0.1:{}", cluster.coordinators[0].port);
+    let target: &[&str] = if words.contains(&"--server") { &[] } else { &["--coordinator", &url] };
+    let mut process = Process::rarog(cluster.directory(), words[0], &[words, target].concat());
+    let status = process.wait(PATIENCE);
+    (status.code().expect("no signal has ended it"), process.stdout(), process.stderr())
+}
+
+/// Runs one that has to end well.
+#[track_caller]
+pub fn rarog(cluster: &Cluster, words: &[&str]) -> String {
+    let (code, stdout, stderr) = ended(cluster, words);
+    assert_eq!(code, 0, "{words:?}: {stdout}{stderr}");
+    stdout
+}
+
+#[test]
+fn replicas_and_drains_lose_nothing() {
+    let inputs = [1];
+    let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0]), &inputs);
+    let pipeline = name(1);
+    under_load(
+        &mut load,
+        &inputs,
+        Duration::from_secs(7),
+        &mut cluster,
+        |cluster| {
+            let shown =
+                rarog(cluster, &["rescale", &pipeline, "--replicas", "2", "--partition-key", "sensor_id", "--wait"]);
+            assert_eq!(shown.matches(": running").count(), 2, "{shown}");
+        },
+        |cluster| _ = rarog(cluster, &["drain", "worker-1", "--wait"]),
+    );
+    let tally = load.account();
+    println!("2 replicas, then one worker: {tally:?}");
+    // A new incarnation may read again what the old one has not acknowledged; it has ids of its own.
+    assert_eq!((tally.lost, tally.invented), (0, 0), "{tally:?}");
+    let status = rarog(&cluster, &["status"]);
+    assert!(status.starts_with("all is well: 1 coordinator, 1 worker, 2 pipelines"), "{status}");
+    let metrics = Rest::at(cluster.workers[1].port).get("/metrics").expect("it answers").body;
+    let series = metrics.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '));
+    let series: Vec<&str> = series.map(|(series, _)| series).collect();
+    assert_eq!(series.iter().collect::<BTreeSet<_>>().len(), series.len(), "both replicas are one series: {metrics}");
+    assert!(metrics.contains("varpulis_processing_latency_seconds_count{stream=\"HighTemp\","), "{metrics}");
+}

@@ -1,0 +1,89 @@
+//! Copies of what a pipeline holds: one that is put back after a kill makes every window right.
+
+use crate::live::cluster::PATIENCE;
+use crate::live::cluster::commands::{ended, rarog};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
+use rarog_mqtt_tests::rest::Rest;
+use rarog_mqtt_tests::sums::{self, expected, reading, windows};
+use rarog_mqtt_tests::{Observer, Publisher};
+use serde_json::json;
+use std::ops::Range;
+
+/// Readings before the kill, which leave windows open; and all of them.
+const BEFORE: u64 = 2500;
+const ALL: u64 = 5000;
+
+/// Readings behind the copy that close no window.
+const FORGOTTEN: u64 = 400;
+
+#[test]
+fn windows_survive_a_kill_with_a_copy_of_them() {
+    let mut cluster = Cluster::start(&Layout::raft(1, &[0, 0]));
+    cluster.wait_for_leader_or_alone();
+    cluster.wait_for_workers(0, 2, PATIENCE);
+    assert_eq!(cluster.register_connector(0, 1).status, 201);
+    let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "sums", 1);
+    let source = sums::program("mqtt_1", "in", "sums");
+    let spec = json!({"name": "sums", "pipelines": [{"name": "sums", "source": source}]});
+    let answer = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &spec).expect("it answers");
+    assert_eq!(answer.status, 201, "{answer}");
+    let (first, _) = cluster.wait_placed(0, "sums", "", PATIENCE);
+    let mut publisher = Publisher::connect(&cluster.broker.uri(), "load");
+    let mut publish = |seqs: Range<u64>| {
+        seqs.for_each(|seq| publisher.publish("in", 1, reading(seq)));
+        publisher.finish();
+    };
+    publish(0..BEFORE);
+    let path =
+        format!("/api/v1/cluster/pipelines/{}/sums/checkpoint", cluster.group_id(0, "sums").expect("it is there"));
+    let all_are_in = || {
+        let answer = cluster.coordinator(0).post(&path, &json!({})).expect("it answers");
+        assert_eq!(answer.status, 200, "{answer}");
+        (answer.json()["events_processed"] == BEFORE).then_some(())
+    };
+    wait_until("all readings are taken in", PATIENCE, all_are_in);
+    let file = cluster.directory().join("sums.checkpoint");
+    let file = file.to_str().expect("temporary paths are text");
+    let said = rarog(&cluster, &["checkpoint", "sums", "-o", file]);
+    assert!(said.starts_with("sums/sums in "), "{said}");
+
+    let killed = cluster.worker(&first);
+    cluster.workers[killed].kill();
+    let (second, _) = cluster.wait_placed(0, "sums", &first, PATIENCE);
+    changes_are_refused_at(&Rest::at(cluster.workers[cluster.worker(&second)].port));
+    let damaged = cluster.directory().join("damaged");
+    std::fs::write(&damaged, "rarogcp\n nothing").expect("the folder is writable");
+    let (code, _, stderr) = ended(&cluster, &["restore", "sums", damaged.to_str().expect("text")]);
+    assert!(code == 4 && stderr.contains("nothing has changed"), "{code}: {stderr}");
+    // What comes now is forgotten by the restore. One at a time, they take many chunks.
+    let stored = |cluster: &Cluster| cluster.checkpoint(0, "sums");
+    let before = stored(&cluster);
+    (BEFORE..BEFORE + FORGOTTEN).for_each(|seq| publish(seq..seq + 1));
+    wait_until("a checkpoint has some of them", PATIENCE, || {
+        stored(&cluster).filter(|now| Some(now) != before.as_ref())
+    });
+    let said = rarog(&cluster, &["restore", "sums", file]);
+    assert!(said.starts_with(&format!("sums/sums goes on from {file}\n  kept: stream ")), "{said}");
+    // It outlives the next worker, also if nothing comes in before that dies.
+    cluster.workers[killed].launch();
+    cluster.wait_for_workers(0, 2, PATIENCE);
+    wait_until("both workers have it", PATIENCE, || stored(&cluster).filter(|(_, copies)| *copies > 1));
+    let killed = cluster.worker(&second);
+    cluster.workers[killed].kill();
+    cluster.wait_placed(0, "sums", &second, PATIENCE);
+    // One more that closes the last window of the others.
+    publish(BEFORE..ALL + 1);
+    let wanted = expected(ALL);
+    let is_whole = observer.wait_until(PATIENCE, |seen| seen.len() >= wanted.len());
+    let (got, repeats) = windows(&observer.seen());
+    assert!(is_whole && (&got, repeats) == (&wanted, 0), "{repeats} repeats, {got:?}\n{}", cluster.logs());
+}
+
+/// What the cluster manages is put back through a coordinator alone.
+fn changes_are_refused_at(worker: &Rest) {
+    let list = worker.get("/api/v1/pipelines").expect("it answers").json();
+    let id = list["pipelines"][0]["id"].as_str().unwrap_or_else(|| panic!("it runs there: {list}"));
+    let path = format!("/api/v1/pipelines/{id}/restore");
+    let answer = worker.post(&path, &json!({"checkpoint": {"state": ""}})).expect("it answers");
+    assert_eq!((answer.status, &answer.json()["code"]), (409, &json!("managed_by_cluster")), "{answer}");
+}

@@ -1,0 +1,110 @@
+//! Workers that die while their pipelines hold state: it goes on elsewhere.
+
+use crate::live::cluster::PATIENCE;
+use crate::live::cluster::windows::Windowed;
+use rarog_mqtt_tests::cluster::{Layout, wait_until};
+use serde_json::Value;
+use std::thread::sleep;
+use std::time::Duration;
+
+#[test]
+fn windows_go_on_elsewhere_when_their_worker_is_killed_again_and_again() {
+    let mut scene = Windowed::start(&Layout::raft(1, &[0, 0, 0]), 10);
+    let mut worker = scene.worker();
+    for pause_ms in [100, 1300, 700, 1900] {
+        sleep(Duration::from_millis(pause_ms));
+        let at = scene.cluster.worker(&worker);
+        scene.cluster.workers[at].kill();
+        let (next, took) = scene.cluster.wait_placed(0, "sums", &worker, PATIENCE);
+        println!("{worker} was killed: on {next} after {took:?}");
+        assert_eq!(scene.placement()["note"], Value::Null, "all of its state goes on");
+        scene.cluster.workers[at].launch();
+        scene.cluster.wait_for_workers(0, 3, PATIENCE);
+        worker = next;
+    }
+    println!("{} windows came again", scene.judge_values());
+}
+
+#[test]
+fn windows_go_on_when_all_processes_are_killed_and_started_again() {
+    let mut scene = Windowed::start(&Layout { know_all: true, ..Layout::raft(3, &[0, 1, 2]) }, 8);
+    for pause_ms in [1700, 900] {
+        sleep(Duration::from_millis(pause_ms));
+        let Windowed { cluster, .. } = &mut scene;
+        cluster.workers.iter_mut().chain(&mut cluster.coordinators).for_each(|member| member.kill());
+        cluster.coordinators.iter_mut().chain(&mut cluster.workers).for_each(|member| member.launch());
+        cluster.wait_for_leader(PATIENCE);
+        cluster.wait_placed(0, "sums", "", PATIENCE);
+    }
+    println!("{} windows came again", scene.judge_values());
+}
+
+#[test]
+fn a_worker_that_is_alone_goes_on_with_its_windows_however_it_ended() {
+    let mut scene = Windowed::start(&Layout::raft(1, &[0]), 8);
+    for is_killed in [false, true, false] {
+        sleep(Duration::from_millis(1200));
+        let worker = &mut scene.cluster.workers[0];
+        if is_killed {
+            worker.kill();
+        } else {
+            assert_eq!(worker.stop(), Some(0));
+        }
+        worker.launch();
+        scene.cluster.wait_placed(0, "sums", "", PATIENCE);
+    }
+    println!("{} windows came again", scene.judge_values());
+}
+
+#[test]
+fn a_disk_that_takes_no_checkpoints_is_said_and_costs_no_window() {
+    let scene = Windowed::start(&Layout::raft(1, &[0]), 10);
+    scene.wait_for_windows(1);
+    let folder = scene.cluster.workers[0].data.join("checkpoints");
+    let away = folder.with_extension("away");
+    std::fs::rename(&folder, &away).expect("a worker has that folder");
+    let status = || scene.placement()["status"].as_str().map(str::to_owned);
+    wait_until("it is said", PATIENCE, || (status()? == "degraded").then_some(()));
+    let reason = scene.placement()["reason"].to_string();
+    assert!(reason.contains("no checkpoint could be stored for more than 5 s"), "{reason}");
+    std::fs::rename(&away, &folder).expect("it is put back");
+    wait_until("checkpoints are stored again", PATIENCE, || (status()? == "running").then_some(()));
+    println!("{} windows came again", scene.judge_values());
+}
+
+#[test]
+fn windows_go_on_without_any_coordinator() {
+    // A broker sends no more than this to a client of MQTT 3.1.1 before it waits for acknowledgements.
+    let layout = Layout { broker_window: 1000, ..Layout::raft(3, &[0, 1, 2]) };
+    // For how long they are away at least, s.
+    let away = std::env::var("RAROG_AWAY").map_or(0, |seconds| seconds.parse().expect("RAROG_AWAY is a number"));
+    let mut scene = Windowed::start(&layout, 8 + away);
+    scene.wait_for_windows(10);
+    scene.cluster.coordinators.iter_mut().for_each(|coordinator| coordinator.kill());
+    sleep(Duration::from_secs(away));
+    // More than it can have sent, and than what was acknowledged before they were gone: 15 a second.
+    scene.wait_for_windows(25 + 14 * away as usize);
+    scene.cluster.coordinators.iter_mut().for_each(|coordinator| coordinator.launch());
+    let worker = scene.worker();
+    let at = scene.cluster.worker(&worker);
+    scene.cluster.workers[at].kill();
+    println!("{} windows came again", scene.judge_values());
+}
+
+#[test]
+fn checkpoints_of_a_pipeline_that_rests_follow_the_workers_that_are_there() {
+    let mut scene = Windowed::start(&Layout::raft(1, &[0, 0, 0]), 2);
+    scene.wait_for_windows(10);
+    let owner = scene.worker();
+    let copies = |scene: &Windowed| scene.placement()["checkpoint"]["copies"].as_array().cloned().unwrap_or_default();
+    wait_until("three workers have copies", PATIENCE, || (copies(&scene).len() == 3).then_some(()));
+    let other = scene.other(&owner);
+    let at = scene.cluster.worker(&other);
+    scene.cluster.workers[at].kill();
+    wait_until("two workers have copies", PATIENCE, || (copies(&scene).len() == 2).then_some(()));
+    assert!(!copies(&scene).contains(&Value::from(other)), "one of them is gone");
+    let at = scene.cluster.worker(&owner);
+    scene.cluster.workers[at].kill();
+    scene.cluster.wait_placed(0, "sums", &owner, PATIENCE);
+    assert_eq!(scene.placement()["note"], Value::Null, "all of its state goes on");
+}

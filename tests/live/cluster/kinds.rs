@@ -1,0 +1,219 @@
+//! Every kind of state in a cluster that meets one fault after the other: what comes out is what an undisturbed run gives.
+//!
+//! `RAROG_KILLS` is how many faults, under 1,000 events per second. Unless it is set there is one of each kind, under fewer events.
+
+use crate::live::cluster::PATIENCE;
+use crate::live::cluster::state_faults::StateFault;
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
+use rarog_mqtt_tests::publisher::LoadEnd;
+use rarog_mqtt_tests::{Observer, Process, Publisher, Seen, program};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Events per second of event time.
+const DENSITY: u64 = 1000;
+/// How many come in a second if nothing else is asked for.
+const FEW: f64 = 250.0;
+/// How long nothing may come out before a run is taken to have said everything.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// What reads `As` and `Bs`, by name.
+const KINDS: [(&str, &str); 7] = [
+    (
+        "windows",
+        "As\n    .partition_by(k)\n    .window(1s)\n    .aggregate(k: k, n: count(), t: sum(v), e: window_end)",
+    ),
+    (
+        "sliding",
+        "As\n    .partition_by(k)\n    .window(2s, sliding: 500ms)\n    .aggregate(k: k, n: count(), t: sum(v), e: window_end)",
+    ),
+    (
+        "sessions",
+        "Bs\n    .partition_by(k)\n    .window(session: 60ms)\n    .aggregate(k: k, n: count(), t: sum(v), e: window_end)",
+    ),
+    ("running", "Bs\n    .partition_by(k)\n    .aggregate(k: k, n: count(), t: sum(v))"),
+    ("distinct", "As\n    .distinct(w)\n    .emit(w: w)"),
+    ("joined", "join(As as a, Bs as b)\n    .on(a.k == b.k)\n    .window(100ms)\n    .emit(a: a.v, b: b.v)"),
+    (
+        "sequences",
+        "Bs as b -> all As where k == b.k as a -> Bs where k == b.k as c\n    .within(1s)\n    .partition_by(k)\n    \
+         .emit(b: b.v, n: count(a), t: sum(a.v), c: c.v)",
+    ),
+];
+
+fn program(kind: &str, reads: &str, topic: &str) -> String {
+    let source = |event: &str| {
+        format!(
+            "event {event}:\n    k: str\n    v: int\n    w: int\n    ts: timestamp\nstream {event}s = {event}\n    \
+             .from(mqtt_1, topic: \"in\", timestamp: \"ts\")\n    .watermark(idle: 10h)\n"
+        )
+    };
+    format!("{}{}stream Out = {reads}\n    .to(mqtt_1, topic: \"{topic}/{kind}\")\n", source("A"), source("B"))
+}
+
+/// A group of these kinds; each pipeline has these settings, too.
+fn group(kinds: &[(&str, &str)], settings: Value) -> Value {
+    let pipeline = |(kind, reads): &(&str, &str)| {
+        let mut pipeline = settings.clone();
+        pipeline["name"] = json!(kind);
+        pipeline["source"] = json!(program(kind, reads, "out"));
+        pipeline
+    };
+    json!({"name": "kinds", "pipelines": kinds.iter().map(pipeline).collect::<Vec<_>>()})
+}
+
+/// Event number `v`: one in ten is a `B`, and these come in bursts.
+fn event(v: u64) -> String {
+    let (kind, key) = if v % 10 == 3 { ("B", v / 10 % 7) } else { ("A", v % 7) };
+    let ms = 1_700_000_000_000 + v * 1000 / DENSITY;
+    format!(r#"{{"type":"{kind}","k":"k{key}","v":{v},"w":{},"ts":{ms}}}"#, v / 50)
+}
+
+/// By topic, what came out, each thing once; panics if something came again with another id.
+fn outputs(seen: &[Seen], of: &str) -> BTreeMap<String, BTreeSet<String>> {
+    let mut outputs = BTreeMap::<String, BTreeSet<String>>::new();
+    let mut ids = BTreeMap::new();
+    for output in seen {
+        let Some(kind) = output.topic.strip_prefix(of).and_then(|rest| rest.strip_prefix('/')) else { continue };
+        let text = String::from_utf8_lossy(&output.payload).into_owned();
+        let id = output.id.clone().expect("outputs have ids");
+        let known = ids.entry((kind.to_owned(), text.clone())).or_insert_with(|| id.clone());
+        assert_eq!(*known, id, "{kind}: {text} came again as something else");
+        outputs.entry(kind.to_owned()).or_default().insert(text);
+    }
+    outputs
+}
+
+/// Held by whoever has such a cluster: two of them would take all that a small machine has.
+static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+
+/// A cluster that runs these kinds, the same on a process that nobody disturbs, and whoever sees what both put out.
+struct Comparison<'k> {
+    cluster: Cluster,
+    observer: Observer,
+    kinds: &'k [(&'k str, &'k str)],
+    /// Ends with this.
+    _undisturbed: Process,
+    _turn: MutexGuard<'static, ()>,
+}
+
+impl<'k> Comparison<'k> {
+    fn start(kinds: &'k [(&'k str, &'k str)]) -> Comparison<'k> {
+        let turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+        let cluster = Cluster::start(&Layout { know_all: true, ..Layout::raft(3, &[0, 1, 2]) });
+        let leader = cluster.wait_for_leader(PATIENCE);
+        cluster.wait_for_workers(leader, 3, PATIENCE);
+        assert_eq!(cluster.register_connector(0, 1).status, 201);
+        let group = group(kinds, json!({}));
+        let answer = cluster.post_decided(0, "/api/v1/cluster/pipeline-groups", &group);
+        assert_eq!(answer.status, 201, "{answer}");
+        let connector = format!("mqtt_1=mqtt://127.0.0.1:{}", cluster.broker.port());
+        let text = |(kind, reads): &(&str, &str)| {
+            program::write(cluster.directory(), kind, &program(kind, reads, "ref")).display().to_string()
+        };
+        let programs: Vec<String> = kinds.iter().map(text).collect();
+        let arguments = ["run", "--connector", &connector].into_iter().chain(programs.iter().map(String::as_str));
+        let undisturbed = Process::rarog(cluster.directory(), "undisturbed", &arguments.collect::<Vec<_>>());
+        wait_until("the undisturbed run is subscribed", PATIENCE, || {
+            (undisturbed.stderr().matches("(in): connected").count() >= kinds.len()).then_some(())
+        });
+        let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "#", 1);
+        for (kind, _) in kinds {
+            cluster.wait_placed(0, kind, "", PATIENCE);
+        }
+        Comparison { cluster, observer, kinds, _undisturbed: undisturbed, _turn: turn }
+    }
+
+    /// Disturbs the cluster under load, and sees whether it has put out what it would have without that.
+    fn disturb(mut self, rate: f64, disturb: impl FnOnce(&mut Cluster)) {
+        let (stop, uri) = (AtomicBool::new(false), self.cluster.broker.uri());
+        thread::scope(|scope| {
+            let end = LoadEnd(&stop);
+            let load = scope.spawn(|| {
+                let mut publisher = Publisher::connect(&uri, "load");
+                let published = AtomicU64::new(0);
+                let events = (0..).take_while(|_| !stop.load(Ordering::Acquire));
+                let count = |v: u64| published.store(v + 1, Ordering::Relaxed);
+                publisher.publish_paced("in", 1, rate, events.inspect(|v| count(*v)).map(|v| event(v).into_bytes()));
+                // Every key speaks once more, later than all that any operator waits for.
+                let last = published.into_inner() + 10 * DENSITY;
+                publisher.publish_paced("in", 1, rate, (last..last + 70).map(|v| event(v).into_bytes()));
+                assert_eq!(publisher.finish(), 0, "no event is published twice");
+            });
+            wait_until("both runs put something out", PATIENCE, || {
+                let seen = self.observer.seen();
+                ["out", "ref"].iter().all(|of| outputs(&seen, of).len() == self.kinds.len()).then_some(())
+            });
+            disturb(&mut self.cluster);
+            drop(end);
+            load.join().expect("it has published everything");
+        });
+        // Whoever takes over may be silent for longer than that, so all that the undisturbed run has put out is waited for.
+        let is_all_there = || {
+            self.observer.settle(SILENCE);
+            let seen = self.observer.seen();
+            let (got, wanted) = (outputs(&seen, "out"), outputs(&seen, "ref"));
+            self.kinds.iter().all(|(kind, _)| wanted[*kind].is_subset(&got[*kind])).then_some(())
+        };
+        let began = Instant::now();
+        while is_all_there().is_none() && began.elapsed() < PATIENCE {}
+        let seen = self.observer.seen();
+        let (got, wanted) = (outputs(&seen, "out"), outputs(&seen, "ref"));
+        for (kind, _) in self.kinds {
+            let (got, wanted) = (&got[*kind], &wanted[*kind]);
+            let missing: Vec<&String> = wanted.difference(got).take(5).collect();
+            let invented: Vec<&String> = got.difference(wanted).take(5).collect();
+            println!("{kind}: {} outputs", wanted.len());
+            assert!(
+                missing.is_empty() && invented.is_empty(),
+                "{kind}: missing {missing:?}, wrong {invented:?}\n{}",
+                self.cluster.logs()
+            );
+        }
+    }
+}
+
+#[test]
+fn every_kind_of_state_is_right_whatever_happens() {
+    let asked = std::env::var("RAROG_KILLS").map(|faults| faults.parse().expect("RAROG_KILLS is a number"));
+    let (faults, rate) = asked.map_or((StateFault::ALL.len(), FEW), |faults| (faults, DENSITY as f64));
+    Comparison::start(&KINDS).disturb(rate, |cluster| {
+        for (turn, fault) in (0..faults).zip(StateFault::ALL.into_iter().cycle()) {
+            // Each worker in turn, at another moment between two checkpoints each time.
+            thread::sleep(Duration::from_millis(300 + turn as u64 * 137 % 1000));
+            println!("{turn}: {fault:?}");
+            let at = (turn + turn / StateFault::ALL.len()) % cluster.workers.len();
+            fault.strike(cluster, at, &KINDS.map(|(kind, _)| kind));
+        }
+    });
+}
+
+#[test]
+fn every_kind_of_state_is_divided_among_more_replicas_and_fewer() {
+    let kinds: Vec<(&str, &str)> = KINDS.into_iter().filter(|(kind, _)| *kind != "distinct").collect();
+    Comparison::start(&kinds).disturb(FEW / 4.0, |cluster| {
+        // Each time another worker dies on the way, at another moment.
+        for (at, replicas) in [3_usize, 2, 1].into_iter().enumerate() {
+            let group = group(&kinds, json!({"replicas": replicas, "partition_key": "k"}));
+            let coordinator = cluster.coordinator(0);
+            thread::scope(|scope| {
+                let change = scope.spawn(|| coordinator.put("/api/v1/cluster/pipeline-groups/kinds", &group));
+                thread::sleep(Duration::from_millis(300 + 700 * at as u64));
+                cluster.workers[at].kill();
+                cluster.workers[at].launch();
+                let answer = change.join().expect("it is asked").expect("it answers");
+                assert_eq!(answer.status, 200, "{answer}");
+            });
+            wait_until(&format!("{replicas} replicas of each run alone"), PATIENCE, || {
+                let topology = cluster.coordinator(0).get("/api/v1/cluster/topology").ok()?.json();
+                let entries = topology["groups"][0]["pipelines"].as_array()?;
+                let are_running = entries.iter().all(|entry| entry["status"] == "running");
+                (are_running && entries.len() == replicas * kinds.len()).then_some(())
+            });
+        }
+    });
+}

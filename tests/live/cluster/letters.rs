@@ -1,0 +1,108 @@
+//! Records that a program could not use: counted, shown, sent again to the corrected program, deleted, wherever it has run.
+
+use crate::live::cluster::PATIENCE;
+use crate::live::cluster::commands::{ended, rarog};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
+use rarog_mqtt_tests::{Observer, Publisher};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+/// Sends what it gets on; `kind` is the type of the temperature.
+fn program(kind: &str) -> String {
+    format!(
+        "event SensorReading:\n    temperature: {kind}\n    seq: int\nstream Passed = SensorReading\n    \
+         .from(mqtt_1, topic: \"letters/in\")\n    .to(mqtt_1, topic: \"letters/out\")\n"
+    )
+}
+
+/// The JSON that a command prints, which has to end so.
+#[track_caller]
+fn answer(cluster: &Cluster, words: &[&str], code: i32) -> Value {
+    let (ended, stdout, stderr) = ended(cluster, &[words, &["--json"]].concat());
+    assert_eq!(ended, code, "{words:?}: {stdout}{stderr}");
+    serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{words:?}: {error}: {stdout}"))
+}
+
+/// Waits until there are so many dead letters.
+fn wait_for_letters(cluster: &Cluster, total: u64) -> Value {
+    let look = || Some(answer(cluster, &["dlq", "ls", "letters"], 0)).filter(|found| found["total"] == total);
+    wait_until(&format!("{total} dead letters"), PATIENCE, look).0
+}
+
+fn publish(publisher: &mut Publisher, seqs: Range<u64>) {
+    for seq in seqs {
+        let reading = format!(r#"{{"event_type":"SensorReading","temperature":0.5,"seq":{seq}}}"#);
+        publisher.publish("letters/in", 1, reading);
+    }
+    publisher.finish();
+}
+
+#[test]
+fn dead_letters_go_to_the_corrected_program() {
+    let mut cluster = Cluster::start(&Layout::raft(1, &[0, 0]));
+    cluster.wait_for_leader_or_alone();
+    cluster.wait_for_workers(0, 2, PATIENCE);
+    assert_eq!(cluster.register_connector(0, 1).status, 201);
+    let deploy = |kind: &str| {
+        let spec = json!({"name": "g", "pipelines": [{"name": "letters", "source": program(kind)}]});
+        let answer = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups?replace=true", &spec);
+        let answer = answer.expect("it answers");
+        assert!(matches!(answer.status, 200 | 201), "{answer}");
+        cluster.wait_placed(0, "letters", "", PATIENCE).0
+    };
+    let first = deploy("int");
+    let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "letters/out", 1);
+    let mut publisher = Publisher::connect(&cluster.broker.uri(), "load");
+    publish(&mut publisher, 0..30);
+    publisher.publish("letters/in", 1, b"no \xff text".as_slice());
+    publisher.finish();
+    wait_for_letters(&cluster, 31);
+
+    let second = if first == "worker-1" { "worker-2" } else { "worker-1" };
+    rarog(&cluster, &["migrate", "letters", "--to", second, "--wait"]);
+    publish(&mut publisher, 30..40);
+    let found = wait_for_letters(&cluster, 41);
+    let counts: Vec<_> =
+        found["reasons"].as_array().into_iter().flatten().map(|it| (&it["reason"], &it["count"])).collect();
+    assert!(
+        counts.contains(&(&json!("bad_field"), &json!(40))) && counts.contains(&(&json!("bad_json"), &json!(1))),
+        "{found}"
+    );
+    let shown = answer(&cluster, &["dlq", "show", "letters", "--reason", "bad_json"], 0);
+    let letter = &shown["entries"][0];
+    assert_eq!((&letter["raw_hex"], &letter["topic"]), (&json!("6e6f20ff2074657874"), &json!("letters/in")), "{shown}");
+    assert_eq!((&letter["connector"], &letter["worker_id"]), (&json!("mqtt_1"), &json!(first)), "{shown}");
+
+    // The program is still the wrong one: everything dies again, and nothing is lost or sent for ever.
+    let sent = answer(&cluster, &["dlq", "replay", "letters"], 1);
+    assert_eq!((&sent["replayed"], &sent["dead_again"]), (&json!(41), &json!(41)), "{sent}");
+    wait_for_letters(&cluster, 41);
+    assert_eq!(observer.count(), 0);
+
+    deploy("float");
+    let alone = format!("http://127.0.0.1:{}", cluster.workers[cluster.worker(second)].port);
+    let some = ["dlq", "replay", "letters", "--reason", "bad_field", "--limit", "15", "--server", &alone];
+    let sent = answer(&cluster, &some, 0);
+    assert_eq!((&sent["replayed"], &sent["dead_again"]), (&json!(15), &json!(0)), "{sent}");
+    let sent = answer(&cluster, &["dlq", "replay", "letters", "--reason", "bad_field"], 0);
+    assert_eq!((&sent["replayed"], &sent["dead_again"]), (&json!(25), &json!(0)), "{sent}");
+    observer.wait_for(40, PATIENCE);
+    let seqs: BTreeSet<u64> = observer.seen().iter().filter_map(|seen| seen.json()["seq"].as_u64()).collect();
+    assert_eq!((seqs, observer.count()), ((0..40).collect(), 40), "{}", cluster.logs());
+
+    let (code, _, stderr) = ended(&cluster, &["dlq", "purge", "letters"]);
+    assert!(
+        code == 2 && stderr.contains("delete all 1 dead letters of g/letters?") && stderr.contains("--yes"),
+        "{stderr}"
+    );
+    let (code, _, stderr) = ended(&cluster, &["dlq", "show", "letters", "--reason", "bad_josn"]);
+    assert!(code == 1 && stderr.contains("bad_json"), "{stderr}");
+    assert_eq!(rarog(&cluster, &["dlq", "purge", "letters", "--yes"]), "deleted 1 dead letters of g/letters\n");
+    wait_for_letters(&cluster, 0);
+    let away = cluster.worker(&first);
+    cluster.workers[away].kill();
+    let missing = format!("what worker {first} keeps is missing here");
+    let look = || rarog(&cluster, &["dlq", "ls", "letters"]).contains(&missing).then_some(());
+    wait_until("the killed worker is named", PATIENCE, look);
+}

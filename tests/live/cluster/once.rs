@@ -1,0 +1,213 @@
+//! `delivery: "exactly_once"` under a pipeline whose worker is killed or paused again and again, and that is moved: a subscriber that
+//! compares no ids gets each output once and in order.
+//!
+//! `RAROG_KILLS` is how many times; 4 unless it is set.
+
+use crate::live::cluster::PATIENCE;
+use rarog_connectors::mqtt::{Address, LinkState, MqttConfig, MqttSource, SourceConfig};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
+use rarog_mqtt_tests::program::{is_hot, reading};
+use rarog_mqtt_tests::publisher::LoadEnd;
+use rarog_mqtt_tests::{Observer, Publisher, Seen};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
+/// Readings per second.
+const RATE: f64 = 1000.0;
+
+/// Texts that are together more than workers store as one piece.
+const TEXTS: usize = 10;
+const TEXT_BYTES: usize = 900_000;
+
+/// Hot readings, to two topics: once, and at least once; and texts as they are.
+const PROGRAM: &str = r#"event SensorReading:
+    sensor_id: str
+    temperature: float
+    seq: int
+stream Hot = SensorReading
+    .from(mqtt_1, topic: "in")
+    .where(temperature > 50.0)
+stream Once = Hot
+    .emit(seq: seq)
+    .to(mqtt_1, topic: "out/once", delivery: "exactly_once")
+stream More = Hot
+    .emit(seq: seq)
+    .to(mqtt_1, topic: "out/more")
+event Text:
+    text: str
+stream Texts = Text
+    .from(mqtt_1, topic: "texts")
+    .emit(text: text)
+    .to(mqtt_1, topic: "copies", delivery: "exactly_once")
+"#;
+
+fn numbers(seen: &[Seen], topic: &str) -> Vec<u64> {
+    let of_topic = seen.iter().filter(|output| *output.topic == *topic);
+    of_topic.map(|output| output.json()["seq"].as_u64().expect("a number")).collect()
+}
+
+/// The client ids of rarog that a broker has had, from its log.
+fn client_ids(log: &str) -> BTreeSet<String> {
+    let ids = log.lines().filter_map(|line| line.split_once(" as ")?.1.split_once(' '));
+    ids.map(|(id, _)| id.to_owned()).filter(|id| id.starts_with("rarog-")).collect()
+}
+
+/// Does the broker keep a session for a client id? It has none afterwards.
+fn has_session(port: u16, client_id: &str) -> bool {
+    let mqtt = MqttConfig::new(Address::new("127.0.0.1", port), client_id);
+    let config = SourceConfig { session_expiry: Duration::ZERO, ..SourceConfig::new(mqtt, ["none".to_owned()]) };
+    let source = MqttSource::start(config, || {}, None).expect("the configuration is valid");
+    source.wait_connected(PATIENCE).expect("the broker is there");
+    let state = source.state();
+    source.close(PATIENCE);
+    state == LinkState::Connected { session_present: true }
+}
+
+/// Publishes readings until it is to stop; how many.
+fn publish_until(stop: &AtomicBool, uri: &str) -> u64 {
+    let (mut publisher, mut count) = (Publisher::connect(uri, "load"), 0);
+    let readings = (0..).take_while(|_| !stop.load(Ordering::Acquire)).inspect(|_| count += 1);
+    publisher.publish_paced("in", 1, RATE, readings.map(|seq| reading(seq).into_bytes()));
+    assert_eq!(publisher.finish(), 0, "no reading is published twice");
+    count
+}
+
+#[test]
+fn each_output_arrives_once_however_often_its_worker_is_lost() {
+    let losses: usize = std::env::var("RAROG_KILLS").map_or(4, |kills| kills.parse().expect("RAROG_KILLS is a number"));
+    let mut cluster = Cluster::start(&Layout::raft(1, &[0, 0, 0]));
+    cluster.wait_for_leader_or_alone();
+    cluster.wait_for_workers(0, 3, PATIENCE);
+    assert_eq!(cluster.register_connector(0, 1).status, 201);
+    let group = json!({"name": "once", "pipelines": [{"name": "once", "source": PROGRAM}]});
+    let answer = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &group).expect("it answers");
+    assert_eq!(answer.status, 201, "{answer}");
+    let group = answer.json()["id"].as_str().expect("groups have ids").to_owned();
+    let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out/#", 1);
+    cluster.wait_placed(0, "once", "", PATIENCE);
+    let copies = Observer::subscribe(&cluster.broker.uri(), "copies", "copies", 1);
+    let mut publisher = Publisher::connect(&cluster.broker.uri(), "texts");
+    let text = "x".repeat(TEXT_BYTES);
+    (0..TEXTS).for_each(|n| publisher.publish("texts", 1, format!(r#"{{"type":"Text","text":"{n}{text}"}}"#)));
+    copies.wait_for(TEXTS, PATIENCE);
+    let (stop, uri) = (AtomicBool::new(false), cluster.broker.uri());
+    let count = thread::scope(|scope| {
+        let end = LoadEnd(&stop);
+        let load = scope.spawn(|| publish_until(&stop, &uri));
+        for loss in 0..losses {
+            thread::sleep(Duration::from_millis(300 + loss as u64 * 137 % 1000));
+            let (on, _) = cluster.place(0, "once").expect("it is placed");
+            let at = cluster.worker(&on);
+            // One that is paused takes itself for the owner when it wakes, with outputs under way.
+            let is_paused = loss % 2 == 1;
+            if is_paused {
+                cluster.workers[at].pause()
+            } else {
+                cluster.workers[at].kill()
+            }
+            cluster.wait_placed(0, "once", &on, PATIENCE);
+            if is_paused {
+                cluster.workers[at].resume()
+            } else {
+                cluster.workers[at].launch()
+            }
+            cluster.wait_for_workers(0, 3, PATIENCE);
+        }
+        let (on, _) = cluster.place(0, "once").expect("it is placed");
+        let target = cluster.workers.iter().find(|worker| worker.name != on).expect("there are three").name.clone();
+        let path = format!("/api/v1/cluster/pipelines/{group}/once/migrate");
+        let answer = cluster.coordinator(0).post(&path, &json!({"target_worker_id": target})).expect("it answers");
+        assert_eq!(answer.status, 202, "{answer}");
+        cluster.wait_placed(0, "once", &on, PATIENCE);
+        drop(end);
+        load.join().expect("it has published everything")
+    });
+    let wanted: Vec<u64> = (0..count).filter(|seq| is_hot(*seq)).collect();
+    let is_complete = observer.wait_until(PATIENCE, |seen| {
+        ["out/once", "out/more"]
+            .iter()
+            .all(|topic| seen.iter().filter(|of| &*of.topic == *topic).count() >= wanted.len())
+    });
+    observer.settle(Duration::from_millis(500));
+    let seen = observer.seen();
+    let (once, more) = (numbers(&seen, "out/once"), numbers(&seen, "out/more").len());
+    assert_eq!(copies.count(), TEXTS);
+    println!("{count} readings, {losses} losses: {} outputs once, and {more} without", wanted.len());
+    assert!(is_complete, "{} of {} arrived\n{}", once.len(), wanted.len(), cluster.logs());
+    assert!(once == wanted, "{} in place of {}\n{}", once.len(), wanted.len(), cluster.logs());
+    assert!(more > wanted.len(), "no loss has hit anything");
+    let answer = cluster.coordinator(0).delete(&format!("/api/v1/cluster/pipeline-groups/{group}"));
+    assert!(answer.is_ok_and(|answer| answer.status < 300), "the group is deleted");
+    let clients = client_ids(&cluster.broker.log());
+    assert!(clients.len() >= 4, "a source, two sinks and the echoes of one: {clients:?}");
+    let port = cluster.broker.port();
+    wait_until("its sessions are removed", PATIENCE, || {
+        let metrics = cluster.coordinator(0).get("/metrics").ok()?.body;
+        metrics.lines().any(|line| line == "rarog_sessions_to_remove 0").then_some(())
+    });
+    let left: Vec<&String> = clients.iter().filter(|client| has_session(port, client)).collect();
+    assert!(left.is_empty(), "the broker keeps {left:?}");
+}
+
+/// How often each sensor was read so far.
+const COUNTS: &str = r#"connector shown = console()
+stream Counts = SensorReading
+    .from(mqtt_1, topic: "in")
+    .partition_by(sensor_id)
+    .aggregate(sensor_id: sensor_id, n: count())
+    .to(mqtt_1, topic: "counts", delivery: "exactly_once")
+stream Rounds = Counts
+    .where(n % 100 == 0)
+    .to(shown)
+"#;
+
+#[test]
+fn each_output_arrives_once_although_the_number_of_replicas_changes() {
+    let cluster = Cluster::start(&Layout::raft(1, &[0, 0]));
+    cluster.wait_for_leader_or_alone();
+    cluster.wait_for_workers(0, 2, PATIENCE);
+    assert_eq!(cluster.register_connector(0, 1).status, 201);
+    let group = |replicas: u64| {
+        let pipeline = json!({"name": "counts", "source": COUNTS, "replicas": replicas, "partition_key": "sensor_id"});
+        json!({"name": "counts", "pipelines": [pipeline]})
+    };
+    let answer = cluster.post_decided(0, "/api/v1/cluster/pipeline-groups", &group(1));
+    assert_eq!((answer.status, &answer.json()["status"]), (201, &json!("running")), "{answer}");
+    let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "counts", 1);
+    let (stop, uri) = (AtomicBool::new(false), cluster.broker.uri());
+    let count = thread::scope(|scope| {
+        let end = LoadEnd(&stop);
+        let load = scope.spawn(|| publish_until(&stop, &uri));
+        for replicas in [3, 2, 1] {
+            observer.wait_for(observer.count() + 500, PATIENCE);
+            let path = "/api/v1/cluster/pipeline-groups/counts";
+            let answer = cluster.coordinator(0).put(path, &group(replicas)).expect("it answers");
+            assert_eq!(answer.status, 200, "{answer}");
+            wait_until("the new replicas run", PATIENCE, || {
+                let group = cluster.coordinator(0).get(path).ok()?.json();
+                let all = group["placements"].as_array()?.len() == replicas as usize;
+                (all && group["status"] == "running").then_some(())
+            });
+        }
+        drop(end);
+        load.join().expect("it has published everything")
+    });
+    observer.wait_until(PATIENCE, |seen| seen.len() >= count as usize);
+    observer.settle(Duration::from_millis(500));
+    let mut seen: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+    for output in observer.seen() {
+        let data = output.json();
+        let sensor = data["sensor_id"].as_str().expect("a sensor").to_owned();
+        seen.entry(sensor).or_default().push(data["n"].as_u64().expect("a number"));
+    }
+    let mut wanted: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+    for seq in 0..count {
+        let of_sensor = wanted.entry(format!("s{}", seq % 100)).or_default();
+        of_sensor.push(of_sensor.len() as u64 + 1);
+    }
+    let differ = wanted.iter().find(|(sensor, counts)| seen.get(*sensor) != Some(*counts));
+    assert_eq!(differ.map(|(sensor, _)| (sensor, seen.get(sensor))), None, "{}", cluster.logs());
+}

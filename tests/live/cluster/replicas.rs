@@ -1,0 +1,76 @@
+//! Replicas of a pipeline whose messages tell the key by their topics.
+
+use crate::live::cluster::PATIENCE;
+use rarog_mqtt_tests::cluster::{Cluster, Layout};
+use rarog_mqtt_tests::{Observer, Publisher, Seen};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+const COUNTS: &str = r#"stream Counts = Reading
+    .from(mqtt_1, topic: "in/{device}")
+    .partition_by(device)
+    .aggregate(device: device, n: count())
+    .to(mqtt_1, topic: "out")
+"#;
+
+const PASSED: &str = "stream Passed = Other\n    .from(mqtt_1, topic: \"other\")\n    .to(mqtt_1, topic: \"passed\")\n";
+
+/// No worker has this secret.
+const CLOSED: &str = "connector closed = mqtt(host: \"127.0.0.1\", password: \"${RAROG_SECRET_MISSING}\")\n";
+
+const DEVICES: u64 = 20;
+
+fn group(replicas: u64, other: &str) -> Value {
+    json!({"name": "devices", "pipelines": [
+        {"name": "counts", "source": COUNTS, "replicas": replicas, "partition_key": "device"},
+        {"name": "passed", "source": other},
+    ]})
+}
+
+/// Waits until each device has been counted so often, one after the other.
+fn wait_for(observer: &Observer, rounds: u64) {
+    let wanted: BTreeSet<(String, u64)> =
+        (0..DEVICES).flat_map(|device| (1..=rounds).map(move |n| (format!("d{device}"), n))).collect();
+    let count = |output: &Seen| {
+        let data = output.json();
+        (data["device"].as_str().expect("it is a text").to_owned(), data["n"].as_u64().expect("it is a number"))
+    };
+    let counts = |seen: &[Seen]| seen.iter().map(count).collect::<BTreeSet<_>>();
+    observer.wait_until(PATIENCE, |seen| seen.len() >= wanted.len() && counts(seen).is_superset(&wanted));
+    assert_eq!(counts(&observer.seen()), wanted);
+}
+
+#[test]
+fn devices_are_counted_on_whatever_their_messages_come_by() {
+    let cluster = Cluster::start(&Layout::raft(1, &[0, 0]));
+    cluster.wait_for_leader_or_alone();
+    cluster.wait_for_workers(0, 2, PATIENCE);
+    assert_eq!(cluster.register_connector(0, 1).status, 201);
+    let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out", 1);
+    let mut publisher = Publisher::connect(&cluster.broker.uri(), "devices");
+    let mut publish = || (0..DEVICES).for_each(|device| publisher.publish(&format!("in/d{device}"), 1, r#"{"v":1}"#));
+    let rest = cluster.coordinator(0);
+    let path = "/api/v1/cluster/pipeline-groups/devices";
+    let answer = cluster.post_decided(0, "/api/v1/cluster/pipeline-groups", &group(1, PASSED));
+    assert_eq!((answer.status, &answer.json()["status"]), (201, &json!("running")), "{answer}");
+    publish();
+    wait_for(&observer, 1);
+    let answer = rest.put(path, &group(3, PASSED)).expect("it answers");
+    assert_eq!((answer.status, &answer.json()["status"]), (200, &json!("running")), "{answer}");
+    publish();
+    wait_for(&observer, 2);
+    for device in 0..DEVICES {
+        let event = json!({"event_type": "Reading", "fields": {"device": format!("d{device}"), "v": 1}});
+        let answer = rest.post(&format!("{path}/inject"), &event).expect("it answers");
+        assert_eq!(answer.status, 200, "{answer}");
+    }
+    wait_for(&observer, 3);
+    // What fails with it takes the change back, and the state goes along.
+    let broken = format!("{CLOSED}{}", PASSED.replace(".to(mqtt_1", ".to(closed"));
+    let answer = rest.put(path, &group(2, &broken)).expect("it answers");
+    assert_eq!((answer.status, &answer.json()["code"]), (409, &json!("start_failed")), "{answer}");
+    let now = rest.get(path).expect("it answers").json();
+    assert_eq!((&now["status"], &now["placements"].as_array().map(Vec::len)), (&json!("running"), &Some(4)), "{now}");
+    publish();
+    wait_for(&observer, 4);
+}

@@ -1,0 +1,81 @@
+//! A cluster that speaks TLS alone: it is as fast and as exact, and who is not trusted hears why.
+
+use crate::live::cluster::scene::{name, running};
+use crate::live::cluster::{PATIENCE, assert_exact};
+use rarog_mqtt_tests::Process;
+use rarog_mqtt_tests::broker::tls_file;
+use rarog_mqtt_tests::cluster::{Cluster, Layout, certificates, wait_until};
+use rarog_mqtt_tests::ports::free_port;
+use std::net::TcpStream;
+
+#[test]
+fn a_cluster_over_tls_loses_a_worker_and_its_leader_and_nothing_else() {
+    // Silence is out of the question: only the end of a socket can say in time that a process is gone.
+    let layout = Layout {
+        secure: true,
+        know_all: true,
+        coordinator_options: ["--ping-deadline", "10m"].map(String::from).into(),
+        ..Layout::raft(3, &[0, 1])
+    };
+    let (mut cluster, mut load) = running(&layout, &[1, 2]);
+    cluster.workers[0].kill();
+    let (to, took) = cluster.wait_placed(1, &name(1), "worker-1", PATIENCE);
+    println!("over TLS: {} runs on {to} {took:.1?} after the kill of its worker", name(1));
+    load.publish(500, &[1, 2]);
+    assert_exact(&load, "a worker killed");
+    let leader = cluster.wait_for_leader(PATIENCE);
+    cluster.coordinators[leader].kill();
+    let next = cluster.wait_for_leader(PATIENCE);
+    cluster.workers[0].launch();
+    cluster.wait_for_workers(next, 2, PATIENCE);
+    load.publish(500, &[1, 2]);
+    assert_exact(&load, "the leader killed");
+}
+
+/// Options that name files of certificates.
+fn files(options: &[(&str, &str)]) -> Vec<String> {
+    options.iter().flat_map(|(option, file)| [option.to_string(), tls_file(file).display().to_string()]).collect()
+}
+
+#[test]
+fn who_is_not_trusted_hears_the_way_out() {
+    let own = files(&[("--tls-client-ca-cert", "ca.pem")]);
+    let layout = Layout { secure: true, coordinator_options: own.clone(), ..Layout::independent(1, &[0]) };
+    let cluster = Cluster::start(&layout);
+    let port = cluster.coordinators[0].port;
+    // Who begins no handshake keeps nobody else waiting.
+    let _silent: Vec<TcpStream> = (0..20).filter_map(|_| TcpStream::connect(("127.0.0.1", port)).ok()).collect();
+    let call = |scheme: &str, options: &[(&str, &str)]| {
+        let url = format!("{scheme}://localhost:{port}");
+        let arguments = [&["workers".into(), "--coordinator".into(), url][..], &files(options)].concat();
+        let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+        let mut process = Process::rarog(cluster.directory(), "call", &arguments);
+        (process.wait(PATIENCE).code(), process.stdout() + &process.stderr())
+    };
+    let trusted = [("--ca-cert", "ca.pem"), ("--client-cert", "client.pem"), ("--client-key", "client.key")];
+    // The worker shows its own certificate, and is let in.
+    wait_until("the worker is there", PATIENCE, || {
+        let (code, said) = call("https", &trusted);
+        (code == Some(0) && said.contains("worker-1") && said.contains("ready")).then_some(())
+    });
+    for (scheme, options, expected) in [
+        ("https", &trusted[..1], "--client-cert and --client-key"),
+        ("https", &[("--ca-cert", "stranger.pem")], "--ca-cert (RAROG_CA_CERT)"),
+        ("https", &[("--ca-cert", "nowhere.pem")], "cannot read"),
+        ("http", &[], "call it with https://"),
+    ] {
+        let (code, said) = call(scheme, options);
+        assert!(code != Some(0) && said.contains(expected), "{expected}: {said}");
+    }
+    let (own_port, url) = (free_port().to_string(), format!("https://127.0.0.1:{port}"));
+    let data = cluster.directory().join("doubting").display().to_string();
+    let doubting = ["server", "--port", &own_port, "--coordinator", &url, "--state-dir", &data].map(String::from);
+    let mut doubting = [&doubting[..], &certificates()].concat();
+    *doubting.last_mut().expect("the authority is last") = tls_file("stranger.pem").display().to_string();
+    let doubting: Vec<&str> = doubting.iter().map(String::as_str).collect();
+    let doubting = Process::rarog(cluster.directory(), "doubting", &doubting);
+    wait_until("the worker says whom it does not trust", PATIENCE, || {
+        let said = doubting.stdout() + &doubting.stderr();
+        said.contains("give the authority that did as --tls-ca-cert").then_some(())
+    });
+}

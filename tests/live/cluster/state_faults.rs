@@ -1,0 +1,163 @@
+//! What happens to a cluster whose pipelines hold state, one thing after the other.
+
+use crate::live::cluster::PATIENCE;
+use rarog_mqtt_tests::cluster::{Cluster, wait_until, wait_until_or_tell};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, SystemTime};
+
+/// How long nobody can store checkpoints.
+const STORE_AWAY: Duration = Duration::from_secs(4);
+
+#[derive(Clone, Copy, Debug)]
+pub enum StateFault {
+    /// A worker is killed.
+    Death,
+    /// A worker stands still until others have its pipelines, and wakes up.
+    Standstill,
+    /// A worker and the leader of the coordinators are killed at once.
+    DeathWithLeader,
+    /// A byte of each checkpoint on a worker is another one, and another worker is killed.
+    Damage,
+    /// Two of three workers stand still, so that checkpoints cannot be stored.
+    StoreAway,
+}
+
+impl StateFault {
+    /// All of them, in turn.
+    pub const ALL: [StateFault; 5] = [
+        StateFault::Death,
+        StateFault::Standstill,
+        StateFault::DeathWithLeader,
+        StateFault::Damage,
+        StateFault::StoreAway,
+    ];
+
+    /// Lets it happen to the worker with this index, and to others if more are needed; everything is up again behind it.
+    pub fn strike(self, cluster: &mut Cluster, at: usize, pipelines: &[&str]) {
+        let next = (at + 1) % cluster.workers.len();
+        match self {
+            StateFault::Death => {
+                cluster.workers[at].kill();
+                all_elsewhere(cluster, at, pipelines);
+                cluster.workers[at].launch();
+            }
+            StateFault::Standstill => {
+                cluster.workers[at].pause();
+                all_elsewhere(cluster, at, pipelines);
+                cluster.workers[at].resume();
+            }
+            StateFault::DeathWithLeader => {
+                let leader = cluster.wait_for_leader(PATIENCE);
+                cluster.workers[at].kill();
+                cluster.coordinators[leader].kill();
+                cluster.wait_for_leader(PATIENCE);
+                all_elsewhere(cluster, at, pipelines);
+                cluster.coordinators[leader].launch();
+                cluster.workers[at].launch();
+            }
+            StateFault::Damage => {
+                // The third has them all, too. While the first stands still, nothing newer of its pipelines is committed.
+                let [second, third] =
+                    [next, (at + 2) % cluster.workers.len()].map(|at| cluster.workers[at].data.clone());
+                let leader = cluster.wait_for_leader(PATIENCE);
+                let name = cluster.workers[at].name.clone();
+                let is_there = |pipeline: &&&str| cluster.place(leader, pipeline).is_some_and(|(on, _)| on == name);
+                let own: Vec<&str> = pipelines.iter().filter(is_there).copied().collect();
+                let began = SystemTime::now();
+                wait_until("the copies are spread", PATIENCE, || {
+                    if stored_since(&third, began) < pipelines.len() {
+                        return None;
+                    }
+                    cluster.workers[at].pause();
+                    let are_spread = own.iter().all(|name| newest(&third, name) >= newest(&second, name));
+                    if !are_spread {
+                        cluster.workers[at].resume();
+                    }
+                    are_spread.then_some(())
+                });
+                assert!(damage(&cluster.workers[next].data) > 0, "there are checkpoints on {next}");
+                cluster.workers[at].kill();
+                all_elsewhere(cluster, at, pipelines);
+                cluster.workers[at].launch();
+            }
+            StateFault::StoreAway => {
+                for away in [at, next] {
+                    cluster.workers[away].pause();
+                }
+                sleep(STORE_AWAY);
+                for away in [at, next] {
+                    cluster.workers[away].resume();
+                }
+                // Until then the third, which may be the next to die, is the only one that has them.
+                wait_until("others have the checkpoints again", PATIENCE, || {
+                    let leader = cluster.leader()?;
+                    let are_there =
+                        |name: &&str| cluster.checkpoint(leader, name).is_some_and(|(_, copies)| copies > 1);
+                    pipelines.iter().all(are_there).then_some(())
+                });
+            }
+        }
+        let leader = cluster.wait_for_leader(PATIENCE);
+        cluster.wait_for_workers(leader, cluster.workers.len() as u64, PATIENCE);
+        run_where(cluster, "all pipelines run", pipelines, |_| true);
+    }
+}
+
+fn all_elsewhere(cluster: &Cluster, than: usize, pipelines: &[&str]) {
+    let gone = &cluster.workers[than].name;
+    run_where(cluster, "all pipelines run elsewhere", pipelines, |on| on != gone);
+}
+
+fn run_where(cluster: &Cluster, what: &str, pipelines: &[&str], is_there: impl Fn(&str) -> bool) {
+    let are_there = || {
+        let leader = cluster.leader()?;
+        let runs = |name: &&str| cluster.place(leader, name).is_some_and(|(on, is)| is_there(&on) && is == "running");
+        pipelines.iter().all(runs).then_some(())
+    };
+    wait_until_or_tell(PATIENCE, are_there, || {
+        let topology = cluster.coordinator(0).get("/api/v1/cluster/topology").map(|answer| answer.to_string());
+        format!("{what}: {topology:?}\n{}", cluster.logs())
+    });
+}
+
+/// The checkpoints that a worker has, of all pipelines.
+fn checkpoints(data: &Path) -> Vec<PathBuf> {
+    let files = std::fs::read_dir(data.join("checkpoints")).expect("a worker has that folder");
+    let paths = files.filter_map(Result::ok).map(|entry| entry.path());
+    paths.filter(|path| path.extension().is_some_and(|end| end == "checkpoint")).collect()
+}
+
+/// Epoch and chunk of the newest checkpoint of a pipeline that a worker has.
+fn newest(data: &Path, pipeline: &str) -> Option<(u64, u64)> {
+    let number = |path: &PathBuf| {
+        let (rest, chunk) = path.file_stem()?.to_str()?.rsplit_once('-')?;
+        let (rest, epoch) = rest.rsplit_once('-')?;
+        let is_its = rest.contains(&format!("-{pipeline}@"));
+        is_its.then_some((epoch.parse().ok()?, chunk.parse().ok()?))
+    };
+    checkpoints(data).iter().filter_map(number).max()
+}
+
+/// Of how many pipelines a worker has stored a checkpoint since then.
+fn stored_since(data: &Path, then: SystemTime) -> usize {
+    let is_fresh = |path: &PathBuf| {
+        let written = std::fs::metadata(path).and_then(|metadata| metadata.modified());
+        written.is_ok_and(|at| at > then)
+    };
+    let name = |path: PathBuf| path.file_name().map(|name| name.to_string_lossy().split('#').next().map(str::to_owned));
+    checkpoints(data).into_iter().filter(is_fresh).filter_map(name).collect::<BTreeSet<_>>().len()
+}
+
+/// Turns a bit in the middle of every checkpoint of a worker; how many there were.
+fn damage(data: &Path) -> usize {
+    let damage = |path: &PathBuf| {
+        // It may be replaced by a newer one at this moment.
+        let Ok(mut bytes) = std::fs::read(path) else { return false };
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        std::fs::write(path, bytes).is_ok()
+    };
+    checkpoints(data).iter().filter(|path| damage(path)).count()
+}

@@ -1,0 +1,105 @@
+//! Windows whose checkpoints are in an object store that all workers share: a folder, or S3.
+
+use crate::live::cluster::PATIENCE;
+use crate::live::cluster::s3_server::{BUCKET, S3Server};
+use crate::live::cluster::windows::Windowed;
+use rarog_mqtt_tests::broker::fresh_directory;
+use rarog_mqtt_tests::cluster::{Layout, wait_until};
+use serde_json::{Value, json};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Two workers with this store.
+fn layout(store: &str, environment: Vec<(String, String)>) -> Layout {
+    let worker_options = ["--checkpoint-store", store].map(String::from).into();
+    Layout { worker_options, worker_environment: environment, ..Layout::raft(1, &[0, 0]) }
+}
+
+/// All files in a folder and the folders in it.
+fn files(folder: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).into_iter().flatten().filter_map(Result::ok);
+    entries.flat_map(|entry| if entry.path().is_dir() { files(&entry.path()) } else { vec![entry.path()] }).collect()
+}
+
+/// Waits until the pipeline is in this state; why it is.
+fn wait_for_status(scene: &Windowed, wanted: &str) -> String {
+    wait_until(wanted, PATIENCE, || (scene.placement()["status"] == wanted).then_some(()));
+    scene.placement()["reason"].to_string()
+}
+
+#[test]
+fn windows_go_on_from_s3_when_their_worker_is_killed_and_wait_while_it_is_away() {
+    let folder = fresh_directory();
+    let mut server = S3Server::start(&folder);
+    let store = format!("s3://{BUCKET}/of/rarog");
+    let mut scene = Windowed::start(&layout(&store, server.environment()), 11);
+    scene.wait_for_windows(3);
+    kill_worker(&mut scene);
+    assert_eq!(scene.placement()["note"], Value::Null, "all of its state goes on");
+
+    server.go_away();
+    let reason = wait_for_status(&scene, "degraded");
+    assert!(
+        reason.contains("no checkpoint could be stored for more than 5 s") && reason.contains("s3://checkpoints/"),
+        "{reason}"
+    );
+    server.come_back();
+    wait_for_status(&scene, "running");
+    assert_eq!(scene.placement()["checkpoint"]["copies"], json!([store]));
+    assert!(!scene.cluster.logs().contains(&server.environment()[1].1), "a secret is in a log");
+    println!("{} windows came again", scene.judge_values());
+    fs::remove_dir_all(folder).expect("it is ours");
+}
+
+#[test]
+fn windows_go_on_from_a_shared_folder_and_from_the_checkpoint_before_a_damaged_one() {
+    let folder = fresh_directory();
+    let store = format!("file://{}", folder.display());
+    let mut scene = Windowed::start(&layout(&store, Vec::new()), 4);
+    scene.wait_for_windows(3);
+    let first = kill_worker(&mut scene);
+    assert_eq!(scene.placement()["note"], Value::Null, "all of its state goes on");
+    start_again(&mut scene, &first);
+    scene.judge_windows();
+
+    // Nothing comes any more, so the next placement stores once what it has begun with.
+    let second = scene.worker();
+    let at = scene.cluster.worker(&second);
+    let committed = |scene: &Windowed| scene.placement()["checkpoint"]["at"].clone();
+    let before = committed(&scene);
+    scene.cluster.workers[at].kill();
+    scene.cluster.wait_placed(0, "sums", &second, PATIENCE);
+    wait_until("it is stored", PATIENCE, || (committed(&scene) != before).then_some(()));
+    start_again(&mut scene, &second);
+    damage_newest(&folder);
+    kill_worker(&mut scene);
+    let note = scene.placement()["note"].to_string();
+    assert!(note.contains("its newest checkpoint is damaged or missing: it goes on from the one before"), "{note}");
+    fs::remove_dir_all(folder).expect("it is ours");
+}
+
+/// Kills the worker that has the pipeline, and waits until another one has it; who had it.
+fn kill_worker(scene: &mut Windowed) -> String {
+    let worker = scene.worker();
+    let at = scene.cluster.worker(&worker);
+    scene.cluster.workers[at].kill();
+    scene.cluster.wait_placed(0, "sums", &worker, PATIENCE);
+    worker
+}
+
+fn start_again(scene: &mut Windowed, worker: &str) {
+    let at = scene.cluster.worker(worker);
+    scene.cluster.workers[at].launch();
+    scene.cluster.wait_for_workers(0, 2, PATIENCE);
+}
+
+/// Turns a bit in the newest checkpoint of a folder.
+fn damage_newest(folder: &Path) {
+    let checkpoints = files(folder).into_iter().filter(|file| file.to_string_lossy().contains("/checkpoints/"));
+    let newest = checkpoints.max_by_key(|file| fs::metadata(file).and_then(|it| it.modified()).ok());
+    let newest = newest.expect("there are some");
+    let mut bytes = fs::read(&newest).expect("it is there");
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    fs::write(newest, bytes).expect("the folder is writable");
+}

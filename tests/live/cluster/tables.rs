@@ -1,0 +1,202 @@
+//! Tables of a group: queries, moves, failovers, replicas, edits and recordings. No row is retained, so each has to come along.
+
+use crate::live::cluster::PATIENCE;
+use crate::live::cluster::commands::{ended, rarog};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
+use rarog_mqtt_tests::ports::free_port;
+use rarog_mqtt_tests::redis::Redis;
+use rarog_mqtt_tests::web::Web;
+use rarog_mqtt_tests::{Observer, Process, Publisher, Seen};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+const GROUPS: &str = "/api/v1/cluster/pipeline-groups";
+const DEVICES: u64 = 12;
+
+const TABLE: &str = r#"event Device { id: int, site: str, most: int }
+table Devices = Device .from(mqtt_1, topic: "devices/{id}") .key(id)
+"#;
+const FOUND: &str =
+    r#"stream Found = Reading .from(mqtt_1, topic: "readings") .lookup(Devices as d, on: device == d.id, outer: true)"#;
+const SITES: &str = "view Sites = Devices .group_by(site) .aggregate(n: count())";
+
+fn group(found: &str, sites: &str) -> Value {
+    json!({"name": "plant", "pipelines": [{"name": "found", "source": format!("{TABLE}{found}")}, {"name": "sites", "source": format!("{TABLE}{sites}")}]})
+}
+
+fn found() -> String {
+    format!(r#"{FOUND} .emit(round, device, most: d.most) .to(mqtt_1, topic: "out")"#)
+}
+
+struct Plant {
+    publisher: Publisher,
+    observer: Observer,
+    cluster: Cluster,
+}
+
+impl Plant {
+    fn start(found: &str) -> Plant {
+        let cluster = Cluster::start(&Layout::raft(1, &[0, 0, 0]).patient());
+        cluster.wait_for_leader_or_alone();
+        cluster.wait_for_workers(0, 3, PATIENCE);
+        assert_eq!(cluster.register_connector(0, 1).status, 201);
+        let answer = cluster.post_decided(0, GROUPS, &group(found, SITES));
+        assert_eq!((answer.status, &answer.json()["status"]), (201, &json!("running")), "{answer}");
+        let uri = cluster.broker.uri();
+        let mut plant = Plant {
+            publisher: Publisher::connect(&uri, "plant"),
+            observer: Observer::subscribe(&uri, "judge", "out", 1),
+            cluster,
+        };
+        plant.set_rows(100);
+        plant.shows("Sites", json!([{"site": "s0", "n": 6}, {"site": "s1", "n": 6}]));
+        plant.finds(0, 100);
+        plant
+    }
+
+    fn other_worker(&self) -> &'static str {
+        if self.cluster.place(0, "found").expect("it is placed").0 == "worker-1" { "worker-2" } else { "worker-1" }
+    }
+
+    fn set_rows(&mut self, least: u64) {
+        for id in 0..DEVICES {
+            self.publisher.publish(
+                &format!("devices/{id}"),
+                1,
+                json!({"site": format!("s{}", id % 2), "most": least + id}).to_string(),
+            );
+        }
+    }
+
+    fn shows(&self, query: &str, rows: Value) {
+        let answer = || self.cluster.coordinator(0).get(&format!("/api/v1/groups/plant/tables/{query}")).ok();
+        wait_until(&format!("{rows} in {query}"), PATIENCE, || answer().filter(|answer| answer.json()["rows"] == rows));
+    }
+
+    #[track_caller]
+    fn finds(&mut self, round: u64, least: u64) {
+        (0..DEVICES).for_each(|device| {
+            self.publisher.publish("readings", 1, json!({"round": round, "device": device}).to_string())
+        });
+        let of_round = |seen: &[Seen]| -> BTreeSet<_> {
+            seen.iter()
+                .map(Seen::json)
+                .filter(|of| of["round"] == round)
+                .map(|of| [of["device"].as_u64(), of["most"].as_u64()])
+                .collect()
+        };
+        self.observer.wait_until(PATIENCE, |seen| of_round(seen).len() as u64 >= DEVICES);
+        assert_eq!(of_round(&self.observer.seen()), (0..DEVICES).map(|id| [Some(id), Some(least + id)]).collect());
+    }
+}
+
+#[test]
+fn rows_come_along_wherever_a_pipeline_goes() {
+    let mut plant = Plant::start(&found());
+    let worker = plant.other_worker();
+    rarog(&plant.cluster, &["migrate", "found", "--to", worker, "--wait"]);
+    plant.finds(1, 100);
+
+    let worker = plant.cluster.worker(worker);
+    plant.cluster.workers[worker].kill();
+    plant.finds(2, 100);
+    for (replicas, round, least) in [("3", 3, 100), ("2", 5, 200)] {
+        rarog(&plant.cluster, &["rescale", "found", "--replicas", replicas, "--partition-key", "device", "--wait"]);
+        plant.finds(round, least);
+        plant.set_rows(least + 100);
+        plant.finds(round + 1, least + 100);
+    }
+    let rows: String =
+        (0..DEVICES).map(|id| format!("Device {{ id: {id}, site: \"new\", most: {} }}\n", 400 + id)).collect();
+    let answer = plant.cluster.post_decided(0, &format!("{GROUPS}/plant/inject-batch"), &json!({"events_text": rows}));
+    assert_eq!(answer.json()["events_sent"], DEVICES, "{answer}");
+    plant.finds(7, 400);
+    plant.shows("Devices?key=0&pipeline=found%231", json!([{"id": 0, "site": "new", "most": 400}]));
+    plant.shows("Sites", json!([{"site": "new", "n": DEVICES}]));
+}
+
+#[test]
+fn tables_are_queried_and_an_edited_view_has_all_their_rows() {
+    let plant = Plant::start(&found());
+    let (cluster, rest) = (&plant.cluster, plant.cluster.coordinator(0));
+    plant.shows("Devices?key=3&pipeline=sites", json!([{"id": 3, "site": "s1", "most": 103}]));
+    let page = rarog(cluster, &["query", "Devices", "--limit", "2", "--offset", "9"]);
+    assert_eq!(page, "id  site  most\n9   s1    109\n10  s0    110\n2 of 12 rows; --limit and --offset show others\n");
+    assert!(rarog(cluster, &["query"]).ends_with("plant  Sites    view   site  sites\n"));
+    assert_eq!(
+        ended(cluster, &["query", "plant/Sites", "--key", "s&2"]),
+        (1, "site  n\nno rows\n".into(), String::new())
+    );
+    for (query, status, said) in
+        [("Device", 404, "Devices"), ("Devices?key=x", 400, "is no int"), ("Devices?limit=10001", 400, "10000")]
+    {
+        let answer = rest.get(&format!("/api/v1/groups/plant/tables/{query}")).expect("it answers");
+        assert!(answer.status == status && answer.body.contains(said), "{query}: {answer}");
+    }
+
+    let answer = rest
+        .put(&format!("{GROUPS}/plant"), &group(&found(), &SITES.replace("n: count()", "most: max(most)")))
+        .expect("it answers");
+    assert_eq!(answer.status, 200, "{answer}");
+    plant.shows("Sites", json!([{"site": "s0", "most": 110}, {"site": "s1", "most": 111}]));
+}
+
+#[test]
+fn a_recording_has_the_rows_and_the_answers() {
+    let mut server = Redis::start();
+    server.command(&["HSET", "s0", "team", "early"]);
+    let asking = r#".enrich(teams, key: d.site, fields: [team], timeout: 1m, fallback: "none") .emit(team, enrich_status, enrich_latency_ms, "#;
+    let mut plant = Plant::start(&format!(
+        "connector teams = redis(url: \"{}\")\n{}",
+        server.url(),
+        found().replace(".emit(", asking)
+    ));
+    let (folder, url) =
+        (plant.cluster.directory().to_owned(), format!("http://127.0.0.1:{}", plant.cluster.coordinators[0].port));
+    let (case, limit) = (folder.join("case").display().to_string(), (3 * DEVICES).to_string());
+    let mut recorder = Process::rarog(
+        &folder,
+        "record",
+        &["record", "found", "--limit", &limit, "--output", &case, "--coordinator", &url],
+    );
+    recorder.wait_for_stderr("recording", PATIENCE);
+    plant.finds(1, 100);
+    server.command(&["HSET", "s0", "team", "late"]);
+    plant.set_rows(200);
+    plant.finds(2, 200);
+    assert_eq!(recorder.wait(PATIENCE).code(), Some(0), "{}", recorder.stderr());
+    server.stop();
+
+    let mut again = Process::rarog(&folder, "again", &["test", &case]);
+    assert_eq!(again.wait(PATIENCE).code(), Some(0), "{}", again.stderr());
+    let names = ["round", "device", "most", "team", "enrich_status", "enrich_latency_ms"];
+    let members = |line: &str| {
+        json!(names.map(|name| serde_json::from_str::<Value>(line).expect("it is JSON")["data"][name].take()))
+    };
+    let expected = std::fs::read_to_string(format!("{case}/expected.jsonl")).expect("it was written");
+    let replayed: Value = expected.lines().map(members).collect();
+    assert_eq!(replayed, plant.observer.members(DEVICES as usize..3 * DEVICES as usize, &names, PATIENCE));
+    assert_eq!([0, 1, DEVICES as usize].map(|place| &replayed[place][3]), ["early", "none", "late"]);
+}
+
+#[test]
+fn a_pipeline_moves_while_the_server_of_its_table_fails() {
+    let port = free_port();
+    let _web = Web::start(port, |number| if number == 0 { "200 OK\n\n{\"site\":\"s0\"}" } else { "500 Broken" });
+    let table = format!(
+        "connector roster = http(url: \"http://127.0.0.1:{port}\")\ntable OnDuty = Shift .from(roster, refresh: 3s) .key(site)\n"
+    );
+    let plant = Plant::start(&(table + &found()));
+    let degraded = || {
+        wait_until("it is degraded", PATIENCE, || {
+            plant.cluster.place(0, "found").filter(|(_, status)| status == "degraded")
+        })
+        .0
+        .0
+    };
+    degraded();
+    let worker = plant.other_worker();
+    rarog(&plant.cluster, &["migrate", "found", "--to", worker, "--wait"]);
+    plant.shows("OnDuty", json!([{"site": "s0"}]));
+    assert_eq!(degraded(), worker);
+}

@@ -1,0 +1,107 @@
+//! A pipeline that keeps windows on a cluster, under load, and the verdict on every sum.
+
+use crate::live::cluster::PATIENCE;
+use rarog_mqtt_tests::cluster::{Cluster, Layout};
+use rarog_mqtt_tests::sums::{self, expected, reading, windows};
+use rarog_mqtt_tests::{Observer, Publisher};
+use serde_json::{Value, json};
+use std::thread::JoinHandle;
+
+/// Readings per second.
+const RATE: f64 = 3000.0;
+
+/// A cluster with one pipeline that keeps windows, and readings on their way to it.
+pub struct Windowed {
+    pub cluster: Cluster,
+    observer: Observer,
+    load: Option<JoinHandle<u64>>,
+    count: u64,
+    pub group: String,
+}
+
+impl Windowed {
+    /// With readings for so many seconds.
+    pub fn start(layout: &Layout, seconds: u64) -> Windowed {
+        let cluster = Cluster::start(layout);
+        cluster.wait_for_leader_or_alone();
+        cluster.wait_for_workers(0, layout.homes.len() as u64, PATIENCE);
+        assert_eq!(cluster.register_connector(0, 1).status, 201);
+        let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "sums", 1);
+        let mut program = sums::program("mqtt_1", "in", "sums");
+        if layout.broker_window > 0 {
+            // Version 5 would let the client say how much it takes.
+            let port = cluster.broker.port();
+            let narrow = format!("connector narrow = mqtt(host: \"127.0.0.1\", port: {port}, protocol: \"3.1.1\")\n");
+            program = narrow + &program.replace(".from(mqtt_1", ".from(narrow");
+        }
+        let spec = group(&program);
+        let answer = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &spec).expect("it answers");
+        assert_eq!(answer.status, 201, "{answer}");
+        cluster.wait_placed(0, "sums", "", PATIENCE);
+        let (uri, count) = (cluster.broker.uri(), seconds * RATE as u64);
+        let load = std::thread::spawn(move || {
+            let mut publisher = Publisher::connect(&uri, "load");
+            // One more that closes the last window of the others.
+            publisher.publish_paced("in", 1, RATE, (0..=count).map(reading));
+            publisher.finish()
+        });
+        let group = cluster.group_id(0, "sums").expect("the group is listed");
+        Windowed { cluster, observer, load: Some(load), count, group }
+    }
+
+    pub fn worker(&self) -> String {
+        self.cluster.wait_placed(0, "sums", "", PATIENCE).0
+    }
+
+    /// Waits until so many different windows have come out.
+    pub fn wait_for_windows(&self, count: usize) {
+        let is_there = self.observer.wait_until(PATIENCE, |seen| windows(seen).0.len() >= count);
+        assert!(is_there, "{} of {count} windows\n{}", windows(&self.observer.seen()).0.len(), self.cluster.logs());
+    }
+
+    /// Some other worker.
+    pub fn other(&self, than: &str) -> String {
+        let others = self.cluster.workers.iter().filter(|worker| worker.name != than && worker.is_up());
+        others.map(|worker| worker.name.clone()).next().expect("there are several")
+    }
+
+    /// Asks a coordinator to move it.
+    pub fn migrate(&self, coordinator: usize, target: &str) {
+        let path = format!("/api/v1/cluster/pipelines/{}/sums/migrate", self.group);
+        let answer = self.cluster.coordinator(coordinator).post(&path, &json!({"target_worker_id": target}));
+        let answer = answer.expect("it answers");
+        assert_eq!(answer.status, 202, "{answer}");
+    }
+
+    /// What is shown of its placement.
+    pub fn placement(&self) -> Value {
+        let path = format!("/api/v1/cluster/pipeline-groups/{}", self.group);
+        self.cluster.coordinator(0).get(&path).expect("it answers").json()["placements"][0].clone()
+    }
+
+    /// All sums are right, and none came twice.
+    pub fn judge(self) {
+        assert_eq!(self.judge_values(), 0, "repeated");
+    }
+
+    /// All sums are right; how many came again, as they were.
+    pub fn judge_values(mut self) -> usize {
+        self.judge_windows()
+    }
+
+    /// The same, for more to happen behind it.
+    pub fn judge_windows(&mut self) -> usize {
+        let load = self.load.take().expect("it is judged once");
+        assert_eq!(load.join().expect("the load is published"), 0);
+        let wanted = expected(self.count);
+        self.wait_for_windows(wanted.len());
+        let (got, repeats) = windows(&self.observer.seen());
+        assert_eq!(got, wanted, "{}", self.cluster.logs());
+        repeats
+    }
+}
+
+/// A group with this program as its one pipeline.
+pub fn group(source: &str) -> Value {
+    json!({"name": "sums", "pipelines": [{"name": "sums", "source": source}]})
+}

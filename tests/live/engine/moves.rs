@@ -1,0 +1,173 @@
+//! A pipeline with state that moves from engine to engine, on purpose.
+
+use crate::live::engine::replicas;
+use crate::live::engine::worker::{self, Authority, PATIENCE, SlowKeeper, Worker, key};
+use rarog_control::agent::engine::{Engine, EngineEvent, ReleasedState};
+use rarog_control::model::state::Phase;
+use rarog_control::wire::InstallOrder;
+use rarog_mqtt_tests::sums::{expected, program, reading, windows};
+use rarog_mqtt_tests::{Broker, Observer, Publisher, Settings};
+use std::sync::Arc;
+use std::time::Duration;
+
+fn sums(port: u16, epoch: u64) -> InstallOrder {
+    worker::order(&program("mqtt_1", "in", "sums"), port, key(1), epoch)
+}
+
+/// Releases a pipeline, and waits until it is gone; its state, or why there is none.
+fn release(worker: &Worker, order: &InstallOrder) -> Result<Arc<[u8]>, String> {
+    worker.engine.release(&order.pipeline, order.epoch).expect("it is there");
+    let released =
+        worker.wait_for(|event| matches!(event, EngineEvent::Released { epoch, .. } if *epoch == order.epoch));
+    let EngineEvent::Released { state, .. } = released else { unreachable!("it was waited for") };
+    if state.is_ok() {
+        worker.wait_for_stop(order);
+    }
+    state.map(|state| match state {
+        ReleasedState::Carried(state) => state,
+        ReleasedState::Committed(id) => panic!("nobody keeps checkpoints, and it says {id:?}"),
+    })
+}
+
+fn is_running(phase: &Phase) -> bool {
+    *phase == Phase::Running
+}
+
+#[test]
+fn windows_are_right_however_often_their_pipeline_moves() {
+    const COUNT: u64 = 40_000;
+    let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
+    let observer = Observer::subscribe(&broker.uri(), "judge", "sums", 1);
+    let (workers, authority) = ([Worker::start(), Worker::start()], Authority::new());
+    let mut order = sums(broker.port(), 1);
+    workers[0].install(&order, &authority);
+    workers[0].wait_for_phase(&order, "running", is_running);
+    let uri = broker.uri();
+    let load = std::thread::spawn(move || {
+        let mut publisher = Publisher::connect(&uri, "load");
+        // One more that closes the last window of the others.
+        publisher.publish_paced("in", 1, 8000.0, (0..=COUNT).map(reading));
+        publisher.finish()
+    });
+    for epoch in 2..=5 {
+        let wanted = (epoch as usize - 1) * 35;
+        assert!(observer.wait_until(PATIENCE, |seen| seen.len() >= wanted), "{} windows", observer.count());
+        let [old, new] = if epoch % 2 == 0 { [&workers[0], &workers[1]] } else { [&workers[1], &workers[0]] };
+        let state = release(old, &order).expect("its connections stand");
+        order = sums(broker.port(), epoch);
+        authority.raise(epoch);
+        new.install_with(&order, &authority, Some(state)).expect("the order is good");
+        new.wait_for_phase(&order, "running", is_running);
+    }
+    assert_eq!(load.join().expect("the load is published"), 0, "no reading is published twice");
+    let wanted = expected(COUNT);
+    let all = observer.wait_until(PATIENCE, |seen| seen.len() >= wanted.len());
+    let (got, repeats) = windows(&observer.seen());
+    println!("{COUNT} readings, 4 moves: {} windows, {repeats} repeated with the same id", got.len());
+    assert!(all, "{} of {} windows", got.len(), wanted.len());
+    assert_eq!(got, wanted);
+}
+
+#[test]
+fn a_state_in_memory_waits_for_no_checkpoint_and_can_be_carried() {
+    // The broker sends no more while so many messages are not acknowledged.
+    let broker = Broker::with(&Settings { max_inflight: 20, ..Settings::default() });
+    let observer = Observer::subscribe(&broker.uri(), "judge", "sums", 1);
+    let (worker, authority, keeper) = (Worker::start(), Authority::new(), Arc::new(SlowKeeper::default()));
+    let order = InstallOrder { is_in_memory: true, ..sums(broker.port(), 1) };
+    worker.install_keeping(&order, &authority, &keeper);
+    worker.wait_for_phase(&order, "running", is_running);
+    let mut publisher = Publisher::connect(&broker.uri(), "load");
+    (0..=2000).for_each(|seq| publisher.publish("in", 1, reading(seq)));
+    publisher.finish();
+    let wanted = expected(2000);
+    assert!(observer.wait_until(PATIENCE, |seen| seen.len() >= wanted.len()), "{} windows", observer.count());
+    assert_eq!((windows(&observer.seen()), keeper.count()), ((wanted, 0), 0));
+    assert!(!release(&worker, &order).expect("its connections stand").is_empty());
+}
+
+#[test]
+fn a_checkpoint_is_made_when_the_order_says_so() {
+    let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
+    let observer = Observer::subscribe(&broker.uri(), "judge", "sums", 1);
+    let (worker, authority, keeper) = (Worker::start(), Authority::new(), Arc::new(SlowKeeper::default()));
+    let order = InstallOrder { checkpoint_interval: Some(Duration::from_secs(600)), ..sums(broker.port(), 1) };
+    worker.install_keeping(&order, &authority, &keeper);
+    worker.wait_for_phase(&order, "running", is_running);
+    // By default there is one every second, and this takes two.
+    let mut publisher = Publisher::connect(&broker.uri(), "load");
+    publisher.publish_paced("in", 1, 1000.0, (0..=2000).map(reading));
+    publisher.finish();
+    let wanted = expected(2000);
+    assert!(observer.wait_until(PATIENCE, |seen| seen.len() >= wanted.len()), "{} windows", observer.count());
+    assert_eq!(keeper.count(), 0);
+}
+
+#[test]
+fn a_newer_program_goes_on_with_the_windows_that_stay() {
+    const COUNT: u64 = 4_500;
+    let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
+    let observer = Observer::subscribe(&broker.uri(), "judge", "sums", 1);
+    let (worker, authority) = (Worker::start(), Authority::new());
+    let old = sums(broker.port(), 1);
+    worker.install(&old, &authority);
+    worker.wait_for_phase(&old, "running", is_running);
+    let mut publisher = Publisher::connect(&broker.uri(), "load");
+    (0..COUNT / 2).for_each(|seq| publisher.publish("in", 1, reading(seq)));
+    publisher.finish();
+    let state = release(&worker, &old).expect("its connections stand");
+    // Another name for what stays, and one more operator with state.
+    let text = program("mqtt_1", "in", "sums").replace("Sums", "Totals");
+    let text = format!("{text}stream First = Reading\n    .limit(3)\n    .to(mqtt_1, topic: \"first\")\n");
+    let new = worker::order(&text, broker.port(), key(1), 2);
+    worker.install_with(&new, &authority, Some(state)).expect("the order is good");
+    let EngineEvent::Noted { note, .. } = worker.wait_for(|event| matches!(event, EngineEvent::Noted { .. })) else {
+        unreachable!("it was waited for")
+    };
+    assert_eq!(note, "the program has changed; operators with state: 1 kept, 1 new, 0 dropped");
+    worker.wait_for_phase(&new, "running", is_running);
+    (COUNT / 2..=COUNT).for_each(|seq| publisher.publish("in", 1, reading(seq)));
+    publisher.finish();
+    // The last window is not full.
+    let wanted = expected(COUNT / 1000 * 1000);
+    assert!(observer.wait_until(PATIENCE, |seen| seen.len() >= wanted.len()), "{} windows", observer.count());
+    assert_eq!(windows(&observer.seen()), (wanted, 0));
+}
+
+#[test]
+fn a_pipeline_whose_broker_is_away_lets_go_when_nothing_is_under_way() {
+    let mut broker = Broker::start();
+    let (worker, authority) = (Worker::start(), Authority::new());
+    let order = sums(broker.port(), 1);
+    worker.install(&order, &authority);
+    worker.wait_for_phase(&order, "running", is_running);
+    broker.stop();
+    worker.wait_for_phase(&order, "degraded", |phase| matches!(phase, Phase::Degraded { .. }));
+    release(&worker, &order).expect("nothing is unconfirmed");
+}
+
+#[test]
+fn a_pipeline_that_cannot_finish_is_not_released() {
+    let mut broker = Broker::start();
+    let (worker, authority) = (Worker::start(), Authority::new());
+    let order = worker::seed(&broker, 1, 1);
+    worker.install(&order, &authority);
+    worker.wait_for_phase(&order, "running", is_running);
+    broker.stop();
+    worker.wait_for_phase(&order, "degraded", |phase| matches!(phase, Phase::Degraded { .. }));
+    replicas::wait(worker.engine.inject(&order.pipeline, replicas::events(0..50))).expect("it takes them");
+    let reason = release(&worker, &order).expect_err("nobody confirms its outputs");
+    assert!(reason.contains("mqtt_1"), "{reason}");
+    // It goes on.
+    assert_eq!(worker.engine.metrics().pipelines.len(), 1);
+}
+
+#[test]
+fn a_state_that_is_damaged_is_refused() {
+    let broker = Broker::start();
+    let (worker, authority) = (Worker::start(), Authority::new());
+    let order = sums(broker.port(), 1);
+    worker.install_with(&order, &authority, Some(b"rubbish".as_slice().into())).expect("it is looked at later");
+    let phase = worker.wait_for_phase(&order, "failed", |phase| matches!(phase, Phase::Failed { .. }));
+    assert_eq!(phase, Phase::Failed { reason: "its state: it is cut off".into() });
+}

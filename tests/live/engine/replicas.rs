@@ -1,0 +1,116 @@
+//! Several replicas of one pipeline, and events that come by no connector.
+
+use crate::live::engine::worker::{self, Authority, PATIENCE, Worker, key};
+use rarog_control::agent::engine::{Engine, InjectedRecord, Refused, StopMode};
+use rarog_control::model::ids::{PipelineKey, Uuid};
+use rarog_control::model::names::pipeline_id;
+use rarog_control::model::state::Phase;
+use rarog_control::wire::InstallOrder;
+use rarog_mqtt_tests::judge::{judge, wait_for_distinct};
+use rarog_mqtt_tests::{Broker, Observer, Publisher, Settings, ports::free_port, program};
+use serde_json::json;
+use std::future::Future;
+use std::time::Duration;
+
+const REPLICAS: u16 = 3;
+
+/// Orders for the replicas of the seed's program.
+fn replicas(broker: &Broker, partition_key: Option<&str>) -> Vec<InstallOrder> {
+    let order = |replica| {
+        let pipeline = PipelineKey { replica, ..key(1) };
+        let id = pipeline_id(Uuid::from_u128(1), &pipeline);
+        let partition_key = partition_key.map(str::to_owned);
+        InstallOrder { pipeline, id, replicas: REPLICAS, partition_key, ..worker::seed(broker, 1, 1) }
+    };
+    (0..REPLICAS).map(order).collect()
+}
+
+#[test]
+fn replicas_divide_what_comes() {
+    for partition_key in [Some("sensor_id"), None] {
+        let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
+        let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
+        let (workers, authority) = ([Worker::start(), Worker::start()], Authority::new());
+        let orders = replicas(&broker, partition_key);
+        let of = |order: &InstallOrder| &workers[usize::from(order.pipeline.replica) % 2];
+        for order in &orders {
+            of(order).install(order, &authority);
+            of(order).wait_for_phase(order, "running", |phase| *phase == Phase::Running);
+        }
+        let mut publisher = Publisher::connect(&broker.uri(), "load");
+        (0..3000).for_each(|seq| publisher.publish("e2e/input/1", 1, program::reading(seq)));
+        publisher.finish();
+        wait_for_distinct(&observer, program::hot(3000), PATIENCE);
+        observer.settle(Duration::from_millis(300));
+        assert_eq!(judge(&observer.seen(), 3000).repeated, 0);
+        let metrics = workers.each_ref().map(|worker| worker.engine.metrics());
+        let shares: Vec<u64> = metrics.iter().flat_map(|of| of.pipelines.iter()).map(|of| of.events_in).collect();
+        assert!(shares.len() == 3 && shares.iter().sum::<u64>() == 3000, "{shares:?}");
+        assert!(shares.iter().all(|share| (500..1500).contains(share)), "{partition_key:?}: {shares:?}");
+    }
+}
+
+/// Waits for an answer that somebody else's thread gives.
+pub fn wait<T>(answer: impl Future<Output = T>) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("it needs no thread");
+    runtime.block_on(async { tokio::time::timeout(PATIENCE, answer).await }).expect("an answer")
+}
+
+/// Readings as events.
+pub fn events(seqs: std::ops::Range<u64>) -> Vec<InjectedRecord> {
+    let event = |seq: u64| {
+        let mut fields: serde_json::Map<_, _> = serde_json::from_str(&program::reading(seq)).expect("it is an object");
+        fields.remove("event_type");
+        InjectedRecord { event_type: "SensorReading".into(), fields }
+    };
+    seqs.map(event).collect()
+}
+
+/// Each number once: as it is put out.
+fn hot(seqs: std::ops::Range<u64>) -> Vec<u64> {
+    seqs.filter(|seq| program::is_hot(*seq)).collect()
+}
+
+#[test]
+fn injected_events_give_back_what_they_cause() {
+    let broker = Broker::start();
+    let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
+    let (worker, authority) = (Worker::start(), Authority::new());
+    let order = worker::seed(&broker, 1, 1);
+    let inject = |events| wait(worker.engine.inject(&order.pipeline, events));
+    assert_eq!(inject(events(0..1)), Err(Refused::Unknown(order.pipeline.clone())));
+    worker.install(&order, &authority);
+    worker.wait_for_phase(&order, "running", |phase| *phase == Phase::Running);
+    let mut log = worker.engine.subscribe(&order.pipeline).expect("it is there");
+    let outputs = inject(events(0..50)).expect("it runs");
+    assert!(outputs.iter().all(|output| output.event_type == "HighTemp" && output.fields.len() == 3), "{outputs:?}");
+    let seqs: Vec<u64> = outputs.iter().map(|output| output.fields["seq"].as_u64().expect("a number")).collect();
+    assert_eq!(seqs, hot(0..50));
+    assert_eq!(inject(Vec::new()), Ok(Vec::new()));
+    let unknown = InjectedRecord { event_type: "Other".into(), fields: serde_json::Map::new() };
+    assert_eq!(inject(vec![unknown]), Ok(Vec::new()));
+    // They are outputs like others.
+    wait_for_distinct(&observer, hot(0..50).len(), PATIENCE);
+    let entry = log.try_recv().expect("it was put out");
+    let entry: serde_json::Value = serde_json::from_str(&entry).expect("a line of JSON Lines");
+    assert_eq!((&entry["event_type"], &entry["data"]["seq"]), (&json!("HighTemp"), &json!(hot(0..50)[0])));
+    worker.engine.stop(&order.pipeline, 1, StopMode::Graceful).expect("it is there");
+    worker.wait_for_stop(&order);
+    assert!(inject(events(0..1)).is_err());
+}
+
+#[test]
+fn a_pipeline_without_connectors_takes_injected_events() {
+    let (worker, authority) = (Worker::start(), Authority::new());
+    let text = "stream Hot = SensorReading\n    .where(temperature > 50)\n    .emit(seq: seq)\n\
+                stream Triples = SensorReading\n    .window(3)\n    .aggregate(n: count(), last: last(seq))\n    .emit(last: last)\n";
+    let order = worker::order(text, free_port(), key(1), 1);
+    worker.install(&order, &authority);
+    worker.wait_for_phase(&order, "running", |phase| *phase == Phase::Running);
+    let outputs = wait(worker.engine.inject(&order.pipeline, events(0..6))).expect("it runs");
+    let of = |event: &str, field: &str| -> Vec<u64> {
+        let of_type = outputs.iter().filter(|output| output.event_type == event);
+        of_type.map(|output| output.fields.get(field).and_then(serde_json::Value::as_u64).expect(event)).collect()
+    };
+    assert_eq!((of("Hot", "seq"), of("Triples", "last")), (hot(0..6), vec![2, 5]), "{outputs:?}");
+}

@@ -1,0 +1,18 @@
+//! Tests against real brokers, databases and a browser. The harness is the crate in `tests/mqtt`.
+
+mod checkpoints;
+mod cluster;
+mod connectors;
+mod devices;
+mod engine;
+mod exactly_once;
+mod faults;
+mod harness;
+mod http;
+mod look;
+mod mqtt;
+mod pages;
+mod run;
+mod sources;
+mod stored;
+mod tls;

@@ -1,0 +1,150 @@
+//! The pages of processes that have no coordinator: a worker, `rarog run --ui`, `rarog demo`.
+
+use crate::live::pages::PATIENCE;
+use crate::live::pages::plant::{self, MARKUP, SECRET};
+use rarog_mqtt_tests::broker::fresh_directory;
+use rarog_mqtt_tests::cluster::wait_until_or_tell;
+use rarog_mqtt_tests::ports::free_port;
+use rarog_mqtt_tests::rest::Rest;
+use rarog_mqtt_tests::{Broker, Observer, Process, program};
+use serde_json::json;
+use std::thread;
+
+/// Waits until a page has all of this; gives it.
+#[track_caller]
+pub fn page_with(rest: &Rest, path: &str, parts: &[&str]) -> String {
+    let page = || rest.get(path).map(|answer| answer.body).unwrap_or_default();
+    let look = || Some(page()).filter(|page| parts.iter().all(|part| page.contains(part)));
+    let page = wait_until_or_tell(PATIENCE, look, || format!("{path} with {parts:?}:\n{}", page())).0;
+    assert!(!page.contains(SECRET) && !page.contains(MARKUP), "{page}");
+    page
+}
+
+/// What stands between the first `begins` and the next quote.
+#[track_caller]
+pub fn after<'p>(page: &'p str, begins: &str) -> &'p str {
+    let (_, rest) = page.split_once(begins).unwrap_or_else(|| panic!("no {begins} in {page}"));
+    rest.split(['"', '/']).next().unwrap_or_default()
+}
+
+/// Where a process says that its pages are.
+fn announced(process: &mut Process) -> Rest {
+    process.wait_for_stderr("watch it in a browser: http://127.0.0.1:", PATIENCE);
+    Rest::at(after(&process.stderr(), "browser: http://127.0.0.1:").parse().expect("it is a port"))
+}
+
+/// All pages of the one pipeline that is there.
+fn look_around(rest: &Rest, broker: &Broker) {
+    let overview = page_with(rest, "/", &["All is well", "Finds hot ovens &lt;img", ">running<"]);
+    let pipeline = format!("/ui/pipelines/{}", after(&overview, "href=\"/ui/pipelines/"));
+    plant::with_readings(broker, || {
+        page_with(
+            rest,
+            &format!("{pipeline}?operator=0&where=celsius%3C50"),
+            &["<td>cold</td>", "Results of Hot", " old</span>", "/s</text>"],
+        );
+    });
+    page_with(rest, &format!("{pipeline}/program"), &["Counts"]);
+    page_with(rest, &format!("{pipeline}/tables/Latest?key=hot"), &["1 row with this key"]);
+    page_with(rest, "/ui/connectors", &[">connected<"]);
+    plant::publish_unusable(broker);
+    let letters = format!("{pipeline}/dead-letters");
+    let page = page_with(rest, &letters, &["bad_field", "Send again"]);
+    let form = format!("token={}&id={}", after(&page, "name=\"token\" value=\""), after(&page, "name=\"id\" value=\""));
+    let click = || {
+        rest.raw("POST", &letters, &[], form.as_bytes(), PATIENCE)
+            .expect("it answers")
+            .header("location")
+            .map(String::from)
+    };
+    let mut outcomes =
+        thread::scope(|scope| [scope.spawn(click), scope.spawn(click)].map(|it| it.join().expect("it ends")));
+    outcomes.sort();
+    let once = [0, 1].map(|sent| Some(format!("{letters}?sent={sent}&dead_again={sent}&has_more=false")));
+    assert_eq!(outcomes, once, "two clicks at a time send it once");
+    page_with(rest, "/", &["could not use 2 events"]);
+}
+
+#[test]
+fn a_run_shows_its_pipelines_to_whoever_has_its_key() {
+    let broker = Broker::start();
+    let path = program::write(broker.directory(), "ovens", &plant::program(&broker, "int"));
+    let (path, state) = (path.display().to_string(), broker.directory().join("state").display().to_string());
+    let options = ["run", "--ui", &path, "--ui-address", "0", "--ui-key", SECRET, "--checkpoint-dir", &state];
+    let mut run = Process::rarog(broker.directory(), "run", &options);
+    let stranger = announced(&mut run);
+    for path in ["/", "/api/v1/overview"] {
+        assert_eq!(stranger.get(path).expect("it answers").status, 401, "{path}");
+    }
+    look_around(&Rest { key: Some(SECRET.into()), ..stranger }, &broker);
+    run.signal("TERM");
+    assert_eq!(run.wait(PATIENCE).code(), Some(0), "{}", run.stderr());
+}
+
+#[test]
+fn a_run_says_what_fails_behind_a_fallback_and_what_has_ended() {
+    let directory = fresh_directory();
+    let asking = format!(
+        "connector load = generator(rate: 50)\nconnector erp = http(url: \"http://127.0.0.1:{}/{SECRET}\")\n\
+         stream Owned = SensorReading\n    .from(load)\n    .enrich(erp, key: sensor_id, fields: [owner], fallback: \"nobody\")\n    \
+         .emit(owner)\n",
+        free_port()
+    );
+    let lines = directory.join("lines.jsonl");
+    std::fs::write(&lines, "{\"x\":1}\n{broken\n{\"x\":2}\n").expect("the temporary directory is writable");
+    let short = format!("connector lines = file(path: {lines:?})\nstream All = E\n    .from(lines)\n    .emit(x)\n");
+    let paths = [("asking", asking), ("short", short)]
+        .map(|(name, text)| program::write(&directory, name, &text).display().to_string());
+    let mut run =
+        Process::rarog(&directory, "run", &["run", &paths[0], &paths[1], "--ui-address", "0", "--output", "none"]);
+    let rest = announced(&mut run);
+    page_with(
+        &rest,
+        "/",
+        &["1 problem", "Requests of .enrich to erp fail", "nothing listens", ">ended<", "short could not use 1 event"],
+    );
+    page_with(&rest, "/ui/connectors", &[">not connected<"]);
+    drop(run);
+    _ = std::fs::remove_dir_all(directory);
+}
+
+#[test]
+fn a_worker_shows_what_runs_on_it() {
+    let (broker, port) = (Broker::start(), free_port());
+    let state = broker.directory().join("state").display().to_string();
+    let _worker =
+        Process::rarog(broker.directory(), "worker", &["server", "--port", &port.to_string(), "--state-dir", &state]);
+    let rest = Rest::at(port);
+    page_with(&rest, "/", &["0 pipelines on worker ", "rarog apply"]);
+    let deployed = rest.post("/api/v1/pipelines", &json!({"name": "ovens", "source": plant::program(&broker, "int")}));
+    assert_eq!(deployed.expect("it answers").status, 201);
+    look_around(&rest, &broker);
+}
+
+#[test]
+fn the_page_of_the_demonstration_is_there_when_its_address_is_said() {
+    let directory = fresh_directory();
+    let mut demo = Process::rarog(&directory, "demo", &["demo", "--rate", "200", "--ui-address", "0"]);
+    let rest = announced(&mut demo);
+    let first = rest.get("/").expect("it answers at once");
+    assert!(first.status == 200 && first.body.contains("Reads the temperatures of 20 sensors"), "{first}");
+    let overview = page_with(&rest, "/", &["hot-readings could not use "]);
+    page_with(
+        &rest,
+        &format!("/ui/pipelines/{}/dead-letters", after(&overview, "href=\"/ui/pipelines/")),
+        &["no contact"],
+    );
+    page_with(&rest, "/ui/tables", &["LastAlert"]);
+
+    // Clients of its broker rely on these topics and types.
+    let said = demo.stderr();
+    let address = said.split_once("broker on ").and_then(|(_, rest)| rest.split(',').next()).expect("it is said");
+    for (topic, event_type) in
+        [("e2e/input/1", "SensorReading"), ("e2e/output", "HighTemp"), ("demo/alerts", "Overheating")]
+    {
+        let observer = Observer::subscribe(&format!("tcp://{address}"), event_type, topic, 1);
+        assert_eq!(observer.members(0..1, &["event_type"], PATIENCE), json!([[event_type]]));
+    }
+    drop(demo);
+    _ = std::fs::remove_dir_all(directory);
+}

@@ -1,0 +1,31 @@
+//! What has to hold of every page: axe-core finds nothing, it fits a phone, it has no secret, and its texts stay text.
+
+use crate::live::pages::plant::SECRET;
+use rarog_mqtt_tests::browser::Browser;
+use serde_json::json;
+
+/// All rules of axe-core that are not experimental, also those that it leaves out by default.
+const RUN_AXE: &str = "const tags = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa', 'best-practice'];
+    return axe.run({runOnly: tags, preload: false, resultTypes: ['violations']}).then((found) => [found.passes.length > 10,
+        found.violations.map((rule) => [rule.id, rule.nodes.slice(0, 3).map((node) => node.html + node.failureSummary)])])";
+
+/// Judges the page that is open, light and dark, wide and narrow.
+#[track_caller]
+pub fn audit(browser: &Browser) {
+    let url = browser.evaluate("return location.href");
+    browser.wait_until("body", "all regions are there", |text| !text.contains("Loading…"));
+    assert_eq!(browser.complaints(), [""; 0], "{url}");
+    let page = browser.evaluate("return document.documentElement.outerHTML").to_string();
+    assert!(!page.contains(SECRET), "{url}: {page}");
+    assert_eq!(browser.evaluate("return document.querySelectorAll('main img, [onerror], [style]').length"), 0, "{url}");
+    let file = std::env::var("RAROG_AXE")
+        .expect("RAROG_AXE names axe.min.js: ./test installs it, and tests/needs.sh says where");
+    browser.evaluate(
+        &std::fs::read_to_string(&file).unwrap_or_else(|error| panic!("{file}: {error}; ./test installs it")),
+    );
+    for (width, scheme) in [(360, "dark"), (1280, "light")] {
+        browser.screen(width, scheme);
+        assert_eq!(browser.evaluate(RUN_AXE), json!([true, []]), "{url}, {width} px, {scheme}");
+        assert_eq!(browser.evaluate("return document.documentElement.scrollWidth"), width, "{url}");
+    }
+}

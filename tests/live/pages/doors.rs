@@ -1,0 +1,112 @@
+//! Who gets in at the pages, and what they may do there.
+
+use crate::live::pages::PATIENCE;
+use crate::live::pages::alone::{after, page_with};
+use crate::live::pages::plant::{self, OPERATOR, VIEWER};
+use rarog_mqtt_tests::cluster::{Cluster, Layout};
+use rarog_mqtt_tests::rest::{Answer, Rest};
+
+fn call(rest: &Rest, method: &str, path: &str, headers: &[(&str, &str)], form: &str) -> Answer {
+    rest.raw(method, path, headers, form.as_bytes(), PATIENCE).expect("it answers")
+}
+
+/// The cookie that a login with a key gives, as a browser sends it.
+fn log_in(rest: &Rest, key: &str) -> String {
+    let answer = call(rest, "POST", "/ui/login", &[], &format!("key={key}"));
+    let cookie = answer.header("set-cookie").unwrap_or_else(|| panic!("{answer}"));
+    assert!(cookie.ends_with("; Path=/; HttpOnly; SameSite=Lax; Secure"), "{cookie}");
+    cookie.split(';').next().unwrap_or_default().into()
+}
+
+#[test]
+fn roles_are_those_of_the_rest_interface_and_forms_of_other_sites_do_nothing() {
+    let cluster = plant::cluster(1, true);
+    plant::deploy(&cluster, &plant::program(&cluster.broker, "int"));
+    let rest = cluster.coordinator(0);
+    let with_key = |key: &str| Rest { key: Some(key.into()), ..rest.clone() };
+    let overview = page_with(&with_key(VIEWER), "/", &[">running<"]);
+    let letters = format!("/ui/pipelines/{}/dead-letters", after(&overview, "href=\"/ui/pipelines/"));
+    plant::publish_unusable(&cluster.broker);
+    let of_viewer = page_with(&with_key(VIEWER), &letters, &["bad_field", "needs the role operator"]);
+    assert!(!of_viewer.contains("Send again"), "{of_viewer}");
+
+    let [viewer, operator] = [VIEWER, OPERATOR].map(|key| log_in(&rest, key));
+    let token = |cookie: &str| {
+        after(&call(&rest, "GET", "/", &[("cookie", cookie)], "").body, "name=\"token\" value=\"").to_owned()
+    };
+    let (of_viewer, of_operator) = (token(&viewer), token(&operator));
+    let (own, other) = (format!("https://127.0.0.1:{}", rest.port), "https://127.0.0.1:1");
+    for (cookie, token, (header, value), status) in [
+        ("", &*of_operator, ("origin", &*own), 401),
+        (&viewer, &of_viewer, ("origin", &own), 403),
+        (&operator, "", ("origin", &own), 403),
+        (&operator, &of_viewer, ("origin", &own), 403),
+        (&operator, &of_operator, ("origin", other), 403),
+        (&operator, &of_operator, ("origin", "null"), 403),
+        (&operator, &of_operator, ("sec-fetch-site", "same-site"), 403),
+        (&operator, &of_operator, ("origin", &own), 303),
+    ] {
+        let answer = call(
+            &rest,
+            "POST",
+            &letters,
+            &[("cookie", cookie), (header, value)],
+            &format!("token={token}&reason=bad_field"),
+        );
+        assert_eq!(answer.status, status, "{cookie} {token} {header}: {value}: {answer}");
+    }
+    page_with(&with_key(VIEWER), "/", &["could not use 2 events"]);
+
+    assert_eq!(
+        call(&rest, "GET", "/api/v1/overview", &[("cookie", &operator)], "").status,
+        401,
+        "a session is for pages alone"
+    );
+    assert_eq!(call(&rest, "POST", "/ui/login", &[("origin", other)], &format!("key={VIEWER}")).status, 403);
+    assert_eq!(
+        call(&rest, "POST", "/ui/logout", &[("cookie", &operator)], &format!("token={of_operator}")).status,
+        303
+    );
+    let ended = call(&rest, "GET", &letters, &[("cookie", &operator)], "");
+    assert!(ended.status == 401 && !ended.body.contains("kitchen"), "{ended}");
+    let changes = call(&rest, "GET", "/", &[("cookie", &operator), ("accept", "text/event-stream")], "");
+    assert_eq!(changes.body, "event: reload\ndata: the page has ended\n\n");
+    for (next, expected) in
+        [(&*letters, &*letters), ("//other.example/", "/"), ("https://other.example/ui/", "/"), ("/ui/%0Aa", "/")]
+    {
+        let answer = call(&rest, "POST", "/ui/login", &[], &format!("key={VIEWER}&next={next}"));
+        assert_eq!(answer.header("location"), Some(expected), "{next}");
+    }
+}
+
+#[test]
+fn wrong_addresses_get_a_page_that_says_so_and_every_answer_has_a_policy() {
+    let cluster = Cluster::start(&Layout::raft(1, &[]));
+    let rest = cluster.coordinator(0);
+    page_with(&rest, "/", &["1 problem", "No worker is ready", "start one: rarog server", "It asks for no login"]);
+    for (path, status, said) in [
+        ("/ui/pipelines?offset=18446744073709551615&filter=%3Cb%3E", 200, "value=\"&lt;b&gt;\""),
+        ("/ui/connectors?offset=18446744073709551615", 200, "No pipeline has a connector"),
+        ("/ui/pipelines?sort=colour", 400, "expected one of <code>in</code>"),
+        ("/ui/tables?offset=-1", 400, "wrong query"),
+        ("/ui/pipelines/nobody", 404, "no such pipeline"),
+        ("/ui/nothing", 404, "no page /ui/nothing"),
+        ("/ui/assets/live.js", 200, "EventSource"),
+    ] {
+        let answer = rest.get(path).expect("it answers");
+        assert!(answer.status == status && answer.body.contains(said), "{path}: {answer}");
+        let policy = answer.header("content-security-policy").unwrap_or_default();
+        assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"), "{path}: {policy}");
+    }
+    assert_eq!(rest.get("/nothing").expect("it answers").json()["error"], "there is nothing at /nothing");
+    // Without keys, a name that somebody else has bound to this address gets nothing.
+    let mut socket = std::net::TcpStream::connect(("127.0.0.1", rest.port)).expect("it listens");
+    let rebound = rarog_mqtt_tests::rest::exchange(
+        &mut socket,
+        "other.example",
+        ("GET", "/"),
+        &[("sec-fetch-site", "none")],
+        b"",
+    );
+    assert!(rebound.is_ok_and(|answer| answer.status == 403 && answer.body.contains("--cors-origins")));
+}

@@ -1,0 +1,180 @@
+//! A day in the life of a cluster, as somebody sees it who only looks at the pages of its coordinator.
+
+use crate::live::pages::PATIENCE;
+use crate::live::pages::audit::audit;
+use crate::live::pages::plant::{self, MARKUP, OPERATOR};
+use rarog_mqtt_tests::browser::{Browser, ENTER, TAB};
+use rarog_mqtt_tests::cluster::Cluster;
+use rarog_mqtt_tests::{Broker, Observer};
+
+/// The first tile: events in.
+const EVENTS_IN: &str = "#flow .tile:first-child .value";
+
+fn flows(text: &str) -> bool {
+    text.parse().is_ok_and(|rate: f64| rate > 5.0)
+}
+
+#[test]
+fn a_pipeline_is_deployed_loses_its_worker_and_gets_a_dead_letter_again() {
+    let (mut cluster, mut broker, browser) = (plant::cluster(2, false), Broker::start(), Browser::start());
+    let url = format!("http://127.0.0.1:{}", cluster.coordinators[0].port);
+    log_in(&browser, &url);
+    plant::with_readings(&broker, || {
+        deploy(&browser, &cluster, &broker);
+        see_records_flow(&browser);
+        look_up_a_row(&browser);
+        kill_a_worker(&browser, &mut cluster);
+        send_a_dead_letter_again(&browser, &cluster, &broker);
+    });
+    lose_the_broker(&browser, &mut broker);
+    lose_the_coordinator(&browser, &mut cluster);
+}
+
+fn log_in(browser: &Browser, url: &str) {
+    browser.open(url);
+    browser.fill("#key", &format!("wrong{ENTER}"));
+    browser.wait_for("#refusal", "no key of this server");
+    audit(browser);
+    browser.fill("#key", &format!("{OPERATOR}{ENTER}"));
+    browser.wait_for("#verdict", "0 pipelines, 2 workers, 1 coordinator");
+    browser.wait_for("h1", "All is well");
+    let cookie = &browser.cookies()[0];
+    assert!(
+        cookie["httpOnly"] == true && cookie["sameSite"] == "Lax" && !cookie.to_string().contains(OPERATOR),
+        "{cookie}"
+    );
+}
+
+/// The page is not loaded again for that.
+fn deploy(browser: &Browser, cluster: &Cluster, broker: &Broker) {
+    browser.evaluate("window.isTheSame = true");
+    plant::deploy(cluster, &plant::program(broker, "int"));
+    let listed = browser.wait_for("#busiest", "running");
+    let said = ["kitchen/ovens", &format!("Finds hot ovens {MARKUP}"), "reads mqtt ovens/in", "writes mqtt ovens/hot"];
+    assert!(said.iter().all(|part| listed.contains(part)), "{listed}");
+    browser.wait_for("#timeline", "kitchen/ovens: deployed");
+    browser.wait_until(EVENTS_IN, "events flow", flows);
+    browser.wait_for("#servers", "kitchen/ovens");
+    assert_eq!(browser.evaluate("return window.isTheSame"), true);
+    browser.click("nav a[href='/ui/pipelines']");
+    browser.fill("#filter", &format!("nothing{ENTER}"));
+    browser.wait_for("#list", "No pipeline fits");
+    browser.fill("#filter", &format!("OVEN{ENTER}"));
+    browser.wait_for("#list", "kitchen/ovens");
+    audit(browser);
+    browser.click("#list tbody th a");
+}
+
+fn see_records_flow(browser: &Browser) {
+    browser.wait_until("#graph .rate", "edges have rates", |rates| rates.split("/s").any(|rate| flows(rate.trim())));
+    let graph = browser.wait_until("#graph .graph", "the window has state and lag", |text| {
+        text.contains("watermark lag") && text.contains("state ")
+    });
+    assert!(graph.contains("busy ") && graph.contains("queued ") && graph.contains(".window(1s)"), "{graph}");
+    browser.wait_for("#results", MARKUP);
+    browser.wait_for("#flow", " old");
+    // By keys alone; the focus stays while the graph changes.
+    let has_focus = || browser.evaluate("return document.activeElement.id") == "operator-0";
+    assert!(
+        (0..30).any(|_| {
+            browser.press(TAB);
+            has_focus()
+        }),
+        "Tab leads to the first operator"
+    );
+    let before = browser.text("#graph");
+    browser.wait_until("#graph", "it changes", |now| now != before);
+    assert!(has_focus());
+    browser.press(ENTER);
+    browser.wait_for("#records", "cold");
+    browser.fill("#where", &format!("celsius >{ENTER}"));
+    browser.wait_for("#records", "cannot be used");
+    browser.fill("#where", &format!("celsius > 70{ENTER}"));
+    let records = browser.wait_until("#records tbody", "ten records", |rows| rows.lines().count() == 10);
+    assert!(records.lines().all(|row| row.contains("hot")), "{records}");
+    audit(browser);
+    browser.click(".tabs a[href$='/program']");
+    let program = browser.wait_for("#source", "stream Hot = Input");
+    assert!(program.contains(MARKUP) && program.contains("password: \"***\""), "{program}");
+    audit(browser);
+}
+
+fn look_up_a_row(browser: &Browser) {
+    browser.click("nav a[href='/ui/tables']");
+    browser.wait_for("#list", "Latest");
+    audit(browser);
+    browser.click("#list tbody th a");
+    browser.wait_for("#count", "3 rows");
+    browser.fill("#key", &format!("{MARKUP}{ENTER}"));
+    browser.wait_for("#count", "1 row with this key");
+    assert!(browser.text("#rows tbody").starts_with(&format!("{MARKUP}\t60")), "{}", browser.text("#rows"));
+    audit(browser);
+}
+
+fn kill_a_worker(browser: &Browser, cluster: &mut Cluster) {
+    browser.click("nav a[href='/']");
+    let is_first = browser.wait_for("#busiest", "on worker-").contains("on worker-1");
+    let (dies, stays) = if is_first { ("worker-1", "worker-2") } else { ("worker-2", "worker-1") };
+    let dying = cluster.worker(dies);
+    cluster.workers[dying].kill();
+    let verdict = browser.wait_for("#verdict", &format!("Worker {dies} is unhealthy"));
+    assert!(verdict.contains("Since ") && verdict.contains("What to do: start it again"), "{verdict}");
+    browser.wait_for("#timeline", &format!("kitchen/ovens: moved from {dies} to {stays} (failover)"));
+    browser.wait_until("#busiest", "it runs on the other worker", |row| row.contains("running") && row.contains(stays));
+    browser.wait_until(EVENTS_IN, "events flow again", flows);
+    browser.wait_for("#charts .mark.move", "failover");
+    browser.wait_for("h1", "1 problem");
+    assert_eq!(browser.evaluate("return document.title"), "1 problem · Overview · rarog");
+    audit(browser);
+    cluster.workers[dying].launch();
+    browser.wait_for("h1", "All is well");
+    browser.wait_for("#timeline", &format!("resolved: worker {dies} is unhealthy"));
+}
+
+fn send_a_dead_letter_again(browser: &Browser, cluster: &Cluster, broker: &Broker) {
+    let observer = Observer::subscribe(&broker.uri(), "judge", "ovens/hot", 1);
+    plant::publish_unusable(broker);
+    browser.wait_for("#unusable", "For example: seq of Reading is declared int");
+    browser.click("#unusable a");
+    let letter = browser.wait_for("#entries", "bad_field");
+    assert!(letter.contains("seq of Reading is declared int") && letter.contains(MARKUP), "{letter}");
+    browser.click("#entries button");
+    browser.wait_for("#outcome", "1 dead letter failed again");
+    audit(browser);
+    plant::deploy(cluster, &plant::program(broker, "float"));
+    browser.click(".tabs a");
+    browser.wait_for("#timeline", "program changed");
+    browser.wait_for("#name", "running");
+    browser.click(".tabs a[href$='/dead-letters']");
+    browser.click("#reasons button");
+    browser.wait_for("#outcome", "The pipeline has taken 1 dead letter");
+    browser.wait_for("#letters", "None is kept");
+    assert!(observer.wait_until(PATIENCE, |seen| seen.iter().any(|output| output.json()["seq"] == 0.5)));
+}
+
+fn lose_the_broker(browser: &Browser, broker: &mut Broker) {
+    browser.click("nav a[href='/ui/connectors']");
+    let row = browser.wait_for("#list", "connected");
+    assert!(row.contains(&format!("mqtt 127.0.0.1:{}", broker.port())) && row.contains("kitchen/ovens"), "{row}");
+    broker.stop();
+    browser.wait_until("#list", "the way out", |row| {
+        row.contains("not connected") && row.contains("What to do: nothing listens")
+    });
+    audit(browser);
+    broker.launch();
+    browser.wait_for("#list", "Last seen");
+}
+
+/// A page never passes for up to date when it is not; a coordinator that has started again asks for the key again.
+fn lose_the_coordinator(browser: &Browser, cluster: &mut Cluster) {
+    browser.click(".freeze");
+    browser.wait_for("#connection", "Frozen");
+    browser.click(".freeze");
+    cluster.coordinators[0].kill();
+    browser.wait_for("#connection", "This page is not up to date");
+    cluster.coordinators[0].launch();
+    browser.fill("#key", &format!("{OPERATOR}{ENTER}"));
+    browser.wait_for("h1", "Connectors");
+    browser.click(".visitor form button");
+    browser.wait_for("h1", "Log in");
+}

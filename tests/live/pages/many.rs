@@ -1,0 +1,55 @@
+//! A cluster with so many pipelines that its servers tell each other what these do only now and then.
+
+use crate::live::pages::PATIENCE;
+use crate::live::pages::alone::page_with;
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
+use serde_json::{Value, json};
+
+const PIPELINES: usize = 80;
+
+#[test]
+fn every_coordinator_knows_what_all_pipelines_do_and_a_failover_is_one_entry() {
+    let mut cluster = Cluster::start(&Layout::raft(3, &[0, 1]).patient());
+    let leader = cluster.wait_for_leader(PATIENCE);
+    cluster.wait_for_workers(leader, 2, PATIENCE);
+    let source =
+        "connector load = generator(rate: 2)\nstream All = SensorReading\n    .from(load)\n    .emit(sensor_id)\n";
+    let pipelines: Value =
+        (0..PIPELINES).map(|number| json!({"name": format!("p{number}"), "source": source})).collect();
+    let answer =
+        cluster.post_decided(leader, "/api/v1/cluster/pipeline-groups", &json!({"name": "g", "pipelines": pipelines}));
+    assert_eq!(answer.status, 201, "{answer}");
+    let follower = cluster.coordinator((leader + 1) % 3);
+    let listed = |path: &str| {
+        follower.get(path).expect("it answers").json()["pipelines"].as_array().cloned().unwrap_or_default()
+    };
+    let all_flow = || {
+        let flows = |of: &&Value| of["activity"]["events_in_per_second"].as_f64() > Some(0.0);
+        (listed("/api/v1/overview/pipelines?limit=100").iter().filter(flows).count() == PIPELINES).then_some(())
+    };
+    wait_until("all pipelines have rates", PATIENCE, all_flow);
+    // Between two times at which they are told, too.
+    let first = || {
+        let counted = listed("/api/v1/cluster/metrics");
+        assert_eq!(counted.len(), PIPELINES);
+        counted[0]["events_in"].as_u64().expect("it counts")
+    };
+    let before = first();
+    wait_until("it counts on", PATIENCE, || (first() > before + 4).then_some(()));
+    page_with(&follower, "/ui/pipelines?offset=50", &["51 to 80 of 80", "Previous"]);
+
+    cluster.workers[0].kill();
+    page_with(
+        &follower,
+        "/",
+        &["Worker worker-1 is unhealthy", " more: moved from worker-1 to worker-2 (failover)", "All 80 pipelines"],
+    );
+    wait_until("all pipelines have rates again", PATIENCE, all_flow);
+
+    let others = [leader, (leader + 2) % 3];
+    cluster.coordinators[others[1]].kill();
+    page_with(&follower, "/", &["2 problems", &format!("Coordinator {} at ", others[1] + 1)]);
+    cluster.coordinators[others[0]].kill();
+    // Nobody tells it any more what flows, and it does not claim that nothing does.
+    page_with(&follower, "/", &["The coordinators have no leader", "<dt>Events in</dt><dd><span class=\"value\">–"]);
+}

@@ -1,0 +1,19 @@
+//! Connectors that the command line says where to find.
+
+use crate::live::run::{run, stop};
+use rarog_mqtt_tests::{Broker, Settings};
+
+#[test]
+fn a_url_of_the_command_line_wins_and_the_declared_password_stays() {
+    let user = ("falcon".to_owned(), "fire".to_owned());
+    let broker = Broker::with(&Settings { user: Some(user), ..Settings::default() });
+    let text = r#"connector broker = mqtt(host: "127.0.0.1", port: 1, username: "falcon", password: "fire")
+stream Out = Reading
+    .from(broker, topic: "in")
+    .to(broker, topic: "out")
+"#;
+    let url = format!("broker=mqtt://127.0.0.1:{}", broker.port());
+    let process = run(&broker, "elsewhere", text, &["--connector", &url]);
+    let said = stop(process, 0);
+    assert!(said.contains(&format!("127.0.0.1:{} (out): connected", broker.port())), "{said}");
+}

@@ -1,0 +1,76 @@
+//! `.enrich` with real servers.
+
+use crate::live::run::{PATIENCE, run, stop};
+use rarog_mqtt_tests::ports::free_port;
+use rarog_mqtt_tests::postgres::Postgres;
+use rarog_mqtt_tests::redis::Redis;
+use rarog_mqtt_tests::web::Web;
+use rarog_mqtt_tests::{Broker, Observer, Publisher};
+use serde_json::{Value, json};
+use std::sync::Barrier;
+
+/// Key, name and status of so many outputs for these keys, and what the run has said. The keys come in one message.
+fn enriched(connector: &str, options: &str, keys: &[u32], outputs: usize) -> (Value, String) {
+    let broker = Broker::start();
+    let program = format!(
+        r#"connector broker = mqtt(host: "127.0.0.1", port: {})
+connector names = {connector}
+stream Named = Order .from(broker, topic: "in") .enrich(names, key: id, fields: [name], {options}) .to(broker, topic: "out")
+"#,
+        broker.port()
+    );
+    let (process, observer) =
+        (run(&broker, "enrich", &program, &[]), Observer::subscribe(&broker.uri(), "judge", "out", 1));
+    let mut publisher = Publisher::connect(&broker.uri(), "load");
+    publisher.publish("in", 1, keys.iter().map(|id| json!({"id": id})).collect::<Value>().to_string());
+    (observer.members(0..outputs, &["id", "name", "enrich_status"], PATIENCE), stop(process, 0))
+}
+
+/// A server that answers when so many requests are there.
+fn gathering(requests: usize) -> (Web, String) {
+    let (port, all) = (free_port(), Barrier::new(requests));
+    let web = Web::start(port, move |_| {
+        all.wait();
+        "200 OK\n\n{\"name\":\"x\"}"
+    });
+    (web, format!(r#"http(url: "http://127.0.0.1:{port}/names")"#))
+}
+
+#[test]
+fn keys_are_asked_for_together_and_once() {
+    let (web, connector) = gathering(3);
+    let (outputs, _) = enriched(&connector, "cache_ttl: 1h, timeout: 1m", &[1, 2, 1, 3], 4);
+    assert_eq!(outputs, json!([[1, "x", "ok"], [2, "x", "ok"], [1, "x", "cached"], [3, "x", "ok"]]));
+    let mut asked: Vec<String> = web.requests().into_iter().map(|request| request.first).collect();
+    asked.sort();
+    assert_eq!(asked, [1, 2, 3].map(|key| format!("GET /names?key={key} HTTP/1.1")));
+}
+
+#[test]
+fn a_silent_server_gives_the_fallback() {
+    let (_web, connector) = gathering(100);
+    assert_eq!(enriched(&connector, r#"timeout: 200ms, fallback: "?""#, &[1], 1).0, json!([[1, "?", "timeout"]]));
+}
+
+#[test]
+fn results_keep_their_order_when_answers_do_not() {
+    let server = Postgres::start();
+    let query = "select 'n' || $1::int as name from pg_sleep($1::int / 10.0) where $1::int <> 2";
+    let (outputs, _) = enriched(
+        &format!(r#"database(url: "{}", query: "{query}")"#, server.url()),
+        "timeout: 1m, fallback: null",
+        &[4, 2, 1, 0],
+        4,
+    );
+    assert_eq!(outputs, json!([[4, "n4", "ok"], [2, null, "error"], [1, "n1", "ok"], [0, "n0", "ok"]]));
+}
+
+#[test]
+fn a_record_without_answer_and_fallback_is_a_dead_letter() {
+    let server = Redis::start();
+    server.command(&["HSET", "1", "name", "hash"]);
+    server.command(&["SET", "3", r#"{"name":"text"}"#]);
+    let (outputs, said) = enriched(&format!(r#"redis(url: "{}")"#, server.url()), "timeout: 1m", &[1, 2, 3], 2);
+    assert_eq!(outputs, json!([[1, "hash", "ok"], [3, "text", "ok"]]));
+    assert!(said.contains("dead letters no_answer: 1"), "{said}");
+}

@@ -1,0 +1,73 @@
+//! Runs of one name: the same program takes over, another one is kept out.
+
+use crate::live::run::{PATIENCE, stop};
+use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, program};
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+
+/// A program that is called `hot`, in a folder of its own.
+fn hot(broker: &Broker, folder: &str) -> PathBuf {
+    let folder = broker.directory().join(folder);
+    fs::create_dir_all(&folder).expect("the temporary directory is writable");
+    program::write(&folder, "hot", &program::seed("broker", broker.port(), "in", "out"))
+}
+
+fn start(broker: &Broker, name: &str, path: &Path, options: &[&str]) -> Process {
+    let path = path.to_str().expect("temporary paths are text");
+    Process::rarog(broker.directory(), name, &[&["run", path], options].concat())
+}
+
+fn running(broker: &Broker, name: &str, path: &Path, options: &[&str]) -> Process {
+    let mut process = start(broker, name, path, options);
+    process.wait_for_stderr("(in): connected", PATIENCE);
+    process
+}
+
+fn publish(broker: &Broker, readings: std::ops::Range<u64>) {
+    let mut publisher = Publisher::connect(&broker.uri(), "load");
+    readings.for_each(|seq| publisher.publish("in", 1, program::reading(seq)));
+    publisher.finish();
+}
+
+#[test]
+fn another_program_of_the_same_name_ends_and_takes_nothing() {
+    let broker = Broker::start();
+    let observer = Observer::subscribe(&broker.uri(), "judge", "out", 1);
+    let first = running(&broker, "first", &hot(&broker, "a"), &[]);
+    let other = hot(&broker, "b");
+    let text = fs::read_to_string(&other).expect("it was written");
+    fs::write(&other, text.replace("127.0.0.1", "localhost")).expect("it can be written");
+    let mut second = start(&broker, "second", &other, &[]);
+    assert_eq!(second.wait(PATIENCE).code(), Some(4), "{}", second.stderr());
+    let said = second.stderr();
+    let names = [&format!("process {} ", first.pid()), "called hot", "--name"];
+    assert!(names.iter().all(|name| said.contains(*name)) && !said.contains("connected"), "{said}");
+    publish(&broker, 0..100);
+    observer.wait_for(program::hot(100), PATIENCE);
+    // A name of its own, and the name when it is free.
+    stop(running(&broker, "named", &other, &["--name", "mine"]), 0);
+    let said = stop(first, 0);
+    assert!(said.contains("in 100, "), "{said}");
+    stop(running(&broker, "third", &other, &[]), 0);
+}
+
+#[test]
+fn the_same_program_takes_over_by_whatever_path() {
+    let broker = Broker::start();
+    let path = hot(&broker, "a");
+    symlink(broker.directory().join("a"), broker.directory().join("link")).expect("a link can be made");
+    let mut first = running(&broker, "first", &path, &[]);
+    // An editor writes another file of that name.
+    fs::rename(hot(&broker, "new"), &path).expect("it can be renamed");
+    let second = running(&broker, "second", &broker.directory().join("link/hot.vpl"), &[]);
+    assert_eq!(first.wait(PATIENCE).code(), Some(4), "{}", first.stderr());
+    stop(second, 0);
+}
+
+#[test]
+fn programs_at_different_brokers_may_have_one_name() {
+    let (here, there) = (Broker::start(), Broker::start());
+    let both = [&here, &there].map(|broker| running(broker, "run", &hot(broker, "a"), &[]));
+    both.into_iter().for_each(|process| _ = stop(process, 0));
+}

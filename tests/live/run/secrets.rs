@@ -1,0 +1,175 @@
+//! Passwords that programs only name: read where they are needed, and shown nowhere.
+
+use crate::live::run::{PATIENCE, stop};
+use rarog_mqtt_tests::broker::fresh_directory;
+use rarog_mqtt_tests::cluster::wait_until;
+use rarog_mqtt_tests::ports::free_port;
+use rarog_mqtt_tests::rest::Rest;
+use rarog_mqtt_tests::web::{Web, post, read};
+use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, Settings, program};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// A password that no file has by chance.
+const PASSWORD: &str = "Geheim-7fa3c1";
+
+fn guarded() -> Broker {
+    let user = Some(("falcon".to_owned(), PASSWORD.to_owned()));
+    Broker::with(&Settings { user, ..Settings::default() })
+}
+
+fn start(directory: &Path, name: &str, text: &str, environment: &[(&str, &Path)]) -> Process {
+    let path = program::write(directory, name, text);
+    Process::rarog_with(directory, name, &["run", path.to_str().expect("text")], environment)
+}
+
+fn between_topics(connector: &str) -> String {
+    format!("{connector}\nstream Out = Reading\n    .from(broker, topic: \"in\")\n    .to(broker, topic: \"out\")\n")
+}
+
+#[test]
+fn passwords_come_from_variables_and_files() {
+    let broker = guarded();
+    let file = broker.directory().join("word");
+    fs::write(&file, format!("{PASSWORD}\n")).expect("it is writable");
+    let connector = |password: &str| {
+        between_topics(&format!(
+            "connector broker = mqtt(host: \"${{RAROG_TEST_HOST}}\", port: {}, username: \"falcon\", {password})",
+            broker.port()
+        ))
+    };
+    let environment = [("RAROG_TEST_HOST", Path::new("127.0.0.1")), ("RAROG_TEST_WORD", Path::new(PASSWORD))];
+    for (name, password) in [
+        ("variable", "password: \"${RAROG_TEST_WORD}\"".to_owned()),
+        ("file", format!("password_file: \"{}\"", file.display())),
+    ] {
+        let mut process = start(broker.directory(), name, &connector(&password), &environment);
+        process.wait_for_stderr("(in): connected", PATIENCE);
+        let said = stop(process, 0);
+        assert!(said.contains("${RAROG_TEST_HOST}:") && !said.contains("127.0.0.1"), "{said}");
+    }
+    for (name, password, missing) in [
+        ("no-variable", "password: \"${RAROG_TEST_NONE}\"", "RAROG_TEST_NONE is not set"),
+        ("no-file", "password_file: \"no/such/file\"", "no/such/file"),
+    ] {
+        let mut process = start(broker.directory(), name, &connector(password), &environment);
+        assert_eq!(process.wait(PATIENCE).code(), Some(2), "{}", process.stderr());
+        let said = process.stderr();
+        assert!(said.contains("connector broker: password") && said.contains(missing), "{said}");
+    }
+}
+
+#[test]
+fn variables_stand_in_topics_beside_fields() {
+    let broker = Broker::start();
+    let text = format!(
+        "connector broker = mqtt(host: \"127.0.0.1\", port: {})\nstream Out = Reading\n    \
+         .from(broker, topic: \"${{RAROG_TEST_SITE}}/{{sensor}}\")\n    .to(broker, topic: \"out/${{RAROG_TEST_SITE}}/{{sensor}}\")\n",
+        broker.port()
+    );
+    let mut process = start(broker.directory(), "site", &text, &[("RAROG_TEST_SITE", Path::new("plant/hall"))]);
+    process.wait_for_stderr("(in): connected", PATIENCE);
+    let observer = Observer::subscribe(&broker.uri(), "judge", "out/#", 1);
+    let mut publisher = Publisher::connect(&broker.uri(), "load");
+    publisher.publish("plant/hall/s1", 1, r#"{"celsius":20}"#);
+    publisher.finish();
+    observer.wait_for(1, PATIENCE);
+    assert_eq!(&*observer.seen()[0].topic, "out/plant/hall/s1");
+    stop(process, 0);
+}
+
+#[test]
+fn a_secret_in_a_url_is_in_no_message() {
+    let directory = fresh_directory();
+    let (web, port) = (Web::start(0, |_| "404 Not Found"), free_port());
+    let text = format!(
+        "connector door = http(port: {port})\nconnector hook = http(url: \"http://127.0.0.1:{}/${{RAROG_TEST_WORD}}/in\")\n\
+         stream Out = Reading\n    .from(door)\n    .to(hook)\n",
+        web.port
+    );
+    let mut process = start(&directory, "hook", &text, &[("RAROG_TEST_WORD", Path::new(PASSWORD))]);
+    process.wait_for_stderr("listening", PATIENCE);
+    let answer = read(&mut post(port, "/", r#"{"event_type":"Reading","n":1}"#)).expect("it answers");
+    assert!(answer.first.contains("200"), "{answer:?}");
+    assert!(web.requests()[0].first.starts_with(&format!("POST /{PASSWORD}/in ")), "{:?}", web.requests());
+    let said = stop(process, 0);
+    assert!(said.contains("/${RAROG_TEST_WORD}/in: the server answered 404") && !said.contains(PASSWORD), "{said}");
+    fs::remove_dir_all(directory).expect("it is there");
+}
+
+/// Files below a folder that have this text in them.
+fn files_with(folder: &Path, text: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(folder).expect("it can be read").flatten() {
+        let path = entry.path();
+        if path.is_dir() {
+            found.extend(files_with(&path, text));
+        } else if fs::read(&path).is_ok_and(|bytes| bytes.windows(text.len()).any(|part| part == text.as_bytes())) {
+            found.push(path);
+        }
+    }
+    found
+}
+
+#[test]
+fn a_cluster_never_learns_the_passwords_of_its_workers() {
+    let broker = guarded();
+    let directory = fresh_directory();
+    let secrets = fresh_directory();
+    fs::write(secrets.join("plant"), PASSWORD).expect("it is writable");
+    let [coordinator, worker] = [free_port(), free_port()];
+    let url = format!("http://127.0.0.1:{coordinator}");
+    let text = |path: PathBuf| path.to_str().expect("text").to_owned();
+    let (state, data) = (text(directory.join("worker")), text(directory.join("coordinator")));
+    let ports = [coordinator, worker].map(|port| port.to_string());
+    let _coordinator =
+        Process::rarog(&directory, "coordinator", &["coordinator", "--port", &ports[0], "--raft-data-dir", &data]);
+    let secrets_dir = text(secrets.clone());
+    let server = ["server", "--port", &ports[1], "--coordinator", &url, "--state-dir", &state];
+    let server = [&server[..], &["--secrets-dir", &secrets_dir]].concat();
+    let environment = [("RAROG_SECRET_WORD", Path::new(PASSWORD)), ("RAROG_TEST_WORD", Path::new(PASSWORD))];
+    let worker = Process::rarog_with(&directory, "worker", &server, &environment);
+    let call = |name: &str, arguments: &[&str]| {
+        let mut process = Process::rarog(&directory, name, &[arguments, &["--coordinator", &url]].concat());
+        (process.wait(PATIENCE).code(), process.stdout() + &process.stderr())
+    };
+    wait_until("the worker is ready", PATIENCE, || {
+        let (code, said) = call("workers", &["workers"]);
+        (code == Some(0) && said.contains("ready")).then_some(())
+    });
+
+    let address = format!("mqtt://falcon:${{RAROG_SECRET_WORD}}@127.0.0.1:{}", broker.port());
+    assert_eq!(call("add", &["connectors", "add", "plant", &address]).0, Some(0));
+    let declared = format!(
+        "connector broker = mqtt(host: \"127.0.0.1\", port: {}, username: \"falcon\", password_file: \"plant\")",
+        broker.port()
+    );
+    for (name, text) in
+        [("by_file", between_topics(&declared)), ("by_variable", between_topics("").replace("(broker", "(plant"))]
+    {
+        let path = program::write(&directory, name, &text);
+        let path = path.to_str().expect("text");
+        let (code, said) = call(name, &["deploy", path, "--group", name, "--wait"]);
+        assert_eq!(code, Some(0), "{said}\n{}", worker.stdout());
+    }
+    let (_, shown) = call("shown", &["connectors", "--json"]);
+    assert!(shown.contains("${RAROG_SECRET_WORD}"), "{shown}");
+    let answers = ["/api/v1/cluster/connectors", "/api/v1/cluster/pipeline-groups"]
+        .map(|path| Rest::at(coordinator).get(path).expect("it answers").body);
+    assert!(answers.iter().all(|answer| !answer.contains(PASSWORD)), "{answers:?}");
+
+    // What a deployed program may not read.
+    for (name, password, why) in [
+        ("other", "password: \"${RAROG_TEST_WORD}\"", "RAROG_SECRET_"),
+        ("outside", "password_file: \"../worker.out\"", "--secrets-dir"),
+    ] {
+        let text =
+            between_topics(&format!("connector broker = mqtt(host: \"127.0.0.1\", username: \"u\", {password})"));
+        let path = program::write(&directory, name, &text);
+        let (code, said) =
+            call(name, &["deploy", path.to_str().expect("text"), "--group", name, "--wait", "--timeout", "20s"]);
+        assert!(code == Some(1) && said.contains(why), "{code:?} {said}");
+    }
+    assert_eq!(files_with(&directory, PASSWORD), Vec::<PathBuf>::new());
+    [directory, secrets].iter().for_each(|folder| fs::remove_dir_all(folder).expect("it is there"));
+}

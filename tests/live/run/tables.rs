@@ -1,0 +1,207 @@
+//! Tables that are fed by a broker, a file, a database and a URL.
+
+use crate::live::run::{PATIENCE, run, stop};
+use rarog_mqtt_tests::ports::free_port;
+use rarog_mqtt_tests::postgres::Postgres;
+use rarog_mqtt_tests::web::Web;
+use rarog_mqtt_tests::{Broker, Observer, Publisher};
+use serde_json::json;
+use std::fs;
+use std::sync::{Arc, Mutex};
+
+/// A broker, and who sees lookups and changes there.
+struct Plant {
+    publisher: Publisher,
+    found: Observer,
+    changes: Observer,
+    sums: Observer,
+    broker: Broker,
+}
+
+impl Plant {
+    fn start() -> Plant {
+        let broker = Broker::start();
+        let [found, changes, sums] =
+            ["found", "changes", "sums"].map(|topic| Observer::subscribe(&broker.uri(), topic, topic, 1));
+        Plant { publisher: Publisher::connect(&broker.uri(), "load"), found, changes, sums, broker }
+    }
+
+    /// `rest`: the end of the table, and what it needs.
+    fn program(&self, rest: &str) -> String {
+        format!(
+            r#"connector broker = mqtt(host: "127.0.0.1", port: {})
+event Device {{ id: str, most: int }}
+stream Found = Reading .from(broker, topic: "readings/{{id}}") .lookup(Devices as d, on: id == d.id, outer: true)
+    .emit(id, most: d.most) .to(broker, topic: "found")
+stream Changes = Devices.changes() .emit(id: key, most: after.most) .to(broker, topic: "changes")
+view Total = Devices .aggregate(total: sum(most))
+stream Sums = Total.changes() .emit(after.total) .to(broker, topic: "sums")
+table Devices = Device {rest}
+"#,
+            self.broker.port()
+        )
+    }
+
+    #[track_caller]
+    fn finds(&mut self, id: &str, most: Option<u32>) {
+        let before = self.found.count();
+        self.publisher.publish(&format!("readings/{id}"), 1, "{}");
+        assert_eq!(self.found.members(before..before + 1, &["id", "most"], PATIENCE), json!([[id, most]]));
+    }
+}
+
+#[test]
+fn retained_messages_are_rows_before_the_first_lookup_and_empty_ones_remove_them() {
+    for has_checkpoints in [false, true] {
+        let mut plant = Plant::start();
+        (0..500).for_each(|n| plant.publisher.publish_retained(&format!("devices/d{n}"), format!(r#"{{"most":{n}}}"#)));
+        plant.publisher.finish();
+        let program = plant.program(r#".from(broker, topic: "devices/{id}", load: 2m) .key(id)"#);
+        let state = plant.broker.directory().join("state").display().to_string();
+        let options: &[&str] = if has_checkpoints { &["--checkpoint-dir", &state] } else { &[] };
+        let process = run(&plant.broker, "retained", &program, options);
+        plant.finds("d499", Some(499));
+        for (id, payload, most) in [("d1", "", None), ("d2", "null", None), ("d1", r#"{"most":7}"#, Some(7))] {
+            plant.publisher.publish_retained(&format!("devices/{id}"), payload);
+            plant.finds(id, most);
+        }
+        plant.publisher.publish("devices/unretained", 1, r#"{"most":8}"#);
+        plant.finds("unretained", Some(8));
+        assert!(stop(process, 0).contains("dead 0"));
+
+        // What waits in the session comes before retained messages.
+        plant.publisher.publish("readings/d400", 1, "{}");
+        plant.publisher.finish();
+        let _process = run(&plant.broker, "retained", &program, options);
+        assert_eq!(plant.found.members(5..6, &["id", "most"], PATIENCE), json!([["d400", 400]]));
+        plant.finds("d2", None);
+        plant.finds("unretained", has_checkpoints.then_some(8));
+    }
+}
+
+/// A source has a = 1, b = 2 and c = 3, until `edit` gives it a = 1 and b = 4. Each content is one step for a view.
+fn is_followed(mut plant: Plant, connector: &str, edit: impl FnOnce()) {
+    let program =
+        plant.program(&format!(".from(rows, refresh: 100ms, load: 2m) .key(id)\nconnector rows = {connector}"));
+    let mut process = run(&plant.broker, "fetched", &program, &[]);
+    process.wait_for_stderr(&format!(":{} (in): connected", plant.broker.port()), PATIENCE);
+    plant.finds("c", Some(3));
+    edit();
+    assert_eq!(plant.sums.members(0..2, &["total"], PATIENCE), json!([[6], [5]]));
+    assert_eq!(
+        plant.changes.members(0..5, &["id", "most"], PATIENCE),
+        json!([["a", 1], ["b", 2], ["c", 3], ["b", 4], ["c", null]])
+    );
+    plant.finds("b", Some(4));
+    plant.finds("c", None);
+    assert!(stop(process, 0).contains("out 10, late 0"));
+}
+
+#[test]
+fn a_file_is_followed() {
+    let plant = Plant::start();
+    let [path, new] = ["devices.csv", "new.csv"].map(|name| plant.broker.directory().join(name));
+    fs::write(&path, "id,most\na,1\nb,2\nc,3\n")
+        .and(fs::write(&new, "most;id\n9;b\n4;b\n1;a\n"))
+        .expect("they can be written");
+    is_followed(plant, &format!("file(path: {path:?})"), || fs::rename(&new, &path).expect("it is there"));
+}
+
+#[test]
+fn a_database_is_followed_over_its_restart() {
+    let mut server = Postgres::start();
+    server.sql("create table devices (id text, most int); insert into devices values ('a', 1), ('b', 2), ('c', 3)");
+    is_followed(Plant::start(), &format!(r#"postgres(url: "{}", table: "devices")"#, server.url()), || {
+        server.stop();
+        server.start_again();
+        server.sql("update devices set most = 4 where id = 'b'; delete from devices where id = 'c'");
+    });
+}
+
+#[test]
+fn a_url_is_followed_and_answers_without_rows_remove_nothing() {
+    let answer = Arc::new(Mutex::new("200 OK\n\nid,most\na,1\nb,2\nc,3\n"));
+    let (port, given) = (free_port(), answer.clone());
+    let web =
+        Web::start(port, move |number| if number < 2 { "503 Starting" } else { *given.lock().expect("nobody panics") });
+    is_followed(Plant::start(), &format!(r#"http(url: "http://127.0.0.1:{port}/devices")"#), || {
+        for next in [
+            "500 Broken",
+            "200 OK",
+            "200 OK\n\n{\"error\":\"busy\"}",
+            "200 OK\n\n[{\"id\":\"a\",\"most\":1},{\"id\":",
+            "200 OK\n\nid,most\na,1\nb,x\n",
+            "200 OK\n\n<html>\n<p>Sorry, log in</p>\n</html>",
+            "200 OK\n\n[{\"id\":\"a\",\"most\":1},{\"id\":\"b\",\"most\":4}]",
+        ] {
+            *answer.lock().expect("nobody panics") = next;
+            let before = web.requests().len();
+            web.wait_until(PATIENCE, |requests| requests.len() > before + 1);
+        }
+    });
+}
+
+#[test]
+fn lookups_go_on_when_a_table_is_not_loaded_in_time() {
+    let (mut plant, port) = (Plant::start(), free_port());
+    let _web = Web::start(port, |_| "503 Starting");
+    let program = plant.program(&format!(
+        ".from(rows, load: 300ms) .key(id)\nconnector rows = http(url: \"http://127.0.0.1:{port}\")"
+    ));
+    let process = run(&plant.broker, "unloaded", &program, &[]);
+    plant.finds("a", None);
+    assert!(stop(process, 0).contains("table Devices is not loaded after 300ms"));
+}
+
+#[test]
+fn rows_expire_while_nothing_comes() {
+    let mut plant = Plant::start();
+    let _process = run(
+        &plant.broker,
+        "expiring",
+        &plant.program(r#".from(broker, topic: "devices/{id}") .key(id) .ttl(500ms)"#),
+        &[],
+    );
+    plant.publisher.publish("devices/a", 1, r#"{"most":1}"#);
+    assert_eq!(plant.changes.members(0..2, &["id", "most"], PATIENCE), json!([["a", 1], ["a", null]]));
+}
+
+#[test]
+fn retained_rows_are_read_again_by_an_edited_table_and_after_qos_0() {
+    let mut plant = Plant::start();
+    let state = plant.broker.directory().join("state").display().to_string();
+    let start = |plant: &Plant, condition: &str, qos: u8| {
+        let program =
+            plant.program(&format!(r#".from(broker, topic: "devices/{{id}}", qos: {qos}) {condition} .key(id)"#));
+        run(&plant.broker, "again", &program, &["--checkpoint-dir", &state])
+    };
+    plant.publisher.publish_retained("devices/a", r#"{"most":1}"#);
+    plant.publisher.finish();
+    for (condition, most) in [(".where(most > 5)", None), ("", Some(1))] {
+        let process = start(&plant, condition, u8::from(most.is_none()));
+        plant.finds("a", most);
+        assert_eq!(stop(process, 0).contains("came with QoS 0"), most.is_some());
+    }
+    plant.publisher.publish_retained("devices/a", r#"{"most":2}"#);
+    plant.publisher.finish();
+    let _process = start(&plant, "", 0);
+    assert_eq!(plant.changes.members(0..2, &["most"], PATIENCE), json!([[1], [2]]));
+}
+
+#[test]
+fn intervals_of_a_fetched_table_end_although_its_rows_are_old() {
+    let plant = Plant::start();
+    let [path, new] = ["devices.csv", "new.csv"].map(|name| plant.broker.directory().join(name));
+    let write = |rows: &str| {
+        fs::write(&new, format!("id,most,ts\n{rows}"))
+            .and_then(|()| fs::rename(&new, &path))
+            .expect("it can be written")
+    };
+    write("a,1,2023-01-01T00:00:00Z\nb,2,2023-01-02T00:00:00Z\n");
+    let program =
+        plant.program(&format!(".from(rows, refresh: 100ms) .key(id)\nconnector rows = file(path: {path:?})"));
+    let _process = run(&plant.broker, "old", &program.replace("Total.changes()", "Total.changes().every(100ms)"), &[]);
+    plant.sums.wait_for(1, PATIENCE);
+    write("b,2,2023-01-02T00:00:00Z\n");
+    assert_eq!(plant.sums.members(0..2, &["total"], PATIENCE), json!([[3], [2]]));
+}

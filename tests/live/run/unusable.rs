@@ -1,0 +1,22 @@
+//! Live runs whose messages they cannot use.
+
+use crate::live::run::{PATIENCE, run, stop};
+use rarog_mqtt_tests::{Broker, Publisher, program};
+
+#[test]
+fn a_run_that_could_use_nothing_ends_with_code_1() {
+    let broker = Broker::start();
+    let text = program::seed("broker", broker.port(), "in", "out");
+    let publish = |payload: &str| {
+        let mut publisher = Publisher::connect(&broker.uri(), "load");
+        publisher.publish("in", 1, payload);
+        publisher.finish();
+    };
+    let mut process = run(&broker, "unusable", &text, &[]);
+    publish(r#"{"event_type":"SensorReading","temperature":"hot"}"#);
+    process.wait_for_stderr("dead letter bad_field", PATIENCE);
+    let said = stop(process, 1);
+    assert!(said.contains("cannot use the event that came: temperature") && said.contains("sensor_id: str"), "{said}");
+    // A run that nothing came into has not failed.
+    stop(run(&broker, "unusable", &text, &[]), 0);
+}

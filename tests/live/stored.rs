@@ -1,0 +1,82 @@
+//! Pipelines resume their windows from checkpoints that earlier releases wrote: see `tests/stored`.
+
+use crate::cli::stored::copy;
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_or_tell};
+use rarog_mqtt_tests::sums::{Windows, expected, reading, windows};
+use rarog_mqtt_tests::{Broker, Observer, Process, Publisher};
+use serde_json::json;
+use std::path::Path;
+use std::time::Duration;
+
+/// Nothing takes so long, except on a machine that is busy with other things.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+#[test]
+fn windows_that_were_open_when_it_was_stored_are_right() {
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored");
+    let broker = Broker::start();
+    copy(&stored.join("between-topics"), &broker.directory().join("between-topics"));
+    let (sums, first) = (
+        Observer::subscribe(&broker.uri(), "sums", "sums", 1),
+        Observer::subscribe(&broker.uri(), "first", "first", 1),
+    );
+    let text = |path: &Path| path.to_str().expect("paths are text").to_owned();
+    let (program, folder) = (text(&stored.join("sums.vpl")), text(&broker.directory().join("between-topics")));
+    let connector = format!("broker=mqtt://127.0.0.1:{}", broker.port());
+    let options = ["run", &program, "--connector", &connector, "--checkpoint-dir", &folder];
+    let mut run = Process::rarog(broker.directory(), "run", &options);
+    run.wait_for_stderr("(in): connected", PATIENCE);
+    assert!(run.stderr().contains("goes on from checkpoint"), "{}", run.stderr());
+
+    // The checkpoint stands behind reading 1499; the last reading closes the window of the others.
+    let mut publisher = Publisher::connect(&broker.uri(), "load");
+    (1500..=2000).for_each(|seq| publisher.publish("in", 1, reading(seq)));
+    publisher.finish();
+    let wanted = expected(2000).into_iter().filter(|((window, _), _)| *window == 1);
+    let wanted = wanted.map(|((_, key), sum)| ((0, key), sum)).collect();
+    sums.wait_for(5, PATIENCE);
+    assert_eq!(windows(&sums.seen()), (wanted, 0), "{}", run.stderr());
+    assert_eq!(first.count(), 0, "its timer has ticked before");
+}
+
+#[test]
+fn keyed_replicas_resume_from_checkpoint_chains_of_0_2_0() {
+    const KEYS: u64 = 1000;
+    const STORED_READINGS: u64 = 1030;
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/0.2.0/cluster");
+    let layout = Layout { broker_lines: vec!["log_type subscribe".into()], ..Layout::independent(1, &[0, 0]) };
+    let mut cluster = Cluster::start(&layout.patient());
+    let members = cluster.coordinators.iter_mut().chain(&mut cluster.workers);
+    for (member, folder) in members.zip(["coordinator", "worker-1", "worker-2"]) {
+        member.kill();
+        member.wipe();
+        copy(&stored.join(folder), &member.data);
+    }
+    cluster.coordinators.iter_mut().chain(&mut cluster.workers).for_each(|member| member.launch());
+    cluster.wait_for_workers(0, 2, PATIENCE);
+
+    let params = json!({"host": "127.0.0.1", "port": cluster.broker.port().to_string()});
+    let connector = json!({"name": "broker", "connector_type": "mqtt", "params": params});
+    let response = cluster.coordinator(0).put("/api/v1/cluster/connectors/broker", &connector).expect("a response");
+    assert_eq!(response.status, 200, "{}", response.body);
+    let is_subscribed = || (cluster.broker.log().matches(" 1 in\n").count() >= 2).then_some(());
+    wait_until_or_tell(PATIENCE, is_subscribed, || format!("both replicas subscribe\n{}", cluster.logs()));
+
+    // One more reading per key joins the stored window; a later one per key closes it.
+    let sums = Observer::subscribe(&cluster.broker.uri(), "sums", "sums", 1);
+    let mut publisher = Publisher::connect(&cluster.broker.uri(), "load");
+    let readings = STORED_READINGS + KEYS;
+    for n in STORED_READINGS..readings + KEYS {
+        let ts = if n < readings { 1_700_000_000_000_u64 } else { 1_700_000_001_000 };
+        let reading = json!({"type": "Reading", "k": format!("k{}", n % KEYS), "v": n, "ts": ts});
+        publisher.publish("in", 1, reading.to_string().into_bytes());
+    }
+    publisher.finish();
+    let mut wanted = Windows::new();
+    for n in 0..readings {
+        let (count, total) = wanted.entry((0, format!("k{}", n % KEYS))).or_default();
+        (*count, *total) = (*count + 1, *total + n);
+    }
+    sums.wait_for(KEYS as usize, PATIENCE);
+    assert_eq!(windows(&sums.seen()), (wanted, 0), "{}", cluster.logs());
+}

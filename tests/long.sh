@@ -1,0 +1,82 @@
+#!/usr/bin/env bash
+# The parts of ./test --long. Each is sized for 30 minutes on two cores, with a warm build cache.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+. tests/needs.sh
+
+PARTS=$(cat << 'END'
+programs        1,500 random programs per area against the reference implementation
+states          30 random inputs per stateful operator, interrupted by checkpoints
+schedules       200,000 random schedules of the checkpoint state machine
+clusters        20 simulated clusters with one fault of each kind, and 12 Raft simulations
+faults-1        simulated clusters with random faults, seeds 1 to 2,500
+faults-2        seeds 2,501 to 5,000
+faults-3        seeds 5,001 to 7,500
+faults-4        seeds 7,501 to 10,000
+defects         defects planted in the simulation, and 1,000 seeds with an object store
+kills           60 faults in a row on a cluster of real processes
+autonomy        ten minutes without coordinators
+measurements    the ignored tests that print figures
+fuzz-1          libFuzzer, ten minutes per target: the first quarter of the targets
+fuzz-2          the second quarter
+fuzz-3          the third quarter
+fuzz-4          the last quarter
+mosquitto-trixie the live tests against the mosquitto of Debian trixie
+mosquitto-forky the same for Debian forky
+containers-raft all phases in containers, with Raft
+containers-scaling the same with independent coordinators
+END
+)
+
+# Optimized, since a debug build takes several seconds per seed.
+simulate() { cargo test --release --locked -p rarog-control --test control -- "$@"; }
+
+run_part() {
+    local targets
+    case "$1" in
+        programs) RAROG_PROGRAMS=1500 run_tests --test integration -- definitions:: ;;
+        states) RAROG_PROGRAMS=30 run_tests --test dataflow -- snapshot:: ;;
+        schedules) RAROG_SCHEDULES=200000 run_tests --lib -- checkpoint:: ;;
+        clusters) RAROG_SEEDS=20 RAFT_SEEDS=3..15 run_tests --test control -- simulation:: ;;
+        faults-*) RAROG_FIRST_SEED=$(((${1#*-} - 1) * 2500 + 1)) RAROG_FAULT_SEEDS=2500 simulate whatever_fails ;;
+        defects) RAROG_DEFECTS=100 RAROG_FAULT_SEEDS=1000 simulate planted with_an_object_store ;;
+        kills) RAROG_KILLS=60 run_tests --test integration -- live::cluster::kinds:: ;;
+        autonomy) RAROG_AWAY=600 run_tests --test integration -- without_any_coordinator ;;
+        measurements) run_tests --lib --test control -- --ignored --nocapture ;;
+        fuzz-*)
+            mapfile -t targets < <(tests/fuzz/run.sh --list | sed -n "${1#*-}~4p")
+            tests/fuzz/run.sh 600 "${targets[@]}"
+            ;;
+        mosquitto-*) tests/mqtt/brokers.sh "${1#*-}" ;;
+        containers-*) "tests/e2e-${1#*-}/run.sh" --build dev ;;
+    esac
+}
+
+if [ "${1-}" = list ]; then
+    while read -r name purpose; do printf '%-20s%s\n' "$name" "$purpose"; done <<< "$PARTS"
+    exit
+fi
+mapfile -t names < <(cut -d' ' -f1 <<< "$PARTS")
+[ $# -gt 0 ] || set -- "${names[@]}"
+for part in "$@"; do
+    if ! grep -qxF -e "$part" <(printf '%s\n' "${names[@]}"); then
+        echo "unknown part '$part'; ./test --long list names them" >&2
+        exit 2
+    fi
+done
+
+install_what_is_missing
+results=() status=0
+for part in "$@"; do
+    printf '\n== %s\n' "$part"
+    start=$SECONDS result=passed
+    if [[ $part = containers-* ]] && ! docker version > /dev/null 2>&1; then
+        result="skipped: no Docker engine is running"
+    else
+        run_part "$part" || result=FAILED status=1
+    fi
+    results+=("$(printf '%-20s%5d s  %s' "$part" $((SECONDS - start)) "$result")")
+done
+printf '\n'
+printf '%s\n' "${results[@]}"
+exit "$status"

@@ -1,0 +1,6 @@
+//! Integration tests of the `rarog` binary. They belong to its package, so that Cargo rebuilds the binary before it runs them.
+
+mod cli;
+mod definitions;
+mod live;
+mod names;
