@@ -3,7 +3,7 @@
 //! Invariant: at most two reports within [`PAUSE`], and none of them hides how often it has happened.
 
 use crate::io_threads::may_block;
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
 /// The shortest time between two reports of failures.
@@ -52,7 +52,7 @@ impl FailureLog {
     }
 
     fn met_at(&self, reason: &str, now: Instant) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.failed += 1;
         if state.said.is_some_and(|said| now.duration_since(said) < PAUSE) {
             return;
@@ -65,7 +65,7 @@ impl FailureLog {
 
     /// A request passed.
     pub(crate) fn over(&self) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if std::mem::take(&mut state.open) {
             drop(state);
             may_block(|| (self.hook)(TroubleReport::Over));
@@ -82,13 +82,13 @@ mod tests {
     fn reports_are_few_and_count_what_they_leave_out() {
         let said = Arc::new(Mutex::new(Vec::new()));
         let of_hook = said.clone();
-        let hook = move |report: TroubleReport<'_>| of_hook.lock().expect("one thread").push(format!("{report:?}"));
+        let hook = move |report: TroubleReport<'_>| of_hook.lock().push(format!("{report:?}"));
         let (trouble, start) = (FailureLog::new(Box::new(hook)), Instant::now());
         for tenth in 0..=100 {
             trouble.met_at("no", start + PAUSE / 100 * tenth);
             trouble.over();
         }
         let failing = |attempts: u64| format!("{:?}", TroubleReport::Failing { reason: "no", attempts });
-        assert_eq!(*said.lock().expect("one thread"), [failing(1), "Over".into(), failing(100), "Over".into()]);
+        assert_eq!(*said.lock(), [failing(1), "Over".into(), failing(100), "Over".into()]);
     }
 }

@@ -9,10 +9,11 @@
 //!
 //! Invariant: nothing on these threads waits for another task of them.
 
+use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::io;
+use std::sync::OnceLock;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Mutex, OnceLock, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -30,7 +31,7 @@ static RUNTIME: OnceLock<Runtime> = OnceLock::new();
 /// The runtime, which the first call starts.
 fn runtime() -> io::Result<&'static Runtime> {
     static STARTING: Mutex<()> = Mutex::new(());
-    let _starting = STARTING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _starting = STARTING.lock();
     if let Some(runtime) = RUNTIME.get() {
         return Ok(runtime);
     }
@@ -95,7 +96,7 @@ impl ConnectionTask {
     /// Waits until it has ended by itself; false at the deadline.
     pub(crate) fn wait(&self, timeout: Duration) -> bool {
         let deadline = latest(Instant::now() + timeout);
-        let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
+        let ended = self.ended.lock();
         let left = deadline.saturating_duration_since(Instant::now());
         ended.recv_timeout(left) == Err(RecvTimeoutError::Disconnected)
     }
@@ -105,7 +106,7 @@ impl ConnectionTask {
         self.abort.abort();
         if !is_current() {
             // Nothing is ever sent: the answer is that the last guard is gone.
-            _ = self.ended.lock().unwrap_or_else(PoisonError::into_inner).recv();
+            _ = self.ended.lock().recv();
         }
     }
 }

@@ -4,9 +4,9 @@
 //! attempt to connect; with thousands of connections there would be thousands. Invariant: no more of them hang than there are
 //! names.
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch::{Receiver, channel};
 use tokio::task::spawn_blocking;
 
@@ -15,10 +15,6 @@ type LookupResult = Option<Result<Vec<SocketAddr>, String>>;
 
 /// By name, look-ups that are under way.
 static UNDER_WAY: Mutex<BTreeMap<String, Receiver<LookupResult>>> = Mutex::new(BTreeMap::new());
-
-fn under_way() -> MutexGuard<'static, BTreeMap<String, Receiver<LookupResult>>> {
-    UNDER_WAY.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Waits until a name can be looked up; the error says why it has no address.
 pub(crate) async fn look_up(host: &str) -> Result<(), String> {
@@ -41,7 +37,7 @@ pub(crate) async fn addresses(host: &str, port: u16) -> Result<Vec<SocketAddr>, 
 
 /// The look-up that is under way, or a new one.
 fn begin(host: &str) -> Receiver<LookupResult> {
-    let mut all = under_way();
+    let mut all = UNDER_WAY.lock();
     if let Some(result) = all.get(host) {
         return result.clone();
     }
@@ -51,7 +47,7 @@ fn begin(host: &str) -> Receiver<LookupResult> {
     spawn_blocking(move || {
         // The port means nothing.
         let found = (&*host, 0).to_socket_addrs().map(Vec::from_iter).map_err(|error| error.to_string());
-        under_way().remove(&host);
+        UNDER_WAY.lock().remove(&host);
         // Nobody may be waiting any more.
         _ = sender.send(Some(found));
     });
@@ -70,6 +66,6 @@ mod tests {
         assert!(look_up("a\0b").is_err());
         let found = crate::io_threads::block_on(addresses("localhost", 80)).expect("threads can be started");
         assert!(found.is_ok_and(|found| !found.is_empty() && found.iter().all(|address| address.port() == 80)));
-        assert!(under_way().is_empty());
+        assert!(UNDER_WAY.lock().is_empty());
     }
 }

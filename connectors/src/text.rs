@@ -4,10 +4,11 @@
 
 use crate::connector::SourceHooks;
 use crate::file::NextPiece;
+use parking_lot::Mutex;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
 /// Blocks that may wait to be taken.
@@ -87,7 +88,7 @@ impl TextSource {
 
     /// The next block, if one has come.
     pub fn take(&mut self) -> Option<TextBlock> {
-        let next = self.queue.lock().unwrap_or_else(PoisonError::into_inner).try_recv();
+        let next = self.queue.lock().try_recv();
         match next {
             Ok(NextPiece::Piece(piece)) => {
                 let length = match self.unit {

@@ -7,11 +7,12 @@ use crate::results::{ResultFormat, Results};
 use crate::secrets::Secrets;
 use crate::stop::Stop;
 use crate::unusable_input;
+use parking_lot::{Mutex, MutexGuard};
 use rarog_dataflow::rt::{CompletedChunk, Counters, DeadRecord};
 use rarog_lang::plan::{Node, Op, Plan};
 use std::fmt::Write;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Dead letters for these reasons were made of records that came in and were counted as such.
@@ -62,7 +63,7 @@ impl RunReport {
     }
 
     fn results(&self) -> MutexGuard<'_, Results> {
-        self.results.lock().unwrap_or_else(PoisonError::into_inner)
+        self.results.lock()
     }
 
     /// Takes the results of a chunk.

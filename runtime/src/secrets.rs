@@ -7,6 +7,7 @@
 //! Invariant: no text that is shown has a value that was read here, unless it is too short to be a secret.
 
 use crate::settings::Constants;
+use parking_lot::{Mutex, MutexGuard};
 use rarog_lang::hash::hash128;
 use rarog_lang::value::Value;
 use rarog_lang::variables::{self, TextPart};
@@ -17,7 +18,7 @@ use std::fmt;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// How variables are called that workers read: whoever may deploy a program may not read all that a worker knows.
 pub const WORKER_PREFIX: &str = "RAROG_SECRET_";
@@ -84,7 +85,7 @@ impl Secrets {
     }
 
     fn known(&self) -> MutexGuard<'_, SecretTexts> {
-        self.read.lock().unwrap_or_else(PoisonError::into_inner)
+        self.read.lock()
     }
 
     /// The parameters of a connector of this kind with what stands for variables and files.

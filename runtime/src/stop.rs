@@ -2,8 +2,9 @@
 //!
 //! Stopping ends the intake and nothing else: what is under way is finished.
 
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 type StopHook = Arc<dyn Fn() + Send + Sync>;
 
@@ -25,7 +26,7 @@ impl Stop {
     pub fn request(&self) {
         self.requested.store(true, Ordering::Release);
         // Called without the lock: a waker may add another one.
-        let wakers = self.wakers.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let wakers = self.wakers.lock().clone();
         wakers.iter().for_each(|wake| wake());
     }
 
@@ -43,7 +44,7 @@ impl Stop {
     /// Calls this when somebody asks; at once if somebody has.
     pub fn on_request(&self, wake: impl Fn() + Send + Sync + 'static) {
         let wake: StopHook = Arc::new(wake);
-        self.wakers.lock().unwrap_or_else(PoisonError::into_inner).push(wake.clone());
+        self.wakers.lock().push(wake.clone());
         // A request either finds the waker in the list or is seen here; both together wake twice.
         if self.is_requested() {
             wake();

@@ -12,11 +12,11 @@ use crate::args::{ConnectorArgs, ReplayArgs, TestArgs};
 use crate::client::{Document, Style, print, unified};
 use crate::failure::Failure;
 use case::{Case, CaseOutcome, CaseVerdict};
+use parking_lot::Mutex;
 use process::{ProcessOutput, run_on};
 use serde::Serialize;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 
 /// Runs cases; `false`: one has failed.
@@ -63,12 +63,12 @@ fn side_by_side(cases: &[Case], check: impl Fn(&Case) -> CaseOutcome + Sync) -> 
                     let index = next.fetch_add(1, Ordering::Relaxed);
                     let Some(case) = cases.get(index) else { break };
                     let outcome = check(case);
-                    outcomes.lock().unwrap_or_else(PoisonError::into_inner).push((index, outcome));
+                    outcomes.lock().push((index, outcome));
                 }
             });
         }
     });
-    let mut outcomes = outcomes.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut outcomes = outcomes.into_inner();
     outcomes.sort_by_key(|(index, _)| *index);
     outcomes.into_iter().map(|(_, outcome)| outcome).collect()
 }

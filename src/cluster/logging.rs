@@ -73,14 +73,15 @@ fn single_line(event: &str) -> String {
 /// What this thread logs meanwhile, as the log of a server has it.
 #[cfg(test)]
 pub fn logged(act: impl FnOnce()) -> String {
-    use std::sync::{Arc, Mutex, PoisonError};
+    use parking_lot::Mutex;
+    use std::sync::Arc;
 
     #[derive(Clone, Default)]
     struct LogCopy(Arc<Mutex<Vec<u8>>>);
 
     impl Write for LogCopy {
         fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).write(event)
+            self.0.lock().write(event)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -92,7 +93,7 @@ pub fn logged(act: impl FnOnce()) -> String {
     let of_layer = log.clone();
     let layer = fmt::layer().with_target(false).with_ansi(false).with_writer(move || of_layer.clone());
     tracing::subscriber::with_default(registry().with(layer), act);
-    let bytes = log.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let bytes = log.0.lock().clone();
     String::from_utf8(bytes).expect("lines are texts")
 }
 

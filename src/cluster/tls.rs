@@ -6,13 +6,14 @@
 
 use crate::args::{ServerArgs, TlsArgs, TrustArgs};
 use crate::failure::Failure;
+use parking_lot::Mutex;
 use rarog_connectors::tls::{TlsError, TlsFiles, TlsIdentity, TlsSettingNames, authorities, failure, provider};
 use rarog_control::seams::tls::{Certificates, TlsNet};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, ServerConfig};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 /// How long files are not looked at again.
@@ -130,7 +131,7 @@ impl Certificates for CertificateFiles {
 
     fn explain(&self, with: &str, error: io::Error) -> io::Error {
         let Some(text) = failure(&error, self.names) else { return error };
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut said = self.said.lock();
         if said.as_ref().is_none_or(|(when, before)| *before != text || when.elapsed() > SAID) {
             // Some callers take it for silence of the other side, which does not end by itself here.
             tracing::warn!(with, "{text}");
@@ -162,7 +163,7 @@ impl<T> FileBacked<T> {
     }
 
     fn get(&self) -> io::Result<Arc<T>> {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         if let Some(made) = &*last
             && made.looked.elapsed() < LOOK
         {
@@ -206,7 +207,7 @@ mod tests {
         let kept = FileBacked::new(vec![file.clone()], make);
         let get = || {
             // As if enough time had passed.
-            if let Some(made) = &mut *kept.last.lock().expect("no test panics in it") {
+            if let Some(made) = &mut *kept.last.lock() {
                 made.looked -= LOOK;
             }
             kept.get()

@@ -7,6 +7,7 @@
 //! that is away. A publisher waits for a subscriber that is slow, so a client either publishes or subscribes.
 
 use bytes::BytesMut;
+use parking_lot::Mutex;
 use rarog_connectors::mqtt::{MAX_PACKET_BYTES, topic};
 use rumqttc::v5::mqttbytes::v5::{
     ConnAck, ConnectReturnCode, Packet, PingResp, PubAck, Publish, SubAck, SubscribeReasonCode, UnsubAck,
@@ -15,8 +16,8 @@ use rumqttc::v5::mqttbytes::v5::{
 use rumqttc::v5::mqttbytes::{Error as PacketError, QoS};
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 /// Packets that wait for one client; then those who publish to it wait as well.
@@ -61,7 +62,7 @@ fn serve(client: u64, stream: TcpStream, subscriptions: &Subscriptions) {
     if let Err(error) = converse(client, stream, subscriptions) {
         say_line!("rarog demo: the broker ends a connection: {error}");
     }
-    subscriptions.lock().retain(|subscription| subscription.client != client);
+    subscriptions.0.lock().retain(|subscription| subscription.client != client);
 }
 
 fn converse(client: u64, stream: TcpStream, subscriptions: &Subscriptions) -> io::Result<()> {
@@ -91,7 +92,7 @@ fn converse(client: u64, stream: TcpStream, subscriptions: &Subscriptions) -> io
             Packet::Subscribe(subscribe) => {
                 let granted = subscribe.filters.into_iter().map(|filter| {
                     let qos = if filter.qos == QoS::AtMostOnce { QoS::AtMostOnce } else { QoS::AtLeastOnce };
-                    let mut subscriptions = subscriptions.lock();
+                    let mut subscriptions = subscriptions.0.lock();
                     subscriptions.retain(|other| other.client != client || other.filter != filter.path);
                     subscriptions.push(Subscriber { client, filter: filter.path, qos, queue: queue.clone() });
                     SubscribeReasonCode::Success(qos)
@@ -102,6 +103,7 @@ fn converse(client: u64, stream: TcpStream, subscriptions: &Subscriptions) -> io
             Packet::Unsubscribe(unsubscribe) => {
                 let reasons = vec![UnsubAckReason::Success; unsubscribe.filters.len()];
                 subscriptions
+                    .0
                     .lock()
                     .retain(|other| other.client != client || !unsubscribe.filters.contains(&other.filter));
                 send(Packet::UnsubAck(UnsubAck { pkid: unsubscribe.pkid, reasons, properties: None }))?;
@@ -115,15 +117,11 @@ fn converse(client: u64, stream: TcpStream, subscriptions: &Subscriptions) -> io
 }
 
 impl Subscriptions {
-    fn lock(&self) -> MutexGuard<'_, Vec<Subscriber>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Gives a message to everybody who wants it, and waits for those who are slow.
     fn publish(&self, message: Publish) -> io::Result<()> {
         let name = std::str::from_utf8(&message.topic).map_err(io::Error::other)?;
         let wanted: Vec<_> = {
-            let subscriptions = self.lock();
+            let subscriptions = self.0.lock();
             let wanted = subscriptions.iter().filter(|subscription| topic::matches(&subscription.filter, name));
             wanted.map(|subscription| (subscription.qos, subscription.queue.clone())).collect()
         };

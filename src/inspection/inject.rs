@@ -4,6 +4,7 @@
 //! Invariant: the answer comes when all direct outputs were handed to the sinks. Later results of windows are not in it.
 
 use super::tap::{Caused, Tap};
+use parking_lot::Mutex;
 use rarog_control::agent::engine::{InjectedRecord, Refused};
 use rarog_control::seams::Pending;
 use rarog_control::worker::Letter;
@@ -11,7 +12,7 @@ use rarog_runtime::intake::{CHUNK_ROWS, InjectionTarget, LiveIntake, ReinjectedM
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::source::ChunkBody;
 use serde_json::Value;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// The answer, once it is there.
@@ -26,7 +27,7 @@ struct CausedRecords {
 
 impl CausedRecords {
     fn take(&self, index: usize, caused: Caused) {
-        let mut collected = self.caused.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut collected = self.caused.lock();
         collected.0[index] = caused;
         collected.1 -= 1;
         if collected.1 > 0 {
@@ -37,7 +38,7 @@ impl CausedRecords {
             all.outputs.extend(outputs);
             all.dead += dead;
         }
-        if let Some(answer) = self.answer.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        if let Some(answer) = self.answer.lock().take() {
             // Whoever asked may have gone.
             _ = answer.send(all);
         }

@@ -3,11 +3,12 @@
 //! Nobody is waited for: a reader that does not keep up misses entries and is told how many. Invariant: without readers an
 //! entry is not even made.
 
+use parking_lot::Mutex;
 use rarog_control::model::ids::PipelineKey;
 use rarog_control::seams::Pending;
 use rarog_control::worker::{LogItem, OutputWatch};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::broadcast::{self, error::RecvError};
 
 /// Entries that a reader may be behind.
@@ -39,13 +40,9 @@ impl LogSender {
 pub struct Logs(Mutex<BTreeMap<PipelineKey, LogSender>>);
 
 impl Logs {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PipelineKey, LogSender>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Where the entries of a pipeline go.
     pub fn sender(&self, pipeline: &PipelineKey) -> LogSender {
-        self.lock().entry(pipeline.clone()).or_default().clone()
+        self.0.lock().entry(pipeline.clone()).or_default().clone()
     }
 
     /// Entries from now on.
@@ -55,7 +52,7 @@ impl Logs {
 
     /// The pipeline is gone.
     pub fn forget(&self, pipeline: &PipelineKey) {
-        self.lock().remove(pipeline);
+        self.0.lock().remove(pipeline);
     }
 }
 

@@ -5,6 +5,7 @@
 
 use super::latest_results::RecentLines;
 use super::logs::LogSender;
+use parking_lot::{Mutex, MutexGuard};
 use rarog_control::agent::engine::InjectedRecord;
 use rarog_control::worker::{LatestResults, StreamResults};
 use rarog_dataflow::encode::Encoder;
@@ -12,7 +13,7 @@ use rarog_dataflow::rt::{CompletedChunk, DeadRecord, OutputRows};
 use rarog_lang::plan::{NodeId, Plan};
 use rarog_runtime::pipeline::host::OutputObserver;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 pub struct Tap {
     /// By node; the nodes whose rows are outputs of the pipeline.
@@ -51,21 +52,21 @@ impl Tap {
 
     /// What was put out last.
     pub fn latest(&self) -> LatestResults {
-        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let latest = self.latest.lock();
         let streams =
             latest.values().map(|(stream, lines)| StreamResults { stream: stream.to_string(), results: lines.lines() });
         LatestResults { streams: streams.collect() }
     }
 
     fn remember(&self, OutputRows { node, rows }: &OutputRows) {
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.latest.lock();
         if let (Some(encoder), Some((_, lines))) = (&self.encoders[*node as usize], latest.get_mut(node)) {
             lines.take(encoder, rows);
         }
     }
 
     fn expected(&self) -> MutexGuard<'_, BTreeMap<u64, (CausedHook, u64)>> {
-        self.expected.lock().unwrap_or_else(PoisonError::into_inner)
+        self.expected.lock()
     }
 
     /// Somebody waits for what a chunk will cause.

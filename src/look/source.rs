@@ -6,6 +6,7 @@
 use crate::args::LookArgs;
 use crate::failure::Failure;
 use crate::program;
+use parking_lot::Mutex;
 use rarog_connectors::client_identity::ClientIdentity;
 use rarog_connectors::connector::{ConnectionState, OpenConnectorSource, SourceError, SourceHooks, Warnings};
 use rarog_lang::plan::Connector;
@@ -15,8 +16,8 @@ use rarog_runtime::secrets::Secrets;
 use rarog_runtime::settings;
 use rarog_runtime::wiring::filled_in;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// All topics of a broker, but for those that it makes itself.
 const ALL_TOPICS: &str = "#";
@@ -36,7 +37,7 @@ pub struct LookedAt {
 impl LookedAt {
     /// Why it has ended, once.
     pub fn take_failure(&self) -> Option<Failure> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.failure.lock().take()
     }
 }
 
@@ -92,7 +93,7 @@ fn hooks(what: String, failure: &Arc<Mutex<Option<Failure>>>, wake: SyncSender<(
     let keep = |failure: &Arc<Mutex<Option<Failure>>>, wake: &SyncSender<()>| {
         let (failure, wake) = (failure.clone(), wake.clone());
         move |why: Failure| {
-            failure.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(why);
+            failure.lock().get_or_insert(why);
             _ = wake.try_send(());
         }
     };

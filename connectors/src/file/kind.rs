@@ -13,9 +13,9 @@ use crate::message::{Outcome, Output, Qos, Ticket};
 use crate::poll::PollSetup;
 use crate::settings::{ConnectorSettings, NamedSettings, SettingValue, name_in_braces};
 use crate::text::{LineFormat, TextSource, TextUnit};
+use parking_lot::Mutex;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 /// `format` of kinds that have lines.
 pub(crate) const FORMAT: Parameter = Parameter {
@@ -286,7 +286,7 @@ impl<W: LineWriter> LineSink<W> {
 
 impl<W: LineWriter> Sink for LineSink<W> {
     fn send(&self, outputs: &[Output]) -> io::Result<()> {
-        let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writer = self.writer.lock();
         outputs.iter().try_for_each(|output| writer.write_line(&output.payload))?;
         writer.flush()?;
         drop(writer);

@@ -18,8 +18,9 @@ use crate::poll::PollSetup;
 use crate::poll::repeat::FETCH_TIMEOUT;
 use crate::request::{RequestSetup, concurrency, concurrency_parameter};
 use crate::settings::{ConnectorSettings, NamedSettings, SettingValue, name_in_braces};
+use parking_lot::Mutex;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Where rarog listens unless it is told: nobody else's machine can reach it.
@@ -348,7 +349,7 @@ impl SinkSetup for HttpRequests {
                 TroubleReport::Failing { reason, .. } => Some((*reason).to_owned()),
                 TroubleReport::Over => None,
             };
-            *told.lock().unwrap_or_else(PoisonError::into_inner) = reason;
+            *told.lock() = reason;
             trouble(report);
         };
         let sink = HttpSink::start(self.0, move |all| outcomes(all), Box::new(on_trouble))?;
@@ -381,7 +382,7 @@ impl Sink for OpenHttpSink {
     }
 
     fn state(&self) -> ConnectionState {
-        let failing = self.failing.lock().unwrap_or_else(PoisonError::into_inner);
+        let failing = self.failing.lock();
         failing.clone().map_or(ConnectionState::Connected, ConnectionState::Disconnected)
     }
 }

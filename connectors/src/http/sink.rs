@@ -15,8 +15,9 @@ use crate::failure_log::{FailureLog, TroubleHook};
 use crate::io_threads::{ConnectionTask, TaskGuard, latest, may_block};
 use crate::message::{Outcome, Output, RefusedOutput, Ticket};
 use crate::random::SplitMix64;
+use parking_lot::{Condvar, Mutex};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -88,9 +89,9 @@ impl HttpSink {
     /// Takes outputs, also over the limit: callers take in nothing more themselves until [`HttpSink::has_room`] says so.
     /// What a closed sink is given stays unconfirmed.
     pub fn send_over(&self, outputs: &[Output]) {
-        let queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let queue = self.queue.lock();
         let Some(queue) = &*queue else { return };
-        let mut open = self.shared.lock();
+        let mut open = self.shared.open.lock();
         for output in outputs {
             open.counters.taken += 1;
             open.count += 1;
@@ -103,26 +104,26 @@ impl HttpSink {
 
     /// Is the list of unconfirmed outputs below its limits?
     pub fn has_room(&self) -> bool {
-        let (open, config) = (self.shared.lock(), &self.shared.config);
+        let (open, config) = (self.shared.open.lock(), &self.shared.config);
         open.count < config.unconfirmed_limit && open.bytes < config.unconfirmed_limit_bytes
     }
 
     /// What was counted so far.
     pub fn counters(&self) -> HttpSinkCounters {
-        self.shared.lock().counters
+        self.shared.open.lock().counters
     }
 
     /// Waits until every output taken so far is confirmed or failed; false at the deadline, in a callback, or if the sink has
     /// ended.
     pub fn flush(&self, timeout: Duration) -> bool {
         let deadline = latest(Instant::now() + timeout);
-        let mut open = self.shared.lock();
+        let mut open = self.shared.open.lock();
         while open.count > 0 {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() || self.shared.ended.load(Ordering::Acquire) {
                 return false;
             }
-            open = self.shared.moved.wait_timeout(open, left).unwrap_or_else(PoisonError::into_inner).0;
+            self.shared.moved.wait_for(&mut open, left);
         }
         true
     }
@@ -130,10 +131,10 @@ impl HttpSink {
     /// Takes no more, waits for answers until the deadline, but not in a callback, and ends: how many outputs are neither
     /// confirmed nor failed.
     pub fn close(&self, timeout: Duration) -> usize {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.queue.lock().take();
         self.flush(timeout);
         self.task.cut();
-        self.shared.lock().count
+        self.shared.open.lock().count
     }
 }
 
@@ -166,10 +167,6 @@ struct SharedRequests {
 }
 
 impl SharedRequests {
-    fn lock(&self) -> MutexGuard<'_, UnconfirmedOutputs> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn report(&self, slot: PendingOutput, refusal: Option<String>) {
         let bytes = cost(&slot.output);
         let PendingOutput { ticket, output } = slot;
@@ -179,14 +176,14 @@ impl SharedRequests {
             Some(reason) => Outcome::Failed(Box::new(RefusedOutput { ticket, output, reason })),
         };
         // Before it leaves the list: whoever waits for an empty one is to find everything reported.
-        let mut on_outcomes = self.on_outcomes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut on_outcomes = self.on_outcomes.lock();
         if confirmed {
             on_outcomes(&[outcome])
         } else {
             may_block(|| on_outcomes(&[outcome]))
         }
         drop(on_outcomes);
-        let mut open = self.lock();
+        let mut open = self.open.lock();
         open.count -= 1;
         open.bytes -= bytes;
         *(if confirmed { &mut open.counters.confirmed } else { &mut open.counters.failed }) += 1;
@@ -202,7 +199,7 @@ impl Drop for EndNotice {
     fn drop(&mut self) {
         self.0.ended.store(true, Ordering::Release);
         // Under the lock, so that somebody between his check and his wait is not missed.
-        drop(self.0.lock());
+        drop(self.0.open.lock());
         self.0.moved.notify_all();
     }
 }
@@ -277,7 +274,7 @@ async fn deliver(
 
 async fn again(shared: &SharedRequests, pause: Duration) {
     tokio::time::sleep(pause).await;
-    shared.lock().counters.repeated += 1;
+    shared.open.lock().counters.repeated += 1;
 }
 
 /// The pause behind a number of attempts: doubling, the upper half of it by chance.

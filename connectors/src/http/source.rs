@@ -18,11 +18,12 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::net::{SocketAddr, TcpListener};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::{oneshot, watch};
@@ -129,7 +130,7 @@ impl HttpSource {
 
     /// Takes up to `limit` objects of those that have come; does not wait.
     pub fn receive(&self, limit: usize) -> Vec<Message> {
-        let mut inner = self.shared.lock();
+        let mut inner = self.shared.inner.lock();
         let count = limit.min(inner.inbox.len());
         let messages: Vec<Message> = inner.inbox.drain(..count).collect();
         inner.inbox_bytes -= messages.iter().map(|message| cost(&message.payload)).sum::<usize>();
@@ -138,7 +139,7 @@ impl HttpSource {
 
     /// The effects of these objects are safe.
     pub fn acknowledge(&self, receipts: impl IntoIterator<Item = Receipt>) {
-        let mut inner = self.shared.lock();
+        let mut inner = self.shared.inner.lock();
         for receipt in receipts {
             inner.acknowledge(receipt);
         }
@@ -146,12 +147,12 @@ impl HttpSource {
 
     /// Are there requests that are not answered?
     pub fn is_waited_for(&self) -> bool {
-        !self.shared.lock().waiting.is_empty()
+        !self.shared.inner.lock().waiting.is_empty()
     }
 
     /// Takes no more objects in: requests are answered with 503, also those whose objects nobody has received so far.
     pub fn stop_intake(&self) {
-        let mut inner = self.shared.lock();
+        let mut inner = self.shared.inner.lock();
         inner.intake = false;
         for message in std::mem::take(&mut inner.inbox) {
             inner.turn_away(message.receipt);
@@ -161,7 +162,7 @@ impl HttpSource {
 
     /// What was counted so far.
     pub fn counters(&self) -> HttpSourceCounters {
-        self.shared.lock().counters
+        self.shared.inner.lock().counters
     }
 
     /// Takes no more in, waits until the deadline for the effects of what was received, answers the requests that are left
@@ -170,7 +171,7 @@ impl HttpSource {
         self.stop_intake();
         self.shared.closing.send_replace(true);
         if !self.task.wait(timeout) {
-            self.shared.lock().waiting.clear();
+            self.shared.inner.lock().waiting.clear();
             // The deadline is over: answers that do not leave by then are not waited for.
             self.task.wait(FAREWELL);
         }
@@ -241,13 +242,9 @@ struct SharedRequestInbox {
 }
 
 impl SharedRequestInbox {
-    fn lock(&self) -> MutexGuard<'_, RequestInbox> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes the objects of a request in, all or none; what is told when their effects are safe.
     fn take_in(&self, path: &str, objects: Vec<Bytes>) -> Result<oneshot::Receiver<()>, RequestRefusal> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if !inner.intake {
             return Err(RequestRefusal::unavailable("this run is stopping"));
         }
@@ -341,7 +338,7 @@ async fn serve(shared: Arc<SharedRequestInbox>, stream: TcpStream) {
 async fn respond(shared: &SharedRequestInbox, request: Request<Incoming>) -> Response<Full<Bytes>> {
     let answer = answer(shared, request).await;
     {
-        let counters = &mut shared.lock().counters;
+        let counters = &mut shared.inner.lock().counters;
         *match &answer {
             Ok(_) => &mut counters.answered,
             Err(refusal) if refusal.status == StatusCode::SERVICE_UNAVAILABLE => &mut counters.turned_away,

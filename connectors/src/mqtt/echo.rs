@@ -117,7 +117,7 @@ pub(super) async fn open(
     let subscriptions = Subscriptions::new(&filters, Retained::Unwanted);
     let signals = Arc::new(EchoSignals::default());
     let subscribing = Box::pin(subscriptions.ask(client.clone(), unwanted));
-    shared.lock().restart_echoes();
+    shared.inner.lock().restart_echoes();
     Ok((
         EchoRequests { client, marker: marker.clone(), signals: signals.clone(), session_present },
         subscribing,
@@ -128,7 +128,7 @@ pub(super) async fn open(
 /// What is to be subscribed: the topics of all outputs, those included that a former program has left, and that of the marker.
 fn filters(shared: &SharedOutputQueue, config: &EchoConfig, marker: &str) -> Vec<(String, Qos)> {
     let is_covered = |topic: &str| config.filters.iter().any(|filter| topic::matches(filter, topic));
-    let left: BTreeSet<String> = shared.lock().topics(|topic| !is_covered(topic));
+    let left: BTreeSet<String> = shared.inner.lock().topics(|topic| !is_covered(topic));
     let filters = config.filters.iter().cloned().chain(left).chain([marker.to_owned()]);
     filters.map(|filter| (filter, Qos::AtLeastOnce)).collect()
 }
@@ -152,7 +152,7 @@ impl EchoRequests {
     /// Acknowledges echoes that nobody needs, until the sink is to disconnect.
     pub(super) async fn acknowledge(&self, shared: &SharedOutputQueue) {
         loop {
-            let (settled, is_last) = shared.lock().settled_echoes();
+            let (settled, is_last) = shared.inner.lock().settled_echoes();
             if settled.is_empty() {
                 if is_last {
                     return;
@@ -168,10 +168,10 @@ impl EchoRequests {
     pub(super) async fn watch(&self, shared: &SharedOutputQueue, status: &LinkWatch) {
         loop {
             shared.confirmed.notified().await;
-            let missing = shared.lock().missing_echoes();
+            let missing = shared.inner.lock().missing_echoes();
             if !missing.is_empty() {
                 send_marker(&self.client, &self.marker, &self.signals).await;
-                if shared.lock().give_up_echoes(&missing) > 0 {
+                if shared.inner.lock().give_up_echoes(&missing) > 0 {
                     status.note(
                         "the broker does not send back all outputs: they may arrive twice after a fault. The pipeline needs the \
                          right to read the topics that it writes, and the broker room for 20 000 messages in a queue"
@@ -244,7 +244,7 @@ impl EchoConnection {
         let ReceivedMessage { topic, payload, packet_id, user_properties, .. } = message;
         if packet_id > 0 {
             let mark = user_properties.iter().find(|(name, _)| name == ECHO_PROPERTY);
-            shared.lock().echoed(packet_id, mark.map(|(_, mark)| &**mark));
+            shared.inner.lock().echoed(packet_id, mark.map(|(_, mark)| &**mark));
         }
         if topic == self.marker.topic.as_bytes() && payload == self.marker.payload {
             self.signals.marked.notify_one();

@@ -9,9 +9,10 @@
 //! Invariant: every taken output is reported exactly once by `on_outcomes`, unless the sink is
 //! closed or ends before; then [`CloseReport::unconfirmed`] names it.
 
+use parking_lot::{Condvar, Mutex};
 use std::collections::{BTreeSet, HashSet};
 use std::pin::pin;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rumqttc::Outgoing;
@@ -101,11 +102,11 @@ impl MqttSink {
 
     /// Takes an output, waiting while the list of unconfirmed ones is full. A callback does not wait: it is told so.
     pub fn send(&self, output: &Output) -> Result<Ticket, SendError> {
-        let mut inner = self.shared.lock();
+        let mut inner = self.shared.inner.lock();
         loop {
             match self.take(&mut inner, output) {
                 Err(SendError::Full) if !is_current() => {
-                    inner = self.shared.moved.wait(inner).unwrap_or_else(PoisonError::into_inner);
+                    self.shared.moved.wait(&mut inner);
                 }
                 taken => {
                     drop(inner);
@@ -119,7 +120,7 @@ impl MqttSink {
     /// Takes outputs also over the limit: for callers who must not wait, and who take in nothing more themselves until
     /// [`MqttSink::has_room`] says so. Gives the outputs that cannot be published, with the reason.
     pub fn send_over<'o>(&self, outputs: &'o [Output]) -> Vec<(&'o Output, SendError)> {
-        let mut inner = self.shared.lock();
+        let mut inner = self.shared.inner.lock();
         if let Err(error) = self.usable(&inner) {
             return outputs.iter().map(|output| (output, error.clone())).collect();
         }
@@ -138,7 +139,7 @@ impl MqttSink {
 
     /// Is the list of unconfirmed outputs below its limits?
     pub fn has_room(&self) -> bool {
-        self.shared.lock().window.has_room()
+        self.shared.inner.lock().window.has_room()
     }
 
     fn take(&self, inner: &mut OutputQueue, output: &Output) -> Result<Ticket, SendError> {
@@ -163,21 +164,20 @@ impl MqttSink {
     /// the sink has ended before.
     pub fn flush(&self, timeout: Duration) -> bool {
         let deadline = latest(Instant::now() + timeout);
-        let mut inner = self.shared.lock();
+        let mut inner = self.shared.inner.lock();
         while inner.counters.taken > inner.counters.confirmed + inner.counters.failed {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() || self.link.status.get().is_final() {
                 return false;
             }
-            let waited = self.shared.moved.wait_timeout(inner, left);
-            inner = waited.unwrap_or_else(PoisonError::into_inner).0;
+            self.shared.moved.wait_for(&mut inner, left);
         }
         true
     }
 
     /// No later process will be given the outputs with these tags: it need not be known any more that the broker has them.
     pub fn forget(&self, tags: &[u64]) {
-        self.shared.lock().echoes.iter_mut().for_each(|echoes| echoes.forget(tags));
+        self.shared.inner.lock().echoes.iter_mut().for_each(|echoes| echoes.forget(tags));
         self.shared.echoes_settled.notify_one();
     }
 
@@ -188,7 +188,7 @@ impl MqttSink {
 
     /// What was counted so far.
     pub fn counters(&self) -> SinkCounters {
-        let inner = self.shared.lock();
+        let inner = self.shared.inner.lock();
         let counters = inner.counters;
         SinkCounters {
             connections: self.link.status.connections(),
@@ -201,21 +201,21 @@ impl MqttSink {
     /// connection at the deadline, and at once in a callback.
     pub fn close(&self, timeout: Duration) -> CloseReport {
         let deadline = Instant::now() + timeout;
-        self.shared.lock().closing = true;
+        self.shared.inner.lock().closing = true;
         self.shared.moved.notify_all();
         self.flush(timeout);
-        self.shared.lock().disconnect = true;
+        self.shared.inner.lock().disconnect = true;
         self.shared.feed.notify_one();
         self.shared.echoes_settled.notify_one();
         let connected = matches!(self.state(), LinkState::Connected { .. });
         let state = self.link.finish(if connected { deadline } else { Instant::now() });
-        let unconfirmed = self.shared.lock().window.unconfirmed();
+        let unconfirmed = self.shared.inner.lock().window.unconfirmed();
         CloseReport { state, unconfirmed }
     }
 }
 
 pub(super) struct SharedOutputQueue {
-    inner: Mutex<OutputQueue>,
+    pub(super) inner: Mutex<OutputQueue>,
     /// Outputs left the list, or the sink has ended.
     moved: Condvar,
     /// Outputs wait to be published, or the sink is to disconnect.
@@ -296,16 +296,12 @@ impl OutputQueue {
 }
 
 impl SharedOutputQueue {
-    pub(super) fn lock(&self) -> MutexGuard<'_, OutputQueue> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn report(&self, outcomes: &mut Vec<Outcome>) {
         if outcomes.is_empty() {
             return;
         }
         let confirmed = outcomes.iter().filter(|o| matches!(o, Outcome::Confirmed { .. })).count();
-        let mut on_outcomes = self.on_outcomes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut on_outcomes = self.on_outcomes.lock();
         if confirmed == outcomes.len() {
             on_outcomes(outcomes)
         } else {
@@ -313,7 +309,7 @@ impl SharedOutputQueue {
         }
         drop(on_outcomes);
         // After the call: who waits for the last outcome is to find it told.
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.counters.confirmed += confirmed as u64;
         inner.counters.failed += (outcomes.len() - confirmed) as u64;
         drop(inner);
@@ -324,10 +320,10 @@ impl SharedOutputQueue {
     /// What an event of the connection means for the outputs.
     fn outcome_of(&self, event: &mut LinkEvent) -> Option<Outcome> {
         match event {
-            LinkEvent::Written(Outgoing::Publish(packet_id)) => self.lock().window.written(*packet_id),
+            LinkEvent::Written(Outgoing::Publish(packet_id)) => self.inner.lock().window.written(*packet_id),
             LinkEvent::Answered { packet_id, refusal } => {
                 let refusal = refusal.take();
-                let mut inner = self.lock();
+                let mut inner = self.inner.lock();
                 if refusal.is_some() || inner.window.is_limited() {
                     // Whoever feeds the connection is to look at when the next output is due.
                     self.feed.notify_one();
@@ -368,7 +364,7 @@ impl Session for SinkSession {
             Ok(connected) => connected,
             Err(loss) => {
                 if loss.kind != EndKind::Refused {
-                    self.shared.lock().window.other_cause();
+                    self.shared.inner.lock().window.other_cause();
                 }
                 return SessionEnd::Lost(loss);
             }
@@ -382,7 +378,7 @@ impl Session for SinkSession {
                 self.run_with_echo((client, &mut connection, accepted), of_echo, gate, &mut outcomes).await
             }
             None => {
-                self.shared.lock().window.restart(accepted.limits.packet_bytes, Instant::now());
+                self.shared.inner.lock().window.restart(accepted.limits.packet_bytes, Instant::now());
                 self.status.set(LinkState::Connected { session_present: accepted.session_present });
                 let packet = |output| (permitted(output, accepted.limits, &self.status), None);
                 let requests = async {
@@ -399,7 +395,7 @@ impl Session for SinkSession {
 
     fn ended(&mut self) {
         // Under the lock, so that a sender between its check and its wait is not missed.
-        drop(self.shared.lock());
+        drop(self.shared.inner.lock());
         self.shared.moved.notify_all();
     }
 }
@@ -408,10 +404,10 @@ impl SinkSession {
     /// Looks whether an output is why the broker has closed the connection.
     fn explained(&self, loss: ConnectionLoss, outcomes: &mut Vec<Outcome>) -> ConnectionLoss {
         if !matches!(loss.kind, EndKind::Silent | EndKind::Objection) {
-            self.shared.lock().window.other_cause();
+            self.shared.inner.lock().window.other_cause();
             return loss;
         }
-        match self.shared.lock().window.closed(&loss.reason, Instant::now()) {
+        match self.shared.inner.lock().window.closed(&loss.reason, Instant::now()) {
             Ok(failed) => {
                 outcomes.extend(failed);
                 ConnectionLoss { kind: EndKind::Objection, ..loss }
@@ -440,7 +436,7 @@ impl SinkSession {
         };
         let hold_echo = async {
             let loss = echo_connection.hold(shared).await;
-            shared.lock().window.other_cause();
+            shared.inner.lock().window.other_cause();
             SessionEnd::Lost(loss)
         };
         let mut held = pin!(async {
@@ -456,7 +452,7 @@ impl SinkSession {
             },
         }
         let (mut present, maybe_repeated) = {
-            let (mut inner, limit) = (shared.lock(), accepted.limits.packet_bytes);
+            let (mut inner, limit) = (shared.inner.lock(), accepted.limits.packet_bytes);
             let before = inner.counters.maybe_repeated;
             let limit = limit.map(|limit| limit.saturating_sub(MARK_BYTES));
             (inner.caught_up(echo.session_present, limit), inner.counters.maybe_repeated - before)
@@ -541,7 +537,7 @@ fn permitted(mut output: Output, limits: PublishLimits, status: &LinkWatch) -> O
 async fn feed(shared: &SharedOutputQueue, client: &Requests, packet: impl Fn(Output) -> (Output, Option<String>)) {
     loop {
         let (next, due, disconnect) = {
-            let (mut inner, now) = (shared.lock(), Instant::now());
+            let (mut inner, now) = (shared.inner.lock(), Instant::now());
             let next = inner.window.next(now);
             (next, inner.window.next_due(now), inner.disconnect)
         };

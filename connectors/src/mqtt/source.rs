@@ -13,8 +13,9 @@
 
 use crate::message::{Message, Output};
 use bytes::Bytes;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use rumqttc::{Outgoing, valid_filter};
@@ -125,7 +126,7 @@ impl MqttSource {
     /// that none came; an error that none will come any more.
     pub fn receive(&self, limit: usize, timeout: Duration) -> Result<Vec<Message>, MqttError> {
         let deadline = latest(Instant::now() + timeout);
-        let mut inner = self.shared.lock();
+        let mut inner = self.shared.inner.lock();
         while inner.inbox.is_empty() {
             match self.link.status.get() {
                 LinkState::Failed(error) => return Err(error),
@@ -136,8 +137,7 @@ impl MqttSource {
             if left.is_zero() {
                 return Ok(Vec::new());
             }
-            let waited = self.shared.arrived.wait_timeout(inner, left);
-            inner = waited.unwrap_or_else(PoisonError::into_inner).0;
+            self.shared.arrived.wait_for(&mut inner, left);
         }
         let count = limit.min(inner.inbox.len());
         let messages: Vec<_> = inner.inbox.drain(..count).collect();
@@ -155,7 +155,7 @@ impl MqttSource {
     /// The effects of these messages are safe: acknowledges them, in the order in which they came
     /// however they are named here. Receipts that mean nothing any more are discarded.
     pub fn acknowledge(&self, receipts: impl IntoIterator<Item = Receipt>) {
-        let mut inner = self.shared.lock();
+        let mut inner = self.shared.inner.lock();
         inner.look_at_window();
         for receipt in receipts {
             inner.ledger.acknowledge(receipt);
@@ -169,7 +169,7 @@ impl MqttSource {
 
     /// Does the broker seem to wait for acknowledgements before it sends more, or is it about to?
     pub fn is_waited_for(&self) -> bool {
-        let inner = self.shared.lock();
+        let inner = self.shared.inner.lock();
         let open = inner.ledger.open();
         match inner.window {
             Some(window) => open >= window,
@@ -180,12 +180,12 @@ impl MqttSource {
     /// The messages received up to this one whose acknowledgements the broker may not have got, as a later process
     /// recognises them: packet id and fingerprint.
     pub fn seen(&self, until: Receipt) -> Vec<(u16, u64)> {
-        self.shared.lock().ledger.seen(until)
+        self.shared.inner.lock().ledger.seen(until)
     }
 
     /// Takes no more messages in; what came before can still be received and acknowledged.
     pub fn stop_intake(&self) {
-        self.shared.lock().intake = false;
+        self.shared.inner.lock().intake = false;
         self.shared.room.notify_one();
     }
 
@@ -196,7 +196,7 @@ impl MqttSource {
 
     /// What was counted so far.
     pub fn counters(&self) -> SourceCounters {
-        let inner = self.shared.lock();
+        let inner = self.shared.inner.lock();
         SourceCounters {
             connections: self.link.status.connections(),
             open: inner.ledger.open() as u64,
@@ -211,7 +211,7 @@ impl MqttSource {
     pub fn close(&self, timeout: Duration) -> LinkState {
         let connected = matches!(self.state(), LinkState::Connected { .. });
         {
-            let mut inner = self.shared.lock();
+            let mut inner = self.shared.inner.lock();
             inner.intake = false;
             inner.closing = true;
         }
@@ -290,18 +290,14 @@ impl Inbox {
 }
 
 impl SharedInbox {
-    fn lock(&self) -> MutexGuard<'_, Inbox> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn has_room(&self) -> bool {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         inner.inbox_bytes < self.inbox_limit_bytes || !inner.intake
     }
 
     /// Takes a message in; true if the connection may be read on.
     fn take_in(&self, arrival: ReceivedMessage, topic: Arc<str>) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let ReceivedMessage { packet_id, dup, retain, qos, payload, topic: _, user_properties: _ } = arrival;
         let acknowledged = qos != Qos::AtMostOnce;
         let fingerprint = if acknowledged { fingerprint(&arrival.topic, &payload) } else { 0 };
@@ -367,13 +363,13 @@ impl SharedInbox {
 
     /// Has the connection ended so that the next one fetches what was passed over?
     fn is_fetching(&self) -> bool {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         inner.fetching && !inner.closing
     }
 
     /// How many messages of the average size so far fit into the inbox.
     fn fitting(&self) -> u16 {
-        let counters = self.lock().counters;
+        let counters = self.inner.lock().counters;
         let average = counters.received_bytes / counters.received.max(1) + MESSAGE_OVERHEAD_BYTES as u64;
         u16::try_from(self.inbox_limit_bytes as u64 / average).unwrap_or(u16::MAX).max(1)
     }
@@ -417,7 +413,7 @@ impl Session for SourceSession {
         };
         let session_present = accepted.session_present;
         {
-            let mut inner = self.shared.lock();
+            let mut inner = self.shared.inner.lock();
             inner.ledger.begin(session_present);
             (inner.taken, inner.passed_over, inner.fetching) = (0, false, false);
         }
@@ -474,7 +470,7 @@ impl Session for SourceSession {
 
     fn ended(&mut self) {
         // Under the lock, so that a receiver between its check and its wait is not missed.
-        drop(self.shared.lock());
+        drop(self.shared.inner.lock());
         self.shared.arrived.notify_all();
         (self.shared.wake)();
     }
@@ -551,7 +547,7 @@ impl SourceSession {
                     self.ping_due = Instant::now() + connection.keep_alive();
                     self.stalled = false;
                 }
-                Ok(LinkEvent::Written(Outgoing::PubAck(_))) => self.shared.lock().acknowledged(),
+                Ok(LinkEvent::Written(Outgoing::PubAck(_))) => self.shared.inner.lock().acknowledged(),
                 // The broker closes now. To close first, with messages unread, would reset the connection and could cost
                 // the acknowledgements that it has not read yet.
                 Ok(LinkEvent::Written(Outgoing::Disconnect)) => disconnecting = true,
@@ -632,7 +628,7 @@ async fn send_acks(shared: &SharedInbox, client: &Requests) {
     let mut due = Vec::with_capacity(REQUEST_QUEUE);
     loop {
         let ending = {
-            let mut inner = shared.lock();
+            let mut inner = shared.inner.lock();
             inner.ledger.take_due(REQUEST_QUEUE, &mut due);
             inner.taken += due.len() as u64;
             inner.closing || inner.fetching

@@ -3,8 +3,9 @@
 //! The state has one writer (the connection's task) and any number of readers, who may wait for
 //! it to change. Invariant: `Closed` and `Failed` are final.
 
+use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeSet;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::takeover::TakeoverEvidence;
@@ -148,7 +149,7 @@ impl LinkWatch {
 
     /// Says what the broker does not do, unless that was said before.
     pub(crate) fn note(&self, text: String) {
-        let is_new = self.noted.lock().unwrap_or_else(PoisonError::into_inner).insert(text.clone());
+        let is_new = self.noted.lock().insert(text.clone());
         if is_new {
             self.say(&text);
         }
@@ -160,16 +161,16 @@ impl LinkWatch {
     }
 
     pub(crate) fn get(&self) -> LinkState {
-        self.lock().state.clone()
+        self.state.lock().state.clone()
     }
 
     pub(crate) fn connections(&self) -> u64 {
-        self.lock().connections
+        self.state.lock().connections
     }
 
     /// Sets the state, unless the present one is final or the same.
     pub(crate) fn set(&self, state: LinkState) {
-        let mut inner = self.lock();
+        let mut inner = self.state.lock();
         if inner.state.is_final() || inner.state == state {
             return;
         }
@@ -187,14 +188,13 @@ impl LinkWatch {
     /// Waits until `done` accepts the state or the deadline passes; the state then. Callbacks do not wait.
     pub(crate) fn wait(&self, deadline: Instant, done: impl Fn(&LinkState) -> bool) -> LinkState {
         let deadline = latest(deadline);
-        let mut inner = self.lock();
+        let mut inner = self.state.lock();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             if done(&inner.state) || left.is_zero() {
                 return inner.state.clone();
             }
-            let waited = self.changed.wait_timeout(inner, left);
-            inner = waited.unwrap_or_else(PoisonError::into_inner).0;
+            self.changed.wait_for(&mut inner, left);
         }
     }
 
@@ -211,9 +211,5 @@ impl LinkWatch {
             LinkState::Connecting => timed_out("no answer so far".into()),
             LinkState::Disconnected { reason } => timed_out(reason),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, LinkStatus> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

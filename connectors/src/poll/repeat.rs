@@ -6,7 +6,8 @@ use super::{PolledSource, PolledText};
 use crate::connector::{ConnectionState, SourceError, SourceHooks};
 use crate::io_threads::{ConnectionTask, may_block};
 use crate::random::SplitMix64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -44,10 +45,6 @@ struct LatestFetch {
     state: ConnectionState,
 }
 
-fn lock(latest: &Mutex<LatestFetch>) -> MutexGuard<'_, LatestFetch> {
-    latest.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 struct RepeatedFetch {
     latest: Arc<Mutex<LatestFetch>>,
     task: ConnectionTask,
@@ -55,15 +52,15 @@ struct RepeatedFetch {
 
 impl PolledSource for RepeatedFetch {
     fn take(&self) -> Option<PolledText> {
-        lock(&self.latest).text.take()
+        self.latest.lock().text.take()
     }
 
     fn state(&self) -> ConnectionState {
-        lock(&self.latest).state.clone()
+        self.latest.lock().state.clone()
     }
 
     fn close(&self) {
-        lock(&self.latest).state = ConnectionState::Closed;
+        self.latest.lock().state = ConnectionState::Closed;
         self.task.cut();
     }
 }
@@ -95,7 +92,7 @@ async fn repeat(
 }
 
 fn publish(latest: &Mutex<LatestFetch>, hooks: &SourceHooks, text: Option<PolledText>, state: ConnectionState) {
-    let mut latest = lock(latest);
+    let mut latest = latest.lock();
     if latest.state.is_final() {
         return;
     }

@@ -10,9 +10,10 @@ use crate::dial::dial;
 use crate::io_threads::{ConnectionTask, latest, may_block};
 use crate::message::{Outcome, Output, Ticket};
 use crate::random::SplitMix64;
+use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
@@ -75,13 +76,13 @@ impl TcpSink {
     /// Waits until something holds; false at the deadline. Callbacks do not wait.
     fn wait(&self, timeout: Duration, holds: impl Fn(&QueuedLines) -> bool) -> bool {
         let deadline = latest(Instant::now() + timeout);
-        let mut content = self.queue.lock();
+        let mut content = self.queue.content.lock();
         while !holds(&content) {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return false;
             }
-            content = self.queue.moved.wait_timeout(content, left).unwrap_or_else(PoisonError::into_inner).0;
+            self.queue.moved.wait_for(&mut content, left);
         }
         true
     }
@@ -89,7 +90,7 @@ impl TcpSink {
 
 impl Sink for TcpSink {
     fn send(&self, outputs: &[Output]) -> io::Result<()> {
-        let mut content = self.queue.lock();
+        let mut content = self.queue.content.lock();
         content.bytes += outputs.iter().map(|output| output.payload.len()).sum::<usize>();
         content.outputs.extend(outputs.iter().cloned());
         drop(content);
@@ -98,7 +99,7 @@ impl Sink for TcpSink {
     }
 
     fn has_room(&self) -> bool {
-        let content = self.queue.lock();
+        let content = self.queue.content.lock();
         content.outputs.len() < QUEUE_LIMIT && content.bytes < QUEUE_LIMIT_BYTES
     }
 
@@ -117,21 +118,17 @@ impl Sink for TcpSink {
     }
 
     fn state(&self) -> ConnectionState {
-        self.queue.lock().state.clone()
+        self.queue.content.lock().state.clone()
     }
 
     fn confirmed(&self) -> u64 {
-        self.queue.lock().confirmed
+        self.queue.content.lock().confirmed
     }
 }
 
 impl LineQueue {
-    fn lock(&self) -> MutexGuard<'_, QueuedLines> {
-        self.content.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn set_state(&self, state: ConnectionState) {
-        let mut content = self.lock();
+        let mut content = self.content.lock();
         if content.state == state || content.state.is_final() {
             return;
         }
@@ -143,7 +140,7 @@ impl LineQueue {
 
     /// The next lines, and how many they are.
     fn next(&self) -> (Vec<u8>, usize) {
-        let content = self.lock();
+        let content = self.content.lock();
         let (mut bytes, mut count) = (Vec::new(), 0);
         for output in &content.outputs {
             if count > 0 && bytes.len() + output.payload.len() > WRITE_BYTES {
@@ -159,10 +156,10 @@ impl LineQueue {
     /// The first outputs are written.
     fn written(&self, count: usize) {
         let confirmed = |output: &Output| Outcome::Confirmed { ticket: Ticket(0), tag: output.tag };
-        let outcomes: Vec<Outcome> = self.lock().outputs.iter().take(count).map(confirmed).collect();
+        let outcomes: Vec<Outcome> = self.content.lock().outputs.iter().take(count).map(confirmed).collect();
         // Before they leave the queue: whoever waits for an empty one is to find everything reported.
         (self.outcomes)(&outcomes);
-        let mut content = self.lock();
+        let mut content = self.content.lock();
         let bytes: usize = content.outputs.drain(..count).map(|output| output.payload.len()).sum();
         content.bytes -= bytes;
         content.confirmed += count as u64;

@@ -6,10 +6,11 @@ use crate::http::MESSAGE_LIMIT_BYTES;
 use crate::io_threads::{ConnectionTask, TaskGuard};
 use crate::message::{Message, Qos, Receipt};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
@@ -65,7 +66,7 @@ impl TcpSource {
 
 impl MessageSource for TcpSource {
     fn receive(&self, limit: usize) -> Vec<Message> {
-        let mut waiting = self.inbox.lock();
+        let mut waiting = self.inbox.waiting.lock();
         let count = limit.min(waiting.lines.len());
         let lines: Vec<Bytes> = waiting.lines.drain(..count).collect();
         waiting.bytes -= lines.iter().map(cost).sum::<usize>();
@@ -87,7 +88,7 @@ impl MessageSource for TcpSource {
     fn acknowledge(&self, _receipts: &mut dyn Iterator<Item = Receipt>) {}
 
     fn stop(&self) {
-        self.inbox.lock().is_closed = true;
+        self.inbox.waiting.lock().is_closed = true;
         self.inbox.room.notify_waiters();
     }
 
@@ -101,7 +102,7 @@ impl MessageSource for TcpSource {
     }
 
     fn counts(&self) -> MessageCounts {
-        MessageCounts { received: self.inbox.lock().received, ..MessageCounts::default() }
+        MessageCounts { received: self.inbox.waiting.lock().received, ..MessageCounts::default() }
     }
 }
 
@@ -110,13 +111,9 @@ fn cost(line: &Bytes) -> usize {
 }
 
 impl LineInbox {
-    fn lock(&self) -> MutexGuard<'_, WaitingLines> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds lines; false: nothing is taken in any more.
     fn add(&self, lines: Vec<Bytes>) -> bool {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         if waiting.is_closed {
             return false;
         }
@@ -139,7 +136,7 @@ impl LineInbox {
             // Before the look, so that no notice is missed between the two.
             room.as_mut().enable();
             {
-                let waiting = self.lock();
+                let waiting = self.waiting.lock();
                 if waiting.is_closed || waiting.bytes < INBOX_LIMIT_BYTES {
                     return;
                 }

@@ -12,11 +12,12 @@
 //! checkpoint has it no more. No number is given twice.
 
 use crate::checkpoint::{Checkpoints, SinkManifest, SinkOutputs};
+use parking_lot::Mutex;
 use rarog_connectors::connector::Sink;
 use rarog_connectors::message::Output;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Outputs that are not confirmed, and their bytes, before nothing more is taken in. Each checkpoint has all of them.
@@ -85,13 +86,9 @@ impl Outbox {
         Outbox { holds, state: Mutex::new(state), turn: Mutex::default(), checkpoints }
     }
 
-    fn lock(&self) -> MutexGuard<'_, OutboxState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes the outputs of a chunk, in order.
     pub fn hold(&self, chunk: u64, outputs: Vec<Output>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         for output in outputs {
             let tag = state.sink.next;
             state.sink.next += 1;
@@ -102,7 +99,7 @@ impl Outbox {
 
     /// What a checkpoint behind this chunk has, whose outputs are all held; `None`: nothing.
     pub fn checkpoint(&self, chunk: u64) -> Option<SinkOutputs> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let confirmed = std::mem::take(&mut state.confirmed);
         state.left_out.insert(chunk, confirmed);
         let outputs: Vec<Output> = state.pending.values().map(|(_, output)| output.clone()).collect();
@@ -111,7 +108,7 @@ impl Outbox {
 
     /// What the last stored checkpoint has and the server has not confirmed; `None`: nothing is to be known of it.
     pub fn left(&self) -> Option<SinkOutputs> {
-        let state = self.lock();
+        let state = self.state.lock();
         let left = state.pending.values().filter(|(chunk, _)| *chunk <= state.stored);
         let outputs: Vec<Output> = left.map(|(_, output)| output.clone()).collect();
         (self.holds || !outputs.is_empty()).then(|| SinkOutputs { sink: state.sink.clone(), outputs })
@@ -120,7 +117,7 @@ impl Outbox {
     /// A checkpoint behind this chunk is stored.
     pub fn stored(&self, chunk: u64, sink: &dyn Sink) -> io::Result<()> {
         let forgotten: Vec<u64> = {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             let later = state.left_out.split_off(&(chunk + 1));
             let forgotten: Vec<u64> = std::mem::replace(&mut state.left_out, later).into_values().flatten().collect();
             state.sent -= forgotten.len();
@@ -142,17 +139,17 @@ impl Outbox {
     /// outputs up to that chunk are to arrive first; from then on it sends none. False as long as the server has not confirmed all that
     /// were sent: only this one's connection finds out what becomes of them.
     pub fn hand_over(&self, last: u64) -> bool {
-        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut state = self.lock();
+        let _turn = self.turn.lock();
+        let mut state = self.state.lock();
         let first = state.pending.first_key_value().map(|(tag, (chunk, _))| (*tag, *chunk));
         state.is_handed_over |= state.stored >= last && first.is_none_or(|(_, chunk)| chunk > last);
         state.is_handed_over && first.is_none_or(|(tag, _)| tag >= state.unsent)
     }
 
     fn send(&self, sink: &dyn Sink, limit: usize) -> io::Result<()> {
-        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.turn.lock();
         let outputs: Vec<Output> = {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             if state.is_handed_over {
                 return Ok(());
             }
@@ -169,7 +166,7 @@ impl Outbox {
     /// The server has these outputs, or they are on record as dead letters.
     pub fn confirmed(&self, tags: Vec<u64>) {
         let is_awaited = {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             for tag in &tags {
                 let output = state.pending.remove(tag);
                 state.bytes -= output.map_or(0, |(_, output)| cost(&output));
@@ -182,13 +179,13 @@ impl Outbox {
 
     /// Is there room for the outputs of another chunk? One that hands over has only what was taken in before that still to take.
     pub fn has_room(&self) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         state.is_handed_over || state.pending.len() < PENDING_LIMIT && state.bytes < PENDING_LIMIT_BYTES
     }
 
     /// Outputs that are not confirmed.
     pub fn pending(&self) -> usize {
-        self.lock().pending.len()
+        self.state.lock().pending.len()
     }
 }
 
@@ -213,18 +210,18 @@ mod tests {
     impl NotingSink {
         /// The tags of what was sent and of what was forgotten since the last call.
         fn noted(&self) -> (Vec<u64>, Vec<u64>) {
-            std::mem::take(&mut self.0.lock().expect("nobody panics"))
+            std::mem::take(&mut self.0.lock())
         }
     }
 
     impl Sink for NotingSink {
         fn send(&self, outputs: &[Output]) -> io::Result<()> {
-            self.0.lock().expect("nobody panics").0.extend(outputs.iter().map(|output| output.tag));
+            self.0.lock().0.extend(outputs.iter().map(|output| output.tag));
             Ok(())
         }
 
         fn forget(&self, tags: &[u64]) {
-            self.0.lock().expect("nobody panics").1.extend(tags);
+            self.0.lock().1.extend(tags);
         }
     }
 

@@ -12,6 +12,7 @@ use crate::run_report::RunContext;
 use crate::secrets::Secrets;
 use crate::wiring::tables::RequestEndpoint;
 use cache::AnswerCache;
+use parking_lot::Mutex;
 use rarog_connectors::connector::ConnectionState;
 use rarog_connectors::failure_log::TroubleReport;
 use rarog_connectors::request::{Reply, RequestClient, RequestError};
@@ -19,7 +20,7 @@ use rarog_dataflow::operators::{AnswerStatus, EnrichAnswer, EnrichRequest};
 use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::{NodeId, Op, Plan};
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// Of all `.enrich` of a pipeline.
@@ -60,12 +61,8 @@ impl Drop for OpenRequest {
     fn drop(&mut self) {
         // Answers are missing only if requests were cancelled, with their pipeline.
         let answers: Option<Vec<EnrichAnswer>> = self.answers.iter_mut().map(OnceLock::take).collect();
-        lock(&self.reply).take().into_iter().zip(answers).for_each(|(reply, answers)| reply(answers));
+        self.reply.lock().take().into_iter().zip(answers).for_each(|(reply, answers)| reply(answers));
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 const NO_KEY: &str = "the key is null";
@@ -92,11 +89,11 @@ impl Enrichment {
                 TroubleReport::Failing { reason, .. } => {
                     let reason = secrets.hidden(reason);
                     reporter.report(&format!("{} (out): requests of .enrich fail: {reason}", name.connector));
-                    lock(&told).state = ConnectionState::Disconnected(reason);
+                    told.lock().state = ConnectionState::Disconnected(reason);
                 }
                 TroubleReport::Over => {
                     reporter.report(&format!("{} (out): requests pass again", name.connector));
-                    lock(&told).state = ConnectionState::Connected;
+                    told.lock().state = ConnectionState::Connected;
                 }
             };
             let client = setup.open(timeout, Box::new(say)).map_err(|why| context.secrets.hidden(&why))?;
@@ -121,7 +118,7 @@ impl Enrichment {
 
     /// How the servers are that it asks.
     pub fn servers(&self) -> Vec<EndpointStatus> {
-        self.servers.values().map(|(_, enricher)| lock(&enricher.status).clone()).collect()
+        self.servers.values().map(|(_, enricher)| enricher.status.lock().clone()).collect()
     }
 
     /// Finds the answers for a chunk.
@@ -129,7 +126,7 @@ impl Enrichment {
         if let Some((client, enricher)) = self.servers.get(&request.node) {
             return enricher.ask(&**client, request);
         }
-        let mut recorded = lock(&self.recorded);
+        let mut recorded = self.recorded.lock();
         let recorded = recorded.entry(request.node).or_default();
         // The last answer for a key stays, for a program that asks more often.
         let mut next = |key: &Arc<str>| {
@@ -180,7 +177,7 @@ impl Enricher {
 
     /// The answer for the record that has asked; others that wait for it get it, too.
     fn replied(&self, key: Arc<str>, Reply { result, took }: Reply) -> EnrichAnswer {
-        let mut status = lock(&self.status);
+        let mut status = self.status.lock();
         (status.sent, status.received) = (status.sent + 1, status.received + u64::from(result.is_ok()));
         drop(status);
         let mut answer = match result {

@@ -22,6 +22,7 @@ use crate::intake::clocks::{ClockStatus, SourceClocks};
 use crate::pipeline::options::ChangeHook;
 use crate::source::{ChunkBody, OpenSource, TextRecords};
 use loading::TableLoad;
+use parking_lot::Mutex;
 use rarog_connectors::connector::MessageSource;
 use rarog_connectors::message::{Message, Receipt};
 use rarog_dataflow::batch::Chunk;
@@ -33,7 +34,7 @@ use rarog_dataflow::text::TextSyntax;
 use rarog_lang::plan::Plan;
 use rarog_lang::topic::MARKER_TOPICS;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::mpsc::Receiver;
 
@@ -56,11 +57,11 @@ pub struct Wakers(Mutex<Vec<Box<dyn Fn() + Send + Sync>>>);
 impl Wakers {
     /// Wakes them.
     pub fn wake(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().for_each(|wake| wake());
+        self.0.lock().iter().for_each(|wake| wake());
     }
 
     fn add(&self, wake: Box<dyn Fn() + Send + Sync>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(wake);
+        self.0.lock().push(wake);
     }
 }
 
@@ -157,10 +158,6 @@ impl Drop for ClockPromise {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl LiveIntake {
     /// An intake that has nothing to give before it is attached to inlets. `idle`: for each source, how long it may be silent
     /// and still count. `chunk` is the number of the first chunk, `from` where the sources of the plan stand, in order.
@@ -200,13 +197,13 @@ impl LiveIntake {
 
     /// Those that are acknowledged to, by inlet.
     pub fn sources(&self) -> Vec<Option<Arc<dyn MessageSource>>> {
-        lock(&self.state).sources.iter().map(OpenSource::messages).collect()
+        self.state.lock().sources.iter().map(OpenSource::messages).collect()
     }
 
     /// Attaches it to inlets, once. When it has been stopped before, nobody would ever ask them: they are closed.
     pub fn attach(&self, sources: Vec<OpenSource>) {
         {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             if state.stopping {
                 drop(state);
                 sources.iter().for_each(OpenSource::close);
@@ -223,7 +220,7 @@ impl LiveIntake {
     /// or so much waits already.
     pub fn inject(&self, bodies: Vec<(Option<u32>, ChunkBody)>) -> bool {
         {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             let waiting = state.ready.iter().filter(|(_, body)| matches!(body, ChunkBody::Injected { .. })).count();
             if state.stopping || state.ended || waiting + bodies.len() > INJECTED_LIMIT {
                 return false;
@@ -243,20 +240,20 @@ impl LiveIntake {
     /// What comes in from now on, as it comes; as far as the reader keeps up.
     pub fn look_on(&self) -> Receiver<ObservedChunk> {
         // No chunk is cut meanwhile.
-        let state = lock(&self.state);
+        let state = self.state.lock();
         self.parts.observers.add(state.seq)
     }
 
     /// Sources are connected, or no longer.
     pub fn connected(&self, sources: &[u32], is_connected: bool) {
-        let (mut clocks, now) = (lock(&self.clocks), Instant::now());
+        let (mut clocks, now) = (self.clocks.lock(), Instant::now());
         sources.iter().for_each(|source| clocks.connected(*source, is_connected, now));
     }
 
     /// Takes nothing in for a while, or goes on. Time passes meanwhile.
     pub fn rest(&self, rests: bool) {
         {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             // Operators weigh their states when a chunk comes.
             state.owes_chunk |= rests;
             if std::mem::replace(&mut state.rests, rests) != rests {
@@ -271,24 +268,24 @@ impl LiveIntake {
     /// Tells the clocks whether anybody takes what the sources have.
     fn hold(&self, state: &mut IntakeState) {
         let is_held = state.is_full || state.rests || state.load.is_under_way();
-        lock(&self.clocks).hold(is_held);
+        self.clocks.lock().hold(is_held);
         // What has no sources is asked by nobody: events are put in.
         let has_sources = !state.sources.is_empty();
         if !is_held && !has_sources && state.is_attached {
-            lock(&self.clocks).found_empty(&[0]);
+            self.clocks.lock().found_empty(&[0]);
         }
         state.is_reopened = !is_held && has_sources;
     }
 
     /// Does time move all its clocks, though nothing is taken in? `None`: nothing has come so far.
     pub fn is_by_arrival(&self) -> Option<bool> {
-        lock(&self.clocks).are_by_arrival()
+        self.clocks.lock().are_by_arrival()
     }
 
     /// Takes in no more; what was taken in is given, then the end.
     pub fn stop(&self) {
         {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             state.stopping = true;
             state.sources.iter().for_each(OpenSource::stop);
         }
@@ -298,7 +295,7 @@ impl LiveIntake {
     /// Wakes the peers if an empty chunk is due; in how long the next one is, if there will be one.
     pub fn next_tick(&self) -> Option<Duration> {
         let due = {
-            let state = lock(&self.state);
+            let state = self.state.lock();
             let mut messages = state.sources.iter().filter_map(OpenSource::messages);
             if let (true, Some(checkpoints)) = (state.dirty, &self.parts.checkpoints)
                 && messages.any(|source| source.is_waited_for())
@@ -310,7 +307,7 @@ impl LiveIntake {
                 self.parts.wakers.wake();
                 return Some(LOAD_TICK);
             }
-            let due = lock(&self.clocks).next_tick(wall_clock(), Instant::now());
+            let due = self.clocks.lock().next_tick(wall_clock(), Instant::now());
             // Without room for outputs nothing but a checkpoint is given; it has beats all the same.
             let due = if state.is_full { due.map(|_| Duration::MAX) } else { due };
             due.into_iter().chain(self.checkpoint_due(&state)).min()
@@ -349,28 +346,28 @@ impl LiveIntake {
 
     /// Where each source stands in event time.
     pub fn clock_statuses(&self) -> Vec<ClockStatus> {
-        lock(&self.clocks).clock_statuses(Instant::now())
+        self.clocks.lock().clock_statuses(Instant::now())
     }
 
     /// The number of the chunk that it cuts next.
     pub fn next_chunk(&self) -> u64 {
-        lock(&self.state).seq
+        self.state.lock().seq
     }
 
     /// By client id, topics of markers that have not come.
     pub fn markers(&self) -> BTreeMap<String, String> {
-        lock(&self.state).position.markers.clone()
+        self.state.lock().position.markers.clone()
     }
 
     /// Has it given its end?
     pub fn is_over(&self) -> bool {
-        lock(&self.state).ended
+        self.state.lock().ended
     }
 
     /// The last chunk that had input, if all that follows is for other replicas, whatever it comes by. What has no sources has none that
     /// could say so.
     pub fn last_before_markers(&self) -> Option<u64> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let is_taken_in = state.is_attached && state.ready.is_empty();
         (is_taken_in && state.sources.iter().all(OpenSource::is_at_marker)).then_some(state.last_input)
     }
@@ -387,7 +384,7 @@ impl LiveIntake {
             OpenSource::Messages(messages) => messages.leftovers(),
             OpenSource::Text(_) | OpenSource::Polled(_) => 0,
         };
-        lock(&self.state).sources.iter().map(of_source).sum()
+        self.state.lock().sources.iter().map(of_source).sum()
     }
 
     /// Asks the inlets in turn until one has something.
@@ -405,13 +402,13 @@ impl LiveIntake {
             }
             if state.is_reopened && bodies.is_empty() && !state.sources[index].has_passed_over() {
                 let sources = state.sources[index].sources();
-                state.is_reopened = !lock(&self.clocks).found_empty(&sources);
+                state.is_reopened = !self.clocks.lock().found_empty(&sources);
             }
             if !was_at_marker && state.sources[index].is_at_marker() {
                 self.parts.notice.iter().for_each(|notice| notice());
             }
             if let Some(source) = state.sources[index].ended() {
-                lock(&self.clocks).ended(source);
+                self.clocks.lock().ended(source);
             }
             for body in bodies {
                 self.note_qos(state, &body);
@@ -428,7 +425,7 @@ impl LiveIntake {
 
     fn push(&self, state: &mut IntakeState, inlet: u32, body: ChunkBody, now: Instant) {
         state.dirty = true;
-        let mut clocks = lock(&self.clocks);
+        let mut clocks = self.clocks.lock();
         match &body {
             ChunkBody::Messages { sources, .. } => sources.iter().for_each(|source| clocks.spoke(*source, now)),
             ChunkBody::Text(TextRecords { source, .. })
@@ -444,7 +441,7 @@ impl LiveIntake {
     /// The frame of the next chunk.
     fn frame(&self, state: &mut IntakeState, source: u32, now: Instant) -> Chunk {
         state.wall = state.wall.max(wall_clock());
-        let mut clocks = lock(&self.clocks);
+        let mut clocks = self.clocks.lock();
         clocks.cut(state.wall, now);
         let idle = clocks.marks(now);
         state.dirty |= clocks.has_timers();
@@ -523,7 +520,7 @@ impl LiveIntake {
                 progress.records(seq, of_records);
             }
             if let Some(clock) = decoded.chunk.clocks.last() {
-                lock(&clocks).reached(source, *clock, decoded.chunk.now);
+                clocks.lock().reached(source, *clock, decoded.chunk.now);
             }
             if let Some(ClockPromise(shared)) = &owed {
                 _ = shared.set((decoded.chunk.clocks.clone(), decoded.chunk.now));
@@ -558,7 +555,7 @@ impl LiveIntake {
             let seq = chunk.seq;
             let decoded = decoder.text_of(&reading, chunk, &part, (batch, &carry));
             if let Some(clock) = decoded.chunk.clocks.last() {
-                lock(&clocks).reached(source, *clock, decoded.chunk.now);
+                clocks.lock().reached(source, *clock, decoded.chunk.now);
             }
             // Whoever waits for the time behind this chunk must not wait for this.
             drop(carry);
@@ -577,7 +574,7 @@ impl LiveIntake {
             // The chunk that owes them was pulled before and waits for nothing.
             let (of_records, came) = shared.wait().clone();
             if let Some(clock) = of_records.last() {
-                lock(&clocks).reached(source, *clock, came);
+                clocks.lock().reached(source, *clock, came);
             }
             settle(stand, chunk.seq);
             DecodedChunk::empty(Chunk { clocks: of_records, ..chunk }, inputs)
@@ -586,7 +583,7 @@ impl LiveIntake {
 
     /// An empty chunk: time has passed, or nothing follows. `last`: with a barrier.
     fn cut_time(&self, state: &mut IntakeState, end: bool, last: bool, now: Instant) -> PullResult {
-        let active_source = lock(&self.clocks).active_source(now);
+        let active_source = self.clocks.lock().active_source(now);
         let mut chunk = Chunk { end, ..self.frame(state, active_source, now) };
         if state.position.sources.is_empty() && !end {
             // A program of timers alone: the wall clock is its only source.
@@ -604,7 +601,7 @@ impl LiveIntake {
 
 impl Intake for LiveIntake {
     fn pull(&self) -> PullResult {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let now = Instant::now();
         if state.ended {
             return PullResult::End;
@@ -642,7 +639,7 @@ impl Intake for LiveIntake {
             return self.cut_time(&mut state, false, false, now);
         }
         let due = {
-            let clocks = lock(&self.clocks);
+            let clocks = self.clocks.lock();
             if clocks.all_ended(&LiveIntake::passive_sources(&state, clocks.has_timers())) {
                 None
             } else {
@@ -679,7 +676,7 @@ fn settle(stand: Option<BarrierPositions>, chunk: u64) {
     let Some(BarrierPositions { checkpoints, mut position, last_times, clocks, progress, taken }) = stand else {
         return;
     };
-    let (timers, times) = lock(&clocks).positions();
+    let (timers, times) = clocks.lock().positions();
     position.timers = timers;
     for ((source, last_time), clock) in position.sources.iter_mut().zip(last_times).zip(times) {
         (source.time, source.clock) = (last_time.time(), clock);

@@ -5,12 +5,13 @@
 
 use crate::recording;
 use crate::wiring::tables::TableRoute;
+use parking_lot::Mutex;
 use rarog_connectors::message::Message;
 use rarog_dataflow::table::{TableExport, Tables};
 use rarog_lang::plan::Plan;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 /// Chunks that somebody may be behind.
@@ -88,7 +89,7 @@ impl IntakeObservers {
             let of_events = plan.tables().filter(|(node, ..)| plan.input_of_table(*node).is_some());
             of_events.map(|(node, name, _)| (name.clone(), tables.request_export(node, from))).collect()
         });
-        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.all.lock();
         all.push(IntakeObserver { arrivals, missed: 0, from, tables, held: BTreeMap::new() });
         self.is_any.store(true, Ordering::Release);
         receiver
@@ -130,7 +131,7 @@ impl IntakeObservers {
         if !self.is_any.load(Ordering::Acquire) {
             return;
         }
-        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.all.lock();
         all.iter_mut().filter(|observer| observer.from <= chunk).for_each(tell);
         all.retain(|observer| !observer.arrivals.is_closed());
         self.is_any.store(!all.is_empty(), Ordering::Release);

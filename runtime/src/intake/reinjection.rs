@@ -30,7 +30,7 @@ pub struct InjectionTarget {
 impl LiveIntake {
     /// The ways of messages, neighbours together.
     pub fn ways(&self, messages: Vec<ReinjectedMessage>) -> Vec<InjectionTarget> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let mut ways: Vec<InjectionTarget> = Vec::new();
         for ReinjectedMessage { inlet, topic, payload, source } in messages {
             let open = inlet.and_then(|inlet| state.sources.get_mut(inlet as usize));

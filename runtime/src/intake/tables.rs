@@ -1,7 +1,7 @@
 //! What the intake does for tables: it waits for their first rows, and makes chunks of refreshes.
 
 use super::loading::LoadSign;
-use super::{IntakeState, LiveIntake, ObservedRecords, lock, settle};
+use super::{IntakeState, LiveIntake, ObservedRecords, settle};
 use crate::delivery::progress::ChunkOrigin;
 use crate::source::{ChunkBody, OpenSource, PolledTable, RefreshPart};
 use rarog_connectors::connector::ConnectionState;
@@ -13,12 +13,12 @@ use std::time::Instant;
 impl LiveIntake {
     /// Are the first rows of a table waited for?
     pub fn is_loading(&self) -> bool {
-        lock(&self.state).load.is_under_way()
+        self.state.lock().load.is_under_way()
     }
 
     /// The state of an inlet, if it is polled.
     pub fn polled_state(&self, inlet: usize) -> Option<ConnectionState> {
-        Some(lock(&self.state).sources.get(inlet)?.polled()?.polled.state())
+        Some(self.state.lock().sources.get(inlet)?.polled()?.polled.state())
     }
 
     /// An inlet has given these while tables are loaded.
@@ -100,7 +100,7 @@ impl LiveIntake {
             },
         );
         if let Some(clock) = decoded.chunk.clocks.last().filter(|clock| **clock != NEVER) {
-            lock(&self.clocks).reached(source, *clock, Some(polled.came()));
+            self.clocks.lock().reached(source, *clock, Some(polled.came()));
         }
         self.parts.checkpoints.iter().for_each(|checkpoints| checkpoints.count(decoded.records as usize));
         PullResult::Chunk(Box::new(move || {

@@ -3,8 +3,9 @@
 //! One for all of a process. It costs nothing for a pipeline that has neither.
 
 use crate::intake::LiveIntake;
+use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -33,7 +34,7 @@ static TICKER: Ticker = Ticker {
 pub fn look_after(intake: &Arc<LiveIntake>) {
     // One that has no beat never will.
     let Some(due) = intake.next_tick() else { return };
-    let mut schedule = TICKER.lock();
+    let mut schedule = TICKER.schedule.lock();
     schedule.add(due, Arc::downgrade(intake));
     if !schedule.has_thread {
         // Without the thread windows wait for the next record.
@@ -51,27 +52,23 @@ impl Schedule {
 }
 
 impl Ticker {
-    fn lock(&self) -> MutexGuard<'_, Schedule> {
-        self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn run(&self) {
-        let mut schedule = self.lock();
+        let mut schedule = self.schedule.lock();
         loop {
             let Some(next) = schedule.looks.first_entry() else {
-                schedule = self.changed.wait(schedule).unwrap_or_else(PoisonError::into_inner);
+                self.changed.wait(&mut schedule);
                 continue;
             };
             let left = next.key().0.saturating_duration_since(Instant::now());
             if !left.is_zero() {
-                schedule = self.changed.wait_timeout(schedule, left).unwrap_or_else(PoisonError::into_inner).0;
+                self.changed.wait_for(&mut schedule, left);
                 continue;
             }
             let intake = next.remove();
             drop(schedule);
             // Without the lock: a pipeline that is woken takes its own.
             let due = intake.upgrade().filter(|intake| !intake.is_over()).and_then(|intake| intake.next_tick());
-            schedule = self.lock();
+            schedule = self.schedule.lock();
             if let Some(due) = due {
                 schedule.add(due, intake);
             }

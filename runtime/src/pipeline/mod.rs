@@ -26,6 +26,7 @@ use crate::sink::OpenSink;
 use crate::source::{OpenSource, TextStart};
 use crate::stop::Stop;
 use crate::wiring::{EndpointName, SourceEndpoint, Wiring};
+use parking_lot::Mutex;
 use rarog_connectors::connector::{ConnectionState, MessageCounts, Sink, SourceHooks, StateHook};
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{Counters, Gauges, PipelineJob};
@@ -34,7 +35,7 @@ use rarog_dataflow::text::TextForm;
 use rarog_lang::plan::Plan;
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::oneshot;
@@ -208,7 +209,7 @@ impl LivePipeline {
         };
         let started = thread::Builder::new().name("connect".into()).spawn(connect);
         let started = started.map_err(|error| format!("cannot start a thread: {error}"))?;
-        *self.connecting.lock().unwrap_or_else(PoisonError::into_inner) = Some(started);
+        *self.connecting.lock() = Some(started);
         Ok(())
     }
 
@@ -518,7 +519,7 @@ impl LivePipeline {
 
     /// The pipeline is to stop: waits until the thread that opens its inlets has noticed.
     fn end_connecting(&self) {
-        let thread = self.connecting.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let thread = self.connecting.lock().take();
         // One that has panicked has opened nothing.
         _ = thread.map(JoinHandle::join);
     }

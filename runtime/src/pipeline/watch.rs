@@ -6,11 +6,12 @@ use crate::pipeline::options::ChangeHook;
 use crate::reporter::Reporter;
 use crate::secrets::Secrets;
 use crate::stop::Stop;
+use parking_lot::Mutex;
 use rarog_connectors::connector::{ConnectionError, ConnectionState, StateHook};
 use rarog_connectors::failure_log::{TroubleHook, TroubleReport};
 use rarog_connectors::mqtt::NoticeHook;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// What has gone wrong with a pipeline.
 pub struct PipelineFailure {
@@ -53,7 +54,7 @@ impl PipelineFailure {
     /// The pipeline cannot go on.
     pub fn fail(&self, error: PipelineError) {
         let error = error.with_message(|message| self.secrets.hidden(&message));
-        let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failure = self.failure.lock();
         if let (None, Some(reporter)) = (&*failure, &self.announce) {
             reporter.report(&format!("{}{error}", self.label));
         }
@@ -69,7 +70,7 @@ impl PipelineFailure {
 
     /// What it was, to be asked for once.
     pub fn take(&self) -> Option<PipelineError> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.failure.lock().take()
     }
 
     /// Stops waiting for brokers.

@@ -22,6 +22,7 @@ use crate::chunks::ChunkCutter;
 use crate::files;
 use crate::reporter::Reporter;
 use batch_order::{BatchOrder, OrderedFile};
+use parking_lot::Mutex;
 use parts::ChunkParts;
 use pipe::{Pipe, PipeRead};
 use rarog_dataflow::batch::{Barrier, Chunk};
@@ -34,8 +35,8 @@ use std::fs::File;
 use std::io::{ErrorKind, Seek, SeekFrom};
 use std::os::fd::AsFd;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// A file or standard input as an intake.
 pub struct Replay {
@@ -101,10 +102,6 @@ enum ReplayInput {
     File(File),
     Ordered(OrderedFile),
     Pipe(Pipe),
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The file, and its size if it has one.
@@ -193,7 +190,7 @@ impl Replay {
 
     /// Why the input ended early, if it did.
     pub fn failure(&self) -> Option<String> {
-        lock(&self.inner.failure).clone()
+        self.inner.failure.lock().clone()
     }
 
     /// Bytes read so far, and of how many if that is known.
@@ -221,7 +218,7 @@ impl ReplayShared {
                 ReplayInput::Pipe(pipe) => pipe.is_quiet(),
             };
             state.cutter.limit(self.pace.records());
-            match state.cutter.cut(quiet, || lock(&self.spare).pop()) {
+            match state.cutter.cut(quiet, || self.spare.lock().pop()) {
                 Ok(Some(chunk)) => {
                     self.tell(&mut state.cutter);
                     return ReadResult::Chunk(chunk, state.cutter.is_empty());
@@ -279,7 +276,7 @@ impl ReplayShared {
                 PullResult::Chunk(Box::new(|| decoded))
             }
             Err(failure) => {
-                (state.ended, *lock(&self.failure)) = (true, Some(failure));
+                (state.ended, *self.failure.lock()) = (true, Some(failure));
                 PullResult::End
             }
         })
@@ -341,7 +338,7 @@ impl ReplayShared {
                 let places = places.chain(decoded.remarks.iter_mut().map(|remark| &mut remark.position));
                 places.flatten().for_each(|place| *place = order.in_file(*place));
             }
-            lock(&inner.spare).push(part.text);
+            inner.spare.lock().push(part.text);
             drop(carry);
             if let Some((checkpoints, at, behind)) = behind {
                 let at = FilePosition { time: behind.time(), ..at };
@@ -360,7 +357,7 @@ fn nothing(state: &ReplayState) -> TextChunk {
 impl Replay {
     /// The run is asked to stop: if there are checkpoints, what has been read, and a last chunk with a barrier.
     pub fn last(&self) -> Option<PullResult> {
-        let mut state = lock(&self.inner.state);
+        let mut state = self.inner.state.lock();
         self.inner.checkpoints.as_ref().filter(|_| !state.ended && state.tables.is_empty())?;
         if let Some(part) = self.inner.next_part(&mut state) {
             return Some(part);
@@ -373,7 +370,7 @@ impl Replay {
 
 impl Intake for Replay {
     fn pull(&self) -> PullResult {
-        let mut state = lock(&self.inner.state);
+        let mut state = self.inner.state.lock();
         if state.ended {
             return PullResult::End;
         }
@@ -385,7 +382,7 @@ impl Intake for Replay {
             ReadResult::Nothing => return PullResult::Pending,
             ReadResult::Failed(cause) => {
                 state.ended = true;
-                *lock(&self.inner.failure) = Some(format!("cannot read {}: {cause}", self.inner.name));
+                *self.inner.failure.lock() = Some(format!("cannot read {}: {cause}", self.inner.name));
                 return PullResult::End;
             }
         };
@@ -404,7 +401,7 @@ impl Intake for Replay {
     }
 
     fn on_data(&self, wake: Box<dyn Fn() + Send + Sync>) {
-        if let ReplayInput::Pipe(pipe) = &lock(&self.inner.state).source {
+        if let ReplayInput::Pipe(pipe) = &self.inner.state.lock().source {
             pipe.on_data(wake);
         }
     }

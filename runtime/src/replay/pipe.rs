@@ -3,9 +3,10 @@
 //! The thread is detached, because a read that blocks cannot be ended from outside; it ends with its input, or at the first
 //! read after the pipe has been dropped.
 
+use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Bytes per read.
 const READ_BYTES: usize = 64 * 1024;
@@ -44,15 +45,11 @@ struct PipeQueue {
 }
 
 impl PipeQueue {
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Puts something in and wakes; false if nobody wants it.
     fn put(&self, change: impl FnOnce(&mut Queue)) -> bool {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         while queue.reads.len() >= QUEUE_READS && !queue.dropped {
-            queue = self.taken.wait(queue).unwrap_or_else(PoisonError::into_inner);
+            self.taken.wait(&mut queue);
         }
         change(&mut queue);
         queue.wakers.iter().for_each(|wake| wake());
@@ -75,12 +72,12 @@ impl Pipe {
 
     /// Is there nothing to take?
     pub fn is_quiet(&self) -> bool {
-        self.shared.lock().reads.is_empty()
+        self.shared.queue.lock().reads.is_empty()
     }
 
     /// Takes what was read first.
     pub fn take(&self) -> PipeRead {
-        let mut queue = self.shared.lock();
+        let mut queue = self.shared.queue.lock();
         if let Some(bytes) = queue.reads.pop_front() {
             self.shared.taken.notify_one();
             return PipeRead::Bytes(bytes);
@@ -94,13 +91,13 @@ impl Pipe {
 
     /// Calls this when there is something to take.
     pub fn on_data(&self, wake: PipeWaker) {
-        self.shared.lock().wakers.push(wake);
+        self.shared.queue.lock().wakers.push(wake);
     }
 }
 
 impl Drop for Pipe {
     fn drop(&mut self) {
-        self.shared.lock().dropped = true;
+        self.shared.queue.lock().dropped = true;
         self.shared.taken.notify_one();
     }
 }

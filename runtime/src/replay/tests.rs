@@ -132,7 +132,7 @@ fn memory_does_not_grow_with_a_table() {
     let path = file("long.csv", &format!("type;i;pad\n{rows}"));
     let replay = Replay::open(&path, None, plan(), None, ReplayStart::default()).expect("it can be read");
     assert_eq!(see(&replay).0.len(), 40_000);
-    assert!(lock(&replay.inner.spare).len() < 3, "buffers are used again");
+    assert!(replay.inner.spare.lock().len() < 3, "buffers are used again");
     std::fs::remove_file(path).expect("it was written");
 }
 
@@ -174,7 +174,7 @@ fn a_pipe_wakes_its_reader_and_ends() {
     let pipe = Pipe::new(reader).expect("a thread can start");
     let (woken, wakes) = mpsc::channel();
     let woken = Mutex::new(woken);
-    pipe.on_data(Box::new(move || _ = lock(&woken).send(())));
+    pipe.on_data(Box::new(move || _ = woken.lock().send(())));
     assert!(matches!(pipe.take(), PipeRead::Nothing));
     writer.write_all(b"hello\n").expect("somebody reads");
     wakes.recv_timeout(Duration::from_secs(60)).expect("the pipe has data");

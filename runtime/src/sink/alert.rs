@@ -1,11 +1,12 @@
 //! What `.alert` posts: `{"text","event_type":"alert","stream"}`, the message with the fields of the record in it.
 
+use parking_lot::Mutex;
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::kernel::Kernel;
 use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::{AlertPart, Function, NodeId, Plan};
 use serde_json::json;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The message of one `.alert`.
 pub struct AlertText {
@@ -35,7 +36,7 @@ impl AlertText {
 
     /// The body of a request for each row.
     pub fn bodies(&self, rows: &Rows) -> Vec<Vec<u8>> {
-        let mut parts = self.parts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut parts = self.parts.lock();
         let mut texts = vec![String::new(); rows.len()];
         for part in parts.iter_mut() {
             match part {

@@ -1,5 +1,6 @@
 //! Topics that depend on the record: the fields in them are filled in.
 
+use parking_lot::Mutex;
 use rarog_connectors::mqtt::OutputTopic;
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::column::Column;
@@ -8,7 +9,7 @@ use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::{Function, NodeId, Plan, TopicPart};
 use rarog_lang::value::Value;
 use std::borrow::Cow;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Characters of a value that a message shows.
 const SHOWN_CHARS: usize = 80;
@@ -48,7 +49,7 @@ impl RecordTopic {
 
     /// The topic of each row, or why it has none.
     pub fn topics(&self, rows: &Rows) -> Vec<Result<Arc<str>, String>> {
-        let mut parts = self.parts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut parts = self.parts.lock();
         let evaluated = parts.iter_mut().map(|part| match part {
             CompiledPart::Text(text) => EvaluatedPart::Text(text),
             CompiledPart::Field { name, value, takes_rest } => {

@@ -5,9 +5,10 @@
 //! The end or failure of a pipeline does not affect others on its thread.
 
 use crate::stop::Stop;
+use parking_lot::Mutex;
 use rarog_dataflow::kernel::can_take_long;
 use rarog_dataflow::rt::{self, PipelineJob, RunError, RunHandle, RunOutcome, WorkerThread};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 
 /// A pipeline whose ends are open.
@@ -38,10 +39,6 @@ enum ThreadUse {
     Wide { end: Arc<RunOutcome>, stop: Arc<Stop> },
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Default for WorkerPool {
     fn default() -> WorkerPool {
         WorkerPool::new()
@@ -67,7 +64,7 @@ impl WorkerPool {
     }
 
     fn start_narrow(&self, job: PipelineJob) -> Result<PipelineRun, RunError> {
-        let mut shared = lock(&self.shared);
+        let mut shared = self.shared.lock();
         let idlest = shared.iter().enumerate().min_by_key(|(_, thread)| Arc::strong_count(&thread.load));
         let free = idlest.filter(|(_, thread)| Arc::strong_count(&thread.load) == 1 || shared.len() >= self.limit);
         let index = match free {

@@ -40,14 +40,14 @@ const END: &str = "";
 
 impl Feed {
     fn give(&self, line: &'static str) {
-        lock(&self.state).0.push_back(line);
-        lock(&self.wakers).iter().for_each(|wake| wake());
+        self.state.lock().0.push_back(line);
+        self.wakers.lock().iter().for_each(|wake| wake());
     }
 }
 
 impl Intake for Feed {
     fn pull(&self) -> PullResult {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         match state.0.pop_front() {
             None => PullResult::Pending,
             Some(END) => {
@@ -64,7 +64,7 @@ impl Intake for Feed {
     }
 
     fn on_data(&self, wake: Box<dyn Fn() + Send + Sync>) {
-        lock(&self.wakers).push(wake);
+        self.wakers.lock().push(wake);
     }
 }
 
@@ -74,7 +74,7 @@ struct Counting(Mutex<Sender<usize>>);
 impl Host for Counting {
     fn completed(&self, completed: CompletedChunk) {
         let rows = completed.outputs.iter().map(|output| output.rows.len()).sum();
-        _ = lock(&self.0).send(rows);
+        _ = self.0.lock().send(rows);
     }
     fn dead(&self, _: DeadRecord) {}
     fn print(&self, _: String) {}
@@ -121,7 +121,7 @@ fn a_pipeline_is_dropped_and_its_neighbours_go_on() {
             })
             .collect();
         pipelines.iter().for_each(|(_, outside)| passes(outside));
-        assert_eq!(lock(&workers.shared).len(), if width == 1 { 2 } else { 0 });
+        assert_eq!(workers.shared.lock().len(), if width == 1 { 2 } else { 0 });
         let (dropped, _) = pipelines.remove(0);
         dropped.drop_now();
         assert!(dropped.ended().is_some());
@@ -168,7 +168,7 @@ fn a_record_that_takes_long_keeps_nobody_waiting() {
 fn a_pipeline_goes_to_the_thread_with_the_fewest() {
     let workers = WorkerPool { limit: 2, ..WorkerPool::new() };
     let start = || workers.start(open().0, 1).expect("it starts");
-    let loads = || lock(&workers.shared).iter().map(|it| Arc::strong_count(&it.load) - 1).collect::<Vec<_>>();
+    let loads = || workers.shared.lock().iter().map(|it| Arc::strong_count(&it.load) - 1).collect::<Vec<_>>();
     let mut runs = vec![start(), start(), start()];
     assert_eq!(loads(), [2, 1]);
     // The first of the first thread and the third go.

@@ -29,6 +29,7 @@ pub use dead_letters::DeadLetterFolders;
 
 use crate::inspection::logs::Logs;
 use memory::MemoryLimit;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rarog_connectors::access::AccessPolicy;
 use rarog_control::agent::engine::{
     Assignment, CheckpointContent, Engine, EngineEvent, InjectedRecord, PreparedPlacement, RedistributedContent,
@@ -45,7 +46,7 @@ use session_remover::SessionRemover;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 use supervisor::{PipelineSupervisor, SupervisorCommand};
@@ -116,7 +117,7 @@ impl HeldPipelines {
 
 impl EngineShared {
     fn held(&self) -> MutexGuard<'_, HeldPipelines> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.lock()
     }
 
     /// Says what has become of something.
@@ -176,8 +177,8 @@ impl LiveEngine {
         supervisors.iter().for_each(|supervisor| supervisor.order(SupervisorCommand::Stop(StopMode::Now)));
         let left = deadline.saturating_duration_since(Instant::now());
         let is_running = |held: &mut HeldPipelines| !held.supervisors.is_empty();
-        let waited = self.0.emptied.wait_timeout_while(self.0.held(), left, is_running);
-        let (mut held, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.0.held();
+        self.0.emptied.wait_while_for(&mut held, is_running, left);
         for pipeline in std::mem::take(&mut held.supervisors).into_keys() {
             tracing::warn!(%pipeline, "pipeline {} is still at work: it ends with the process", pipeline.name);
         }

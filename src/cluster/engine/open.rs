@@ -5,6 +5,7 @@ use super::ownership_permit::OwnershipPermit;
 use super::supervisor::PipelineSupervisor;
 use super::{EngineShared, order};
 use crate::inspection::tap::Tap;
+use parking_lot::Mutex;
 use rarog_connectors::mqtt::Permit;
 use rarog_control::agent::copies::SegmentId;
 use rarog_control::agent::engine::{
@@ -28,7 +29,7 @@ use rarog_runtime::secrets::Secrets;
 use rarog_runtime::threads::{OpenedPipeline, PipelineRun};
 use rarog_runtime::wiring::{DEFAULT_IDLE, Wiring};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// A pipeline that is open.
@@ -50,7 +51,7 @@ pub struct OpenPipeline {
 impl OpenPipeline {
     /// A connector has got so many messages so far: for how long not one more.
     pub fn silence(&self, connector: &str, received: u64) -> Duration {
-        let mut arrivals = self.arrivals.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut arrivals = self.arrivals.lock();
         let arrival = arrivals.entry(connector.to_owned()).or_insert_with(|| (received, Instant::now()));
         if arrival.0 != received {
             *arrival = (received, Instant::now());

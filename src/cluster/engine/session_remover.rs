@@ -8,6 +8,7 @@
 //!   different brokers, and not one broker with two names.
 
 use super::{EngineSettings, EngineShared, order};
+use parking_lot::Mutex;
 use rarog_connectors::connector::LeftSession;
 use rarog_control::agent::engine::EngineEvent;
 use rarog_control::model::names;
@@ -16,7 +17,7 @@ use rarog_runtime::secrets::Secrets;
 use rarog_runtime::settings as connector_settings;
 use rarog_runtime::wiring::filled_in;
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -39,13 +40,9 @@ struct RemovalQueue {
 }
 
 impl SessionRemover {
-    fn lock(&self) -> MutexGuard<'_, RemovalQueue> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The next one; without one the thread that asks ends.
     fn next(&self) -> Option<(String, Tombstone)> {
-        let mut sessions = self.lock();
+        let mut sessions = self.0.lock();
         let next = sessions.waiting.pop_front();
         sessions.threads -= usize::from(next.is_none());
         next
@@ -55,7 +52,7 @@ impl SessionRemover {
 /// Removes a session, some time.
 pub(super) fn remove(shared: &Arc<EngineShared>, session: &str, tombstone: &Tombstone) {
     let refused = {
-        let mut sessions = shared.session_remover.lock();
+        let mut sessions = shared.session_remover.0.lock();
         if sessions.known.contains(session) {
             return;
         }
@@ -84,7 +81,7 @@ fn start(shared: &Arc<EngineShared>, sessions: &mut RemovalQueue) {
             let secrets = shared.settings.secrets();
             let result =
                 remove_session(&session, &tombstone, &shared.settings, &secrets).map_err(|why| secrets.hidden(&why));
-            shared.session_remover.lock().known.remove(&session);
+            shared.session_remover.0.lock().known.remove(&session);
             shared.tell(EngineEvent::SessionRemoved { session, result });
         }
     };

@@ -14,6 +14,7 @@ use super::phase::{self, CONNECT_LIMIT};
 use super::state_budget::{BudgetVerdict, StateBudget, StateSizes};
 use super::{EngineShared, PIPELINES_LIMIT};
 use crate::inspection::inject::{self, CausedAnswer};
+use parking_lot::{Mutex, MutexGuard};
 use rarog_connectors::connector::ConnectionState;
 use rarog_control::agent::engine::{Assignment, EngineEvent, InjectedRecord, Refused, ReleasedState, StopMode};
 use rarog_control::model::ids::{EpochNumber, PipelineKey};
@@ -29,7 +30,7 @@ use std::future::{pending, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::pin;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, LazyLock, Weak};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
@@ -163,13 +164,9 @@ impl PipelineSupervisor {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, SupervisorState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Gives it something to do. What is more urgent wins.
     pub fn order(&self, command: SupervisorCommand) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let is_less = command == SupervisorCommand::Release && state.command.is_some();
         if state.command != Some(SupervisorCommand::Stop(StopMode::Now)) && !is_less {
             state.command = Some(command);
@@ -184,13 +181,13 @@ impl PipelineSupervisor {
 
     /// A connection has changed, or the dataflow has ended.
     pub fn notice(&self) {
-        self.lock().noticed = true;
+        self.state.lock().noticed = true;
         self.changed.notify_one();
     }
 
     /// Ends the pipeline, which has failed.
     pub fn fail(&self, reason: String) {
-        self.lock().failure = Some(reason);
+        self.state.lock().failure = Some(reason);
         self.notice();
     }
 
@@ -214,7 +211,7 @@ impl PipelineSupervisor {
     }
 
     fn budget(&self) -> MutexGuard<'_, StateBudget> {
-        self.budget.lock().unwrap_or_else(PoisonError::into_inner)
+        self.budget.lock()
     }
 
     /// Sees whether its state is within what it may take; why it takes nothing in, if it does not.
@@ -249,7 +246,7 @@ impl PipelineSupervisor {
             let of_state = self.judge_state(&open.pipeline);
             open.pipeline.long_turn(LONG_TURN).or(of_state).or_else(overdue)
         });
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.trouble != trouble {
             state.trouble = trouble;
             drop(state);
@@ -259,12 +256,12 @@ impl PipelineSupervisor {
 
     /// The phase that was told last.
     pub fn phase(&self) -> Phase {
-        self.lock().phase.clone()
+        self.state.lock().phase.clone()
     }
 
     /// The pipeline with all that belongs to it; `None`: it is not open.
     pub fn open(&self) -> Option<Arc<OpenPipeline>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.open.lock().clone()
     }
 
     /// The pipeline, once it is open.
@@ -275,7 +272,7 @@ impl PipelineSupervisor {
     /// Ends the pipeline gracefully and opens it with this state; the answer comes when it is open.
     pub fn restore(&self, state: Arc<[u8]>) -> oneshot::Receiver<Result<(), String>> {
         let (done, answer) = oneshot::channel();
-        self.lock().restore = Some(PendingRestore { state, done });
+        self.state.lock().restore = Some(PendingRestore { state, done });
         self.notice();
         answer
     }
@@ -305,7 +302,7 @@ impl PipelineSupervisor {
                 _ = guarded(aside(move || pipeline.cut())).await;
             }
             self.say(shared, Phase::Failed { reason });
-            while self.lock().command.is_none() {
+            while self.state.lock().command.is_none() {
                 self.changed.notified().await;
             }
         }
@@ -317,7 +314,7 @@ impl PipelineSupervisor {
 
     /// What was open is closed: its records still count.
     fn retire(&self, shared: &EngineShared) {
-        if let Some(open) = self.open.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        if let Some(open) = self.open.lock().take() {
             shared.retired.fetch_add(open.pipeline.records(), Ordering::Relaxed);
             open.tap.close();
         }
@@ -327,14 +324,14 @@ impl PipelineSupervisor {
     async fn run(self: &Arc<Self>, shared: &Arc<EngineShared>, mut assignment: Assignment) -> Option<String> {
         let mut restored = None::<oneshot::Sender<_>>;
         loop {
-            if self.lock().command == Some(SupervisorCommand::Stop(StopMode::Now)) {
+            if self.state.lock().command == Some(SupervisorCommand::Stop(StopMode::Now)) {
                 return None;
             }
             let open = match self.begin(shared, &assignment).await {
                 Ok(open) => Arc::new(open),
                 Err(reason) => return Some(reason),
             };
-            *self.open.lock().unwrap_or_else(PoisonError::into_inner) = Some(open.clone());
+            *self.open.lock() = Some(open.clone());
             if assignment.state.is_some() && !assignment.order.is_in_memory {
                 // What it goes on with may be stored nowhere else.
                 open.pipeline.store_state();
@@ -384,7 +381,7 @@ impl PipelineSupervisor {
                 }
                 None => {}
             }
-            let restore = self.lock().restore.take();
+            let restore = self.state.lock().restore.take();
             if let Some(PendingRestore { state, done }) = restore {
                 _ = self.finish(open).await;
                 let (intake, outputs) = (open.pipeline.intake(), open.pipeline.left_outputs());
@@ -393,7 +390,7 @@ impl PipelineSupervisor {
                     Err(reason) => break Some(reason),
                 }
             }
-            let told = self.lock().failure.take();
+            let told = self.state.lock().failure.take();
             if told.is_some() {
                 _ = end(open).await;
                 break told;
@@ -418,7 +415,7 @@ impl PipelineSupervisor {
                 ended = true;
             }
             if !ended {
-                let trouble = self.lock().trouble.clone();
+                let trouble = self.state.lock().trouble.clone();
                 let of_ends = || phase::phase(&ends, &self.phase(), began.elapsed());
                 let phase = trouble.map_or_else(of_ends, |reason| Phase::Degraded { reason });
                 self.say(shared, if open.stands_by && phase == Phase::Running { Phase::Standby } else { phase });
@@ -432,7 +429,7 @@ impl PipelineSupervisor {
         let deadline = Instant::now() + GRACE;
         open.pipeline.stop.request();
         while open.run.ended().is_none() {
-            let (command, left) = (self.lock().command, deadline.saturating_duration_since(Instant::now()));
+            let (command, left) = (self.state.lock().command, deadline.saturating_duration_since(Instant::now()));
             let is_urgent = command == Some(SupervisorCommand::Stop(StopMode::Now));
             if is_urgent || left.is_zero() || phase::are_superseded(&open.pipeline.ends()) {
                 return end(open).await;
@@ -450,7 +447,7 @@ impl PipelineSupervisor {
     async fn release(&self, shared: &EngineShared, open: &Arc<OpenPipeline>, ended: bool) -> ReleaseEnd {
         if let Some(reason) = unfit(open, ended) {
             // An order to stop may have come meanwhile.
-            self.lock().command.take_if(|command| *command == SupervisorCommand::Release);
+            self.state.lock().command.take_if(|command| *command == SupervisorCommand::Release);
             self.tell_released(shared, Err(reason));
             return ReleaseEnd::GoesOn;
         }
@@ -494,7 +491,7 @@ impl PipelineSupervisor {
     /// Waits for another command than the one that is `known`, or a change, at most so long if there is a limit.
     async fn wait(&self, limit: Option<Duration>, known: Option<SupervisorCommand>) -> Option<SupervisorCommand> {
         let is_changed = {
-            let state = self.lock();
+            let state = self.state.lock();
             state.command != known || state.noticed
         };
         if !is_changed {
@@ -505,7 +502,7 @@ impl PipelineSupervisor {
                 None => changed.await,
             }
         }
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.noticed = false;
         state.command
     }
@@ -518,7 +515,7 @@ impl PipelineSupervisor {
             other => other,
         };
         {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             if state.phase == phase {
                 return;
             }

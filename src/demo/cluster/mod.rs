@@ -23,6 +23,7 @@ mod traffic;
 use crate::args::DemoArgs;
 use crate::client::{Document, Style, judged, print};
 use crate::failure::Failure;
+use parking_lot::Mutex;
 use report::{DemoReport, Fault};
 use screen::DemoScreen;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -30,8 +31,8 @@ use signal_hook::flag;
 use stage::DemoCluster;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 use traffic::Traffic;
@@ -99,8 +100,8 @@ struct DemoRun {
 
 impl DemoRun {
     fn report(&self, elapsed: Duration, is_over: bool) -> DemoReport {
-        let faults = self.faults.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let places = self.places.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let faults = self.faults.lock().clone();
+        let places = self.places.lock().clone();
         DemoReport::new(&self.traffic.account(), &faults, &places, (elapsed, self.time), is_over)
     }
 }
@@ -126,7 +127,7 @@ fn perform(
     let look = || {
         while !is_over.load(Ordering::Acquire) {
             let places = calls.places();
-            show.places.lock().unwrap_or_else(PoisonError::into_inner).extend(places);
+            show.places.lock().extend(places);
             thread::sleep(FRAME);
         }
     };

@@ -4,7 +4,7 @@ use super::report::Fault;
 use super::stage::{CoordinatorCalls, DemoCluster, name};
 use super::traffic::Traffic;
 use crate::failure::Failure;
-use std::sync::Mutex;
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -96,7 +96,7 @@ impl FaultScript<'_> {
     fn strike(&self, victim: &str, role: &'static str) -> Instant {
         let at_ms = self.traffic.elapsed().as_millis() as u64;
         self.traffic.account().strike();
-        self.faults.lock().expect("nobody panics with it").push(Fault::new(victim, role, at_ms));
+        self.faults.lock().push(Fault::new(victim, role, at_ms));
         Instant::now()
     }
 
@@ -115,7 +115,7 @@ impl FaultScript<'_> {
             thread::sleep(POLL);
         }
         let ms = struck.elapsed().as_millis() as u64;
-        let mut faults = self.faults.lock().expect("nobody panics with it");
+        let mut faults = self.faults.lock();
         faults.last_mut().into_iter().for_each(|fault| write(fault, ms));
         Ok(())
     }

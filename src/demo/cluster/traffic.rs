@@ -1,11 +1,11 @@
 //! Numbered readings into the cluster, and what comes out of it.
 
 use super::account::{DeliveryAccount, is_hot, pipeline};
+use parking_lot::{Mutex, MutexGuard};
 use rarog_connectors::message::{Output, Qos};
 use rarog_connectors::mqtt::{Address, MqttConfig, MqttSink, MqttSource, SinkConfig, SourceConfig};
 use serde_json::Value;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -44,7 +44,7 @@ impl Traffic {
 
     /// The account so far.
     pub fn account(&self) -> MutexGuard<'_, DeliveryAccount> {
-        self.account.lock().unwrap_or_else(PoisonError::into_inner)
+        self.account.lock()
     }
 
     /// How long it has been going on.

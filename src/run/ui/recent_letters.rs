@@ -3,11 +3,11 @@
 //! Invariant: those that make room are counted.
 
 use crate::inspection::letter;
+use parking_lot::{Mutex, MutexGuard};
 use rarog_control::worker::letters::{Letter, LetterPage, ReasonCount, Selection, add};
 use rarog_dataflow::rt::DeadRecord;
 use rarog_runtime::dead_letters::{DeadLetterStore, RecordOrigin};
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Letters that are kept, and their bytes.
 const LETTERS: usize = 1000;
@@ -30,7 +30,7 @@ fn bytes(letter: &Letter) -> usize {
 
 impl RecentLetters {
     fn kept(&self) -> MutexGuard<'_, KeptLetters> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn keep(&self, letter: Letter) {

@@ -11,6 +11,7 @@
 mod segment;
 
 use crate::inspection::letter;
+use parking_lot::Mutex;
 use rarog_control::model::ids::Uuid;
 use rarog_control::seams::private;
 use rarog_control::worker::letters::{Letter, LetterPage, ReasonCount, Selection, add};
@@ -21,7 +22,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// Parts that a full folder has.
@@ -32,10 +33,6 @@ const SHOWN_BYTES: usize = 4 << 20;
 const FORGOTTEN: Duration = Duration::from_secs(30 * 86_400);
 /// What was dropped.
 const DROPPED: &str = "dropped.json";
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The folders of all pipelines that a worker has had.
 #[derive(Debug)]
@@ -66,7 +63,7 @@ impl DeadLetterFolders {
 
     /// The folder of a pipeline: one for all who ask.
     pub fn of(&self, pipeline: Uuid) -> Arc<DeadLetterFolder> {
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         if let Some(folder) = open.get(&pipeline).and_then(Weak::upgrade) {
             return folder;
         }
@@ -109,7 +106,7 @@ struct LetterWriter {
 impl DeadLetterFolder {
     /// Adds a letter, which gets its id and its time here. What goes wrong is told by [`DeadLetterFolder::flush`].
     pub fn add(&self, letter: Letter) {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         if let Err(error) = self.write(&mut inner, letter) {
             let message = format!("cannot write dead letters to {}: {error}", self.folder.display());
             inner.failure.get_or_insert(message);
@@ -194,7 +191,7 @@ impl DeadLetterFolder {
 
     /// Hands everything to the operating system; the first thing that went wrong since the pipeline began.
     pub fn flush(&self) -> Result<(), String> {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         if let Some(Err(error)) = inner.segment.as_mut().map(Segment::flush) {
             let message = format!("cannot write dead letters to {}: {error}", self.folder.display());
             inner.failure.get_or_insert(message);
@@ -204,7 +201,7 @@ impl DeadLetterFolder {
 
     /// A pipeline begins: what went wrong before is not its fault.
     pub fn begin(&self) {
-        lock(&self.inner).failure = None;
+        self.inner.lock().failure = None;
     }
 
     /// All letters in numbers, and some of them whole.
@@ -244,7 +241,7 @@ impl DeadLetterFolder {
     pub fn clear(&self, selection: &Selection) -> io::Result<u64> {
         let mut cleared = 0;
         for path in self.segments()? {
-            let mut inner = lock(&self.inner);
+            let mut inner = self.inner.lock();
             let is_open = inner.segment.as_ref().is_some_and(|segment| segment.path == path);
             if is_open && let Some(mut segment) = inner.segment.take() {
                 segment.flush()?;
