@@ -4,7 +4,7 @@
 //! on the pipeline, never on the process that runs it.
 
 use crate::client_id::{self, ConnectionEnd};
-use crate::mqtt::{Permit, SuccessorCheck};
+use crate::mqtt::Permit;
 use crate::random::SplitMix64;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,6 +16,9 @@ const SESSION_EXPIRY: Duration = Duration::from_secs(3600);
 
 /// Gives the client id of an end of a connector; the first text stands before it.
 pub type ClientIds = Box<dyn Fn(&str, &str, ConnectionEnd) -> String + Send + Sync>;
+
+/// Returns the id of a local process that started using the given client id after this one, if there is one.
+pub type SuccessorCheck = Arc<dyn Fn(&str) -> Option<u32> + Send + Sync>;
 
 /// Of what comes in, what is for this replica among several that divide the work.
 #[derive(Clone)]

@@ -12,13 +12,12 @@ use crate::access::{AccessPolicy, Resource};
 use crate::client_identity::ClientIdentity;
 use crate::declaration::KindDeclaration;
 use crate::failure_log::TroubleHook;
-use crate::message::{Message, Outcome, Output, Qos, Receipt};
-use crate::mqtt::NoticeHook;
+use crate::message::{Message, Outcome, Output, Receipt, ResumeState, SendOptions};
 use crate::poll::{PollSetup, PolledSource};
 use crate::request::RequestSetup;
 use crate::settings::{ConnectorSettings, NamedSettings};
 use crate::text::TextSource;
-use std::fmt::Debug;
+use std::fmt::{self, Debug};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -167,13 +166,18 @@ pub trait SourceSetup: Debug + Send {
     }
 
     /// Tells it of messages that were taken in before and that may come again.
-    fn recognise(&mut self, _messages: Vec<(u16, u64)>) {}
+    fn resume(&mut self, _state: &ResumeState) {}
 
     /// Tells it of the topic of the marker behind which the pipeline begins. A session that is made anew has lost it.
     fn begin_behind(&mut self, _marker: &str) {}
 
     /// Tells it that the table of a route goes on with its rows: what a broker has retained may be older than these.
-    fn skip_retained(&mut self, _filter: &str) {}
+    fn skip_snapshot(&mut self, _filter: &str) {}
+
+    /// Returns whether a message can match the filters of two routes.
+    fn overlaps(&self, filter: &str, other: &str) -> bool {
+        filter == other
+    }
 
     /// Can a run that begins again read what came before?
     fn is_repeatable(&self) -> bool {
@@ -208,7 +212,7 @@ pub struct SourceHooks {
     /// It cannot be read further: why.
     pub failed: Box<dyn Fn(String) + Send>,
     /// So many messages were lost so far for lack of room.
-    pub lost: Box<dyn Fn(u64) + Send + Sync>,
+    pub lost: Box<dyn Fn(LostMessages) + Send + Sync>,
     /// A server does not do what it was asked to; said once each.
     pub notice: NoticeHook,
 }
@@ -258,8 +262,13 @@ pub trait MessageSource: Send + Sync {
     }
 
     /// The messages up to this one that may come again, as a later process recognises them.
-    fn seen(&self, _until: Receipt) -> Vec<(u16, u64)> {
-        Vec::new()
+    fn resume_state(&self, _until: Receipt) -> ResumeState {
+        ResumeState::default()
+    }
+
+    /// Returns the warning for a table row that arrived on `topic` without a position, if the publisher can avoid that.
+    fn best_effort_row_warning(&self, _topic: &str) -> Option<String> {
+        None
     }
 
     /// Takes in no more.
@@ -302,9 +311,29 @@ pub struct MessageCounts {
     /// Messages that found no room and were fetched again.
     pub passed_over: u64,
     /// Messages that found no room and are lost.
-    pub lost: u64,
+    pub lost: LostMessages,
     /// Acknowledgements that could not be sent so far.
     pub due: u64,
+}
+
+/// The messages that a source has dropped because its buffer was full. Displayed as the count followed by the noun.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LostMessages {
+    pub count: u64,
+    /// What the protocol calls messages that can be lost, in the plural.
+    pub noun: &'static str,
+}
+
+impl Default for LostMessages {
+    fn default() -> LostMessages {
+        LostMessages { count: 0, noun: "messages" }
+    }
+}
+
+impl fmt::Display for LostMessages {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.count, self.noun)
+    }
 }
 
 /// A sink that is to be opened.
@@ -322,10 +351,14 @@ pub struct PlannedSink {
 pub struct Destination {
     /// Topic, or URL.
     pub topic: Arc<str>,
-    /// Quality of service.
-    pub qos: Qos,
-    /// Whether a broker keeps the last one for later subscribers.
-    pub retain: bool,
+    pub options: SendOptions,
+}
+
+impl Destination {
+    /// Creates a destination without options.
+    pub fn new(topic: Arc<str>) -> Destination {
+        Destination { topic, options: SendOptions::default() }
+    }
 }
 
 /// How to open a sink.
@@ -466,6 +499,9 @@ pub enum ConnectionError {
     #[error("{0}")]
     Failed(String),
 }
+
+/// Called once for each requested feature that a server does not provide. May block.
+pub type NoticeHook = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// Told every new state of a connection, one after the other.
 pub type StateHook = Box<dyn Fn(&ConnectionState) + Send + Sync>;

@@ -1,97 +1,166 @@
-//! What comes in by a source and goes out by a sink, whatever the kind of the connector.
+//! The protocol-neutral messages that sources produce and the outputs that sinks accept.
 //!
 //! ```text
 //!   source ── Message ──> pipeline ── Output ──> sink
 //!          <── Receipt ──          <── Outcome ──
 //! ```
+//!
+//! Protocol details travel in three opaque types that the runtime carries but only the connector interprets:
+//! [`MessagePosition`], [`ResumeState`] and [`SendOptions`].
 
 use bytes::Bytes;
 use std::sync::Arc;
+use std::time::SystemTime;
 
-/// A message as it came.
+/// A message received by a source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
     pub payload: Bytes,
-    /// The topic it was published to.
+    /// The topic, request path or listening address that the message was sent to.
     pub topic: Arc<str>,
-    /// Packet id; 0 for QoS 0.
-    pub packet_id: u16,
-    /// Whether the broker marked it as sent before.
-    pub dup: bool,
-    /// Whether it is a retained message.
-    pub retain: bool,
-    /// The number of the connection it came over.
-    pub generation: u64,
-    /// Quality of service it was delivered with.
-    pub qos: Qos,
-    /// What to acknowledge it by.
+    /// The partitioning key, if the protocol has one.
+    pub key: Option<Bytes>,
+    /// Header names and values, in the order received.
+    pub headers: Vec<(Arc<str>, Bytes)>,
+    /// The timestamp assigned by the broker, if the protocol has one.
+    pub timestamp: Option<SystemTime>,
+    /// The position at the broker. `None` if the message is never redelivered, or cannot be identified when it is.
+    pub position: Option<MessagePosition>,
+    /// The token to acknowledge the message with; [`Receipt::NONE`] if it needs no acknowledgement.
     pub receipt: Receipt,
+    /// Whether the broker marked the message as a redelivery.
+    pub is_redelivered: bool,
+    /// Whether the message is part of the snapshot that the broker sends to a new subscriber, rather than a live update.
+    pub is_snapshot: bool,
 }
 
-/// Names one delivered message towards its source.
+impl Message {
+    /// Creates a live message without metadata that needs no acknowledgement. Does not allocate.
+    pub fn new(topic: Arc<str>, payload: Bytes) -> Message {
+        Message {
+            payload,
+            topic,
+            key: None,
+            headers: Vec::new(),
+            timestamp: None,
+            position: None,
+            receipt: Receipt::NONE,
+            is_redelivered: false,
+            is_snapshot: false,
+        }
+    }
+}
+
+/// The position of a message at its broker. The connector defines what the two numbers mean.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MessagePosition {
+    id: u64,
+    context: u64,
+}
+
+impl MessagePosition {
+    /// Creates a position. `id` must be the same for every delivery of a message; `context` is private to the connector.
+    pub const fn new(id: u64, context: u64) -> MessagePosition {
+        MessagePosition { id, context }
+    }
+
+    /// Returns the number that identifies the message across redeliveries, together with its topic and payload.
+    ///
+    /// Output ids are derived from it, so a connector must not change how it is computed.
+    pub const fn id(self) -> u64 {
+        self.id
+    }
+
+    pub(crate) const fn context(self) -> u64 {
+        self.context
+    }
+}
+
+/// The state that a source needs to resume from a checkpoint, serialized by its connector and stored verbatim.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ResumeState(Vec<u8>);
+
+impl ResumeState {
+    pub fn from_bytes(bytes: Vec<u8>) -> ResumeState {
+        ResumeState(bytes)
+    }
+
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+/// The token with which a message is acknowledged to its source.
 ///
-/// Receipts of one process are unique: they hold across connections, and rise in the order in
-/// which messages were delivered.
+/// The receipts of a source are unique across reconnects and increase in delivery order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Receipt(pub(crate) u64);
 
 impl Receipt {
-    /// The receipt of a message that needs no acknowledgement (QoS 0).
+    /// The receipt of a message that needs no acknowledgement.
     pub const NONE: Receipt = Receipt(0);
 }
 
-/// One message to publish.
+/// A message to send to a sink.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Output {
-    /// Topic without wildcards.
+    /// The topic, without wildcards.
     pub topic: Arc<str>,
     pub payload: Bytes,
-    /// Value of the user property `rarog-id`; empty leaves the property out.
+    /// The deduplication id, sent as `rarog-id` where the protocol allows it. Omitted if empty.
     pub rarog_id: Arc<str>,
-    /// Quality of service.
-    pub qos: Qos,
-    /// Whether the broker keeps it for later subscribers.
-    pub retain: bool,
-    /// The sender's own mark; comes back with the outcome.
+    /// The options of the output's [`Destination`](crate::connector::Destination).
+    pub options: SendOptions,
+    /// A number chosen by the caller and returned with the [`Outcome`].
     pub tag: u64,
 }
 
-/// Names one output between sending it and its [`Outcome`]; tickets rise by one.
+/// Per-destination options, encoded by the connector that planned the destination.
 ///
-/// The outcome may be reported before `send` has returned: [`Output::tag`] is known earlier.
+/// Checkpoints store the encoding with each pending output, so a connector must not change it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SendOptions([u8; 2]);
+
+impl SendOptions {
+    pub const fn from_bytes(bytes: [u8; 2]) -> SendOptions {
+        SendOptions(bytes)
+    }
+
+    pub const fn to_bytes(self) -> [u8; 2] {
+        self.0
+    }
+}
+
+impl Default for SendOptions {
+    /// The options of a destination that has none. Every connector decodes them as its own defaults.
+    fn default() -> SendOptions {
+        SendOptions([1, 0])
+    }
+}
+
+/// Identifies an output between sending it and its [`Outcome`]. Tickets are consecutive.
+///
+/// The outcome may be reported before `send` returns the ticket; use [`Output::tag`] to correlate in that case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Ticket(pub u64);
 
-/// What became of an output.
+/// The final result of sending an output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// The broker has it (QoS 1), or it was handed to the network (QoS 0).
+    /// The server confirmed the output or, if the destination has no confirmations, the operating system accepted it.
     Confirmed {
-        /// The ticket it was sent under.
         ticket: Ticket,
-        /// [`Output::tag`].
+        /// The output's [`Output::tag`].
         tag: u64,
     },
-    /// The broker refuses it; it is in nobody's hands any more but the receiver's of this.
+    /// The output was rejected and will not be retried. The receiver of the outcome must dead-letter it.
     Failed(Box<RefusedOutput>),
 }
 
-/// An output that the broker refuses.
+/// An output that cannot be delivered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RefusedOutput {
-    /// The ticket it was sent under.
     pub ticket: Ticket,
-    /// The output, for the dead letters.
     pub output: Output,
     pub reason: String,
-}
-
-/// Quality of service of a subscription or a publish.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub enum Qos {
-    /// QoS 0: nothing is acknowledged; what is on its way when a connection ends is lost.
-    AtMostOnce,
-    /// QoS 1: acknowledged; may come more than once.
-    #[default]
-    AtLeastOnce,
 }

@@ -7,7 +7,7 @@ use rarog_connectors::failure_log::TroubleReport;
 use rarog_connectors::http::{
     BODY_LIMIT_BYTES, HttpSink, HttpSinkConfig, HttpSource, HttpSourceConfig, HttpTarget, MESSAGE_LIMIT_BYTES, Url,
 };
-use rarog_connectors::message::{Message, Outcome, Output, Qos};
+use rarog_connectors::message::{Message, Outcome, Output, SendOptions};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -110,7 +110,7 @@ fn sink(config: HttpSinkConfig) -> (HttpSink, Receiver<Outcome>, Receiver<String
 fn output(tag: u64) -> Output {
     let payload = Bytes::from(format!("{{\"n\":{tag}}}"));
     let rarog_id = format!("id-{tag}").into();
-    Output { topic: "".into(), payload, rarog_id, qos: Qos::AtLeastOnce, retain: false, tag }
+    Output { topic: "".into(), payload, rarog_id, options: SendOptions::default(), tag }
 }
 
 fn tag(outcomes: &Receiver<Outcome>) -> u64 {

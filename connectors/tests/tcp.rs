@@ -5,7 +5,7 @@ use rarog_connectors::connector::{
     ConnectionError, ConnectionState, MessageSource, OpenConnectorSource, OutcomeHook, Sink, SinkHooks, SourceHooks,
     Warnings,
 };
-use rarog_connectors::message::{Outcome, Output, Qos};
+use rarog_connectors::message::{Outcome, Output, SendOptions};
 use rarog_connectors::settings::{ConnectorSettings, SettingValue};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -106,7 +106,7 @@ fn sink_that_tells(port: u16, outcomes: OutcomeHook) -> Box<dyn Sink> {
 
 fn output(number: u64) -> Output {
     let payload = format!("{{\"number\":{number}}}").into();
-    Output { topic: "t".into(), payload, rarog_id: "".into(), qos: Qos::AtLeastOnce, retain: false, tag: number }
+    Output { topic: "t".into(), payload, rarog_id: "".into(), options: SendOptions::default(), tag: number }
 }
 
 #[test]

@@ -177,7 +177,7 @@ pub struct RoutedMessages {
     source: Arc<dyn MessageSource>,
     routes: Vec<SourceRoute>,
     readings: Arc<TopicReadings>,
-    /// By topic, and whether the broker had kept the message.
+    /// Routes by topic: for live messages, and for snapshot messages.
     known: [HashMap<Arc<str>, TopicRoute>; 2],
     /// Messages of subscriptions that an earlier run of the name made and this one does not have.
     leftovers: u64,
@@ -266,12 +266,14 @@ impl RoutedMessages {
                 }
             }
             let known = match &last {
-                Some((topic, retained, known)) if Arc::ptr_eq(topic, &message.topic) && *retained == message.retain => {
+                Some((topic, is_snapshot, known))
+                    if Arc::ptr_eq(topic, &message.topic) && *is_snapshot == message.is_snapshot =>
+                {
                     known.clone()
                 }
-                _ => self.known(&message.topic, message.retain),
+                _ => self.known(&message.topic, message.is_snapshot),
             };
-            last = Some((message.topic.clone(), message.retain, known.clone()));
+            last = Some((message.topic.clone(), message.is_snapshot, known.clone()));
             if known.sources.is_empty() {
                 self.leftovers += 1;
                 self.source.acknowledge(&mut std::iter::once(message.receipt));
@@ -307,21 +309,21 @@ impl RoutedMessages {
         chunk
     }
 
-    fn known(&mut self, topic: &Arc<str>, retained: bool) -> TopicRoute {
-        if let Some(known) = self.known[usize::from(retained)].get(topic) {
+    fn known(&mut self, topic: &Arc<str>, is_snapshot: bool) -> TopicRoute {
+        if let Some(known) = self.known[usize::from(is_snapshot)].get(topic) {
             return known.clone();
         }
         let routes = || self.routes.iter().filter(|route| self.source.matches(&route.filter, topic));
         let mut sources: Vec<u32> = routes().map(|route| route.source).collect();
         sources.dedup();
         let subscriptions: Vec<u32> = routes().flat_map(|route| route.subscriptions.iter().copied()).collect();
-        let reading = self.readings.of_messages(&subscriptions, topic, retained);
+        let reading = self.readings.of_messages(&subscriptions, topic, is_snapshot);
         let key = |field: &str| self.readings.topic_field(&subscriptions, topic, field);
         let has_rows = routes().any(|route| !route.tables.is_empty());
         let is_own =
             if has_rows { Some(true) } else { self.payloads.as_ref().and_then(|payloads| payloads.takes_topic(key)) };
         let route = TopicRoute { sources: sources.into(), reading: Arc::new(reading), is_own };
-        let known = &mut self.known[usize::from(retained)];
+        let known = &mut self.known[usize::from(is_snapshot)];
         if known.len() >= TOPICS_REMEMBERED {
             known.clear();
         }

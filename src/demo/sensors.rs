@@ -1,7 +1,7 @@
 //! Sensors that publish readings: each warms up and cools down in its own time. One has a loose contact, so that there are dead
 //! letters to look at.
 
-use rarog_connectors::message::{Output, Qos};
+use rarog_connectors::message::{Output, SendOptions};
 use rarog_connectors::mqtt::{MqttConfig, MqttSink, SinkConfig};
 use std::f64::consts::TAU;
 use std::sync::Arc;
@@ -44,8 +44,7 @@ pub fn publish(
                 topic: topic.clone(),
                 payload: reading(seq, elapsed, has_value).into(),
                 rarog_id: "".into(),
-                qos: Qos::AtLeastOnce,
-                retain: false,
+                options: SendOptions::default(),
                 tag: seq,
             };
             sink.send(&output).map_err(|error| error.to_string())?;

@@ -105,7 +105,7 @@ fn row_line(row: &str, TableRoute { name, event, .. }: &TableRoute, now: i64, de
 
 /// The line of a message.
 fn line(message: &Message, now: i64, decoder: &Decoder) -> String {
-    let Message { topic, payload, retain, .. } = message;
+    let Message { topic, payload, is_snapshot, .. } = message;
     let object = match serde_json::from_slice(payload) {
         Ok(Value::Object(object)) => Some(object),
         _ => None,
@@ -113,7 +113,7 @@ fn line(message: &Message, now: i64, decoder: &Decoder) -> String {
     let mut line = arrival(object.as_ref(), now, decoder);
     line += "{\"@topic\":";
     write_json_string(&mut line, topic);
-    line += if *retain { ",\"@retained\":true" } else { "" };
+    line += if *is_snapshot { ",\"@retained\":true" } else { "" };
     match (object, std::str::from_utf8(payload)) {
         (Some(object), Ok(text)) => {
             // Line breaks between members mean nothing, and there are none elsewhere in JSON.
@@ -143,20 +143,10 @@ fn comment(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_connectors::message::{Qos, Receipt};
     use rarog_lang::compile::{CompileOptions, compile};
 
     fn message(payload: &'static [u8]) -> Message {
-        Message {
-            payload: payload.into(),
-            topic: "x/oven".into(),
-            packet_id: 0,
-            dup: false,
-            retain: false,
-            generation: 0,
-            qos: Qos::AtMostOnce,
-            receipt: Receipt::NONE,
-        }
+        Message::new("x/oven".into(), payload.into())
     }
 
     #[test]

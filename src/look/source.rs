@@ -113,7 +113,9 @@ fn hooks(what: String, failure: &Arc<Mutex<Option<Failure>>>, wake: SyncSender<(
         failed: Box::new(move |why| of_text(Failure::usage(why))),
         // Whoever looks wants to see messages, whatever becomes of the others.
         notice: Arc::new(|_| ()),
-        lost: Box::new(|lost| say_line!("{lost} messages came faster than they can be shown, and are not counted")),
+        lost: Box::new(|lost| {
+            say_line!("{} messages came faster than they can be shown, and are not counted", lost.count)
+        }),
         // A wake that finds another one waiting says nothing new.
         wake: Arc::new(move || _ = wake.try_send(())),
     }

@@ -15,9 +15,8 @@
 use super::NamedPlan;
 use crate::exit;
 use crate::failure::Failure;
-use rarog_connectors::client_identity::ClientIdentity;
+use rarog_connectors::client_identity::{ClientIdentity, SuccessorCheck};
 use rarog_connectors::connector::BrokerSession;
-use rarog_connectors::mqtt::SuccessorCheck;
 use rarog_lang::hash::hash128;
 use rarog_runtime::secrets::Secrets;
 use rarog_runtime::wiring::wire;

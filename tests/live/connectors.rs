@@ -1,10 +1,11 @@
 //! The MQTT source and sink against a real broker, fed and judged by the C client.
 
 use bytes::Bytes;
-use rarog_connectors::message::{Message, Outcome, Output, Qos, Receipt};
+use rarog_connectors::client_identity::SuccessorCheck;
+use rarog_connectors::message::{Message, Outcome, Output, Receipt, SendOptions};
 use rarog_connectors::mqtt::{
     Address, LinkState, MqttConfig, MqttError, MqttSink, MqttSource, Protocol, SinkConfig, SourceConfig,
-    SuccessorCheck, TakeoverEvidence, forget,
+    TakeoverEvidence, forget,
 };
 use rarog_mqtt_tests::{Broker, Observer, Publisher, Settings};
 use std::collections::{BTreeMap, BTreeSet};
@@ -98,8 +99,7 @@ fn output(number: u64) -> Output {
         topic: "out/x".into(),
         payload: Bytes::from(number.to_string()),
         rarog_id: format!("id-{number}").into(),
-        qos: Qos::AtLeastOnce,
-        retain: false,
+        options: SendOptions::default(),
         tag: number,
     }
 }
@@ -178,8 +178,9 @@ fn what_was_not_acknowledged_comes_again_to_a_successor() {
     let again = receive(&second, 998);
     assert_quiet(&second);
     for (before, after) in messages[2..].iter().zip(&again) {
-        assert_eq!((&before.payload, before.packet_id), (&after.payload, after.packet_id));
-        assert!(after.dup);
+        let packet_id = |message: &Message| message.position.expect("it has QoS 1").id();
+        assert_eq!((&before.payload, packet_id(before)), (&after.payload, packet_id(after)));
+        assert!(after.is_redelivered);
     }
     acknowledge(&second, &again);
     assert_eq!(second.close(PATIENCE), LinkState::Closed);
@@ -407,7 +408,7 @@ fn retained_come_once(source: fn(&Broker, &str) -> MqttSource) {
     publisher.finish();
     let source = source(&broker, "src");
     let messages = receive(&source, 1);
-    assert!(messages[0].retain);
+    assert!(messages[0].is_snapshot);
     acknowledge(&source, &messages);
     wait("it is acknowledged", || source.counters().acknowledged == 1);
     broker.stop();

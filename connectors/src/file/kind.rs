@@ -9,7 +9,7 @@ use crate::connector::{
     SinkSetup, SourceError, SourceHooks, SourceSetup, Warnings,
 };
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
-use crate::message::{Outcome, Output, Qos, Ticket};
+use crate::message::{Outcome, Output, Ticket};
 use crate::poll::PollSetup;
 use crate::settings::{ConnectorSettings, NamedSettings, SettingValue, name_in_braces};
 use crate::text::{LineFormat, TextSource, TextUnit};
@@ -198,7 +198,7 @@ pub(crate) fn lines_destination(settings: &ConnectorSettings) -> Result<Destinat
         return Err(settings.wrong(format_args!("records are written as JSON lines, not as {name}")));
     }
     let topic = settings.text("topic")?.unwrap_or_else(|| format!("{}-output", settings.connector));
-    Ok(Destination { topic: topic.into(), qos: Qos::default(), retain: settings.flag("retain")? })
+    Ok(Destination::new(topic.into()))
 }
 
 #[derive(Debug)]

@@ -13,7 +13,7 @@ use crate::connector::{
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
 use crate::failure_log::TroubleReport;
 use crate::file::line_format;
-use crate::message::{Message, Output, Qos, Receipt};
+use crate::message::{Message, Output, Receipt};
 use crate::poll::PollSetup;
 use crate::poll::repeat::FETCH_TIMEOUT;
 use crate::request::{RequestSetup, concurrency, concurrency_parameter};
@@ -134,7 +134,7 @@ impl ConnectorKind for HttpKind {
         for (number, settings) in uses.iter().enumerate() {
             let target = target(settings)?;
             let topic = target.url.to_string().into();
-            let destination = (number, Destination { topic, qos: Qos::default(), retain: settings.flag("retain")? });
+            let destination = (number, Destination::new(topic));
             match sinks.iter_mut().find(|(other, _)| *other == target) {
                 Some((_, sink)) => sink.destinations.push(destination),
                 None => {

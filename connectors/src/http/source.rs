@@ -9,7 +9,7 @@
 
 use super::request::{self, INTAKE_TIMEOUT, RequestRefusal};
 use crate::io_threads::{ConnectionTask, TaskGuard};
-use crate::message::{Message, Qos, Receipt};
+use crate::message::{Message, Receipt};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -273,9 +273,9 @@ impl SharedRequestInbox {
     }
 }
 
-/// Nothing tells whether an object comes again: it is named like a message that is delivered once.
+/// The message has no position, because a retried request cannot be told from a new one.
 fn message(payload: Bytes, topic: Arc<str>, receipt: Receipt) -> Message {
-    Message { payload, topic, packet_id: 0, dup: false, retain: false, generation: 0, qos: Qos::AtMostOnce, receipt }
+    Message { receipt, ..Message::new(topic, payload) }
 }
 
 /// Serves connections until the source is closed, then until all of them have ended.

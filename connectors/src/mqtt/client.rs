@@ -4,11 +4,12 @@
 //! left out with 3.1.1: ids of outputs, limits, expiry, refusals. Invariant: [`Connection::poll`] is never cancelled while the
 //! connection is to go on (requests would vanish), and never called again after an error.
 
+use super::encoding::{PublishOptions, Qos};
 use super::events::{Accepted, LinkEvent, event5, event311};
 use super::loss::ConnectionLoss;
 use super::options::{ClientOptions, FEW_IN_FLIGHT, LibraryOptions, network};
 use super::{ECHO_PROPERTY, ID_PROPERTY};
-use crate::message::{Output, Qos};
+use crate::message::Output;
 use bytes::Bytes;
 use rumqttc::v5::mqttbytes::v5 as wire5;
 use rumqttc::{NetworkOptions, SubscribeFilter, v5};
@@ -257,7 +258,8 @@ impl Requests {
 
     /// Publishes an output. `mark`: what its echo is recognised by.
     pub(crate) async fn publish(&self, output: Output, mark: Option<String>) -> Result<(), ConnectionClosed> {
-        let Output { topic, payload, qos, retain, rarog_id, tag: _ } = output;
+        let Output { topic, payload, options, rarog_id, tag: _ } = output;
+        let PublishOptions { qos, retain } = options.into();
         match self {
             Requests::V5(client) => {
                 let mut properties = wire5::PublishProperties::default();

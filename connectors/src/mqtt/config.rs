@@ -2,12 +2,13 @@
 //!
 //! Plain data with the documented defaults; nothing here opens a connection.
 
+use super::encoding::Qos;
 use super::marking::Marking;
 use super::permit::Permit;
-use super::status::NoticeHook;
-use super::takeover::SuccessorCheck;
 use crate::access::{AddressLimit, Resource};
-use crate::message::{Output, Qos};
+use crate::client_identity::SuccessorCheck;
+use crate::connector::NoticeHook;
+use crate::message::Output;
 use crate::tls::TlsFiles;
 use std::collections::BTreeSet;
 use std::fmt;

@@ -12,6 +12,7 @@
 use super::client::{Connection, Requests, Retained};
 use super::config::EchoConfig;
 use super::connect::connect;
+use super::encoding::Qos;
 use super::events::{LinkEvent, ReceivedMessage};
 use super::link::{SessionEnd, SessionTerms};
 use super::loss::ConnectionLoss;
@@ -21,7 +22,7 @@ use super::sink::SharedOutputQueue;
 use super::status::LinkWatch;
 use super::subscriptions::Subscriptions;
 use super::{ECHO_PROPERTY, topic};
-use crate::message::{Output, Qos};
+use crate::message::{Output, SendOptions};
 use crate::random::SplitMix64;
 use rumqttc::Outgoing;
 use std::collections::BTreeSet;
@@ -106,8 +107,7 @@ pub(super) async fn open(
         topic: format!("{MARKER_TOPIC}{publisher}").into(),
         payload: format!("{:016x}", SplitMix64::from_process().next_u64()).into(),
         rarog_id: "".into(),
-        qos: Qos::AtLeastOnce,
-        retain: false,
+        options: SendOptions::default(),
         tag: 0,
     };
     let session_present = accepted.session_present;

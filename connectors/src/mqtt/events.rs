@@ -1,6 +1,6 @@
 //! What happens on a connection, in the words of this module and not of the client library's two sets of types.
 
-use crate::message::Qos;
+use super::encoding::Qos;
 use bytes::Bytes;
 use rumqttc::v5::mqttbytes::v5 as wire5;
 use rumqttc::{Outgoing, v5};

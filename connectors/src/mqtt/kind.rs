@@ -8,6 +8,7 @@
 //! Invariant: of the filters that a connection subscribes none covers another one, for a broker may send what both match
 //! twice; and what the session has from earlier and is not wanted is unsubscribed.
 
+use super::encoding::{PublishOptions, Qos};
 use super::filter_tree::FilterTree;
 use super::marking::Marking;
 use super::session::{MqttSinkEnd, MqttSourceEnd};
@@ -16,7 +17,6 @@ use crate::client_id::ConnectionEnd;
 use crate::client_identity::{ClientIdentity, MarkerTopics, ReplicaShare};
 use crate::connector::{ConnectorKind, Destination, LeftSession, PlannedSink, PlannedSource, Route, Warnings};
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
-use crate::message::Qos;
 use crate::settings::{ConnectorSettings, FOR_TABLE, NamedSettings, SettingValue};
 use crate::tls::TlsFiles;
 use std::collections::{HashMap, HashSet};
@@ -208,7 +208,7 @@ impl ConnectorKind for MqttKind {
         for (number, settings) in uses.iter().enumerate() {
             let cost = "outputs that are on their way when a connection breaks are lost";
             let qos = qos(settings, warnings, cost)?;
-            let destination = Destination { qos, ..destination(settings)? };
+            let destination = destination(settings, qos)?;
             let echo = echo(client, settings, &destination)?;
             let end = if echo.is_some() { ConnectionEnd::OnceSink } else { ConnectionEnd::Sink };
             let mqtt = connection(client, settings, end)?;
@@ -354,20 +354,21 @@ fn filter(client: &ClientIdentity, settings: &ConnectorSettings) -> Result<Strin
 }
 
 /// Where a `.to` sends its records.
-fn destination(settings: &ConnectorSettings) -> Result<Destination, String> {
+fn destination(settings: &ConnectorSettings, qos: Qos) -> Result<Destination, String> {
     let topic = settings.text("topic")?.unwrap_or_else(|| format!("{}-output", settings.connector));
     if !is_filter(&topic) || topic.contains(['+', '#']) {
         let why = if topic.is_empty() { "it is empty" } else { "only what is read may be a filter" };
         return Err(settings.wrong(format_args!("records cannot be sent to topic `{topic}`: {why}")));
     }
-    Ok(Destination { topic: topic.into(), qos: Qos::default(), retain: settings.flag("retain")? })
+    let options = PublishOptions { qos, retain: settings.flag("retain")? };
+    Ok(Destination { topic: topic.into(), options: options.into() })
 }
 
 /// What is needed for a `.to` whose outputs are to arrive once: a client that subscribes to them.
 fn echo(
     client: &ClientIdentity,
     settings: &ConnectorSettings,
-    Destination { topic, qos, .. }: &Destination,
+    Destination { topic, options }: &Destination,
 ) -> Result<Option<EchoConfig>, String> {
     match settings.text("delivery")?.as_deref() {
         None | Some(AT_LEAST_ONCE) => return Ok(None),
@@ -378,7 +379,7 @@ fn echo(
         }
     }
     let wrong = |why: &str| Err(settings.wrong(format_args!("delivery {EXACTLY_ONCE} {why}")));
-    if *qos == Qos::AtMostOnce {
+    if PublishOptions::from(*options).qos == Qos::AtMostOnce {
         return wrong("needs qos 1: leave qos out");
     }
     let MqttConfig { client_id, protocol, .. } = connection(client, settings, ConnectionEnd::Echo)?;

@@ -22,6 +22,7 @@ mod config;
 mod connect;
 mod echo;
 mod echo_ledger;
+mod encoding;
 mod events;
 mod filter_tree;
 mod forget;
@@ -44,14 +45,15 @@ pub mod topic;
 mod window;
 
 pub use config::{Address, AddressError, EchoConfig, MqttConfig, Protocol, SinkConfig, SourceConfig};
+pub use encoding::{PacketPosition, PublishOptions, Qos};
 pub use forget::forget;
 pub use kind::MqttKind;
 pub use output_topic::OutputTopic;
 pub use permit::{Permission, PermissionRequest, Permit, WAITING_FOR_OWNER};
 pub use sink::{CloseReport, MqttSink};
 pub use source::{MqttSource, is_filter};
-pub use status::{LinkState, MqttError, NoticeHook, SinkCounters, SourceCounters, StatusHook};
-pub use takeover::{SuccessorCheck, TakeoverEvidence};
+pub use status::{LinkState, MqttError, SinkCounters, SourceCounters, StatusHook};
+pub use takeover::TakeoverEvidence;
 pub use window::SendError;
 
 /// The user property that carries an output's id.

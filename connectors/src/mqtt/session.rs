@@ -1,5 +1,6 @@
 //! The two ends of a broker as pipelines open them, and the removal of sessions that are left.
 
+use super::encoding::{deserialize_seen, serialize_seen};
 use super::marking::Marking;
 use super::{
     EchoConfig, LinkState, MqttConfig, MqttError, MqttSink, MqttSource, SendError, SinkConfig, SourceConfig, forget,
@@ -7,11 +8,10 @@ use super::{
 };
 use crate::access::Resource;
 use crate::connector::{
-    BrokerSession, ConnectionError, ConnectionState, LeftSession, MessageCounts, MessageSource, OpenConnectorSource,
-    OutcomeHook, Sink, SinkHooks, SinkSetup, SourceError, SourceHooks, SourceSetup, StateHook,
+    BrokerSession, ConnectionError, ConnectionState, LeftSession, LostMessages, MessageCounts, MessageSource,
+    OpenConnectorSource, OutcomeHook, Sink, SinkHooks, SinkSetup, SourceError, SourceHooks, SourceSetup, StateHook,
 };
-use crate::message::{Message, RefusedOutput};
-use crate::message::{Outcome, Output, Receipt, Ticket};
+use crate::message::{Message, Outcome, Output, Receipt, RefusedOutput, ResumeState, Ticket};
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
@@ -63,6 +63,10 @@ fn session(config: &MqttConfig, filters: Vec<String>) -> BrokerSession {
     BrokerSession { client_id: config.client_id.clone(), filters, servers }
 }
 
+fn lost_messages(count: u64) -> LostMessages {
+    LostMessages { count, noun: "messages of qos 0" }
+}
+
 fn addresses(config: &MqttConfig) -> String {
     config.addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
@@ -89,11 +93,15 @@ impl SourceSetup for MqttSourceEnd {
         forget(&self.0.mqtt, timeout).map_err(|error| error.to_string())
     }
 
-    fn recognise(&mut self, messages: Vec<(u16, u64)>) {
-        self.0.seen = messages;
+    fn resume(&mut self, state: &ResumeState) {
+        self.0.seen = deserialize_seen(state);
     }
 
-    fn skip_retained(&mut self, filter: &str) {
+    fn overlaps(&self, filter: &str, other: &str) -> bool {
+        topic::overlap(filter, other)
+    }
+
+    fn skip_snapshot(&mut self, filter: &str) {
         self.0.table_filters.remove(filter);
     }
 
@@ -116,7 +124,7 @@ impl SourceSetup for MqttSourceEnd {
         config.mqtt.notice = Some(notice);
         let source = MqttSource::start(config, move || wake(), Some(told(state)));
         let source = source.map_err(|error| error.to_string())?;
-        source.on_loss(lost);
+        source.on_loss(move |count| lost(lost_messages(count)));
         Ok(OpenConnectorSource::Messages(Arc::new(source)))
     }
 }
@@ -135,8 +143,14 @@ impl MessageSource for MqttSource {
         MqttSource::is_waited_for(self)
     }
 
-    fn seen(&self, until: Receipt) -> Vec<(u16, u64)> {
-        MqttSource::seen(self, until)
+    fn resume_state(&self, until: Receipt) -> ResumeState {
+        serialize_seen(&self.seen(until))
+    }
+
+    fn best_effort_row_warning(&self, topic: &str) -> Option<String> {
+        Some(format!(
+            "a row on {topic:?} came with QoS 0: while the pipeline is away, its table misses what is removed or not retained; publish rows with QoS 1"
+        ))
     }
 
     fn stop(&self) {
@@ -165,7 +179,7 @@ impl MessageSource for MqttSource {
             received: counters.received,
             recognised: counters.recognised,
             passed_over: counters.passed_over,
-            lost: counters.lost,
+            lost: lost_messages(counters.lost),
             due: counters.due,
         }
     }

@@ -23,6 +23,7 @@ use super::config::{EchoConfig, SinkConfig};
 use super::connect::connect;
 use super::echo;
 use super::echo_ledger::{EchoLedger, mark};
+use super::encoding::{PublishOptions, Qos};
 use super::events::{Accepted, LinkEvent, PublishLimits};
 use super::link::{Link, Session, SessionEnd, SessionTerms, broker_text, hold_with};
 use super::loss::ConnectionLoss;
@@ -32,7 +33,7 @@ use super::status::{LinkState, LinkWatch, MqttError, SinkCounters, StatusHook};
 use super::takeover::EndKind;
 use super::window::{NothingSent, OutputWindow, SendError};
 use crate::io_threads::{is_current, latest, may_block};
-use crate::message::{Outcome, Output, Qos, Ticket};
+use crate::message::{Outcome, Output, Ticket};
 
 /// Requests on their way to the connection; more would only wait there.
 const REQUEST_QUEUE: usize = 64;
@@ -516,20 +517,21 @@ impl SinkSession {
 
 /// The output as the broker takes it: one that says that it does not take QoS 1 or retained messages ends the connection with
 /// the first of them.
-fn permitted(mut output: Output, limits: PublishLimits, status: &LinkWatch) -> Output {
-    if limits.only_qos_0 && output.qos != Qos::AtMostOnce {
-        output.qos = Qos::AtMostOnce;
+fn permitted(output: Output, limits: PublishLimits, status: &LinkWatch) -> Output {
+    let mut options = PublishOptions::from(output.options);
+    if limits.only_qos_0 && options.qos != Qos::AtMostOnce {
+        options.qos = Qos::AtMostOnce;
         status.note(
             "the broker takes outputs with QoS 0 only: those under way are lost when the connection breaks".into(),
         );
     }
-    if limits.no_retain && output.retain {
-        output.retain = false;
+    if limits.no_retain && options.retain {
+        options.retain = false;
         status.note(
             "the broker takes no retained messages: outputs go to those who are subscribed, and are not kept".into(),
         );
     }
-    output
+    Output { options: options.into(), ..output }
 }
 
 /// Publishes waiting outputs, in order, as fast as the broker's window lets it, until the sink is to disconnect. `packet`: what is

@@ -11,7 +11,7 @@
 //! due to be acknowledged, or passed over; the broker keeps it until the acknowledgement has reached
 //! it. After one that was passed over none is taken in before the next connection: order holds.
 
-use crate::message::{Message, Output};
+use crate::message::{Message, Output, Receipt, SendOptions};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
@@ -24,6 +24,7 @@ use tokio::sync::Notify;
 use super::client::{Connection, Requests, Retained};
 use super::config::{Protocol, SourceConfig};
 use super::connect::connect;
+use super::encoding::{PacketPosition, PublishOptions, Qos};
 use super::events::{LinkEvent, ReceivedMessage};
 use super::ledger::{Ledger, fingerprint};
 use super::link::{Link, Session, SessionEnd, SessionTerms, broker_text, hold_with};
@@ -34,8 +35,6 @@ use super::status::{LinkState, LinkWatch, MqttError, SourceCounters, StatusHook}
 use super::subscriptions::Subscriptions;
 use super::tables::{self, QUEUE_ADVICE};
 use crate::io_threads::{latest, may_block};
-use crate::message::Qos;
-use crate::message::Receipt;
 
 /// Requests on their way to the connection (acknowledgements, mostly).
 const REQUEST_QUEUE: usize = 256;
@@ -325,7 +324,9 @@ impl SharedInbox {
         };
         inner.arrived();
         let generation = inner.ledger.generation();
-        let message = Message { topic, packet_id, dup, retain, generation, qos, receipt, payload };
+        let position = acknowledged.then(|| PacketPosition { packet_id, generation }.into());
+        let message =
+            Message { position, receipt, is_redelivered: dup, is_snapshot: retain, ..Message::new(topic, payload) };
         inner.counters.received += 1;
         inner.counters.received_bytes += message.payload.len() as u64;
         inner.inbox_bytes += cost(&message);
@@ -483,7 +484,8 @@ impl SourceSession {
             marking.has_new_session();
         }
         if let Some(topic) = self.config.begins_behind.clone() {
-            let Output { payload, retain, .. } = marker(topic.clone());
+            let Output { payload, options, .. } = marker(topic.clone());
+            let PublishOptions { retain, .. } = options.into();
             let (topic, qos) = (Bytes::from(topic), Qos::AtMostOnce);
             let (packet_id, dup, user_properties) = (0, false, Vec::new());
             self.take_in(ReceivedMessage { topic, payload, packet_id, dup, retain, qos, user_properties });
@@ -619,7 +621,7 @@ impl SourceSession {
 /// The message that separates what replicas take from what others do. It has nothing in it, for whoever reads all topics.
 fn marker(topic: String) -> Output {
     let (topic, payload) = (topic.into(), Bytes::from_static(b"[]"));
-    Output { topic, payload, rarog_id: "".into(), qos: Qos::AtLeastOnce, retain: false, tag: 0 }
+    Output { topic, payload, rarog_id: "".into(), options: SendOptions::default(), tag: 0 }
 }
 
 /// Sends what is due, in order; disconnects when the source is closing, or when a new connection is to fetch what this one

@@ -3,9 +3,9 @@
 //! The state has one writer (the connection's task) and any number of readers, who may wait for
 //! it to change. Invariant: `Closed` and `Failed` are final.
 
+use crate::connector::NoticeHook;
 use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::takeover::TakeoverEvidence;
@@ -81,9 +81,6 @@ impl LinkState {
 /// Called with every new state, one after the other. It may block, as a line for a terminal does, and holds up this connection
 /// alone; a connection that it closes ends when it has returned.
 pub type StatusHook = Box<dyn Fn(&LinkState) + Send + Sync>;
-
-/// Told, once each, what a broker does not do although it was asked to. It may block.
-pub type NoticeHook = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// What a source has counted since its start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -4,7 +4,7 @@
 //! Invariant: a request is sent only while fewer than [`REQUESTS`] wait for their answers.
 
 use super::client::{ConnectionClosed, Requests, Retained};
-use crate::message::Qos;
+use super::encoding::Qos;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::Semaphore;

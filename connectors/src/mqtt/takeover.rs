@@ -3,14 +3,13 @@
 //! Two clients with one id push each other out for ever. Most brokers say so to clients of version 5, with DISCONNECT 0x8E; that
 //! ends this one when it happens twice. With protocol 3.1.1, and with mosquitto before 2.0.15, they just close the connection,
 //! which can have many reasons. Then there is only one proof: a process of this machine that began later under the same id
-//! ([`SuccessorCheck`]). Without it the connection is made again for ever, after longer and longer pauses, and the reason says
+//! ([`crate::client_identity::SuccessorCheck`]). Without it the connection is made again for ever, after longer and longer pauses, and the reason says
 //! what may be wrong: whoever else has the id gets his work done in the pauses.
 //!
 //! Pure: time is an argument. Invariant: one single take-over is never terminal, because a
 //! predecessor that is still dying looks the same.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The time within which the ends of connections are counted together.
@@ -21,9 +20,6 @@ const TOLD_LIMIT: usize = 2;
 const SILENT_LIMIT: usize = 4;
 /// The pause after those, and the longest one.
 const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(16)];
-
-/// Tells the process of this machine that uses a client id, if one has begun to later than this one.
-pub type SuccessorCheck = Arc<dyn Fn(&str) -> Option<u32> + Send + Sync>;
 
 /// What says that a client id was taken over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

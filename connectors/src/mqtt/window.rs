@@ -365,7 +365,7 @@ impl OutputWindow {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::Qos;
+    use crate::message::SendOptions;
     use bytes::Bytes;
 
     fn output(text: &str) -> Output {
@@ -373,8 +373,7 @@ mod tests {
             topic: "t".into(),
             payload: Bytes::copy_from_slice(text.as_bytes()),
             rarog_id: text.into(),
-            qos: Qos::AtLeastOnce,
-            retain: false,
+            options: SendOptions::default(),
             tag: 7,
         }
     }

@@ -9,7 +9,6 @@ use crate::connector::{
     SourceError, SourceHooks, SourceSetup, Warnings,
 };
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
-use crate::message::Qos;
 use crate::settings::{ConnectorSettings, NamedSettings, SettingValue};
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,7 +102,7 @@ impl ConnectorKind for TcpKind {
         for (number, settings) in uses.iter().enumerate() {
             let address = address(settings)?;
             let topic: Arc<str> = address.to_string().into();
-            let destination = (number, Destination { topic: topic.clone(), qos: Qos::default(), retain: false });
+            let destination = (number, Destination::new(topic.clone()));
             match sinks.iter_mut().find(|(other, _)| *other == topic) {
                 Some((_, sink)) => sink.destinations.push(destination),
                 None => {

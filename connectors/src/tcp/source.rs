@@ -4,7 +4,7 @@ use super::kind::TcpAddress;
 use crate::connector::{MessageCounts, MessageSource};
 use crate::http::MESSAGE_LIMIT_BYTES;
 use crate::io_threads::{ConnectionTask, TaskGuard};
-use crate::message::{Message, Qos, Receipt};
+use crate::message::{Message, Receipt};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -72,16 +72,7 @@ impl MessageSource for TcpSource {
         waiting.bytes -= lines.iter().map(cost).sum::<usize>();
         drop(waiting);
         self.inbox.room.notify_waiters();
-        let message = |payload| Message {
-            payload,
-            topic: self.inbox.topic.clone(),
-            packet_id: 0,
-            dup: false,
-            retain: false,
-            generation: 0,
-            qos: Qos::AtMostOnce,
-            receipt: Receipt::NONE,
-        };
+        let message = |payload| Message::new(self.inbox.topic.clone(), payload);
         lines.into_iter().map(message).collect()
     }
 

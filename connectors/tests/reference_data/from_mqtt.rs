@@ -4,8 +4,9 @@ use crate::reference_data::ports::free_port;
 use crate::reference_data::uses::{LIMIT, hooks, settings, wait_for};
 use rarog_connectors::client_identity::ClientIdentity;
 use rarog_connectors::connector::{ConnectorKind, MessageSource, OpenConnectorSource, Warnings};
-use rarog_connectors::message::{Message, Output, Qos};
+use rarog_connectors::message::{Message, Output};
 use rarog_connectors::mqtt::{Address, MqttConfig, MqttKind, MqttSink, SinkConfig, forget};
+use rarog_connectors::mqtt::{PublishOptions, Qos};
 use rarog_connectors::settings::FOR_TABLE;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -30,10 +31,9 @@ impl Broker {
     fn retain(&self, topics: impl IntoIterator<Item = impl Into<Arc<str>>>, payload: &'static str) {
         let sink = MqttSink::start(SinkConfig::new(self.client("rows")), |_| {}, None).expect("it starts");
         for topic in topics {
-            let (topic, payload, qos) = (topic.into(), payload.into(), Qos::AtLeastOnce);
-            assert!(
-                sink.send_over(&[Output { topic, payload, rarog_id: "".into(), qos, retain: true, tag: 0 }]).is_empty()
-            );
+            let (topic, payload) = (topic.into(), payload.into());
+            let options = PublishOptions { qos: Qos::AtLeastOnce, retain: true }.into();
+            assert!(sink.send_over(&[Output { topic, payload, rarog_id: "".into(), options, tag: 0 }]).is_empty());
         }
         assert!(sink.flush(LIMIT));
     }

@@ -1,7 +1,7 @@
 //! A "broker" that reads and writes MQTT 5 packets on a socket and does nothing by itself, and what tests do with both ends.
 
 use bytes::Bytes;
-use rarog_connectors::message::{Message, Outcome, Output, Qos};
+use rarog_connectors::message::{Message, Outcome, Output, SendOptions};
 use rarog_connectors::mqtt::{Address, MqttConfig, MqttSink, MqttSource, SinkConfig, SourceConfig};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -157,8 +157,7 @@ pub fn send(sink: &MqttSink, texts: &[&str]) {
     for (tag, text) in texts.iter().enumerate() {
         let payload = Bytes::copy_from_slice(text.as_bytes());
         let rarog_id = (*text).into();
-        let output =
-            Output { topic: "o".into(), payload, rarog_id, qos: Qos::AtLeastOnce, retain: false, tag: tag as u64 };
+        let output = Output { topic: "o".into(), payload, rarog_id, options: SendOptions::default(), tag: tag as u64 };
         sink.send(&output).expect("there is room");
     }
 }

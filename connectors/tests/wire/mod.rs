@@ -7,7 +7,7 @@ mod terms;
 use broker::*;
 use rarog_connectors::message::Outcome;
 use rarog_connectors::mqtt::{
-    LinkState, MqttConfig, MqttError, MqttSource, Permission, PermissionRequest, Permit, SourceConfig,
+    LinkState, MqttConfig, MqttError, MqttSource, PacketPosition, Permission, PermissionRequest, Permit, SourceConfig,
     TakeoverEvidence, WAITING_FOR_OWNER,
 };
 use std::collections::VecDeque;
@@ -69,7 +69,8 @@ fn acknowledgements_of_a_former_connection_are_not_sent_over_the_next() {
     wire.publish(1, false, "c"); // the id is free again
     assert_eq!(wire.read().acknowledged(), 2);
     let next = receive(&source, 1);
-    assert_eq!((&next[0].payload[..], next[0].generation), (b"c".as_slice(), 2));
+    let generation = next[0].position.map(|position| PacketPosition::from(position).generation);
+    assert_eq!((&next[0].payload[..], generation), (b"c".as_slice(), Some(2)));
     source.acknowledge([next[0].receipt]);
     assert_eq!(wire.read().acknowledged(), 1);
     assert_eq!(source.counters().recognised, 1);

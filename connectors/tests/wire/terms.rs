@@ -1,8 +1,9 @@
 //! What brokers say that they do not do, and how often and how much they are asked.
 
 use crate::wire::broker::*;
-use rarog_connectors::message::{Outcome, Output, Qos};
+use rarog_connectors::message::{Outcome, Output};
 use rarog_connectors::mqtt::{LinkState, MqttConfig, MqttSource, SourceConfig};
+use rarog_connectors::mqtt::{PublishOptions, Qos};
 use std::io::{ErrorKind, Read};
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -53,8 +54,7 @@ fn outputs_keep_to_the_qos_and_retain_that_the_broker_takes() {
             topic: "o".into(),
             payload: "a".into(),
             rarog_id: "".into(),
-            qos: Qos::AtLeastOnce,
-            retain: true,
+            options: PublishOptions { qos: Qos::AtLeastOnce, retain: true }.into(),
             tag,
         };
         sink.send(&output).expect("there is room");

@@ -99,9 +99,9 @@ pub struct SourcePosition {
     /// A hash of what the program says of the tables that have got their first rows from it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table_definitions: Option<u64>,
-    /// Have rows come with QoS 0, for which brokers keep nothing in sessions?
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_qos_0_rows: bool,
+    /// Whether rows have arrived that the broker does not keep while the pipeline is down.
+    #[serde(rename = "has_qos_0_rows", default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_best_effort_rows: bool,
     /// Of a file what it is, if it is not lines in UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub form: Option<TextForm>,

@@ -184,8 +184,8 @@ pub struct CompletedState {
     pub sinks: Vec<SinkOutputs>,
 }
 
-/// Messages by packet id and fingerprint.
-pub type SeenMessages = Vec<(u16, u64)>;
+/// The state with which a source recognises redelivered messages.
+pub type SeenMessages = rarog_connectors::message::ResumeState;
 
 /// Told that a checkpoint is stored, by its chunk, or that another one may be due: `None`.
 pub type OnStored = Box<dyn Fn(Option<u64>) + Send + Sync>;

@@ -227,7 +227,7 @@ mod tests {
     use super::*;
     use crate::checkpoint::manifest::SinkManifest;
     use bytes::Bytes;
-    use rarog_connectors::message::{Output, Qos};
+    use rarog_connectors::message::{Output, SendOptions};
     use rarog_dataflow::snapshot::hash_check;
     use rarog_lang::compile::{CompileOptions, compile};
 
@@ -274,8 +274,7 @@ mod tests {
             topic: "t".into(),
             payload: Bytes::new(),
             rarog_id: "id".into(),
-            qos: Qos::AtLeastOnce,
-            retain: false,
+            options: SendOptions::default(),
             tag,
         };
         let sink = |client: &str, next| SinkManifest { client: client.into(), connector: "c".into(), next };

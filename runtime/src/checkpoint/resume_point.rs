@@ -46,7 +46,7 @@ pub fn resume(
         InputPosition::File(at) => format!("{} from byte {}", at.path, at.offset),
         InputPosition::Live(_) => "behind the messages that it covers".into(),
     };
-    let seen = checkpoint.attachments.iter().map(|bytes| seen(bytes)).collect();
+    let seen = checkpoint.attachments.iter().cloned().map(SeenMessages::from_bytes).collect();
     reporter.report(&format!("{pipeline}: goes on from checkpoint {}, {} old: {place}", manifest.chunk, shown(age)));
     let (states, account) = program.take_over(checkpoint).map_err(|reason| format!("{pipeline}: {reason}"))?;
     account.lines.iter().for_each(|line| reporter.report(&format!("{pipeline}:   {line}")));
@@ -63,17 +63,9 @@ fn next_chunk(manifest: &Manifest) -> Result<u64, String> {
     is_reached.then(|| manifest.chunk + 1).ok_or_else(wrong)
 }
 
-/// Bytes of a message in an attachment.
-const SEEN_BYTES: usize = 10;
-
 /// Messages as an attachment.
 pub fn seen_bytes(seen: &SeenMessages) -> Vec<u8> {
-    seen.iter().flat_map(|(id, print)| id.to_le_bytes().into_iter().chain(print.to_le_bytes())).collect()
-}
-
-fn seen(bytes: &[u8]) -> SeenMessages {
-    let number = |bytes: &[u8]| bytes.iter().rev().fold(0_u64, |number, byte| number << 8 | u64::from(*byte));
-    bytes.chunks_exact(SEEN_BYTES).map(|one| (number(&one[..2]) as u16, number(&one[2..]))).collect()
+    seen.as_bytes().to_vec()
 }
 
 /// `850 ms`, `12 s`, `3 h`.

@@ -1,11 +1,11 @@
 //! Outputs in a checkpoint: those of a sink that a later run is to deliver.
 //!
-//! An attachment has for each output its number, and topic, id and payload with their lengths before them; then QoS and whether it
-//! is retained.
+//! An attachment has for each output its number, and topic, id and payload with their lengths before them; then its
+//! send options.
 
 use crate::checkpoint::manifest::SinkManifest;
 use bytes::Bytes;
-use rarog_connectors::message::{Output, Qos};
+use rarog_connectors::message::{Output, SendOptions};
 
 /// The outputs of one sink.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -19,13 +19,13 @@ pub struct SinkOutputs {
 /// Outputs as an attachment.
 pub fn bytes(outputs: &[Output]) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for Output { topic, payload, rarog_id, qos, retain, tag } in outputs {
+    for Output { topic, payload, rarog_id, options, tag } in outputs {
         bytes.extend_from_slice(&tag.to_le_bytes());
         for part in [topic.as_bytes(), rarog_id.as_bytes(), payload] {
             bytes.extend_from_slice(&(part.len() as u64).to_le_bytes());
             bytes.extend_from_slice(part);
         }
-        bytes.extend([u8::from(*qos == Qos::AtLeastOnce), u8::from(*retain)]);
+        bytes.extend(options.to_bytes());
     }
     bytes
 }
@@ -41,9 +41,8 @@ pub fn read(mut bytes: &[u8]) -> Option<Vec<Output>> {
         let topic = before.cloned().unwrap_or_else(|| topic.into());
         let rarog_id = str::from_utf8(part(&mut bytes)?).ok()?.into();
         let payload = Bytes::copy_from_slice(part(&mut bytes)?);
-        let ([confirmed, retained], after) = bytes.split_first_chunk::<2>()?;
-        let qos = if *confirmed == 0 { Qos::AtMostOnce } else { Qos::AtLeastOnce };
-        outputs.push(Output { topic, payload, rarog_id, qos, retain: *retained != 0, tag });
+        let (options, after) = bytes.split_first_chunk::<2>()?;
+        outputs.push(Output { topic, payload, rarog_id, options: SendOptions::from_bytes(*options), tag });
         bytes = after;
     }
     Some(outputs)
@@ -72,8 +71,7 @@ mod tests {
             topic: topic.into(),
             payload: Bytes::from_static(payload),
             rarog_id: "id".into(),
-            qos: if tag == 1 { Qos::AtMostOnce } else { Qos::AtLeastOnce },
-            retain: tag == 2,
+            options: SendOptions::from_bytes([u8::from(tag != 1), u8::from(tag == 2)]),
             tag,
         };
         let outputs = [output(1, "a", b"x"), output(2, "a", b""), output(u64::MAX, "b/\u{e9}", &[0xFF, 0])];

@@ -9,7 +9,7 @@
 
 use crate::delivery::output_id::{OutputCause, OutputId, ProducerIdentity, output};
 use crate::delivery::progress::ChunkOrigin;
-use rarog_connectors::message::Qos;
+use rarog_connectors::message::Message;
 use rarog_dataflow::batch::{Rows, phase};
 use rarog_lang::plan::{NodeId, Op, Plan, Window};
 use rarog_lang::value::Value;
@@ -84,7 +84,7 @@ enum CauseKey {
     Content(OutputId),
 }
 
-/// Rows of QoS 0 messages have ids that nothing repeats.
+/// Makes the ids unique for rows caused by messages without a position.
 static ONCE: AtomicU64 = AtomicU64::new(0);
 
 impl<'c> OutputIds<'c> {
@@ -149,14 +149,10 @@ impl<'c> OutputIds<'c> {
             }
             CauseKey::Record(index) => match self.origin {
                 ChunkOrigin::Messages(messages) => match &messages[index as usize] {
-                    message if message.qos == Qos::AtMostOnce => {
-                        OutputCause::Once(ONCE.fetch_add(1, Ordering::Relaxed))
+                    Message { position: Some(position), topic, payload, .. } => {
+                        OutputCause::Message { topic, id: position.id(), payload }
                     }
-                    message => OutputCause::Message {
-                        topic: &message.topic,
-                        packet_id: message.packet_id,
-                        payload: &message.payload,
-                    },
+                    Message { position: None, .. } => OutputCause::Once(ONCE.fetch_add(1, Ordering::Relaxed)),
                 },
                 _ => OutputCause::Position { source: self.source, position: index },
             },
@@ -168,7 +164,7 @@ impl<'c> OutputIds<'c> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_connectors::message::{Message, Receipt};
+    use rarog_connectors::message::MessagePosition;
     use rarog_dataflow::batch::EventTypes;
     use rarog_dataflow::column::from_values;
     use rarog_dataflow::result_rank::ResultRank;
@@ -197,17 +193,8 @@ mod tests {
         }
     }
 
-    fn message(packet_id: u16, payload: &'static [u8], qos: Qos) -> Message {
-        Message {
-            payload: payload.into(),
-            topic: "t".into(),
-            packet_id,
-            dup: false,
-            retain: false,
-            generation: 1,
-            qos,
-            receipt: Receipt::NONE,
-        }
+    fn message(id: u64, payload: &'static [u8]) -> Message {
+        Message { position: Some(MessagePosition::new(id, 1)), ..Message::new("t".into(), payload.into()) }
     }
 
     fn messages(list: Vec<Message>) -> ChunkOrigin {
@@ -226,7 +213,7 @@ mod tests {
 
     #[test]
     fn rows_of_a_record_have_its_id_wherever_it_stands_in_its_chunk() {
-        let (a, b) = (message(1, b"a", Qos::AtLeastOnce), message(2, b"b", Qos::AtLeastOnce));
+        let (a, b) = (message(1, b"a"), message(2, b"b"));
         let together = messages(vec![a.clone(), b.clone()]);
         let none = (0, 0);
         let both = rows(&[(0, DIRECT, 5, none, 0), (0, DIRECT, 5, none, 0), (1, DIRECT, 6, none, 0)]);
@@ -234,10 +221,10 @@ mod tests {
         assert_eq!(distinct(&of_both), 3);
         let alone = ids(FiringKind::Other, &messages(vec![b]), &rows(&[(0, DIRECT, 6, none, 0)]), &["y"]);
         assert_eq!(alone[0], of_both[2], "neither the chunk nor the content counts");
-        let again = message(1, b"a", Qos::AtMostOnce);
+        let again = Message { position: None, ..a };
         let unnamed = messages(vec![again]);
         let once = |origin| ids(FiringKind::Other, origin, &rows(&[(0, DIRECT, 5, none, 0)]), &["x"])[0];
-        assert_ne!(once(&unnamed), once(&unnamed), "QoS 0: nothing says that it is the same message");
+        assert_ne!(once(&unnamed), once(&unnamed), "without a position nothing identifies the message");
     }
 
     #[test]
@@ -249,7 +236,7 @@ mod tests {
             (1, FIRED, 20, (3, 70), 0),
             (1, FIRED, 20, (3, 70), 1),
         ];
-        let origin = messages(vec![message(1, b"a", Qos::AtLeastOnce), message(2, b"b", Qos::AtLeastOnce)]);
+        let origin = messages(vec![message(1, b"a"), message(2, b"b")]);
         let first = ids(window, &origin, &rows(&list), &["x"]);
         assert_eq!(distinct(&first), 4);
         // Fired by time instead, with another content, from windows that began elsewhere.
@@ -262,7 +249,7 @@ mod tests {
     fn what_else_fires_goes_by_its_content() {
         let rank = (0, 0);
         let list = [(0, FIRED, 10, rank, 0), (0, FIRED, 10, rank, 0), (0, FIRED, 10, rank, 0), (0, FIRED, 11, rank, 0)];
-        let origin = messages(vec![message(1, b"a", Qos::AtLeastOnce)]);
+        let origin = messages(vec![message(1, b"a")]);
         let fired = ids(FiringKind::Other, &origin, &rows(&list), &["x", "y"]);
         assert_eq!(distinct(&fired), 4, "the third has the content of the first");
         assert_eq!(ids(FiringKind::Other, &ChunkOrigin::Time, &rows(&list), &["x", "y"]), fired);

@@ -200,7 +200,7 @@ mod tests {
     use super::*;
     use crate::reporter::Reporter;
     use bytes::Bytes;
-    use rarog_connectors::message::Qos;
+    use rarog_connectors::message::SendOptions;
     use rarog_lang::plan::Plan;
 
     /// Notes what it is given.
@@ -227,7 +227,7 @@ mod tests {
 
     fn outputs(count: usize) -> Vec<Output> {
         let (topic, rarog_id, payload) = ("t".into(), "id".into(), Bytes::new());
-        vec![Output { topic, payload, rarog_id, qos: Qos::AtLeastOnce, retain: false, tag: 0 }; count]
+        vec![Output { topic, payload, rarog_id, options: SendOptions::default(), tag: 0 }; count]
     }
 
     fn outbox(holds: bool, left: SinkOutputs) -> Outbox {

@@ -1,4 +1,4 @@
-//! The id of an output: the user property `rarog-id`, the same whenever the same cause is processed again.
+//! The id of an output: sent as `rarog-id`, the same whenever the same cause is processed again.
 //!
 //! ```text
 //! id = hash128(pipeline, incarnation, cause, output node, index among the outputs of that cause and node)
@@ -23,18 +23,18 @@ impl OutputId {
 }
 
 /// The producer of outputs: one incarnation of a program under one name. A run that forgets its session is a new
-/// incarnation, because the broker then gives the same packet ids to other messages.
+/// incarnation, because the broker then gives the same positions to other messages.
 #[derive(Debug, Clone, Copy)]
 pub struct ProducerIdentity(OutputId);
 
 /// What an output comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OutputCause<'m> {
-    /// A message: two with equal payloads under a reused packet id are the same.
+    /// A message. Two messages with the same topic, id and payload are indistinguishable.
     Message {
         topic: &'m str,
-        /// Packet id, not 0.
-        packet_id: u16,
+        /// The [id](rarog_connectors::message::MessagePosition::id) of its position.
+        id: u64,
         /// Its bytes.
         payload: &'m [u8],
     },
@@ -70,9 +70,9 @@ impl ProducerIdentity {
     pub fn cause(self, cause: OutputCause<'_>) -> OutputId {
         let own = |kind: u64, a: u64, b: u64| mix(&[self.0.0, self.0.1, kind, a, b]);
         match cause {
-            OutputCause::Message { topic, packet_id, payload } => {
+            OutputCause::Message { topic, id, payload } => {
                 let (topic, payload) = (hash(topic.as_bytes()), hash(payload));
-                mix(&[self.0.0, self.0.1, 1, u64::from(packet_id), topic.0, topic.1, payload.0, payload.1])
+                mix(&[self.0.0, self.0.1, 1, id, topic.0, topic.1, payload.0, payload.1])
             }
             OutputCause::Position { source, position } => own(2, u64::from(source), position),
             OutputCause::Window { operator, key, end, revision } => {
@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn everything_that_an_id_is_made_of_counts() {
         let run = ProducerIdentity::new("a", 0);
-        let message = |topic, packet_id, payload| OutputCause::Message { topic, packet_id, payload };
+        let message = |topic, id, payload| OutputCause::Message { topic, id, payload };
         let causes = [
             message("t", 1, b"x".as_slice()),
             message("t", 2, b"x"),

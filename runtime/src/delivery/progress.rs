@@ -120,7 +120,7 @@ impl DeliveryProgress {
         }
         let sources = self.sources.get().map_or(&[][..], Vec::as_slice);
         let of = |(source, until): (&Option<Arc<dyn MessageSource>>, &Receipt)| {
-            source.as_ref().map(|source| source.seen(*until)).unwrap_or_default()
+            source.as_ref().map(|source| source.resume_state(*until)).unwrap_or_default()
         };
         sources.iter().zip(&until).map(of).collect()
     }
@@ -252,13 +252,13 @@ mod tests {
 
     #[test]
     fn what_an_earlier_run_had_taken_in_is_known_until_there_are_sources() {
-        let seen = vec![vec![(7, 1), (8, 2)], vec![(1, 3)]];
+        let seen = [vec![7, 1, 8, 2], vec![1, 3]].map(SeenMessages::from_bytes).to_vec();
         let progress = DeliveryProgress::starting_at(5, None, seen.clone());
         progress.taken(5, Vec::new());
         assert_eq!(progress.seen(5), seen);
         progress.connect(vec![None, None]);
         progress.lock().held.get_or_insert_default();
         progress.taken(6, vec![Receipt::NONE; 2]);
-        assert_eq!(progress.seen(6), vec![Vec::new(); 2]);
+        assert_eq!(progress.seen(6), vec![SeenMessages::default(); 2]);
     }
 }

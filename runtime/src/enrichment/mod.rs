@@ -163,7 +163,7 @@ impl Enricher {
             match key {
                 None => _ = open.answers[row].set(EnrichAnswer::error(NO_KEY)),
                 Some(key)
-                    if self.cached.as_ref().is_some_and(|cached| lock(cached).serves(&key, (&open, row), now)) => {}
+                    if self.cached.as_ref().is_some_and(|cached| cached.lock().serves(&key, (&open, row), now)) => {}
                 Some(key) => {
                     let (this, open) = (self.clone(), open.clone());
                     client.ask(
@@ -188,7 +188,7 @@ impl Enricher {
             Err(error) => EnrichAnswer::error(&self.secrets.hidden(&error.to_string())),
         };
         answer.latency_ms = u32::try_from(took.as_millis()).unwrap_or(u32::MAX);
-        let Some(mut cached) = self.cached.as_ref().map(lock) else { return answer };
+        let Some(mut cached) = self.cached.as_ref().map(Mutex::lock) else { return answer };
         let others = cached.asked.remove(&key).unwrap_or_default();
         if let Ok(fields) = &answer.fields {
             cached.cache.insert(

@@ -1,12 +1,12 @@
 //! Until tables have their first rows: which inlets are asked, and when that is over.
 //!
-//! Inlets of tables alone are read first. Those that have events, too, follow; lookups hold these events. All others wait. MQTT
-//! does not say where retained messages end, so a quiet moment behind the subscription does. Pure: the clock is an argument.
+//! Inlets of tables alone are read first. Those that have events, too, follow; lookups hold these events. All others wait. Brokers
+//! do not mark the end of their snapshot, so a quiet period after subscribing ends it. Pure: the clock is an argument.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// So long no retained message has to come.
+/// The snapshot is complete after this long without a snapshot message.
 const QUIET: Duration = Duration::from_millis(200);
 
 /// A source whose first rows are waited for.
@@ -31,7 +31,7 @@ pub enum LoadSign {
     Waiting,
     /// All rows are here, and are being read: that is not cut short.
     Reading,
-    /// The broker has sent no retained message, though it could.
+    /// The broker has sent no snapshot message, although it could have.
     Quiet,
     /// All rows are through.
     Done,

@@ -130,8 +130,8 @@ struct IntakeState {
     /// Is a chunk to be given though nothing comes: for operators to weigh their states, or to learn that tables are loaded?
     owes_chunk: bool,
     load: TableLoad,
-    /// When the first retained messages came while tables were loaded, ns. All of them count as of then.
-    retained_at: Option<i64>,
+    /// When the first snapshot messages arrived while tables were loading, in ns. All of them take effect at this time.
+    snapshot_at: Option<i64>,
     /// Has it begun to take in again, and not found out of all sources whether something waits there?
     is_reopened: bool,
     stopping: bool,
@@ -181,7 +181,7 @@ impl LiveIntake {
             rests: false,
             owes_chunk: false,
             load: TableLoad::new(parts.loading.clone()),
-            retained_at: None,
+            snapshot_at: None,
             is_reopened: false,
             stopping: false,
             ended: false,
@@ -411,7 +411,7 @@ impl LiveIntake {
                 self.clocks.lock().ended(source);
             }
             for body in bodies {
-                self.note_qos(state, &body);
+                self.note_best_effort_rows(state, index, &body);
                 self.push(state, index as u32, body, now);
             }
             if state.next_ready().is_some() {
@@ -479,8 +479,8 @@ impl LiveIntake {
         let source = sources[0];
         let mut chunk = self.frame(state, source, now);
         state.last_input = chunk.seq;
-        if chunk.loading && messages.iter().all(|message| message.retain) {
-            chunk.now = Some(*state.retained_at.get_or_insert(state.wall));
+        if chunk.loading && messages.iter().all(|message| message.is_snapshot) {
+            chunk.now = Some(*state.snapshot_at.get_or_insert(state.wall));
         }
         if !state.position.markers.is_empty() && messages.iter().any(|message| message.topic.starts_with(MARKER_TOPICS))
         {
@@ -700,7 +700,6 @@ mod tests {
     use bytes::Bytes;
     use rarog_connectors::client_identity::PayloadFilter;
     use rarog_connectors::connector::MessageCounts;
-    use rarog_connectors::message::Qos;
     use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
     fn parts() -> IntakeParts {
@@ -771,9 +770,7 @@ mod tests {
                 1 => b"own",
                 _ => return Vec::new(),
             };
-            let (payload, receipt, qos) = (Bytes::from_static(payload), Receipt::NONE, Qos::AtMostOnce);
-            let (packet_id, generation, dup, retain) = (0, 0, false, false);
-            vec![Message { payload, topic: "t".into(), packet_id, dup, retain, generation, qos, receipt }]
+            vec![Message::new("t".into(), Bytes::from_static(payload))]
         }
 
         fn acknowledge(&self, _receipts: &mut dyn Iterator<Item = Receipt>) {}

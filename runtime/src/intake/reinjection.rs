@@ -1,8 +1,8 @@
 //! Messages that came before and could not be used: by which way they come in again.
 
-use crate::intake::{LiveIntake, lock};
+use crate::intake::LiveIntake;
 use crate::source::OpenSource;
-use rarog_connectors::message::{Message, Qos, Receipt};
+use rarog_connectors::message::Message;
 use rarog_dataflow::decode::TopicReading;
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ impl LiveIntake {
                 Some(OpenSource::Polled(table)) => (table.source, table.reading.clone()),
                 None => (source, by_itself()),
             };
-            let message = plain(payload, topic);
+            let message = Message::new(topic, payload.into());
             match ways.last_mut() {
                 Some(way) if (way.inlet, way.source) == (inlet, source) => {
                     way.messages.push(message);
@@ -54,19 +54,5 @@ impl LiveIntake {
             }
         }
         ways
-    }
-}
-
-/// A message that nobody waits for.
-fn plain(payload: Vec<u8>, topic: Arc<str>) -> Message {
-    Message {
-        payload: payload.into(),
-        topic,
-        packet_id: 0,
-        dup: false,
-        retain: false,
-        generation: 0,
-        qos: Qos::AtMostOnce,
-        receipt: Receipt::NONE,
     }
 }

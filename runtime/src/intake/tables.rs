@@ -5,7 +5,7 @@ use super::{IntakeState, LiveIntake, ObservedRecords, settle};
 use crate::delivery::progress::ChunkOrigin;
 use crate::source::{ChunkBody, OpenSource, PolledTable, RefreshPart};
 use rarog_connectors::connector::ConnectionState;
-use rarog_connectors::message::{Message, Qos};
+use rarog_connectors::message::Message;
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::rt::PullResult;
 use std::time::Instant;
@@ -23,11 +23,11 @@ impl LiveIntake {
 
     /// An inlet has given these while tables are loaded.
     pub(super) fn note_load(&self, state: &mut IntakeState, inlet: usize, bodies: &[ChunkBody], now: Instant) {
-        let has_retained = |body: &ChunkBody| matches!(body, ChunkBody::Messages { messages, .. } if messages.iter().any(|of| of.retain));
+        let has_snapshot = |body: &ChunkBody| matches!(body, ChunkBody::Messages { messages, .. } if messages.iter().any(|of| of.is_snapshot));
         let sign = match (state.sources[inlet].polled(), state.sources[inlet].messages()) {
             (Some(table), _) if table.is_reading() || !bodies.is_empty() => LoadSign::Reading,
             (Some(table), _) if table.is_through() => LoadSign::Done,
-            (_, Some(of)) if of.is_subscribed() && !of.is_waited_for() && !bodies.iter().any(has_retained) => {
+            (_, Some(of)) if of.is_subscribed() && !of.is_waited_for() && !bodies.iter().any(has_snapshot) => {
                 LoadSign::Quiet
             }
             _ => LoadSign::Waiting,
@@ -46,23 +46,23 @@ impl LiveIntake {
         }
     }
 
-    /// This has come by an inlet.
-    pub(super) fn note_qos(&self, state: &mut IntakeState, body: &ChunkBody) {
+    /// Marks the tables that receive rows which the broker does not keep while the pipeline is down, and warns once.
+    pub(super) fn note_best_effort_rows(&self, state: &mut IntakeState, inlet: usize, body: &ChunkBody) {
         let ChunkBody::Messages { sources, messages, .. } = body else { return };
         for source in sources.iter() {
             let position = state
                 .position
                 .sources
                 .get_mut(*source as usize)
-                .filter(|of| of.table_definitions.is_some() && !of.has_qos_0_rows);
+                .filter(|of| of.table_definitions.is_some() && !of.has_best_effort_rows);
             let Some(position) = position else { continue };
-            let Some(Message { topic, .. }) = messages.iter().find(|message| message.qos == Qos::AtMostOnce) else {
+            let Some(Message { topic, .. }) = messages.iter().find(|message| message.position.is_none()) else {
                 continue;
             };
-            position.has_qos_0_rows = true;
-            (self.parts.say)(&format!(
-                "warning: a row on {topic:?} came with QoS 0: while the pipeline is away, its table misses what is removed or not retained; publish rows with QoS 1"
-            ));
+            position.has_best_effort_rows = true;
+            if let Some(warning) = state.sources[inlet].messages().and_then(|of| of.best_effort_row_warning(topic)) {
+                (self.parts.say)(&format!("warning: {warning}"));
+            }
         }
     }
 

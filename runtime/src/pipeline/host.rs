@@ -279,8 +279,7 @@ impl LiveHost {
                 topic: sender.sending.destination.topic.clone(),
                 payload: Bytes::copy_from_slice(&buffer),
                 rarog_id: ids.next(rows, row, &buffer).text().into(),
-                qos: sender.sending.destination.qos,
-                retain: sender.sending.destination.retain,
+                options: sender.sending.destination.options,
                 tag,
             }
         };

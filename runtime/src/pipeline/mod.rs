@@ -27,7 +27,7 @@ use crate::source::{OpenSource, TextStart};
 use crate::stop::Stop;
 use crate::wiring::{EndpointName, SourceEndpoint, Wiring};
 use parking_lot::Mutex;
-use rarog_connectors::connector::{ConnectionState, MessageCounts, Sink, SourceHooks, StateHook};
+use rarog_connectors::connector::{ConnectionState, LostMessages, MessageCounts, Sink, SourceHooks, StateHook};
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{Counters, Gauges, PipelineJob};
 use rarog_dataflow::table::Tables;
@@ -571,7 +571,7 @@ impl LivePipeline {
         let say = |line: String| self.context.reporter.report(&format!("{}  {line}", self.label));
         let counts: Vec<MessageCounts> = self.intake.sources().iter().flatten().map(|source| source.counts()).collect();
         let sum = |count: fn(&MessageCounts) -> u64| counts.iter().map(count).sum::<u64>();
-        let (recognised, lost) = (sum(|counts| counts.recognised), sum(|counts| counts.lost));
+        let recognised = sum(|counts| counts.recognised);
         let (passed_over, due) = (sum(|counts| counts.passed_over), sum(|counts| counts.due));
         let (sent, unconfirmed, leftovers) = (self.host.sent(), self.progress.unconfirmed(), self.intake.leftovers());
         if sent > 0 {
@@ -589,8 +589,9 @@ impl LivePipeline {
                 "{due} messages are not acknowledged although they are done; they come again at the next start"
             ));
         }
-        if lost > 0 {
-            say(format!("{lost} messages of qos 0 lost: there was no room for them"));
+        if let Some(first) = counts.iter().find(|counts| counts.lost.count > 0) {
+            let lost = LostMessages { count: sum(|counts| counts.lost.count), ..first.lost };
+            say(format!("{lost} lost: there was no room for them"));
         }
         if passed_over > 0 {
             say(format!("{passed_over} messages found no room and were fetched from the broker again"));

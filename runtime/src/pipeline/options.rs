@@ -2,7 +2,7 @@
 
 use crate::checkpoint::CheckpointSettings;
 use crate::delivery::output_id::ProducerIdentity;
-use rarog_connectors::mqtt::SuccessorCheck;
+use rarog_connectors::client_identity::SuccessorCheck;
 use std::sync::Arc;
 use std::time::Duration;
 

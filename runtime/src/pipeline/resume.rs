@@ -68,8 +68,8 @@ impl LiveStart {
                 position.is_loading |= tables.iter().any(|table| !self.start.has_state(table.node));
                 if position.is_loading {
                     loading.push(LoadingSource { source: *source, inlet, is_for_tables, table, limit });
-                } else if !position.has_qos_0_rows {
-                    end.setup.skip_retained(filter);
+                } else if !position.has_best_effort_rows {
+                    end.setup.skip_snapshot(filter);
                 }
             }
         }
@@ -237,7 +237,7 @@ fn take_over(
         end.markers.begins_behind.iter().for_each(|marker| end.setup.begin_behind(marker));
         if let Some(index) = saved.clients.iter().position(|client| Some(client) == client_id.as_ref()) {
             *recognised = seen.get(index).cloned().unwrap_or_default();
-            end.setup.recognise(recognised.clone());
+            end.setup.resume(recognised);
         }
     }
     for end in &wiring.sinks {

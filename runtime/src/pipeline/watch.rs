@@ -7,9 +7,8 @@ use crate::reporter::Reporter;
 use crate::secrets::Secrets;
 use crate::stop::Stop;
 use parking_lot::Mutex;
-use rarog_connectors::connector::{ConnectionError, ConnectionState, StateHook};
+use rarog_connectors::connector::{ConnectionError, ConnectionState, LostMessages, NoticeHook, StateHook};
 use rarog_connectors::failure_log::{TroubleHook, TroubleReport};
-use rarog_connectors::mqtt::NoticeHook;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -116,12 +115,10 @@ impl ConnectionWatch {
     }
 
     /// Says that messages are lost for lack of room.
-    pub fn losses(&self, what: &str) -> Box<dyn Fn(u64) + Send + Sync> {
+    pub fn losses(&self, what: &str) -> Box<dyn Fn(LostMessages) + Send + Sync> {
         let (label, reporter, what) = (self.label.clone(), self.reporter.clone(), what.to_owned());
         Box::new(move |lost| {
-            reporter.report(&format!(
-                "{label}{what} (in): {lost} messages of qos 0 lost so far: they come faster than they are used"
-            ));
+            reporter.report(&format!("{label}{what} (in): {lost} lost so far: they come faster than they are used"));
         })
     }
 

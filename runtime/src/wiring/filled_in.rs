@@ -8,9 +8,6 @@ use rarog_lang::plan::{Connector, Enrich, Op, Plan, TopicPart};
 use rarog_lang::value::Value;
 use rarog_lang::variables::outside;
 
-/// The kind whose topics are put together from parts.
-const OF_TOPICS: &str = "mqtt";
-
 /// The error says which connector lacks what.
 pub fn filled_in(secrets: &Secrets, plan: &Plan) -> Result<Plan, String> {
     let mut filled = plan.clone();
@@ -41,7 +38,7 @@ pub fn filled_in(secrets: &Secrets, plan: &Plan) -> Result<Plan, String> {
                 *params = secrets.params(kind, params).map_err(of_connector)?;
                 for part in topic {
                     if let TopicPart::Text(text) = part {
-                        *text = secrets.text(OF_TOPICS, "topic", text).map_err(of_connector)?.into();
+                        *text = secrets.text(kind, "topic", text).map_err(of_connector)?.into();
                     }
                 }
             }

@@ -17,7 +17,6 @@ use rarog_connectors::connector::{
     ConnectorKind, Destination, PlannedSink, PlannedSource, SinkSetup, SourceSetup, Warnings,
 };
 use rarog_connectors::http::webhook;
-use rarog_connectors::message::Qos;
 use rarog_connectors::settings::{ConnectorSettings, FOR_TABLE, SettingValue};
 use rarog_lang::plan::{Op, Plan, TopicPart};
 use std::collections::BTreeMap;
@@ -310,7 +309,7 @@ fn alerts(plan: &Plan) -> Result<Vec<SharedSink>, String> {
     }
     let sink = |(url, nodes): (Arc<str>, Vec<usize>)| {
         let name = EndpointName { connector: ALERT.into(), kind: "http", comes_in: false };
-        let destination = Destination { topic: url.clone(), qos: Qos::default(), retain: false };
+        let destination = Destination::new(url.clone());
         let nodes = nodes.into_iter().map(|node| (node, destination.clone())).collect();
         Ok((SinkEndpoint { name, setup: webhook(&url)? }, nodes))
     };

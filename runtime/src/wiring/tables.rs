@@ -3,7 +3,6 @@
 use super::{EndpointName, PlannedConnection, Wiring};
 use crate::settings;
 use rarog_connectors::connector::{PlannedSource, Route};
-use rarog_connectors::mqtt::topic::overlap;
 use rarog_connectors::poll::{PollSetup, Polling};
 use rarog_connectors::request::RequestSetup;
 use rarog_lang::check::types;
@@ -71,7 +70,7 @@ pub(super) fn polled(plan: &Plan, number: usize) -> Result<Option<PlannedConnect
     Ok(Some((kind.declaration().name, PlannedSource { connector: settings.connector, setup, routes })))
 }
 
-/// The table that a `.from` stands in. `has_session`: a broker may have retained rows for it.
+/// The table that a `.from` stands in. `has_session`: a broker may send a snapshot of rows for it.
 pub(super) fn route(plan: &Plan, subscription: u32, has_session: bool) -> Option<TableRoute> {
     let of = &plan.subscriptions[subscription as usize];
     let given = of.table.as_ref()?;
@@ -111,7 +110,7 @@ impl Wiring {
         let shared = of_ends.find_map(|(end, route)| {
             let table = route.tables.first()?;
             let mut of_streams = end.routes.iter().filter(|other| !other.is_for_tables());
-            of_streams.any(|other| overlap(&route.filter, &other.filter)).then_some(&table.name)
+            of_streams.any(|other| end.setup.overlaps(&route.filter, &other.filter)).then_some(&table.name)
         });
         let why = |table| {
             format!(

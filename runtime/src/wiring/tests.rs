@@ -2,6 +2,7 @@
 
 use super::*;
 use rarog_connectors::access::AccessPolicy;
+use rarog_connectors::mqtt::{PublishOptions, Qos};
 use rarog_lang::plan::{Connector, Input, Node, Subscription};
 use rarog_lang::span::Span;
 use rarog_lang::value::Value;
@@ -73,8 +74,14 @@ fn subscriptions_of_a_connector_share_a_connection_and_equal_filters_a_source() 
     assert_eq!(wiring.idle, [Duration::from_secs(60), DEFAULT_IDLE, DEFAULT_IDLE]);
     assert_eq!((wiring.sinks.len(), wiring.warnings.len()), (1, 2));
     let sending: Vec<_> = wiring.sending.iter().flatten().map(|sending| &sending.destination).collect();
-    assert_eq!((&*sending[0].topic, sending[0].qos, sending[0].retain), ("broker-output", Qos::AtLeastOnce, false));
-    assert_eq!((&*sending[1].topic, sending[1].qos, sending[1].retain), ("out", Qos::AtMostOnce, true));
+    assert_eq!(
+        (&*sending[0].topic, sending[0].options.into()),
+        ("broker-output", PublishOptions { qos: Qos::AtLeastOnce, retain: false })
+    );
+    assert_eq!(
+        (&*sending[1].topic, sending[1].options.into()),
+        ("out", PublishOptions { qos: Qos::AtMostOnce, retain: true })
+    );
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::account::{DeliveryAccount, is_hot, pipeline};
 use parking_lot::{Mutex, MutexGuard};
-use rarog_connectors::message::{Output, Qos};
+use rarog_connectors::message::{Output, SendOptions};
 use rarog_connectors::mqtt::{Address, MqttConfig, MqttSink, MqttSource, SinkConfig, SourceConfig};
 use serde_json::Value;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -94,8 +94,7 @@ fn reading(number: u64) -> Output {
         topic: format!("e2e/input/{}", pipeline(number) + 1).into(),
         payload: payload.into(),
         rarog_id: "".into(),
-        qos: Qos::AtLeastOnce,
-        retain: false,
+        options: SendOptions::default(),
         tag: number,
     }
 }

@@ -3,7 +3,7 @@
 //! As in the product, a reading is acknowledged when the broker has confirmed what it was forwarded as.
 
 use super::{TOPIC_IN, TOPIC_OUT, is_hot};
-use rarog_connectors::message::{Outcome, Output, Qos, Receipt};
+use rarog_connectors::message::{Outcome, Output, Receipt, SendOptions};
 use rarog_connectors::mqtt::{Address, MqttConfig, MqttSink, MqttSource, SinkConfig, SourceConfig};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,8 +37,7 @@ pub fn run(port: u16, source_id: &str, stop: &Arc<AtomicBool>) {
                 topic: TOPIC_OUT.into(),
                 payload: message.payload,
                 rarog_id: "0123456789abcdef0123456789abcdef".into(),
-                qos: Qos::AtLeastOnce,
-                retain: false,
+                options: SendOptions::default(),
                 tag: 0,
             };
             sink.send(&output).expect("the sink runs");
