@@ -29,7 +29,7 @@ pub fn rules() -> ConnectorRules {
     ConnectorRules {
         kinds: all(),
         of_plan: ends::problems_on_workers,
-        of_connector: ends::check_connector,
+        of_connector: |connector| ends::check_connector(connector).map_err(|error| error.to_string()),
         replica: replica_of_record,
     }
 }

@@ -178,7 +178,7 @@ pub fn connector_of_url(name: &str, url: &str) -> Result<Connector, String> {
         let schemes: Vec<&str> = KINDS.iter().flat_map(|kind| kind.url_schemes()).copied().collect();
         format!("the kinds are {}", schemes.join(", "))
     })?;
-    let parameters = kind.parameters_of_url(scheme, rest)?;
+    let parameters = kind.parameters_of_url(scheme, rest).map_err(|error| error.to_string())?;
     let params = parameters.into_iter().map(|(name, value)| (name, settings::constant(&value))).collect();
     Ok(Connector { name: name.into(), kind: kind.declaration().name.into(), params })
 }

@@ -11,6 +11,7 @@
 use crate::access::{AccessPolicy, Resource};
 use crate::client_identity::ClientIdentity;
 use crate::declaration::KindDeclaration;
+use crate::error::{ConfigError, ConnectorUrlError, OpenError, ReadError, SessionError};
 use crate::failure_log::TroubleHook;
 use crate::message::{Message, Outcome, Output, Receipt, ResumeState, SendOptions};
 use crate::poll::{PollSetup, PolledSource};
@@ -19,7 +20,7 @@ use crate::settings::{ConnectorSettings, NamedSettings};
 use crate::text::TextSource;
 use std::fmt::{self, Debug};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,8 +40,12 @@ pub trait ConnectorKind: Sync {
     }
 
     /// The parameters that a URL stands for, or what is wrong with it. `rest`: what follows the colon behind the scheme.
-    fn parameters_of_url(&self, scheme: &str, rest: &str) -> Result<NamedSettings, String> {
-        if rest.is_empty() { Ok(Vec::new()) } else { Err(format!("nothing may follow {scheme}:")) }
+    fn parameters_of_url(&self, scheme: &str, rest: &str) -> Result<NamedSettings, ConnectorUrlError> {
+        if rest.is_empty() {
+            Ok(Vec::new())
+        } else {
+            Err(ConnectorUrlError::UnexpectedAddress { scheme: scheme.into() })
+        }
     }
 
     /// The parameters that say where it connects to: a URL stands for all of them.
@@ -54,9 +59,9 @@ pub trait ConnectorKind: Sync {
         subscriptions: &[ConnectorSettings],
         _client: &ClientIdentity,
         _warnings: &mut Warnings,
-    ) -> Result<Vec<PlannedSource>, String> {
+    ) -> Result<Vec<PlannedSource>, ConfigError> {
         let refused = |settings: &ConnectorSettings| {
-            settings.wrong(format_args!("records cannot come in from {}", self.declaration().name))
+            settings.unsupported(format_args!("records cannot come in from {}", self.declaration().name))
         };
         subscriptions.first().map_or(Ok(Vec::new()), |settings| Err(refused(settings)))
     }
@@ -67,27 +72,28 @@ pub trait ConnectorKind: Sync {
         uses: &[ConnectorSettings],
         _client: &ClientIdentity,
         _warnings: &mut Warnings,
-    ) -> Result<Vec<PlannedSink>, String> {
+    ) -> Result<Vec<PlannedSink>, ConfigError> {
         let refused = |settings: &ConnectorSettings| {
-            settings.wrong(format_args!("this build cannot send to {}", self.declaration().name))
+            settings.unsupported(format_args!("this build cannot send to {}", self.declaration().name))
         };
         uses.first().map_or(Ok(Vec::new()), |settings| Err(refused(settings)))
     }
 
     /// What has to be opened for an `.enrich`.
-    fn requests(&self, settings: &ConnectorSettings) -> Result<Box<dyn RequestSetup>, String> {
+    fn requests(&self, settings: &ConnectorSettings) -> Result<Box<dyn RequestSetup>, ConfigError> {
         let name = self.declaration().name;
-        Err(settings.wrong(format_args!("{name} cannot be asked for a key; http, database, postgres and redis can")))
+        Err(settings
+            .unsupported(format_args!("{name} cannot be asked for a key; http, database, postgres and redis can")))
     }
 
     /// What has to be opened for the `.from` of a table whose whole content is fetched; `None`: it is an ordinary source.
-    fn polled(&self, _settings: &ConnectorSettings) -> Option<Result<Box<dyn PollSetup>, String>> {
+    fn polled(&self, _settings: &ConnectorSettings) -> Option<Result<Box<dyn PollSetup>, ConfigError>> {
         None
     }
 
     /// Removes a session that an earlier pipeline has left at the server of a connector; false: its pipeline is there still, by
     /// another name of the server, and keeps it. Kinds without sessions have nothing to remove.
-    fn remove_session(&self, _connector: &ConnectorSettings, _session: &LeftSession<'_>) -> Result<bool, String> {
+    fn remove_session(&self, _connector: &ConnectorSettings, _session: &LeftSession<'_>) -> Result<bool, SessionError> {
         Ok(true)
     }
 }
@@ -161,7 +167,7 @@ pub trait SourceSetup: Debug + Send {
     }
 
     /// Removes what the server holds for it from earlier.
-    fn forget(&self, _timeout: Duration) -> Result<(), String> {
+    fn forget(&self, _timeout: Duration) -> Result<(), ConnectionError> {
         Ok(())
     }
 
@@ -190,7 +196,7 @@ pub trait SourceSetup: Debug + Send {
     }
 
     /// Opens it; a text is read from this position on.
-    fn open(self: Box<Self>, position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, SourceError>;
+    fn open(self: Box<Self>, position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError>;
 }
 
 /// A session at a broker.
@@ -210,33 +216,11 @@ pub struct SourceHooks {
     /// The connection has another state.
     pub state: StateHook,
     /// It cannot be read further: why.
-    pub failed: Box<dyn Fn(String) + Send>,
+    pub failed: Box<dyn Fn(ReadError) + Send>,
     /// So many messages were lost so far for lack of room.
     pub lost: Box<dyn Fn(LostMessages) + Send + Sync>,
     /// A server does not do what it was asked to; said once each.
     pub notice: NoticeHook,
-}
-
-/// Why a source cannot be opened.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum SourceError {
-    /// A file cannot be read.
-    #[error("cannot read {}: {error}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        error: io::Error,
-    },
-    /// Something else, in words.
-    #[error("{0}")]
-    Other(String),
-}
-
-impl From<String> for SourceError {
-    fn from(text: String) -> SourceError {
-        SourceError::Other(text)
-    }
 }
 
 pub enum OpenConnectorSource {
@@ -395,7 +379,7 @@ pub trait SinkSetup: Debug + Send {
     }
 
     /// Opens it; does not wait for a server.
-    fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, String>;
+    fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError>;
 }
 
 /// Told of outputs that are confirmed or have failed for good.

@@ -4,6 +4,7 @@
 //! that is off says nothing for minutes.
 
 use crate::access::AddressLimit;
+use crate::error::TransportError;
 use crate::name_lookup::addresses;
 use std::io;
 use std::net::SocketAddr;
@@ -16,9 +17,9 @@ use tokio::time::sleep;
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// A connection to a name; the error says why there is none.
-pub(crate) async fn dial(host: &str, port: u16, limit: &AddressLimit) -> Result<TcpStream, String> {
+pub(crate) async fn dial(host: &str, port: u16, limit: &AddressLimit) -> Result<TcpStream, TransportError> {
     let addresses = limit.among(host, addresses(host, port).await?)?;
-    let stream = first_of(addresses).await.map_err(|error| error.to_string())?;
+    let stream = first_of(addresses).await.map_err(TransportError::Io)?;
     // Without it small writes wait for the acknowledgement of the one before; nothing is lost if it fails.
     _ = stream.set_nodelay(true);
     Ok(stream)

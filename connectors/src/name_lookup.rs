@@ -4,6 +4,7 @@
 //! attempt to connect; with thousands of connections there would be thousands. Invariant: no more of them hang than there are
 //! names.
 
+use crate::error::LookupError;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -11,25 +12,20 @@ use tokio::sync::watch::{Receiver, channel};
 use tokio::task::spawn_blocking;
 
 /// The addresses of a name, or why it has none, once that is known.
-type LookupResult = Option<Result<Vec<SocketAddr>, String>>;
+type LookupResult = Option<Result<Vec<SocketAddr>, LookupError>>;
 
 /// By name, look-ups that are under way.
 static UNDER_WAY: Mutex<BTreeMap<String, Receiver<LookupResult>>> = Mutex::new(BTreeMap::new());
 
-/// Waits until a name can be looked up; the error says why it has no address.
-pub(crate) async fn look_up(host: &str) -> Result<(), String> {
-    addresses(host, 0).await.map(drop)
-}
-
 /// The addresses behind a name, in the order in which they are to be tried; the error says why it has none.
-pub(crate) async fn addresses(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+pub(crate) async fn addresses(host: &str, port: u16) -> Result<Vec<SocketAddr>, LookupError> {
     if let Ok(address) = host.parse::<IpAddr>() {
         return Ok(vec![(address, port).into()]);
     }
     let mut result = begin(host);
     let mut found = match result.wait_for(Option::is_some).await.as_deref() {
         Ok(Some(result)) => result.clone()?,
-        Ok(None) | Err(_) => return Err(format!("the look-up of {host} has failed")),
+        Ok(None) | Err(_) => return Err(LookupError::Aborted { host: host.to_owned() }),
     };
     found.iter_mut().for_each(|address| address.set_port(port));
     Ok(found)
@@ -46,7 +42,8 @@ fn begin(host: &str) -> Receiver<LookupResult> {
     let host = host.to_owned();
     spawn_blocking(move || {
         // The port means nothing.
-        let found = (&*host, 0).to_socket_addrs().map(Vec::from_iter).map_err(|error| error.to_string());
+        let found =
+            (&*host, 0).to_socket_addrs().map(Vec::from_iter).map_err(|error| LookupError::Resolver(error.into()));
         UNDER_WAY.lock().remove(&host);
         // Nobody may be waiting any more.
         _ = sender.send(Some(found));
@@ -60,9 +57,10 @@ mod tests {
 
     #[test]
     fn names_are_looked_up_and_addresses_are_not() {
-        let look_up = |host: &'static str| crate::io_threads::block_on(look_up(host)).expect("threads can be started");
-        assert_eq!(look_up("localhost"), Ok(()));
-        assert_eq!(look_up("::1"), Ok(()));
+        let look_up =
+            |host: &'static str| crate::io_threads::block_on(addresses(host, 0)).expect("threads can be started");
+        assert!(look_up("localhost").is_ok_and(|found| !found.is_empty()));
+        assert!(look_up("::1").is_ok_and(|found| !found.is_empty()));
         assert!(look_up("a\0b").is_err());
         let found = crate::io_threads::block_on(addresses("localhost", 80)).expect("threads can be started");
         assert!(found.is_ok_and(|found| !found.is_empty() && found.iter().all(|address| address.port() == 80)));

@@ -8,7 +8,8 @@
 pub(crate) mod repeat;
 
 use crate::access::Resource;
-use crate::connector::{ConnectionState, OpenConnectorSource, SourceError, SourceHooks, SourceSetup};
+use crate::connector::{ConnectionState, OpenConnectorSource, SourceHooks, SourceSetup};
+use crate::error::OpenError;
 use crate::text::LineFormat;
 use bytes::Bytes;
 use std::fmt::Debug;
@@ -32,11 +33,8 @@ pub trait PollSetup: Debug + Send {
     }
 
     /// Opens it; does not wait for a server. `refresh` is the pause between two fetches: by default a minute, for a file a second.
-    fn open(
-        self: Box<Self>,
-        refresh: Option<Duration>,
-        hooks: SourceHooks,
-    ) -> Result<Box<dyn PolledSource>, SourceError>;
+    fn open(self: Box<Self>, refresh: Option<Duration>, hooks: SourceHooks)
+    -> Result<Box<dyn PolledSource>, OpenError>;
 }
 
 /// An open polled source. Dropping it closes it.
@@ -90,7 +88,7 @@ impl SourceSetup for Polling {
         true
     }
 
-    fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, SourceError> {
+    fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
         self.setup.open(self.refresh, hooks).map(OpenConnectorSource::Polled)
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod queue;
 
 use crate::access::Resource;
 use crate::declaration::{Parameter, SettingType};
+use crate::error::{ConfigError, OpenError};
 use crate::failure_log::TroubleHook;
 use crate::settings::ConnectorSettings;
 use bytes::Bytes;
@@ -28,7 +29,7 @@ pub trait RequestSetup: Debug + Send {
     fn resources(&mut self) -> Vec<Resource<'_>>;
 
     /// Opens it; does not wait for a server. `timeout` counts from when a request leaves the queue.
-    fn open(self: Box<Self>, timeout: Duration, trouble: TroubleHook) -> Result<Box<dyn RequestClient>, String>;
+    fn open(self: Box<Self>, timeout: Duration, trouble: TroubleHook) -> Result<Box<dyn RequestClient>, OpenError>;
 }
 
 /// Asks a server. Dropping it cancels all requests.
@@ -72,13 +73,8 @@ pub(crate) const fn concurrency_parameter(default: &'static str) -> Parameter {
 }
 
 /// Its value.
-pub(crate) fn concurrency(settings: &ConnectorSettings) -> Result<usize, String> {
+pub(crate) fn concurrency(settings: &ConnectorSettings) -> Result<usize, ConfigError> {
     let default = || settings.declaration.parameter("concurrency")?.default.parse().ok();
     let given = settings.integer("concurrency")?.and_then(|count| usize::try_from(count).ok());
     Ok(given.or_else(default).expect("kinds that can be asked declare a default"))
-}
-
-/// Says that an answer is beyond its limit.
-pub(crate) fn too_large(limit_bytes: usize) -> String {
-    format!("the answer has more than {} MiB", limit_bytes >> 20)
 }

@@ -5,9 +5,11 @@
 use crate::access::{AddressLimit, Resource};
 use crate::declaration::Parameter;
 use crate::dial::dial;
+use crate::error::{ConfigError, TransportError};
+use crate::host_port::UrlHost;
 use crate::server_url::ServerUrl;
 use crate::settings::ConnectorSettings;
-use crate::tls::{TlsFiles, TlsSettingNames, failure};
+use crate::tls::{TlsError, TlsFiles, TlsSettingNames};
 use rustls::pki_types::ServerName;
 use std::sync::Arc;
 use std::{fmt, io};
@@ -42,14 +44,18 @@ pub(crate) struct ServerLogin {
 
 impl ServerLogin {
     /// Parameters win over the URL.
-    pub(crate) fn new(settings: &ConnectorSettings, url: &ServerUrl, default_port: u16) -> Result<ServerLogin, String> {
+    pub(crate) fn new(
+        settings: &ConnectorSettings,
+        url: &ServerUrl,
+        default_port: u16,
+    ) -> Result<ServerLogin, ConfigError> {
         Ok(ServerLogin {
             host: url.host.clone(),
             port: url.port.unwrap_or(default_port),
             limit: AddressLimit::default(),
             username: settings.text("username")?.or_else(|| url.username.clone()),
             password: settings.text("password")?.or_else(|| url.password.clone()),
-            tls: TlsFiles::of_settings(settings).map_err(|why| settings.wrong(why))?,
+            tls: TlsFiles::of_settings(settings)?,
         })
     }
 
@@ -63,25 +69,25 @@ impl ServerLogin {
     }
 
     /// The client of TLS; the error says what is wrong with the certificates.
-    pub(crate) fn tls_client(&self) -> Result<TlsConnector, String> {
-        Ok(Arc::new(self.tls.client().map_err(|error| error.to_string())?).into())
+    pub(crate) fn tls_client(&self) -> Result<TlsConnector, TlsError> {
+        Ok(Arc::new(self.tls.client()?).into())
     }
 
-    pub(crate) async fn dial(&self) -> Result<TcpStream, String> {
+    pub(crate) async fn dial(&self) -> Result<TcpStream, TransportError> {
         dial(&self.host, self.port, &self.limit).await
     }
 
     /// Speaks TLS over a connection to it.
-    pub(crate) async fn encrypt(&self, stream: TcpStream) -> Result<Box<dyn ServerStream>, String> {
-        let name = ServerName::try_from(self.host.clone()).map_err(|error| format!("host {}: {error}", self.host))?;
-        Ok(Box::new(self.tls_client()?.connect(name, stream).await.map_err(reason)?))
+    pub(crate) async fn encrypt(&self, stream: TcpStream) -> Result<Box<dyn ServerStream>, TransportError> {
+        let name = ServerName::try_from(self.host.clone())
+            .map_err(|error| TransportError::Handshake(format!("host {}: {error}", self.host)))?;
+        Ok(Box::new(self.tls_client()?.connect(name, stream).await.map_err(transport_error)?))
     }
 }
 
 impl fmt::Display for ServerLogin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ServerLogin { host, port, .. } = self;
-        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+        write!(f, "{}:{}", UrlHost(&self.host), self.port)
     }
 }
 
@@ -91,10 +97,10 @@ impl fmt::Debug for ServerLogin {
     }
 }
 
-/// What has gone wrong with a connection, for people.
-pub(crate) fn reason(error: io::Error) -> String {
+/// Classifies an I/O error on a database connection.
+pub(crate) fn transport_error(error: io::Error) -> TransportError {
     match error.kind() {
-        io::ErrorKind::UnexpectedEof => "the server has closed the connection".into(),
-        _ => failure(&error, NAMES).unwrap_or_else(|| error.to_string()),
+        io::ErrorKind::UnexpectedEof => TransportError::Closed,
+        _ => TransportError::of_io(error, NAMES),
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! Invariant: no error repeats any part of it, for one that is written wrongly may have its password anywhere.
 
+use crate::error::{ConnectorUrlError, ServerUrlError};
+use crate::host_port;
 use crate::settings::{NamedSettings, SettingValue};
 use percent_encoding::percent_decode_str;
 
@@ -19,22 +21,24 @@ pub(crate) struct ServerUrl {
 }
 
 impl ServerUrl {
-    pub(crate) fn parse(text: &str) -> Result<ServerUrl, &'static str> {
+    pub(crate) fn parse(text: &str) -> Result<ServerUrl, ServerUrlError> {
         let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
         let ([username, password], rest) = split_user(rest)?;
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (address, path) = rest.split_once('/').unwrap_or((rest, ""));
-        let (host, port) = match address.strip_prefix('[').and_then(|address| address.split_once(']')) {
-            Some((host, port)) => (host, port.trim_start_matches(':')),
-            None => address.split_once(':').unwrap_or((address, "")),
+        let (host, rest) = host_port::split(address);
+        let port = if address.starts_with('[') {
+            rest.trim_start_matches(':')
+        } else {
+            rest.strip_prefix(':').unwrap_or(rest)
         };
         if host.is_empty() || address.contains([',', '%', ' ']) {
-            return Err("the url needs the name or IP address of one host");
+            return Err(ServerUrlError::Host);
         }
         let port = match port.parse() {
             _ if port.is_empty() => None,
             Ok(port @ 1..) => Some(port),
-            _ => return Err("the port of the url is not a number from 1 to 65535"),
+            _ => return Err(ServerUrlError::Port),
         };
         let option = |text: &str| {
             let (name, value) = text.split_once('=').unwrap_or((text, ""));
@@ -47,24 +51,24 @@ impl ServerUrl {
 }
 
 /// The parameters that a URL stands for. The password is one of its own, so that it is hidden wherever passwords are.
-pub(crate) fn parameters_of_url(scheme: &str, rest: &str) -> Result<NamedSettings, String> {
+pub(crate) fn parameters_of_url(scheme: &str, rest: &str) -> Result<NamedSettings, ConnectorUrlError> {
     let ([username, password], rest) = split_user(rest.strip_prefix("//").unwrap_or(rest))?;
     let all = [("url", Some(format!("{scheme}://{rest}"))), ("username", username), ("password", password)];
     Ok(all.into_iter().filter_map(|(name, text)| Some((name.into(), SettingValue::Text(text?)))).collect())
 }
 
 /// User and password, and what follows them.
-fn split_user(text: &str) -> Result<([Option<String>; 2], &str), &'static str> {
+fn split_user(text: &str) -> Result<([Option<String>; 2], &str), ServerUrlError> {
     let (user, rest) = text.rsplit_once('@').unwrap_or(("", text));
     if user.contains(['/', '?']) {
-        return Err("within a part of the url write / as %2F, ? as %3F and @ as %40, or give the parameter password");
+        return Err(ServerUrlError::UnescapedDelimiter);
     }
     let (name, password) = user.split_once(':').unwrap_or((user, ""));
     Ok(([decoded(name)?, decoded(password)?].map(|text| Some(text).filter(|text| !text.is_empty())), rest))
 }
 
-fn decoded(text: &str) -> Result<String, &'static str> {
-    percent_decode_str(text).decode_utf8().map(String::from).map_err(|_| "%XX in the url is not UTF-8; write % as %25")
+fn decoded(text: &str) -> Result<String, ServerUrlError> {
+    percent_decode_str(text).decode_utf8().map(String::from).map_err(|_| ServerUrlError::Encoding)
 }
 
 #[cfg(test)]

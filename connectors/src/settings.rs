@@ -5,6 +5,8 @@
 //! limits are those of the declaration.
 
 use crate::declaration::{KindDeclaration, SettingType};
+use crate::error::ConfigError;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,9 +46,19 @@ pub struct ConnectorSettings {
 }
 
 impl ConnectorSettings {
-    /// An error of this connector.
-    pub fn wrong(&self, what: impl std::fmt::Display) -> String {
-        format!("connector {}: {what}", self.connector)
+    /// Creates the error for a missing, invalid or contradictory parameter.
+    pub fn invalid(&self, reason: impl Display) -> ConfigError {
+        ConfigError::Invalid { connector: self.connector.clone(), reason: reason.to_string() }
+    }
+
+    /// Creates the error for a use that this kind of connector does not support.
+    pub fn unsupported(&self, reason: impl Display) -> ConfigError {
+        ConfigError::Unsupported { connector: self.connector.clone(), reason: reason.to_string() }
+    }
+
+    /// Formats a warning about this connector.
+    pub fn warning(&self, text: impl Display) -> String {
+        format!("connector {}: {text}", self.connector)
     }
 
     /// The value of a parameter as it is.
@@ -58,18 +70,18 @@ impl ConnectorSettings {
         }
     }
 
-    fn misfit(&self, name: &str, expected: &str) -> String {
-        self.wrong(format!("parameter {name} must be {expected}"))
+    fn misfit(&self, name: &str, expected: &str) -> ConfigError {
+        ConfigError::Parameter { connector: self.connector.clone(), name: name.into(), expected: expected.into() }
     }
 
     /// A text of the `.from` or `.to` alone.
-    pub fn text_of_use(&self, name: &str) -> Result<Option<String>, String> {
+    pub fn text_of_use(&self, name: &str) -> Result<Option<String>, ConfigError> {
         let own = ConnectorSettings { of_connector: Vec::new(), ..self.clone() };
         own.text(name)
     }
 
     /// A text; numbers and truth values are texts, too.
-    pub fn text(&self, name: &str) -> Result<Option<String>, String> {
+    pub fn text(&self, name: &str) -> Result<Option<String>, ConfigError> {
         Ok(match self.get(name) {
             None => None,
             Some(SettingValue::Text(text)) => Some(text.clone()),
@@ -80,7 +92,7 @@ impl ConnectorSettings {
     }
 
     /// A text or a list of texts, joined by commas.
-    pub fn list(&self, name: &str) -> Result<Option<String>, String> {
+    pub fn list(&self, name: &str) -> Result<Option<String>, ConfigError> {
         let Some(SettingValue::List(items)) = self.get(name) else { return self.text(name) };
         let text = |item: &SettingValue| match item {
             SettingValue::Text(text) => Ok(text.clone()),
@@ -90,7 +102,7 @@ impl ConnectorSettings {
     }
 
     /// An integer within the limits of the declaration.
-    pub fn integer(&self, name: &str) -> Result<Option<i64>, String> {
+    pub fn integer(&self, name: &str) -> Result<Option<i64>, ConfigError> {
         let number = match self.get(name) {
             None => return Ok(None),
             Some(SettingValue::Integer(number)) => Some(*number),
@@ -106,7 +118,7 @@ impl ConnectorSettings {
     }
 
     /// A number of at least 0.
-    pub fn number(&self, name: &str) -> Result<Option<f64>, String> {
+    pub fn number(&self, name: &str) -> Result<Option<f64>, ConfigError> {
         let number = match self.get(name) {
             None => return Ok(None),
             Some(SettingValue::Integer(number)) => Some(*number as f64),
@@ -119,7 +131,7 @@ impl ConnectorSettings {
     }
 
     /// A truth value; false if nothing is said.
-    pub fn flag(&self, name: &str) -> Result<bool, String> {
+    pub fn flag(&self, name: &str) -> Result<bool, ConfigError> {
         match self.get(name) {
             None => Ok(false),
             Some(SettingValue::Flag(flag)) => Ok(*flag),
@@ -129,7 +141,7 @@ impl ConnectorSettings {
     }
 
     /// A duration; a bare number is seconds.
-    pub fn duration(&self, name: &str) -> Result<Option<Duration>, String> {
+    pub fn duration(&self, name: &str) -> Result<Option<Duration>, ConfigError> {
         let duration = match self.get(name) {
             None => return Ok(None),
             Some(SettingValue::Duration(ns)) => u64::try_from(*ns).ok().map(Duration::from_nanos),
@@ -240,11 +252,11 @@ pub(crate) mod tests {
         ]);
         let settings = settings(own, Vec::new());
         let errors = [
-            settings.integer("port").expect_err("0 is no port"),
-            settings.flag("tls").expect_err("1 is no flag"),
-            settings.duration("keep_alive").expect_err("no duration"),
-            settings.number("rate").expect_err("negative"),
-            settings.text("topic").expect_err("no text"),
+            settings.integer("port").expect_err("0 is no port").to_string(),
+            settings.flag("tls").expect_err("1 is no flag").to_string(),
+            settings.duration("keep_alive").expect_err("no duration").to_string(),
+            settings.number("rate").expect_err("negative").to_string(),
+            settings.text("topic").expect_err("no text").to_string(),
         ];
         for (error, name) in errors.iter().zip(["port", "tls", "keep_alive", "rate", "topic"]) {
             assert!(error.contains(name) && error.contains("connector c"), "{error}");

@@ -3,6 +3,7 @@
 //! Invariant: bytes are given once, in order, and each block says where it begins and ends.
 
 use crate::connector::SourceHooks;
+use crate::error::ReadError;
 use crate::file::NextPiece;
 use parking_lot::Mutex;
 use std::io;
@@ -69,13 +70,13 @@ impl TextSource {
     pub(crate) fn start(
         unit: TextUnit,
         hooks: SourceHooks,
-        mut read: impl FnMut() -> Result<NextPiece, String> + Send + 'static,
+        mut read: impl FnMut() -> Result<NextPiece, ReadError> + Send + 'static,
     ) -> io::Result<TextSource> {
         let (sender, receiver) = sync_channel(BLOCK_QUEUE);
         let run = move || {
             let next = || {
-                read().unwrap_or_else(|why| {
-                    (hooks.failed)(why);
+                read().unwrap_or_else(|error| {
+                    (hooks.failed)(error);
                     NextPiece::End
                 })
             };

@@ -5,6 +5,7 @@
 //! ones count from the next connection on. Invariant: there is no configuration that trusts without looking.
 
 use crate::access::Resource;
+use crate::error::ConfigError;
 use crate::settings::ConnectorSettings;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -68,12 +69,12 @@ pub enum TlsError {
 
 impl TlsFiles {
     /// Those that a connector names.
-    pub(crate) fn of_settings(settings: &ConnectorSettings) -> Result<TlsFiles, String> {
+    pub(crate) fn of_settings(settings: &ConnectorSettings) -> Result<TlsFiles, ConfigError> {
         let file = |name: &str| settings.text(name).map(|path| path.map(PathBuf::from));
         let identity = match (file("cert_file")?, file("key_file")?) {
             (Some(certificates), Some(key)) => Some(TlsIdentity { certificates, key }),
             (None, None) => None,
-            _ => return Err("cert_file and key_file go together".into()),
+            _ => return Err(settings.invalid("cert_file and key_file go together")),
         };
         Ok(TlsFiles { ca: file("ca_file")?, identity })
     }

@@ -3,6 +3,7 @@
 use crate::client_identity::ClientIdentity;
 use crate::connector::{ConnectorKind, PlannedSink, PlannedSource, Warnings};
 use crate::declaration::{KindDeclaration, Parameter, SettingType};
+use crate::error::ConfigError;
 use crate::settings::ConnectorSettings;
 
 /// Such a kind.
@@ -67,10 +68,10 @@ pub static NATS: KindDeclaration = KindDeclaration {
 };
 
 impl UnopenedKind {
-    fn refuse<T>(&self, uses: &[ConnectorSettings]) -> Result<Vec<T>, String> {
+    fn refuse<T>(&self, uses: &[ConnectorSettings]) -> Result<Vec<T>, ConfigError> {
         let name = self.0.name;
         let refused = |settings: &ConnectorSettings| {
-            settings.wrong(format_args!(
+            settings.unsupported(format_args!(
                 "connectors of kind {name} cannot be opened yet; --input FILE runs the program on a file"
             ))
         };
@@ -96,7 +97,7 @@ impl ConnectorKind for UnopenedKind {
         subscriptions: &[ConnectorSettings],
         _client: &ClientIdentity,
         _warnings: &mut Warnings,
-    ) -> Result<Vec<PlannedSource>, String> {
+    ) -> Result<Vec<PlannedSource>, ConfigError> {
         self.refuse(subscriptions)
     }
 
@@ -105,7 +106,7 @@ impl ConnectorKind for UnopenedKind {
         uses: &[ConnectorSettings],
         _client: &ClientIdentity,
         _warnings: &mut Warnings,
-    ) -> Result<Vec<PlannedSink>, String> {
+    ) -> Result<Vec<PlannedSink>, ConfigError> {
         self.refuse(uses)
     }
 }

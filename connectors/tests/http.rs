@@ -394,6 +394,6 @@ fn a_source_that_is_full_or_stops_says_so_and_loses_nothing_that_it_has_accepted
 fn a_port_that_is_taken_is_named() {
     let (_listener, port) = listen();
     let error = HttpSource::start(HttpSourceConfig::new("127.0.0.1", port, ["/".to_owned()]), || {});
-    let error = error.err().expect("the port is taken");
+    let error = error.err().expect("the port is taken").to_string();
     assert!(error.contains(&format!("cannot listen on 127.0.0.1:{port}")), "{error}");
 }

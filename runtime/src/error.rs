@@ -1,7 +1,18 @@
-//! Why a pipeline cannot run, or cannot go on.
+//! The errors of wiring, opening and running a pipeline.
+//!
+//! Errors that stop a pipeline are converted to [`PipelineError`], whose variant selects the exit code. Secrets are redacted in
+//! that conversion, by [`Secrets::redact`](crate::secrets::Secrets::redact).
 
-/// The kinds of reasons, for those who decide what to do next; each has a message for people that names the thing and the
-/// way out.
+use crate::files;
+use crate::secrets::SecretError;
+use rarog_connectors::access::AccessError;
+use rarog_connectors::connector::ConnectionError;
+use rarog_connectors::error::{ConfigError, OpenError, ReadError};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Why a pipeline cannot start or continue. Each message names the cause and, where possible, a remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PipelineError {
@@ -20,12 +31,12 @@ pub enum PipelineError {
 }
 
 impl PipelineError {
-    /// The same, with a label before its message.
+    /// Prefixes the message with a label.
     pub fn labelled(self, label: &str) -> PipelineError {
         self.with_message(|message| format!("{label}{message}"))
     }
 
-    /// The same with another message.
+    /// Transforms the message and keeps the variant.
     pub fn with_message(self, change: impl Fn(String) -> String) -> PipelineError {
         match self {
             PipelineError::Unusable(message) => PipelineError::Unusable(change(message)),
@@ -33,5 +44,97 @@ impl PipelineError {
             PipelineError::TakenOver(message) => PipelineError::TakenOver(change(message)),
             PipelineError::Failed(message) => PipelineError::Failed(change(message)),
         }
+    }
+}
+
+impl From<ConnectionError> for PipelineError {
+    fn from(error: ConnectionError) -> PipelineError {
+        match error {
+            ConnectionError::TakenOver(message) => PipelineError::TakenOver(message),
+            ConnectionError::Unreachable(message) => PipelineError::Unreachable(message),
+            ConnectionError::Unusable(message) => PipelineError::Unusable(message),
+            other => PipelineError::Failed(other.to_string()),
+        }
+    }
+}
+
+impl From<OpenError> for PipelineError {
+    fn from(error: OpenError) -> PipelineError {
+        PipelineError::Unusable(match error {
+            OpenError::Read(ReadError { path, error }) => files::cannot_read(&path, &error),
+            other => other.to_string(),
+        })
+    }
+}
+
+impl From<WiringError> for PipelineError {
+    fn from(error: WiringError) -> PipelineError {
+        PipelineError::Unusable(error.to_string())
+    }
+}
+
+impl From<InputError> for PipelineError {
+    fn from(error: InputError) -> PipelineError {
+        PipelineError::Unusable(error.to_string())
+    }
+}
+
+/// The sources and sinks of a plan cannot be set up. The message may contain secrets and must be redacted before display.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum WiringError {
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error("connector {connector}: this build has no connectors of kind {kind}")]
+    UnknownKind { connector: Arc<str>, kind: Arc<str> },
+    #[error("connector {connector}: {error}")]
+    Secret { connector: Arc<str>, error: SecretError },
+    /// A variable in a subscription's topic pattern cannot be resolved.
+    #[error("connector {connector}: topic: {reason}")]
+    TopicPattern { connector: Arc<str>, reason: String },
+    #[error(".alert: {0}")]
+    WebhookSecret(SecretError),
+}
+
+/// The resources of a program that a worker's access policy forbids, each with the label of the endpoint that uses it.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", .0.iter().map(|(end, error)| format!("{end}: {error}")).collect::<Vec<_>>().join("; "))]
+pub struct PolicyViolations(pub Vec<(String, AccessError)>);
+
+/// A text cannot be read as records. This stops the pipeline, except for a table refresh, which then removes no rows.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TextError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// Format detection has rejected the text, for this reason.
+    #[error("{0}")]
+    UnsupportedFormat(String),
+    /// A table's text has records, but all were rejected; holds the reason for the first.
+    #[error("none of its records is a row: {0}")]
+    NoRows(String),
+}
+
+/// An input file, a table file or a recording cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum InputError {
+    #[error("{}", files::cannot_read(path, error))]
+    File { path: PathBuf, error: io::Error },
+    #[error("{}; --table {table}=FILE says where its rows are", files::cannot_read(path, error))]
+    TableFile { table: String, path: PathBuf, error: io::Error },
+    #[error("cannot read {name}: {error}")]
+    Text { name: String, error: TextError },
+    #[error("{} cannot be read again, so checkpoints are of no use; give a file", .0.display())]
+    NotSeekable(PathBuf),
+    #[error("{}, line {line}: this is no answer: {error}", path.display())]
+    RecordedAnswer { path: PathBuf, line: u64, error: serde_json::Error },
+    #[error("the program computes its rows, so --table cannot give them; give what they are made of")]
+    ComputedTable,
+}
+
+impl InputError {
+    pub(crate) fn file(path: &Path, error: io::Error) -> InputError {
+        InputError::File { path: path.into(), error }
     }
 }

@@ -7,7 +7,7 @@
 //! ```
 //! A stream's second `.enrich` is `Priced/2`.
 
-use crate::files;
+use crate::error::InputError;
 use rarog_dataflow::operators::{AnswerStatus, EnrichAnswer};
 use rarog_dataflow::table::TableExport;
 use rarog_lang::eval::text::write_json;
@@ -89,8 +89,8 @@ pub(crate) fn answer_line(enrich: &str, key: &Arc<str>, answer: &EnrichAnswer) -
 
 impl RecordedNotes {
     /// Reads a file of `.evt`. What names nothing of the plan is a comment like any other.
-    pub fn read(path: &Path, plan: &Plan) -> Result<RecordedNotes, String> {
-        let failed = |error| files::cannot_read(path, &error);
+    pub fn read(path: &Path, plan: &Plan) -> Result<RecordedNotes, InputError> {
+        let failed = |error| InputError::file(path, error);
         let tables: HashMap<&str, NodeId> = plan.tables().map(|(node, name, _)| (&**name, node)).collect();
         let enrich = |(id, node): (NodeId, &Node)| {
             if let Op::Enrich(of) = &node.op { Some((enrich_name(plan, id), (id, of.fields.clone()))) } else { None }
@@ -105,7 +105,7 @@ impl RecordedNotes {
             if let ("#table" | "#row", Some(node)) = (word, tables.get(name)) {
                 notes.tables.entry(*node).or_default().extend(rest.bytes().chain([b'\n']));
             } else if let ("#answer", Some((node, wanted))) = (word, enriches.get(name)) {
-                let wrong = |error| format!("{}, line {number}: this is no answer: {error}", path.display());
+                let wrong = |error| InputError::RecordedAnswer { path: path.into(), line: number, error };
                 let AnswerLine { key, status, latency_ms, fields, error } =
                     serde_json::from_str(rest).map_err(wrong)?;
                 let failure = || Err(error.unwrap_or_else(|| "there was no answer".into()));

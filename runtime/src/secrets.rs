@@ -6,6 +6,7 @@
 //! ```
 //! Invariant: no text that is shown has a value that was read here, unless it is too short to be a secret.
 
+use crate::error::PipelineError;
 use crate::settings::Constants;
 use parking_lot::{Mutex, MutexGuard};
 use rarog_lang::hash::hash128;
@@ -16,7 +17,7 @@ use std::collections::BTreeMap;
 use std::env::{self, VarError};
 use std::fmt;
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -31,6 +32,32 @@ const FIRST_STAND_IN: u64 = 60_000;
 const STAND_INS: u64 = 5_000;
 /// Parameters that name a file, and those whose value is in it.
 const IN_FILES: [(&str, &str); 2] = [("password_file", "password"), ("token_file", "token")];
+
+/// A variable or a secret file cannot be resolved. The message never contains a secret value.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum SecretError {
+    #[error("the variable {0} is not set")]
+    Unset(String),
+    #[error("the variable {0} is not UTF-8")]
+    NotUnicode(String),
+    #[error("programs on a worker cannot read the variable {0}, but only those that begin with {WORKER_PREFIX}")]
+    NotForWorkers(String),
+    #[error("cannot use the file {path}: {error}")]
+    Unreadable { path: String, error: io::Error },
+    #[error("cannot use the file {0}: it has more than {FILE_BYTES} bytes")]
+    TooLarge(String),
+    #[error("cannot use the file {0}: it is empty")]
+    Empty(String),
+    #[error("this worker was started without --secrets-dir, so it reads no files with secrets")]
+    NoSecretsDir,
+    #[error("there is no file {0} below the folder that --secrets-dir names on this worker")]
+    OutsideSecretsDir(String),
+    #[error("{secret} and {file} are given; leave one of them out")]
+    Conflict { secret: &'static str, file: &'static str },
+    #[error("{name}: {error}")]
+    InParameter { name: Arc<str>, error: Box<SecretError> },
+}
 
 /// Who reads.
 #[derive(Clone, Debug)]
@@ -89,10 +116,10 @@ impl Secrets {
     }
 
     /// The parameters of a connector of this kind with what stands for variables and files.
-    pub fn params(&self, kind: &str, params: &Constants) -> Result<Vec<(Arc<str>, Value)>, String> {
+    pub fn params(&self, kind: &str, params: &Constants) -> Result<Vec<(Arc<str>, Value)>, SecretError> {
         let mut read: Vec<(Arc<str>, Value)> = Vec::with_capacity(params.len());
         for (name, value) in params {
-            let of_param = |why: String| format!("{name}: {why}");
+            let of_param = |error| SecretError::InParameter { name: name.clone(), error: Box::new(error) };
             let value = self.value(kind, name, value).map_err(of_param)?;
             match (IN_FILES.iter().find(|(file, _)| **name == **file), &value) {
                 (Some((_, secret)), Value::Str(path)) => {
@@ -103,29 +130,30 @@ impl Secrets {
         }
         for (file, secret) in IN_FILES {
             if read.iter().filter(|(name, _)| **name == *secret).count() > 1 {
-                return Err(format!("{secret} and {file} are given; leave one of them out"));
+                return Err(SecretError::Conflict { secret, file });
             }
         }
         Ok(read)
     }
 
-    fn value(&self, kind: &str, name: &str, value: &Value) -> Result<Value, String> {
+    fn value(&self, kind: &str, name: &str, value: &Value) -> Result<Value, SecretError> {
         Ok(match value {
             Value::Str(text) => Value::Str(self.text(kind, name, text)?.into()),
             Value::Array(items) => {
-                let items: Result<Vec<Value>, String> = items.iter().map(|item| self.value(kind, name, item)).collect();
+                let items: Result<Vec<Value>, SecretError> =
+                    items.iter().map(|item| self.value(kind, name, item)).collect();
                 Value::Array(Arc::new(items?))
             }
             Value::Map(entries) => {
                 let entry = |(key, value): (&Arc<str>, &Value)| Ok((key.clone(), self.value(kind, name, value)?));
-                Value::Map(Arc::new(entries.iter().map(entry).collect::<Result<_, String>>()?))
+                Value::Map(Arc::new(entries.iter().map(entry).collect::<Result<_, SecretError>>()?))
             }
             other => other.clone(),
         })
     }
 
     /// A text of a parameter with what its variables hold.
-    pub fn text(&self, kind: &str, parameter: &str, text: &str) -> Result<String, String> {
+    pub fn text(&self, kind: &str, parameter: &str, text: &str) -> Result<String, SecretError> {
         let mut read = String::with_capacity(text.len());
         for part in variables::parts(text) {
             match part {
@@ -139,18 +167,16 @@ impl Secrets {
         Ok(read)
     }
 
-    fn variable(&self, name: &str, place: (&str, &str, bool)) -> Result<String, String> {
+    fn variable(&self, name: &str, place: (&str, &str, bool)) -> Result<String, SecretError> {
         let for_workers = matches!(self.access, SecretAccess::Worker(_) | SecretAccess::Check { for_workers: true });
         if for_workers && !name.starts_with(WORKER_PREFIX) {
-            return Err(format!(
-                "programs on a worker cannot read the variable {name}, but only those that begin with {WORKER_PREFIX}"
-            ));
+            return Err(SecretError::NotForWorkers(name.into()));
         }
         let value = match &self.access {
             SecretAccess::Check { .. } => stand_in(name, place),
             SecretAccess::Run | SecretAccess::Worker(_) => env::var(name).map_err(|error| match error {
-                VarError::NotPresent => format!("the variable {name} is not set"),
-                VarError::NotUnicode(_) => format!("the variable {name} is not UTF-8"),
+                VarError::NotPresent => SecretError::Unset(name.into()),
+                VarError::NotUnicode(_) => SecretError::NotUnicode(name.into()),
             })?,
         };
         self.note(&value, format!("${{{name}}}"));
@@ -158,7 +184,7 @@ impl Secrets {
     }
 
     /// What is in a file, without the line break at its end.
-    fn file(&self, path: &str) -> Result<String, String> {
+    fn file(&self, path: &str) -> Result<String, SecretError> {
         if let Some(text) = self.known().files.get(path) {
             return Ok(text.clone());
         }
@@ -167,17 +193,17 @@ impl Secrets {
             SecretAccess::Worker(folder) => below(folder.as_deref(), path)?,
             SecretAccess::Run => path.into(),
         };
-        let wrong = |why: &dyn fmt::Display| format!("cannot use the file {path}: {why}");
+        let wrong = |error| SecretError::Unreadable { path: path.into(), error };
         let mut text = String::new();
-        let file = File::open(&place).map_err(|error| wrong(&error))?;
-        file.take(FILE_BYTES + 1).read_to_string(&mut text).map_err(|error| wrong(&error))?;
+        let file = File::open(&place).map_err(wrong)?;
+        file.take(FILE_BYTES + 1).read_to_string(&mut text).map_err(wrong)?;
         if text.len() as u64 > FILE_BYTES {
-            return Err(wrong(&format!("it has more than {FILE_BYTES} bytes")));
+            return Err(SecretError::TooLarge(path.into()));
         }
         let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
         let text = text.strip_suffix('\n').map_or(text, |line| line.strip_suffix('\r').unwrap_or(line));
         if text.is_empty() {
-            return Err(wrong(&"it is empty"));
+            return Err(SecretError::Empty(path.into()));
         }
         self.note(text, format!("the content of {path}"));
         self.known().files.insert(path.to_owned(), text.to_owned());
@@ -188,6 +214,11 @@ impl Secrets {
         if value.len() >= HIDDEN_BYTES {
             self.known().written.insert(value.to_owned(), shown);
         }
+    }
+
+    /// Converts an error for display: its kind is kept, and secret values in its message are redacted.
+    pub fn redact(&self, error: impl Into<PipelineError>) -> PipelineError {
+        error.into().with_message(|message| self.hidden(&message))
     }
 
     /// A text without the values that were read: as it is written.
@@ -202,12 +233,12 @@ impl Secrets {
 }
 
 /// The place of a file below a folder. Whoever asks learns nothing of other files.
-fn below(folder: Option<&Path>, path: &str) -> Result<PathBuf, String> {
-    let folder = folder.ok_or("this worker was started without --secrets-dir, so it reads no files with secrets")?;
+fn below(folder: Option<&Path>, path: &str) -> Result<PathBuf, SecretError> {
+    let folder = folder.ok_or(SecretError::NoSecretsDir)?;
     let found = folder.canonicalize().and_then(|folder| Ok((folder.join(path).canonicalize()?, folder)));
     match found {
         Ok((place, folder)) if place.starts_with(&folder) && place.is_file() => Ok(place),
-        _ => Err(format!("there is no file {path} below the folder that --secrets-dir names on this worker")),
+        _ => Err(SecretError::OutsideSecretsDir(path.into())),
     }
 }
 
@@ -249,7 +280,8 @@ mod tests {
         assert_eq!(read, named("token", &format!("a {path}")));
         assert_eq!(secrets.hidden(&format!("no answer from {path}!")), "no answer from ${PATH}!");
         assert!(!format!("{secrets:?}").contains(&path));
-        let missing = secrets.params("mqtt", &named("password", "${RAROG_TEST_UNSET}")).expect_err("it is not set");
+        let missing =
+            secrets.params("mqtt", &named("password", "${RAROG_TEST_UNSET}")).expect_err("it is not set").to_string();
         assert!(missing.contains("password") && missing.contains("RAROG_TEST_UNSET"), "{missing}");
     }
 
@@ -275,17 +307,19 @@ mod tests {
         let password = |path: &str| secrets.params("mqtt", &named("password_file", path));
         let whole = folder.join("below/word");
         for path in ["word", "again", whole.to_str().expect("text")] {
-            assert_eq!(password(path), Ok(named("password", "fire")), "{path}");
+            assert_eq!(password(path).expect(path), named("password", "fire"), "{path}");
         }
         let refusals = ["out", "../outside", "../missing", "/etc/passwd", "."].map(|path| {
-            let refusal = password(path).expect_err(path);
+            let refusal = password(path).expect_err(path).to_string();
             refusal.replace(path, "PATH")
         });
         assert!(refusals.iter().all(|refusal| *refusal == refusals[0]), "they tell files apart: {refusals:?}");
         assert!(Secrets::of_worker(None).params("mqtt", &named("password_file", "word")).is_err());
         for secrets in [&secrets, &Secrets::of_check(true)] {
             assert!(
-                secrets.params("mqtt", &named("password", "${PATH}")).is_err_and(|why| why.contains(WORKER_PREFIX))
+                secrets
+                    .params("mqtt", &named("password", "${PATH}"))
+                    .is_err_and(|why| why.to_string().contains(WORKER_PREFIX))
             );
         }
         fs::remove_dir_all(folder).expect("it is there");
@@ -300,11 +334,15 @@ mod tests {
         for (path, why) in [(&empty, "empty"), (&long, "65536"), (&folder.join("none"), "none"), (&folder, "directory")]
         {
             let path = path.to_str().expect("text");
-            let refusal = Secrets::of_run().params("mqtt", &named("password_file", path)).expect_err(why);
+            let refusal = Secrets::of_run().params("mqtt", &named("password_file", path)).expect_err(why).to_string();
             assert!(refusal.contains(path) && refusal.contains(why), "{refusal}");
         }
         let both = [named("password", "a"), named("password_file", "b")].concat();
-        assert!(Secrets::of_check(false).params("mqtt", &both).is_err_and(|why| why.contains("leave one of them out")));
+        assert!(
+            Secrets::of_check(false)
+                .params("mqtt", &both)
+                .is_err_and(|why| why.to_string().contains("leave one of them out"))
+        );
         fs::remove_dir_all(folder).expect("it is there");
     }
 }

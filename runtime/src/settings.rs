@@ -1,5 +1,6 @@
 //! From the constants of a program to the settings of a connector.
 
+use crate::error::WiringError;
 use rarog_connectors::connector::ConnectorKind;
 use rarog_connectors::settings::{ConnectorSettings, NamedSettings, SettingValue};
 use rarog_lang::eval::text::to_text;
@@ -14,10 +15,9 @@ pub type Constants = [(Arc<str>, Value)];
 pub fn of_use(
     connector: &Connector,
     params: &Constants,
-) -> Result<(&'static dyn ConnectorKind, ConnectorSettings), String> {
-    let kind = rarog_connectors::kind(&connector.kind).ok_or_else(|| {
-        format!("connector {}: this build has no connectors of kind {}", connector.name, connector.kind)
-    })?;
+) -> Result<(&'static dyn ConnectorKind, ConnectorSettings), WiringError> {
+    let kind = rarog_connectors::kind(&connector.kind)
+        .ok_or_else(|| WiringError::UnknownKind { connector: connector.name.clone(), kind: connector.kind.clone() })?;
     // A parameter that a use sets to null is as good as absent, whatever the connector says.
     let is_hidden = |name: &str| params.iter().any(|(of, value)| **of == *name && *value == Value::Null);
     let mut of_connector = named(&connector.params);

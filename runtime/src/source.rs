@@ -11,12 +11,12 @@ pub use markers::SessionMarkers;
 pub use open_text::{OpenText, TextRecords, TextStart};
 pub use polled_table::{PolledTable, RefreshPart};
 
-use crate::files;
 use crate::intake::wall_clock;
 use crate::wiring::{SourceEndpoint, SourceRoute};
 use markers::MessageUse;
 use rarog_connectors::client_identity::PayloadFilter;
-use rarog_connectors::connector::{MessageSource, OpenConnectorSource, SourceError, SourceHooks};
+use rarog_connectors::connector::{MessageSource, OpenConnectorSource, SourceHooks};
+use rarog_connectors::error::OpenError;
 use rarog_connectors::message::Message;
 use rarog_dataflow::decode::{Decoder, TopicReading, TopicReadings};
 use std::collections::HashMap;
@@ -70,14 +70,11 @@ impl OpenSource {
         start: TextStart,
         hooks: SourceHooks,
         decoder: &Arc<Decoder>,
-    ) -> Result<OpenSource, String> {
+    ) -> Result<OpenSource, OpenError> {
         let readings = decoder.readings();
         let SourceEndpoint { setup, routes, payloads, markers, .. } = end;
         let what = setup.describe();
-        let source = setup.open(start.position, hooks).map_err(|error| match error {
-            SourceError::File { path, error } => files::cannot_read(&path, &error),
-            other => other.to_string(),
-        })?;
+        let source = setup.open(start.position, hooks)?;
         Ok(match source {
             OpenConnectorSource::Messages(source) => {
                 OpenSource::Messages(RoutedMessages::new(source, routes, (payloads, markers), readings.clone()))

@@ -1,6 +1,7 @@
 //! A text that has all rows of a table: a file, or the answer of a server.
 
 use crate::chunks::ChunkCutter;
+use crate::error::TextError;
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::decode::{Decoder, TimeCarry, TopicReading, batch_offset_behind};
 use rarog_dataflow::rt::DecodedChunk;
@@ -35,19 +36,17 @@ impl TableText {
     }
 
     /// The next records; `None`: all were given. Fails if the text cannot be read, or has records and not one is a row.
-    pub fn next_part(&mut self) -> Result<Option<TextChunk>, String> {
+    pub fn next_part(&mut self) -> Result<Option<TextChunk>, TextError> {
         while !self.cutter.is_empty() {
             if let Some(part) = self.cutter.cut(false, || None)? {
                 return Ok(Some(part));
             }
             match self.cutter.read_from(&mut self.input) {
-                Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error.to_string()),
+                Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error.into()),
                 _ => {}
             }
         }
-        self.complaint()
-            .filter(|_| !self.has_rows)
-            .map_or(Ok(None), |why| Err(format!("none of its records is a row: {why}")))
+        self.complaint().filter(|_| !self.has_rows).map_or(Ok(None), |why| Err(TextError::NoRows(why.into())))
     }
 
     /// Why the first record that is no row is none.

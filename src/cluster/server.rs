@@ -79,7 +79,8 @@ async fn serve_until_stopped(args: &ServerArgs) -> Result<(), Failure> {
     }
     let dead_letters = DeadLetterFolders::new(folder.join("dead-letters"), u64::from(args.max_dead_letters) << 20);
     let secrets_dir = args.secrets_dir.as_deref().map(folder_of_secrets).transpose()?;
-    let policy = AccessPolicy::new(&args.allow_files, &args.allow_hosts, &args.allow_listen).map_err(Failure::usage)?;
+    let policy = AccessPolicy::new(&args.allow_files, &args.allow_hosts, &args.allow_listen)
+        .map_err(|error| Failure::usage(error.to_string()))?;
     say_what_is_unlimited(&policy);
     let max_memory = args.max_memory.map(|mib| mib << 20);
     let dead_letters = Some(Arc::new(dead_letters));

@@ -8,7 +8,7 @@ use crate::failure::Failure;
 use crate::program;
 use parking_lot::Mutex;
 use rarog_connectors::client_identity::ClientIdentity;
-use rarog_connectors::connector::{ConnectionState, OpenConnectorSource, SourceError, SourceHooks, Warnings};
+use rarog_connectors::connector::{ConnectionState, OpenConnectorSource, SourceHooks, Warnings};
 use rarog_lang::plan::Connector;
 use rarog_lang::value::Value;
 use rarog_runtime::error::PipelineError;
@@ -64,22 +64,17 @@ pub fn open(args: &LookArgs, wake: SyncSender<()>) -> Result<(LookedAt, OpenConn
         }
     };
     let secrets = Secrets::of_run();
-    let filled = filled_in::connector(&secrets, &connector).map_err(Failure::usage)?;
+    let filled = filled_in::connector(&secrets, &connector).map_err(PipelineError::from)?;
     let of_use = uses.iter().map(|params| settings::of_use(&filled, params)).collect::<Result<Vec<_>, _>>();
-    let (kinds, uses): (Vec<_>, Vec<_>) = of_use.map_err(Failure::usage)?.into_iter().unzip();
+    let (kinds, uses): (Vec<_>, Vec<_>) = of_use.map_err(PipelineError::from)?.into_iter().unzip();
     let planned = kinds[0].sources(&uses, &ClientIdentity::of_observer(), &mut Warnings::default());
     // One connector is one connection, whatever the topics are.
-    let planned = planned.map_err(|why| Failure::usage(secrets.hidden(&why)))?.into_iter().next();
+    let planned = planned.map_err(|error| Failure::usage(secrets.hidden(&error.to_string())))?.into_iter().next();
     let mut setup = planned.ok_or_else(|| Failure::usage("nothing can be read there"))?.setup;
     setup.set_connect_timeout(Some(args.connect_timeout));
     let failure = Arc::new(Mutex::new(None));
     let name = secrets.hidden(&setup.describe());
-    let source = setup.open(0, hooks(name.clone(), &failure, wake, secrets)).map_err(|error| {
-        Failure::usage(match error {
-            SourceError::File { path, error } => crate::files::cannot_read(&path, &error),
-            other => other.to_string(),
-        })
-    })?;
+    let source = setup.open(0, hooks(name.clone(), &failure, wake, secrets)).map_err(PipelineError::from)?;
     if let OpenConnectorSource::Messages(messages) = &source
         && let Some(address) = messages.listens_on()
     {
@@ -105,12 +100,11 @@ fn hooks(what: String, failure: &Arc<Mutex<Option<Failure>>>, wake: SyncSender<(
                 say_line!("{what}: not connected, trying again: {}", secrets.hidden(reason));
             }
             ConnectionState::Failed(error) => {
-                let error = PipelineError::from(error.clone());
-                of_state(error.with_message(|message| secrets.hidden(&message)).into());
+                of_state(secrets.redact(error.clone()).into());
             }
             ConnectionState::Connecting | ConnectionState::Closed => {}
         }),
-        failed: Box::new(move |why| of_text(Failure::usage(why))),
+        failed: Box::new(move |error| of_text(Failure::usage(error.to_string()))),
         // Whoever looks wants to see messages, whatever becomes of the others.
         notice: Arc::new(|_| ()),
         lost: Box::new(|lost| {

@@ -129,12 +129,13 @@ fn start(
     NamedPlan { name, plan, source }: NamedPlan,
 ) -> Result<StartedPipeline, String> {
     let client = ClientIdentity { successor: options.successor.clone(), ..ClientIdentity::of_run(&name) };
-    let mut wiring = wire(&client, &context.secrets, &plan)?;
+    let mut wiring = wire(&client, &context.secrets, &plan).map_err(|error| error.to_string())?;
     if wiring.sources.is_empty() && !causes::has_timer(&wiring.plan) {
         return Err("nothing comes in: no stream has a .from; give the events with --input FILE".into());
     }
     let begun = resume::begin(options.checkpoints.as_ref(), &name, &mut wiring, options.several, &context.reporter)?;
-    let (pipeline, job) = LivePipeline::open(&name, wiring, begun, context, options)?;
+    let (pipeline, job) =
+        LivePipeline::open(&name, wiring, begun, context, options).map_err(|error| error.to_string())?;
     let watched = is_watched.then(|| Arc::new(WatchedPipeline::new(pipeline.clone(), source)));
     let opened = OpenedPipeline { job, stop: pipeline.stop.clone() };
     let run = workers.start(opened, width).map_err(|error| error.to_string())?;

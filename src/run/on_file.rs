@@ -198,7 +198,7 @@ fn open(
             start: &start,
             context,
         };
-        let (tables, enrichment) = side_inputs.open().map_err(Failure::usage)?;
+        let (tables, enrichment) = side_inputs.open()?;
         let from = ReplayStart {
             tables,
             chunk: start.chunk,
@@ -218,7 +218,7 @@ fn open(
                 ReplayHost::new(plan, label, origin, context.clone(), checkpoints, output).with_enrichment(enrichment),
             ),
             counters,
-            replay: Arc::new(replay.map_err(Failure::usage)?),
+            replay: Arc::new(replay.map_err(|error| Failure::usage(error.to_string()))?),
             start,
             name: pipeline.name,
             plan: pipeline.plan,

@@ -3,6 +3,8 @@
 //! A name on the list stands for whatever it leads to. A name that is not on it may be called if the list has ranges, and then
 //! leads to addresses in these alone: [`AddressLimit`] holds whenever a connection is made.
 
+use super::{AccessError, PolicyError};
+use crate::host_port;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -44,15 +46,12 @@ impl AddressLimit {
     }
 
     /// Those among the addresses of a name that may be connected to; the error says that there are none.
-    pub(crate) fn among(&self, host: &str, mut found: Vec<SocketAddr>) -> Result<Vec<SocketAddr>, String> {
+    pub(crate) fn among(&self, host: &str, mut found: Vec<SocketAddr>) -> Result<Vec<SocketAddr>, AccessError> {
         let Some(ranges) = &self.0 else { return Ok(found) };
         let first = found.first().map(SocketAddr::ip);
         found.retain(|address| ranges.iter().any(|range| range.contains(address.ip())));
         match first {
-            Some(ip) if found.is_empty() => Err(format!(
-                "{host} is at {ip}, and calling that is not allowed on this worker: {} names neither",
-                super::HOSTS
-            )),
+            Some(ip) if found.is_empty() => Err(AccessError::Address { host: host.to_owned(), ip }),
             _ => Ok(found),
         }
     }
@@ -96,23 +95,16 @@ impl AddressRange {
 }
 
 impl FromStr for AllowedHost {
-    type Err = String;
+    type Err = PolicyError;
 
     /// A host or several, and perhaps a port; an IPv6 address before a port stands in brackets.
-    fn from_str(text: &str) -> Result<AllowedHost, String> {
-        let (hosts, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            Some((hosts, "")) => (hosts, None),
-            Some((hosts, port)) => (hosts, Some(port.strip_prefix(':').unwrap_or_default())),
-            None if text.matches(':').count() > 1 => (text, None),
-            None => text.split_once(':').map_or((text, None), |(hosts, port)| (hosts, Some(port))),
-        };
-        let port = port.map(|port| port.parse().ok().filter(|port: &u16| *port > 0));
+    fn from_str(text: &str) -> Result<AllowedHost, PolicyError> {
+        let (hosts, rest) = host_port::split_or_bare_ipv6(text);
+        let port = host_port::port_text(rest).map(|port| port.parse().ok().filter(|port: &u16| *port > 0));
         match (pattern(hosts), port) {
             (Some(hosts), None) => Ok(AllowedHost { hosts, port: None }),
             (Some(hosts), Some(Some(port))) => Ok(AllowedHost { hosts, port: Some(port) }),
-            _ => Err(format!(
-                "`{text}`: expected a host such as broker.example, *.plant.example or 10.0.0.0/8, perhaps with :PORT"
-            )),
+            _ => Err(PolicyError::Host(text.to_owned())),
         }
     }
 }
@@ -190,7 +182,9 @@ mod tests {
             limit_of(&allowed(&["10.0.0.0/8:80", "0.0.0.0/0:81"]), "some.example", 80).expect("there is a range");
         let at = |ip: &str| SocketAddr::new(ip.parse().expect("an address"), 80);
         assert_eq!(limit.among("h", vec![at("127.0.0.1"), at("10.0.0.1")]), Ok(vec![at("10.0.0.1")]));
-        assert!(limit.among("h", vec![at("127.0.0.1")]).is_err_and(|why| why.contains("h is at 127.0.0.1")));
+        assert!(
+            limit.among("h", vec![at("127.0.0.1")]).is_err_and(|why| why.to_string().contains("h is at 127.0.0.1"))
+        );
         assert_eq!(AddressLimit::default().among("h", vec![at("127.0.0.1")]), Ok(vec![at("127.0.0.1")]));
     }
 
@@ -213,7 +207,10 @@ mod tests {
             "[::1]1",
             "::1/200",
         ] {
-            assert!(text.parse::<AllowedHost>().is_err_and(|why| why.contains(&format!("`{text}`"))), "{text}");
+            assert!(
+                text.parse::<AllowedHost>().is_err_and(|why| why.to_string().contains(&format!("`{text}`"))),
+                "{text}"
+            );
         }
     }
 }

@@ -7,9 +7,11 @@
 //! A list that is not given allows everything. Invariant: what a policy allows depends on where a path leads and on which address is
 //! connected to, whatever they are called, unless the list has the name itself.
 
+mod error;
 mod folders;
 mod hosts;
 
+pub use error::{AccessError, PolicyError};
 pub use hosts::AddressLimit;
 
 use folders::resolved;
@@ -53,15 +55,15 @@ pub struct AccessPolicy {
 
 impl AccessPolicy {
     /// What the lists of the three options allow; the error names the option.
-    pub fn new(files: &[PathBuf], hosts: &[String], listen: &[String]) -> Result<AccessPolicy, String> {
+    pub fn new(files: &[PathBuf], hosts: &[String], listen: &[String]) -> Result<AccessPolicy, PolicyError> {
         let folder = |folder: &PathBuf| {
             let found = folder.canonicalize().and_then(|found| found.read_dir().map(|_| found));
-            found.map_err(|error| format!("{}: {error}", folder.display()))
+            found.map_err(|error| PolicyError::Folder { path: folder.clone(), error })
         };
         Ok(AccessPolicy {
-            folders: list(FILES, files, folder)?,
-            hosts: list(HOSTS, hosts, |text| text.parse())?,
-            ports: list(LISTEN, listen, |text| ports(text))?,
+            folders: list(files, folder)?,
+            hosts: list(hosts, |text| text.parse())?,
+            ports: list(listen, |text| ports(text))?,
         })
     }
 
@@ -76,31 +78,23 @@ impl AccessPolicy {
     }
 
     /// Says why something may not be used. Whoever asks learns nothing of what is there.
-    pub fn check(&self, resource: Resource<'_>) -> Result<(), String> {
+    pub fn check(&self, resource: Resource<'_>) -> Result<(), AccessError> {
         match resource {
             Resource::File(path) => {
                 let Some(folders) = &self.folders else { return Ok(()) };
                 let is_within = |place: PathBuf| folders.iter().any(|folder| place.starts_with(folder));
-                let refusal = || {
-                    let path = path.display();
-                    format!("the file {path} is not allowed on this worker: it is in no folder that {FILES} names")
-                };
+                let refusal = || AccessError::File(path.to_owned());
                 resolved(path).is_ok_and(is_within).then_some(()).ok_or_else(refusal)
             }
             Resource::Server { host, port, limit } => {
                 let Some(hosts) = &self.hosts else { return Ok(()) };
-                let refusal = || {
-                    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-                    format!("calling {host}:{port} is not allowed on this worker: {HOSTS} does not name it")
-                };
+                let refusal = || AccessError::Server { host: host.to_owned(), port };
                 *limit = hosts::limit_of(hosts, host, port).ok_or_else(refusal)?;
                 Ok(())
             }
             Resource::Port(port) => {
                 let is_among = |ports: &Vec<RangeInclusive<u16>>| ports.iter().any(|range| range.contains(&port));
-                let refusal =
-                    || format!("listening on port {port} is not allowed on this worker: {LISTEN} does not name it");
-                self.ports.as_ref().is_none_or(is_among).then_some(()).ok_or_else(refusal)
+                self.ports.as_ref().is_none_or(is_among).then_some(()).ok_or(AccessError::Port(port))
             }
         }
     }
@@ -108,26 +102,22 @@ impl AccessPolicy {
 
 /// What an option lists; `None`: it is not given.
 fn list<G: AsRef<OsStr>, A>(
-    option: &str,
     given: &[G],
-    read: impl Fn(&G) -> Result<A, String>,
-) -> Result<Option<Vec<A>>, String> {
+    read: impl Fn(&G) -> Result<A, PolicyError>,
+) -> Result<Option<Vec<A>>, PolicyError> {
     match given {
         [] => Ok(None),
         [only] if only.as_ref() == NONE => Ok(Some(Vec::new())),
-        all => {
-            let all = all.iter().map(read).collect::<Result<_, _>>();
-            all.map(Some).map_err(|why| format!("{option} {why}; `{NONE}` alone allows nothing"))
-        }
+        all => all.iter().map(read).collect::<Result<_, _>>().map(Some),
     }
 }
 
 /// `8080`, `9000-9010`.
-fn ports(text: &str) -> Result<RangeInclusive<u16>, String> {
+fn ports(text: &str) -> Result<RangeInclusive<u16>, PolicyError> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     match (first.trim().parse(), last.trim().parse()) {
         (Ok(first), Ok(last)) if 0 < first && first <= last => Ok(first..=last),
-        _ => Err(format!("`{text}`: expected a port, or a range such as 9000-9010")),
+        _ => Err(PolicyError::Ports(text.to_owned())),
     }
 }
 
@@ -167,7 +157,7 @@ mod tests {
             (Resource::Server { host: "::1", port: 1, limit }, HOSTS),
             (Resource::Port(80), LISTEN),
         ] {
-            let refusal = policy.check(resource).expect_err("nothing is allowed");
+            let refusal = policy.check(resource).expect_err("nothing is allowed").to_string();
             assert!(refusal.contains(option), "{refusal}");
         }
     }
@@ -193,7 +183,7 @@ mod tests {
             (&[], &[], &["80", NONE], LISTEN),
         ] {
             let files: Vec<PathBuf> = files.iter().map(PathBuf::from).collect();
-            let error = AccessPolicy::new(&files, &texts(hosts), &texts(listen)).expect_err(option);
+            let error = AccessPolicy::new(&files, &texts(hosts), &texts(listen)).expect_err(option).to_string();
             assert!(error.starts_with(&format!("{option} ")), "{error}");
         }
     }

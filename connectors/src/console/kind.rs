@@ -5,6 +5,7 @@ use crate::access::Resource;
 use crate::client_identity::ClientIdentity;
 use crate::connector::{ConnectorKind, PlannedSink, Sink, SinkHooks, SinkSetup, Warnings};
 use crate::declaration::KindDeclaration;
+use crate::error::{ConfigError, OpenError};
 use crate::file::{FORMAT, LineSink, LineWriter, WRITTEN, lines_destination};
 use crate::settings::ConnectorSettings;
 use std::io;
@@ -43,7 +44,7 @@ impl ConnectorKind for ConsoleKind {
         uses: &[ConnectorSettings],
         _client: &ClientIdentity,
         _warnings: &mut Warnings,
-    ) -> Result<Vec<PlannedSink>, String> {
+    ) -> Result<Vec<PlannedSink>, ConfigError> {
         standard_output(uses)
     }
 }
@@ -58,15 +59,15 @@ impl ConnectorKind for StdoutKind {
         uses: &[ConnectorSettings],
         _client: &ClientIdentity,
         _warnings: &mut Warnings,
-    ) -> Result<Vec<PlannedSink>, String> {
+    ) -> Result<Vec<PlannedSink>, ConfigError> {
         standard_output(uses)
     }
 }
 
-fn standard_output(uses: &[ConnectorSettings]) -> Result<Vec<PlannedSink>, String> {
+fn standard_output(uses: &[ConnectorSettings]) -> Result<Vec<PlannedSink>, ConfigError> {
     let Some(first) = uses.first() else { return Ok(Vec::new()) };
     let destinations = uses.iter().enumerate().map(|(number, settings)| Ok((number, lines_destination(settings)?)));
-    let destinations = destinations.collect::<Result<_, String>>()?;
+    let destinations = destinations.collect::<Result<_, ConfigError>>()?;
     Ok(vec![PlannedSink { connector: first.connector.clone(), setup: Box::new(StandardStream), destinations }])
 }
 
@@ -82,7 +83,7 @@ impl SinkSetup for StandardStream {
         Vec::new()
     }
 
-    fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, String> {
+    fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
         Ok(Box::new(LineSink::new(ConsoleSink::new(Console::Stdout), hooks)))
     }
 }

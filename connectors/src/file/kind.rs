@@ -6,9 +6,10 @@ use crate::access::Resource;
 use crate::client_identity::ClientIdentity;
 use crate::connector::{
     ConnectorKind, Destination, OpenConnectorSource, OutcomeHook, PlannedSink, PlannedSource, Route, Sink, SinkHooks,
-    SinkSetup, SourceError, SourceHooks, SourceSetup, Warnings,
+    SinkSetup, SourceHooks, SourceSetup, Warnings,
 };
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
+use crate::error::{ConfigError, ConnectorUrlError, OpenError, ReadError};
 use crate::message::{Outcome, Output, Ticket};
 use crate::poll::PollSetup;
 use crate::settings::{ConnectorSettings, NamedSettings, SettingValue, name_in_braces};
@@ -79,9 +80,9 @@ impl ConnectorKind for FileKind {
         &FILE
     }
 
-    fn parameters_of_url(&self, _scheme: &str, rest: &str) -> Result<NamedSettings, String> {
+    fn parameters_of_url(&self, _scheme: &str, rest: &str) -> Result<NamedSettings, ConnectorUrlError> {
         match rest {
-            "" => Err("a file needs a path".into()),
+            "" => Err(ConnectorUrlError::MissingPath),
             path => Ok(vec![("path".into(), SettingValue::Text(path.into()))]),
         }
     }
@@ -95,11 +96,11 @@ impl ConnectorKind for FileKind {
         subscriptions: &[ConnectorSettings],
         _client: &ClientIdentity,
         _warnings: &mut Warnings,
-    ) -> Result<Vec<PlannedSource>, String> {
+    ) -> Result<Vec<PlannedSource>, ConfigError> {
         sources(subscriptions, path)
     }
 
-    fn polled(&self, settings: &ConnectorSettings) -> Option<Result<Box<dyn PollSetup>, String>> {
+    fn polled(&self, settings: &ConnectorSettings) -> Option<Result<Box<dyn PollSetup>, ConfigError>> {
         table_file(settings).transpose()
     }
 
@@ -108,13 +109,13 @@ impl ConnectorKind for FileKind {
         uses: &[ConnectorSettings],
         _client: &ClientIdentity,
         warnings: &mut Warnings,
-    ) -> Result<Vec<PlannedSink>, String> {
+    ) -> Result<Vec<PlannedSink>, ConfigError> {
         let mut sinks: Vec<(PathBuf, PlannedSink)> = Vec::new();
         for (number, settings) in uses.iter().enumerate() {
             let path = path(settings)?;
             if let Some(name) = name_in_braces(&path.to_string_lossy()) {
                 let text = format!("{{{name}}} is not filled in: all outputs go to the file {}", path.display());
-                warnings.add(settings.wrong(text));
+                warnings.add(settings.warning(text));
             }
             let destination = (number, lines_destination(settings)?);
             match sinks.iter_mut().find(|(other, _)| *other == path) {
@@ -140,17 +141,17 @@ impl ConnectorKind for StdinKind {
         subscriptions: &[ConnectorSettings],
         _client: &ClientIdentity,
         _warnings: &mut Warnings,
-    ) -> Result<Vec<PlannedSource>, String> {
+    ) -> Result<Vec<PlannedSource>, ConfigError> {
         sources(subscriptions, |_| Ok("-".into()))
     }
 }
 
-fn path(settings: &ConnectorSettings) -> Result<PathBuf, String> {
-    settings.text("path")?.map(PathBuf::from).ok_or_else(|| settings.wrong("the path is missing"))
+fn path(settings: &ConnectorSettings) -> Result<PathBuf, ConfigError> {
+    settings.text("path")?.map(PathBuf::from).ok_or_else(|| settings.invalid("the path is missing"))
 }
 
 /// `None` for standard input, which can be read only once.
-fn table_file(settings: &ConnectorSettings) -> Result<Option<Box<dyn PollSetup>>, String> {
+fn table_file(settings: &ConnectorSettings) -> Result<Option<Box<dyn PollSetup>>, ConfigError> {
     let path = path(settings)?;
     if matches!(path.to_str(), Some("-" | STANDARD_INPUT)) {
         return Ok(None);
@@ -161,8 +162,8 @@ fn table_file(settings: &ConnectorSettings) -> Result<Option<Box<dyn PollSetup>>
 
 fn sources(
     subscriptions: &[ConnectorSettings],
-    path: impl Fn(&ConnectorSettings) -> Result<PathBuf, String>,
-) -> Result<Vec<PlannedSource>, String> {
+    path: impl Fn(&ConnectorSettings) -> Result<PathBuf, ConfigError>,
+) -> Result<Vec<PlannedSource>, ConfigError> {
     let mut sources: Vec<(PathBuf, PlannedSource)> = Vec::new();
     for (number, settings) in subscriptions.iter().enumerate() {
         let (path, format) = (path(settings)?, line_format(settings)?);
@@ -181,21 +182,21 @@ fn sources(
 }
 
 /// The form of lines that is asked for.
-pub(crate) fn line_format(settings: &ConnectorSettings) -> Result<Option<LineFormat>, String> {
+pub(crate) fn line_format(settings: &ConnectorSettings) -> Result<Option<LineFormat>, ConfigError> {
     match settings.text("format")?.as_deref() {
         None => Ok(None),
         Some("evt") => Ok(Some(LineFormat::Evt)),
         Some("json" | "jsonl" | "ndjson") => Ok(Some(LineFormat::Jsonl)),
         Some("csv") => Ok(Some(LineFormat::Csv)),
-        Some(other) => Err(settings.wrong(format_args!("format {other} is not known; use jsonl, csv or evt"))),
+        Some(other) => Err(settings.invalid(format_args!("format {other} is not known; use jsonl, csv or evt"))),
     }
 }
 
 /// Where records go that are written as lines: there is one place.
-pub(crate) fn lines_destination(settings: &ConnectorSettings) -> Result<Destination, String> {
+pub(crate) fn lines_destination(settings: &ConnectorSettings) -> Result<Destination, ConfigError> {
     if let Some(format @ (LineFormat::Evt | LineFormat::Csv)) = line_format(settings)? {
         let name = if format == LineFormat::Evt { "evt" } else { "csv" };
-        return Err(settings.wrong(format_args!("records are written as JSON lines, not as {name}")));
+        return Err(settings.invalid(format_args!("records are written as JSON lines, not as {name}")));
     }
     let topic = settings.text("topic")?.unwrap_or_else(|| format!("{}-output", settings.connector));
     Ok(Destination::new(topic.into()))
@@ -221,13 +222,13 @@ impl SourceSetup for ReadFile {
         self.path.as_os_str() != "-"
     }
 
-    fn open(self: Box<Self>, position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, SourceError> {
+    fn open(self: Box<Self>, position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
         let ReadFile { path, format } = *self;
         let reader = PieceReader::open(&path, position);
-        let mut reader = reader.map_err(|error| SourceError::File { path: path.clone(), error })?;
-        let read = move || reader.next(None).map_err(|error| format!("cannot read {}: {error}", path.display()));
+        let mut reader = reader.map_err(|error| ReadError { path: path.clone(), error })?;
+        let read = move || reader.next(None).map_err(|error| ReadError { path: path.clone(), error });
         let text = TextSource::start(TextUnit::Bytes(format), hooks, read);
-        Ok(OpenConnectorSource::Text(text.map_err(|error| format!("cannot start a thread: {error}"))?))
+        Ok(OpenConnectorSource::Text(text.map_err(OpenError::Spawn)?))
     }
 }
 
@@ -247,8 +248,8 @@ impl SinkSetup for AppendedFile {
         Some(&self.0)
     }
 
-    fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, String> {
-        let file = FileSink::open(&self.0).map_err(|error| format!("cannot write {}: {error}", self.0.display()))?;
+    fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
+        let file = FileSink::open(&self.0).map_err(|error| OpenError::Write { path: self.0.clone(), error })?;
         Ok(Box::new(LineSink::new(file, hooks)))
     }
 }

@@ -3,7 +3,8 @@
 //! Invariant: a text is given only if the file was the same before and after it was read.
 
 use crate::access::Resource;
-use crate::connector::{SourceError, SourceHooks};
+use crate::connector::SourceHooks;
+use crate::error::{OpenError, ReadError, TransportError};
 use crate::poll::repeat::{self, FETCH_TIMEOUT, TableOrigin};
 use crate::poll::{PollSetup, PolledSource, PolledText, TEXT_LIMIT_BYTES};
 use crate::text::LineFormat;
@@ -38,9 +39,9 @@ impl PollSetup for TableFile {
         self: Box<Self>,
         refresh: Option<Duration>,
         hooks: SourceHooks,
-    ) -> Result<Box<dyn PolledSource>, SourceError> {
+    ) -> Result<Box<dyn PolledSource>, OpenError> {
         let seen = stamp(&self.path).and_then(|stamp| File::open(&self.path).map(|_| stamp));
-        let seen = seen.map_err(|error| SourceError::File { path: self.path.clone(), error })?;
+        let seen = seen.map_err(|error| ReadError { path: self.path.clone(), error })?;
         let refresh = refresh.unwrap_or(LOOK_PAUSE);
         let watched = WatchedFile { file: *self, rest: refresh.min(LOOK_PAUSE), seen, given: None };
         repeat::start(watched, refresh, FETCH_TIMEOUT, hooks)
@@ -66,7 +67,7 @@ struct WatchedFile {
 }
 
 impl TableOrigin for WatchedFile {
-    async fn fetch(&mut self) -> Result<Option<PolledText>, String> {
+    async fn fetch(&mut self) -> Result<Option<PolledText>, TransportError> {
         loop {
             let now = self.on_disk(stamp).await?;
             if self.given == Some(now) {
@@ -88,10 +89,10 @@ impl WatchedFile {
     async fn on_disk<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
-    ) -> Result<T, String> {
+    ) -> Result<T, ReadError> {
         let path = self.file.path.clone();
         let done = tokio::task::spawn_blocking(move || work(&path)).await.unwrap_or_else(|error| Err(error.into()));
-        done.map_err(|error| format!("cannot read {}: {error}", self.file.path.display()))
+        done.map_err(|error| ReadError { path: self.file.path.clone(), error })
     }
 }
 

@@ -3,10 +3,9 @@
 use super::{Generator, GeneratorConfig};
 use crate::access::Resource;
 use crate::client_identity::ClientIdentity;
-use crate::connector::{
-    ConnectorKind, OpenConnectorSource, PlannedSource, Route, SourceError, SourceHooks, SourceSetup, Warnings,
-};
+use crate::connector::{ConnectorKind, OpenConnectorSource, PlannedSource, Route, SourceHooks, SourceSetup, Warnings};
 use crate::declaration::{KindDeclaration, Parameter, SettingType};
+use crate::error::{ConfigError, OpenError};
 use crate::file::{NextPiece, TextPiece, WRITTEN};
 use crate::settings::ConnectorSettings;
 use crate::text::{TextSource, TextUnit};
@@ -68,7 +67,7 @@ impl ConnectorKind for GeneratorKind {
         subscriptions: &[ConnectorSettings],
         _client: &ClientIdentity,
         _warnings: &mut Warnings,
-    ) -> Result<Vec<PlannedSource>, String> {
+    ) -> Result<Vec<PlannedSource>, ConfigError> {
         let source = |(number, settings): (usize, &ConnectorSettings)| {
             let route = Route { filter: String::new(), position_name: None, subscriptions: vec![number] };
             let setup = Box::new(GeneratedReadings(config(settings)?));
@@ -78,7 +77,7 @@ impl ConnectorKind for GeneratorKind {
     }
 }
 
-fn config(settings: &ConnectorSettings) -> Result<GeneratorConfig, String> {
+fn config(settings: &ConnectorSettings) -> Result<GeneratorConfig, ConfigError> {
     let number = |name: &str| settings.integer(name).map(|number| number.map(i64::unsigned_abs));
     let default = GeneratorConfig::default();
     Ok(GeneratorConfig {
@@ -102,7 +101,7 @@ impl SourceSetup for GeneratedReadings {
         Vec::new()
     }
 
-    fn open(self: Box<Self>, position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, SourceError> {
+    fn open(self: Box<Self>, position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
         let mut generator = Generator::starting_at(self.0, position);
         let read = move || {
             let readings = generator.next_chunk();
@@ -110,6 +109,6 @@ impl SourceSetup for GeneratedReadings {
             Ok(piece.map_or(NextPiece::End, NextPiece::Piece))
         };
         let text = TextSource::start(TextUnit::Lines, hooks, read);
-        Ok(OpenConnectorSource::Text(text.map_err(|error| format!("cannot start a thread: {error}"))?))
+        Ok(OpenConnectorSource::Text(text.map_err(OpenError::Spawn)?))
     }
 }

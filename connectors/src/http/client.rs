@@ -5,6 +5,7 @@
 use super::config::HttpTarget;
 use super::tls;
 use crate::dial::dial;
+use crate::error::TransportError;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::Request;
@@ -39,9 +40,9 @@ pub(crate) enum PostOutcome {
         text: String,
     },
     /// No connection could be made: the server has seen nothing.
-    Unreachable(String),
+    Unreachable(TransportError),
     /// The server may have seen it.
-    Broken(String),
+    Broken(TransportError),
 }
 
 /// A connection to one target, made when it is needed.
@@ -58,8 +59,8 @@ impl TargetConnection {
     /// Sends a request and waits for the answer.
     pub(crate) async fn send(&mut self, body: &Bytes, id: &str) -> PostOutcome {
         let deadline = Instant::now() + self.target.timeout;
-        let within = format!("within {} ms", self.target.timeout.as_millis());
-        let late = |_| PostOutcome::Broken(format!("no answer {within}"));
+        let limit = self.target.timeout;
+        let late = |_| PostOutcome::Broken(TransportError::Timeout { awaited: "answer", limit });
         if let Some(kept) = self.connection.take() {
             let reply = timeout_at(deadline, self.exchange(kept, body, id)).await;
             // A server may close an idle connection just when it is used again: that is nobody's failure.
@@ -68,7 +69,7 @@ impl TargetConnection {
             }
         }
         let connected = timeout_at(deadline, connect(&self.target)).await;
-        match connected.unwrap_or_else(|_| Err(format!("no connection {within}"))) {
+        match connected.unwrap_or_else(|_| Err(TransportError::Timeout { awaited: "connection", limit })) {
             Ok(connection) => timeout_at(deadline, self.exchange(connection, body, id)).await.unwrap_or_else(late),
             Err(reason) => PostOutcome::Unreachable(reason),
         }
@@ -76,15 +77,15 @@ impl TargetConnection {
 
     async fn exchange(&mut self, mut connection: HttpConnection, body: &Bytes, id: &str) -> PostOutcome {
         if let Err(error) = connection.ready().await {
-            return PostOutcome::Broken(error.to_string());
+            return PostOutcome::Broken(error.into());
         }
         let request = match self.request(body, id) {
             Ok(request) => request,
-            Err(error) => return PostOutcome::Broken(error.to_string()),
+            Err(error) => return PostOutcome::Broken(error.into()),
         };
         let response = match connection.send_request(request).await {
             Ok(response) => response,
-            Err(error) => return PostOutcome::Broken(with_cause(&error)),
+            Err(error) => return PostOutcome::Broken(error.into()),
         };
         let status = response.status().as_u16();
         let retry_after = retry_after(response.headers());
@@ -129,7 +130,7 @@ pub(super) fn request_to(
 }
 
 /// A new connection to a target.
-pub(super) async fn connect(target: &HttpTarget) -> Result<HttpConnection, String> {
+pub(super) async fn connect(target: &HttpTarget) -> Result<HttpConnection, TransportError> {
     let (host, port) = target.url.address();
     let stream = dial(host, port, &target.limit).await?;
     if !target.url.is_secure() {
@@ -139,15 +140,15 @@ pub(super) async fn connect(target: &HttpTarget) -> Result<HttpConnection, Strin
 }
 
 /// Speaks HTTP over a connection that stands.
-async fn begin(stream: impl Read + Write + Unpin + Send + 'static) -> Result<HttpConnection, String> {
-    let (sender, connection) = handshake(stream).await.map_err(|error| error.to_string())?;
+async fn begin(stream: impl Read + Write + Unpin + Send + 'static) -> Result<HttpConnection, TransportError> {
+    let (sender, connection) = handshake(stream).await?;
     // Ends with the connection; what goes wrong is reported to the request as well.
     tokio::spawn(async move { _ = connection.await });
     Ok(sender)
 }
 
 /// An error of the HTTP library with what is behind it, which its own text leaves out.
-pub(super) fn with_cause(error: &hyper::Error) -> String {
+pub(crate) fn with_cause(error: &hyper::Error) -> String {
     let cause = std::error::Error::source(error);
     cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
 }

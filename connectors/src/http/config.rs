@@ -47,32 +47,31 @@ impl HttpTarget {
     }
 
     /// Takes a method that carries a body; the error says which do.
-    pub fn set_method(&mut self, method: &str) -> Result<(), String> {
+    pub fn set_method(&mut self, method: &str) -> Result<(), TargetError> {
         let method = method.to_ascii_uppercase();
         match Method::from_str(&method) {
             Ok(Method::POST | Method::PUT | Method::PATCH) => {
                 self.method = method;
                 Ok(())
             }
-            _ => Err(format!("method {method} cannot send records; use POST, PUT or PATCH")),
+            _ => Err(TargetError::Method(method)),
         }
     }
 
     /// Adds a header; the error names what is wrong with it.
-    pub fn add_header(&mut self, name: &str, value: &str) -> Result<(), String> {
-        let name = HeaderName::from_str(name).map_err(|_| format!("`{name}` is not the name of a header"))?;
-        let value =
-            HeaderValue::from_str(value).map_err(|_| format!("header {name} has a value that cannot be sent"))?;
+    pub fn add_header(&mut self, name: &str, value: &str) -> Result<(), TargetError> {
+        let name = HeaderName::from_str(name).map_err(|_| TargetError::HeaderName(name.to_owned()))?;
+        let value = HeaderValue::from_str(value).map_err(|_| TargetError::HeaderValue(name.to_string()))?;
         if matches!(name.as_str(), "content-length" | "transfer-encoding" | "host" | "connection") {
-            return Err(format!("header {name} is set by the connection; leave it out"));
+            return Err(TargetError::ReservedHeader(name.to_string()));
         }
         self.headers.push((name, value));
         Ok(())
     }
 
     /// Takes a token; the error says why it cannot be sent.
-    pub fn set_token(&mut self, token: &str) -> Result<(), String> {
-        HeaderValue::from_str(token).map_err(|_| "the token has characters that cannot be sent".to_owned())?;
+    pub fn set_token(&mut self, token: &str) -> Result<(), TargetError> {
+        HeaderValue::from_str(token).map_err(|_| TargetError::Token)?;
         self.token = Some(token.to_owned());
         Ok(())
     }
@@ -89,6 +88,22 @@ impl fmt::Debug for HttpTarget {
             .field("timeout", &self.timeout)
             .finish()
     }
+}
+
+/// A method, header or token cannot be used in requests. Header values and tokens are never quoted.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TargetError {
+    #[error("method {0} cannot send records; use POST, PUT or PATCH")]
+    Method(String),
+    #[error("`{0}` is not the name of a header")]
+    HeaderName(String),
+    #[error("header {0} has a value that cannot be sent")]
+    HeaderValue(String),
+    #[error("header {0} is set by the connection; leave it out")]
+    ReservedHeader(String),
+    #[error("the token has characters that cannot be sent")]
+    Token,
 }
 
 /// What a sink needs.

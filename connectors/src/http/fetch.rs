@@ -3,15 +3,16 @@
 //! Invariant: of the URL only the server is ever shown, and of a refusal only its status: paths and queries hold secrets, and pages
 //! of errors repeat them.
 
-use super::client::{HttpConnection, connect, request_to, with_cause};
+use super::client::{HttpConnection, connect, request_to};
 use super::{HttpTarget, tls};
 use crate::access::Resource;
-use crate::connector::{SourceError, SourceHooks};
+use crate::connector::SourceHooks;
+use crate::error::{OpenError, TransportError};
 use crate::failure_log::TroubleHook;
 use crate::poll::repeat::{self, SERVER_REFRESH, TableOrigin};
 use crate::poll::{PollSetup, PolledSource, PolledText, TEXT_LIMIT_BYTES};
 use crate::request::attempt::{KeyAnswer, KeyServer, json_object};
-use crate::request::{ANSWER_LIMIT_BYTES, RequestClient, RequestError, RequestSetup, queue, too_large};
+use crate::request::{ANSWER_LIMIT_BYTES, RequestClient, RequestError, RequestSetup, queue};
 use crate::text::LineFormat;
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -42,7 +43,7 @@ impl RequestSetup for HttpKeys {
         self.target.resources()
     }
 
-    fn open(self: Box<Self>, timeout: Duration, trouble: TroubleHook) -> Result<Box<dyn RequestClient>, String> {
+    fn open(self: Box<Self>, timeout: Duration, trouble: TroubleHook) -> Result<Box<dyn RequestClient>, OpenError> {
         if self.target.url.is_secure() {
             tls::check()?;
         }
@@ -53,11 +54,11 @@ impl RequestSetup for HttpKeys {
 impl KeyServer for HttpTarget {
     type Connection = HttpConnection;
 
-    async fn connect(&self) -> Result<HttpConnection, String> {
+    async fn connect(&self) -> Result<HttpConnection, TransportError> {
         connect(self).await
     }
 
-    async fn ask(&self, connection: &mut HttpConnection, key: &str) -> Result<KeyAnswer, String> {
+    async fn ask(&self, connection: &mut HttpConnection, key: &str) -> Result<KeyAnswer, TransportError> {
         let own = self.url.target();
         let joint = if own.contains('?') { '&' } else { '?' };
         let uri = format!("{own}{joint}key={}", utf8_percent_encode(key, ESCAPED));
@@ -94,7 +95,7 @@ impl PollSetup for HttpTable {
         self: Box<Self>,
         refresh: Option<Duration>,
         hooks: SourceHooks,
-    ) -> Result<Box<dyn PolledSource>, SourceError> {
+    ) -> Result<Box<dyn PolledSource>, OpenError> {
         if self.target.url.is_secure() {
             tls::check()?;
         }
@@ -104,7 +105,7 @@ impl PollSetup for HttpTable {
 }
 
 impl TableOrigin for HttpTable {
-    async fn fetch(&mut self) -> Result<Option<PolledText>, String> {
+    async fn fetch(&mut self) -> Result<Option<PolledText>, TransportError> {
         let mut request = Request::builder().uri(self.target.url.target());
         if let Some(etag) = &self.etag {
             request = request.header(IF_NONE_MATCH, etag);
@@ -114,7 +115,7 @@ impl TableOrigin for HttpTable {
         match head.status {
             StatusCode::OK | StatusCode::NO_CONTENT => {}
             StatusCode::NOT_MODIFIED if self.etag.is_some() => return Ok(None),
-            status => return Err(format!("the server answered {status}")),
+            status => return Err(TransportError::Rejected(format!("the server answered {status}"))),
         }
         let bytes = whole(body, TEXT_LIMIT_BYTES).await?;
         self.etag = head.headers.get(ETAG).cloned();
@@ -138,20 +139,20 @@ async fn send(
     target: &HttpTarget,
     connection: &mut HttpConnection,
     request: Builder,
-) -> Result<Response<Incoming>, String> {
+) -> Result<Response<Incoming>, TransportError> {
     // Some servers refuse a POST that does not say its length.
     let request = if target.method == "POST" { request.header(CONTENT_LENGTH, 0) } else { request };
-    let request = request_to(target, request, Bytes::new()).map_err(|error| error.to_string())?;
-    connection.ready().await.map_err(|error| with_cause(&error))?;
-    connection.send_request(request).await.map_err(|error| with_cause(&error))
+    let request = request_to(target, request, Bytes::new())?;
+    connection.ready().await?;
+    Ok(connection.send_request(request).await?)
 }
 
-async fn whole(mut body: Incoming, limit_bytes: usize) -> Result<Bytes, String> {
+async fn whole(mut body: Incoming, limit_bytes: usize) -> Result<Bytes, TransportError> {
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
-        let data = frame.map_err(|error| with_cause(&error))?.into_data().unwrap_or_default();
+        let data = frame?.into_data().unwrap_or_default();
         if bytes.len() + data.len() > limit_bytes {
-            return Err(too_large(limit_bytes));
+            return Err(TransportError::TooLarge { limit_bytes });
         }
         bytes.extend_from_slice(&data);
     }

@@ -8,9 +8,10 @@ use crate::access::Resource;
 use crate::client_identity::ClientIdentity;
 use crate::connector::{
     ConnectionState, ConnectorKind, Destination, MessageCounts, MessageSource, OpenConnectorSource, PlannedSink,
-    PlannedSource, Route, Sink, SinkHooks, SinkSetup, SourceError, SourceHooks, SourceSetup, Warnings,
+    PlannedSource, Route, Sink, SinkHooks, SinkSetup, SourceHooks, SourceSetup, Warnings,
 };
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
+use crate::error::{ConfigError, ConnectorUrlError, OpenError};
 use crate::failure_log::TroubleReport;
 use crate::file::line_format;
 use crate::message::{Message, Output, Receipt};
@@ -92,7 +93,7 @@ impl ConnectorKind for HttpKind {
         &["http", "https"]
     }
 
-    fn parameters_of_url(&self, scheme: &str, rest: &str) -> Result<NamedSettings, String> {
+    fn parameters_of_url(&self, scheme: &str, rest: &str) -> Result<NamedSettings, ConnectorUrlError> {
         Ok(vec![("base_url".into(), SettingValue::Text(format!("{scheme}:{rest}")))])
     }
 
@@ -105,7 +106,7 @@ impl ConnectorKind for HttpKind {
         subscriptions: &[ConnectorSettings],
         _client: &ClientIdentity,
         _warnings: &mut Warnings,
-    ) -> Result<Vec<PlannedSource>, String> {
+    ) -> Result<Vec<PlannedSource>, ConfigError> {
         let planned = |ServedPort { settings, config, routes }: ServedPort<'_>| PlannedSource {
             connector: settings.connector.clone(),
             setup: Box::new(HttpServer(config)),
@@ -114,12 +115,12 @@ impl ConnectorKind for HttpKind {
         Ok(served_ports(subscriptions)?.into_iter().map(planned).collect())
     }
 
-    fn requests(&self, settings: &ConnectorSettings) -> Result<Box<dyn RequestSetup>, String> {
+    fn requests(&self, settings: &ConnectorSettings) -> Result<Box<dyn RequestSetup>, ConfigError> {
         let target = fetched_target(settings, settings.text("method")?)?;
         Ok(Box::new(HttpKeys { target, concurrency: concurrency(settings)? }))
     }
 
-    fn polled(&self, settings: &ConnectorSettings) -> Option<Result<Box<dyn PollSetup>, String>> {
+    fn polled(&self, settings: &ConnectorSettings) -> Option<Result<Box<dyn PollSetup>, ConfigError>> {
         let has = |name| settings.get(name).is_some();
         (!has("port") && (has("url") || has("base_url"))).then(|| table(settings))
     }
@@ -129,7 +130,7 @@ impl ConnectorKind for HttpKind {
         uses: &[ConnectorSettings],
         _client: &ClientIdentity,
         _warnings: &mut Warnings,
-    ) -> Result<Vec<PlannedSink>, String> {
+    ) -> Result<Vec<PlannedSink>, ConfigError> {
         let mut sinks: Vec<(HttpTarget, PlannedSink)> = Vec::new();
         for (number, settings) in uses.iter().enumerate() {
             let target = target(settings)?;
@@ -149,75 +150,75 @@ impl ConnectorKind for HttpKind {
 }
 
 /// A sink for alerts: one that nobody takes is a dead letter, and does not hold the pipeline for ever.
-pub fn webhook(url: &str) -> Result<Box<dyn SinkSetup>, String> {
-    let url = Url::parse(url).map_err(|error| format!(".alert: {error}"))?;
+pub fn webhook(url: &str) -> Result<Box<dyn SinkSetup>, ConfigError> {
+    let url = Url::parse(url).map_err(ConfigError::WebhookUrl)?;
     Ok(Box::new(HttpRequests(HttpSinkConfig { wait_for_server: false, ..HttpSinkConfig::new(HttpTarget::new(url)) })))
 }
 
 /// Where records are posted to.
-fn target(settings: &ConnectorSettings) -> Result<HttpTarget, String> {
+fn target(settings: &ConnectorSettings) -> Result<HttpTarget, ConfigError> {
     let url = url(settings, |error| error.to_string())?;
     if let Some(name) = name_in_braces(url.target()) {
-        return Err(settings.wrong(format_args!(
+        return Err(settings.invalid(format_args!(
             "{{{name}}} is not filled in: all outputs go to one URL, and fields belong into them; text in braces is written %7B{name}%7D"
         )));
     }
     let mut target = HttpTarget::new(url);
     if let Some(method) = settings.text("method")? {
-        target.set_method(&method).map_err(|why| settings.wrong(why))?;
+        target.set_method(&method).map_err(|why| settings.invalid(why))?;
     }
     completed(settings, target)
 }
 
 /// Where keys are asked for, or rows are fetched.
-fn fetched_target(settings: &ConnectorSettings, method: Option<String>) -> Result<HttpTarget, String> {
+fn fetched_target(settings: &ConnectorSettings, method: Option<String>) -> Result<HttpTarget, ConfigError> {
     let url = url(settings, |error| format!("the url cannot be used: {}", error.why))?;
     if let Some(name) = name_in_braces(url.target()) {
-        return Err(settings.wrong(format_args!("{{{name}}} is not filled in; .enrich sends its key as ?key=…")));
+        return Err(settings.invalid(format_args!("{{{name}}} is not filled in; .enrich sends its key as ?key=…")));
     }
     let method = method.map_or("GET".into(), |method| method.to_ascii_uppercase());
     if !matches!(&*method, "GET" | "POST") {
-        return Err(settings.wrong(format_args!("method {method} cannot fetch; use GET or POST")));
+        return Err(settings.invalid(format_args!("method {method} cannot fetch; use GET or POST")));
     }
     completed(settings, HttpTarget { method, timeout: FETCH_TIMEOUT, ..HttpTarget::new(url) })
 }
 
-fn table(settings: &ConnectorSettings) -> Result<Box<dyn PollSetup>, String> {
+fn table(settings: &ConnectorSettings) -> Result<Box<dyn PollSetup>, ConfigError> {
     // The method of the connector is that of its outputs, or of `.enrich`.
     let target = fetched_target(settings, settings.text_of_use("method")?)?;
     Ok(Box::new(HttpTable { target, format: line_format(settings)?, etag: None }))
 }
 
 /// The URL of the connector with the path of the use. `shown`: what is said of one that cannot be used.
-fn url(settings: &ConnectorSettings, shown: fn(UrlError) -> String) -> Result<Url, String> {
+fn url(settings: &ConnectorSettings, shown: fn(UrlError) -> String) -> Result<Url, ConfigError> {
     let url = match settings.text("url")? {
         Some(url) => Some(url),
         None => settings.text("base_url")?,
     };
-    let url = url.ok_or_else(|| settings.wrong("give the server as url: \"http://host/path\""))?;
-    let mut url = Url::parse(&url).map_err(|error| settings.wrong(shown(error)))?;
+    let url = url.ok_or_else(|| settings.invalid("give the server as url: \"http://host/path\""))?;
+    let mut url = Url::parse(&url).map_err(|error| settings.invalid(shown(error)))?;
     // The connector's own path is where it listens, if it does.
     if let Some(path) = settings.text_of_use("path")? {
-        url = url.join(&path).map_err(|error| settings.wrong(shown(error)))?;
+        url = url.join(&path).map_err(|error| settings.invalid(shown(error)))?;
     }
     Ok(url)
 }
 
 /// A target with the token, the headers and the timeout that are given.
-fn completed(settings: &ConnectorSettings, mut target: HttpTarget) -> Result<HttpTarget, String> {
+fn completed(settings: &ConnectorSettings, mut target: HttpTarget) -> Result<HttpTarget, ConfigError> {
     if let Some(token) = settings.text("token")? {
-        target.set_token(&token).map_err(|why| settings.wrong(why))?;
+        target.set_token(&token).map_err(|why| settings.invalid(why))?;
     }
     for (name, value) in headers(settings)? {
-        target.add_header(&name, &value).map_err(|why| settings.wrong(why))?;
+        target.add_header(&name, &value).map_err(|why| settings.invalid(why))?;
     }
     target.timeout = settings.duration("timeout")?.unwrap_or(target.timeout);
     Ok(target)
 }
 
 /// A map, or lines `Name: value`, which is all that registered connectors can say.
-fn headers(settings: &ConnectorSettings) -> Result<Vec<(String, String)>, String> {
-    let wrong = || settings.wrong("parameter headers must be a map: { \"X-Team\": \"red\" }");
+fn headers(settings: &ConnectorSettings) -> Result<Vec<(String, String)>, ConfigError> {
+    let wrong = || settings.invalid("parameter headers must be a map: { \"X-Team\": \"red\" }");
     match settings.get("headers") {
         None => Ok(Vec::new()),
         Some(SettingValue::Map(map)) => Ok(map.clone()),
@@ -242,7 +243,7 @@ struct ServedPort<'s> {
     routes: Vec<Route>,
 }
 
-fn served_ports(subscriptions: &[ConnectorSettings]) -> Result<Vec<ServedPort<'_>>, String> {
+fn served_ports(subscriptions: &[ConnectorSettings]) -> Result<Vec<ServedPort<'_>>, ConfigError> {
     let mut ports: Vec<ServedPort<'_>> = Vec::new();
     for (number, settings) in subscriptions.iter().enumerate() {
         let config = server(settings)?;
@@ -254,7 +255,7 @@ fn served_ports(subscriptions: &[ConnectorSettings]) -> Result<Vec<ServedPort<'_
             continue;
         };
         if (&same.config.host, &same.config.token) != (&config.host, &config.token) {
-            return Err(format!("port {}: two connectors use it with another host or token", config.port));
+            return Err(ConfigError::PortConflict { port: config.port });
         }
         match same.routes.iter_mut().find(|other| other.filter == route.filter) {
             Some(other) => other.subscriptions.push(number),
@@ -269,10 +270,10 @@ fn served_ports(subscriptions: &[ConnectorSettings]) -> Result<Vec<ServedPort<'_
 }
 
 /// Where to listen, with one path.
-fn server(settings: &ConnectorSettings) -> Result<HttpSourceConfig, String> {
+fn server(settings: &ConnectorSettings) -> Result<HttpSourceConfig, ConfigError> {
     let host = settings.text("host")?.unwrap_or_else(|| DEFAULT_HOST.into());
     let port = settings.integer("port")?.and_then(|port| u16::try_from(port).ok());
-    let port = port.ok_or_else(|| settings.wrong("give the port to listen on"))?;
+    let port = port.ok_or_else(|| settings.invalid("give the port to listen on"))?;
     let path = settings.text("path")?.unwrap_or_else(|| DEFAULT_PATH.into());
     let path = if path.starts_with('/') { path } else { format!("/{path}") };
     let is_whole = matches!(settings.text("format")?.as_deref(), Some("text" | "csv" | "hex"));
@@ -292,7 +293,7 @@ impl SourceSetup for HttpServer {
         vec![Resource::Port(self.0.port)]
     }
 
-    fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, SourceError> {
+    fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
         let wake = hooks.wake;
         Ok(OpenConnectorSource::Messages(Arc::new(HttpSource::start(self.0, move || wake())?)))
     }
@@ -340,7 +341,7 @@ impl SinkSetup for HttpRequests {
         self.0.target.resources()
     }
 
-    fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, String> {
+    fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
         let SinkHooks { outcomes, trouble, .. } = hooks;
         let failing: Arc<Mutex<Option<String>>> = Arc::default();
         let told = failing.clone();
@@ -420,7 +421,7 @@ mod tests {
     fn what_cannot_be_used_names_the_connector() {
         let h = text("http://h");
         let wrong = |own: &[(&str, SettingValue)], of_use: &[(&str, &str)]| {
-            target(&settings(own, of_use)).expect_err("it cannot be used")
+            target(&settings(own, of_use)).expect_err("it cannot be used").to_string()
         };
         for (error, part) in [
             (wrong(&[], &[]), "url"),
@@ -429,11 +430,11 @@ mod tests {
             (wrong(&[("url", h.clone()), ("headers", SettingValue::Integer(1))], &[]), "headers"),
             (wrong(&[("url", h.clone())], &[("path", "a b")]), "%20"),
             (wrong(&[("url", h)], &[("path", "of/{sensor}")]), "%7Bsensor%7D"),
-            (server(&settings(&[], &[])).expect_err("no port"), "port"),
+            (server(&settings(&[], &[])).expect_err("no port").to_string(), "port"),
         ] {
             assert!(error.starts_with("connector C: ") && error.contains(part), "{error}");
         }
-        assert!(webhook("mailto:me").is_err_and(|error| error.starts_with(".alert: ")));
+        assert!(webhook("mailto:me").is_err_and(|error| error.to_string().starts_with(".alert: ")));
     }
 
     #[test]
@@ -445,7 +446,7 @@ mod tests {
         assert_eq!((&config.paths[..], routes.len()), (&["/".to_owned(), "/b".into()][..], 2));
         assert_eq!(routes[0].subscriptions, [0, 2]);
         let other = settings(&[("port", text("8080")), ("token", text("t"))], &[]);
-        let error = served_ports(&[uses[0].clone(), other]).expect_err("a port has one token");
+        let error = served_ports(&[uses[0].clone(), other]).expect_err("a port has one token").to_string();
         assert!(error.contains("8080"), "{error}");
     }
 }

@@ -17,7 +17,8 @@ mod tls;
 mod url;
 
 pub use body::MESSAGE_LIMIT_BYTES;
-pub use config::{HttpSinkConfig, HttpTarget};
+pub(crate) use client::with_cause;
+pub use config::{HttpSinkConfig, HttpTarget, TargetError};
 pub use kind::{HttpKind, webhook};
 pub use request::BODY_LIMIT_BYTES;
 pub use sink::{HttpSink, HttpSinkCounters};

@@ -11,6 +11,7 @@ use super::client::{PostOutcome, TargetConnection};
 use super::config::HttpSinkConfig;
 use super::tls;
 use crate::backoff::Backoff;
+use crate::error::{OpenError, TransportError};
 use crate::failure_log::{FailureLog, TroubleHook};
 use crate::io_threads::{ConnectionTask, TaskGuard, latest, may_block};
 use crate::message::{Outcome, Output, RefusedOutput, Ticket};
@@ -68,7 +69,7 @@ impl HttpSink {
         config: HttpSinkConfig,
         on_outcomes: impl FnMut(&[Outcome]) + Send + 'static,
         on_trouble: TroubleHook,
-    ) -> Result<HttpSink, String> {
+    ) -> Result<HttpSink, OpenError> {
         if config.target.url.is_secure() {
             tls::check()?;
         }
@@ -82,7 +83,7 @@ impl HttpSink {
             trouble: FailureLog::new(on_trouble),
         });
         let task = ConnectionTask::spawn(|guard| deliver_all(shared.clone(), outputs, guard));
-        let task = task.map_err(|error| format!("cannot start a thread: {error}"))?;
+        let task = task.map_err(OpenError::Spawn)?;
         Ok(HttpSink { shared, queue: Mutex::new(Some(queue)), task })
     }
 
@@ -167,13 +168,13 @@ struct SharedRequests {
 }
 
 impl SharedRequests {
-    fn report(&self, slot: PendingOutput, refusal: Option<String>) {
+    fn report(&self, slot: PendingOutput, refusal: Option<DeliveryError>) {
         let bytes = cost(&slot.output);
         let PendingOutput { ticket, output } = slot;
         let confirmed = refusal.is_none();
         let outcome = match refusal {
             None => Outcome::Confirmed { ticket, tag: output.tag },
-            Some(reason) => Outcome::Failed(Box::new(RefusedOutput { ticket, output, reason })),
+            Some(error) => Outcome::Failed(Box::new(RefusedOutput { ticket, output, reason: error.to_string() })),
         };
         // Before it leaves the list: whoever waits for an empty one is to find everything reported.
         let mut on_outcomes = self.on_outcomes.lock();
@@ -235,13 +236,23 @@ async fn lane(
     }
 }
 
-/// Sends an output until it is answered for good; the error says why it cannot be delivered.
+/// A permanent failure to deliver an output, which becomes a dead letter.
+#[derive(Debug, thiserror::Error)]
+enum DeliveryError {
+    /// The status is not one that is retried.
+    #[error("{}", answer(*status, text))]
+    Rejected { status: u16, text: String },
+    #[error("{last}, after {attempts} attempts")]
+    RetriesExhausted { last: TransportError, attempts: u32 },
+}
+
+/// Sends an output, retrying transient failures.
 async fn deliver(
     shared: &SharedRequests,
     client: &mut TargetConnection,
     output: &Output,
     random: &mut SplitMix64,
-) -> Result<(), String> {
+) -> Result<(), DeliveryError> {
     let (mut attempts, mut waiting) = (0, Backoff::default());
     loop {
         let reply = client.send(&output.payload, &output.rarog_id).await;
@@ -251,11 +262,11 @@ async fn deliver(
                 return Ok(());
             }
             PostOutcome::Answered { status: status @ (408 | 429 | 500..=599), retry_after, text } => {
-                (answer(status, &text), retry_after)
+                (TransportError::Rejected(answer(status, &text)), retry_after)
             }
-            PostOutcome::Answered { status, text, .. } => return Err(answer(status, &text)),
+            PostOutcome::Answered { status, text, .. } => return Err(DeliveryError::Rejected { status, text }),
             PostOutcome::Unreachable(reason) if shared.config.wait_for_server => {
-                shared.trouble.met(&reason);
+                shared.trouble.met(&reason.to_string());
                 let pause = waiting.next_delay(random.next_u64());
                 again(shared, pause).await;
                 continue;
@@ -264,9 +275,9 @@ async fn deliver(
         };
         attempts += 1;
         if attempts >= shared.config.attempts {
-            return Err(format!("{reason}, after {attempts} attempts"));
+            return Err(DeliveryError::RetriesExhausted { last: reason, attempts });
         }
-        shared.trouble.met(&reason);
+        shared.trouble.met(&reason.to_string());
         let own = pause(attempts, random.next_u64());
         again(shared, asked.map_or(own, |asked| asked.min(LONGEST_RETRY_AFTER).max(own))).await;
     }

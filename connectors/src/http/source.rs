@@ -8,6 +8,7 @@
 //! before its objects were taken in leaves none behind.
 
 use super::request::{self, INTAKE_TIMEOUT, RequestRefusal};
+use crate::error::OpenError;
 use crate::io_threads::{ConnectionTask, TaskGuard};
 use crate::message::{Message, Receipt};
 use bytes::Bytes;
@@ -106,9 +107,9 @@ pub struct HttpSource {
 
 impl HttpSource {
     /// Listens. `wake` is called when objects arrive in an empty inbox; it must not block, for it holds up other connections.
-    pub fn start(config: HttpSourceConfig, wake: impl Fn() + Send + Sync + 'static) -> Result<HttpSource, String> {
+    pub fn start(config: HttpSourceConfig, wake: impl Fn() + Send + Sync + 'static) -> Result<HttpSource, OpenError> {
         let place = format!("{}:{}", config.host, config.port);
-        let failed = |error: std::io::Error| format!("cannot listen on {place}: {error}");
+        let failed = |error: std::io::Error| OpenError::Listen { address: place.clone(), error };
         let listener = TcpListener::bind((&*config.host, config.port)).map_err(failed)?;
         listener.set_nonblocking(true).map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;

@@ -1,6 +1,7 @@
 //! TLS for requests: servers are proven by the certificates that this machine trusts.
 
-use crate::tls::{TlsFiles, TlsSettingNames, failure};
+use crate::error::TransportError;
+use crate::tls::{TlsError, TlsFiles, TlsSettingNames};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::sync::{Arc, OnceLock};
@@ -13,10 +14,10 @@ const NAMES: TlsSettingNames =
     TlsSettingNames { ca: "SSL_CERT_FILE", identity: "a certificate, which requests do not have" };
 
 /// The configuration of all connections; the error says why there is none.
-fn config() -> Result<Arc<ClientConfig>, String> {
-    static CONFIG: OnceLock<Result<Arc<ClientConfig>, String>> = OnceLock::new();
+fn config() -> Result<Arc<ClientConfig>, TlsError> {
+    static CONFIG: OnceLock<Result<Arc<ClientConfig>, TlsError>> = OnceLock::new();
     let load = || {
-        let mut config = TlsFiles::default().client().map_err(|error| error.to_string())?;
+        let mut config = TlsFiles::default().client()?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Arc::new(config))
     };
@@ -24,13 +25,14 @@ fn config() -> Result<Arc<ClientConfig>, String> {
 }
 
 /// Can connections be made at all?
-pub(crate) fn check() -> Result<(), String> {
+pub(crate) fn check() -> Result<(), TlsError> {
     config().map(drop)
 }
 
 /// Speaks TLS over a connection to this host.
-pub(crate) async fn connect(host: &str, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
-    let name = ServerName::try_from(host.to_owned()).map_err(|error| format!("host {host}: {error}"))?;
+pub(crate) async fn connect(host: &str, stream: TcpStream) -> Result<TlsStream<TcpStream>, TransportError> {
+    let name = ServerName::try_from(host.to_owned())
+        .map_err(|error| TransportError::Handshake(format!("host {host}: {error}")))?;
     let connected = TlsConnector::from(config()?).connect(name, stream).await;
-    connected.map_err(|error| failure(&error, NAMES).unwrap_or_else(|| error.to_string()))
+    connected.map_err(|error| TransportError::of_io(error, NAMES))
 }

@@ -3,6 +3,7 @@
 //! Only what posting needs; no user information, no fragments. Invariant: [`Url::target`] begins with `/` and can stand in a
 //! request line.
 
+use crate::host_port::{self, UrlHost};
 use std::fmt;
 
 /// The port of plain HTTP, and of HTTP over TLS.
@@ -38,18 +39,11 @@ impl Url {
         if !text.bytes().all(|byte| byte.is_ascii_graphic()) || target.contains('#') {
             return fail("it has characters that must be written as %XX");
         }
-        let (host, port) = match authority.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            Some((host, "")) => (host, None),
-            Some((host, port)) => (host, port.strip_prefix(':').or(Some(""))),
-            None => match authority.split_once(':') {
-                Some((host, port)) => (host, Some(port)),
-                None => (authority, None),
-            },
-        };
+        let (host, rest) = host_port::split(authority);
         if host.is_empty() {
             return fail("the host is missing");
         }
-        let Ok(port) = port.map_or(Ok(default_port(secure)), str::parse) else {
+        let Ok(port) = host_port::port_text(rest).map_or(Ok(default_port(secure)), str::parse) else {
             return fail("the port is not a number from 1 to 65535");
         };
         let target = if target.starts_with('/') { target.to_owned() } else { format!("/{target}") };
@@ -68,8 +62,8 @@ impl Url {
 
     /// Host and port, as the Host header has them.
     pub fn authority(&self) -> String {
-        let host = if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() };
-        if self.port == default_port(self.secure) { host } else { format!("{host}:{}", self.port) }
+        let host = UrlHost(&self.host);
+        if self.port == default_port(self.secure) { host.to_string() } else { format!("{host}:{}", self.port) }
     }
 
     /// The URL without path and query, which may hold secrets.

@@ -8,6 +8,7 @@ use super::permit::Permit;
 use crate::access::{AddressLimit, Resource};
 use crate::client_identity::SuccessorCheck;
 use crate::connector::NoticeHook;
+use crate::host_port::{self, UrlHost};
 use crate::message::Output;
 use crate::tls::TlsFiles;
 use std::collections::BTreeSet;
@@ -68,23 +69,15 @@ impl Address {
         if rest.contains(['/', '@', ' ']) {
             return fail("expected host:port; give user and password as parameters");
         }
-        let (host, own_port) = match rest.strip_prefix('[').and_then(|r| r.split_once(']')) {
-            Some((host, "")) => (host, None),
-            Some((host, port)) => match port.strip_prefix(':') {
-                Some(port) => (host, Some(port)),
-                None => return fail("expected a colon and a port after the bracket"),
-            },
-            None if rest.matches(':').count() > 1 => (rest, None),
-            None => match rest.split_once(':') {
-                Some((host, port)) => (host, Some(port)),
-                None => (rest, None),
-            },
-        };
+        let (host, rest) = host_port::split_or_bare_ipv6(rest);
+        if !rest.is_empty() && !rest.starts_with(':') {
+            return fail("expected a colon and a port after the bracket");
+        }
         if host.is_empty() {
             return fail("the host is missing");
         }
         let port = port.unwrap_or(if secure { SECURE_PORT } else { PLAIN_PORT });
-        match own_port.map(u16::from_str).unwrap_or(Ok(port)) {
+        match host_port::port_text(rest).map(u16::from_str).unwrap_or(Ok(port)) {
             Ok(port) if port > 0 => Ok(Address { secure, ..Address::new(host, port) }),
             _ => fail("the port is not a number from 1 to 65535"),
         }
@@ -101,11 +94,7 @@ impl FromStr for Address {
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.host.contains(':') {
-            write!(f, "[{}]:{}", self.host, self.port)
-        } else {
-            write!(f, "{}:{}", self.host, self.port)
-        }
+        write!(f, "{}:{}", UrlHost(&self.host), self.port)
     }
 }
 

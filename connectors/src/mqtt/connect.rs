@@ -15,10 +15,10 @@ use super::events::Accepted;
 use super::loss::ConnectionLoss;
 use super::options::ClientOptions;
 use super::takeover::EndKind;
-use crate::name_lookup::look_up;
+use crate::name_lookup;
 use std::net::SocketAddr;
 use std::time::Duration;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// How long one attempt waits for the addresses of a name.
@@ -38,14 +38,13 @@ type Connected = (Requests, Connection, Accepted);
 /// Makes a connection: the broker has accepted it, and nothing is queued so far, for its limits apply to all that follows.
 pub(crate) async fn connect(options: ClientOptions, queue: usize) -> Result<Connected, ConnectionLoss> {
     let host = options.address.host.as_str();
-    let found = async {
-        look_up(host).await?;
-        let found = lookup_host((host, options.address.port)).await;
-        found.map(Iterator::collect::<Vec<SocketAddr>>).map_err(|error| error.to_string())
-    };
-    match timeout(LOOKUP_LIMIT, found).await {
+    match timeout(LOOKUP_LIMIT, name_lookup::addresses(host, options.address.port)).await {
         Ok(Ok(addresses)) => {
-            let addresses = options.address.limit.among(host, addresses).map_err(ConnectionLoss::other)?;
+            let addresses = options
+                .address
+                .limit
+                .among(host, addresses)
+                .map_err(|error| ConnectionLoss::other(error.to_string()))?;
             connect_to_any(&options, &addresses, queue).await
         }
         Ok(Err(error)) => Err(ConnectionLoss::other(format!("I/O: {error}"))),

@@ -208,9 +208,8 @@ impl EchoConnection {
                     None
                 }
                 Ok(LinkEvent::Subscribed(Ok(granted))) => self.granted(&granted),
-                Ok(LinkEvent::Subscribed(Err(refusal)) | LinkEvent::Answered { refusal: Some(refusal), .. }) => {
-                    Some(refusal)
-                }
+                Ok(LinkEvent::Subscribed(Err(refusal))) => Some(refusal.to_string()),
+                Ok(LinkEvent::Answered { refusal: Some(refusal), .. }) => Some(refusal),
                 Ok(LinkEvent::Unsubscribed) => {
                     self.subscriptions.answered();
                     None

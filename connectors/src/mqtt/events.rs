@@ -46,7 +46,7 @@ pub(crate) enum LinkEvent {
     Accepted(Accepted),
     Arrived(ReceivedMessage),
     /// The answer to a request for subscriptions: what each was granted. The error says why one was refused.
-    Subscribed(Result<Vec<Qos>, String>),
+    Subscribed(Result<Vec<Qos>, SubscriptionRefused>),
     /// The answer to the end of a subscription.
     Unsubscribed,
     /// The answer to a publish, and why it was refused, if it was.
@@ -153,8 +153,13 @@ fn accepted5(answer: wire5::ConnAck) -> Accepted {
     }
 }
 
-fn refused(code: &impl std::fmt::Debug) -> String {
-    format!("the broker refused the subscription: {code:?}")
+/// The broker has refused a subscription with this reason code.
+#[derive(Debug, thiserror::Error)]
+#[error("the broker refused the subscription: {0}")]
+pub(crate) struct SubscriptionRefused(String);
+
+fn refused(code: &impl std::fmt::Debug) -> SubscriptionRefused {
+    SubscriptionRefused(format!("{code:?}"))
 }
 
 fn of_5(qos: v5::mqttbytes::QoS) -> Qos {

@@ -24,14 +24,10 @@ pub fn forget(config: &MqttConfig, timeout: Duration) -> Result<(), MqttError> {
         return Err(MqttError::Config("no broker address; give host or url".into()));
     }
     let result = io_threads::block_on(try_until(config, timeout));
-    result.map_err(|error| MqttError::Thread(error.to_string()))?.map_err(|reason| MqttError::ConnectTimeout {
-        broker: broker_text(&config.addresses),
-        after: timeout,
-        reason,
-    })
+    result.map_err(|error| MqttError::Thread(error.to_string()))?
 }
 
-async fn try_until(config: &MqttConfig, timeout: Duration) -> Result<(), String> {
+async fn try_until(config: &MqttConfig, timeout: Duration) -> Result<(), MqttError> {
     let (deadline, mut random) = (Instant::now() + timeout, SplitMix64::from_process());
     let (mut backoff, mut reason) = (Backoff::default(), "no answer".to_owned());
     for address in config.addresses.iter().cycle() {
@@ -55,7 +51,7 @@ async fn try_until(config: &MqttConfig, timeout: Duration) -> Result<(), String>
         }
         tokio::time::sleep(delay).await;
     }
-    Err(reason)
+    Err(MqttError::ConnectTimeout { broker: broker_text(&config.addresses), after: timeout, reason })
 }
 
 /// One connection: in, accepted, out.

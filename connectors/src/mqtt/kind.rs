@@ -15,8 +15,11 @@ use super::session::{MqttSinkEnd, MqttSourceEnd};
 use super::{Address, EchoConfig, MqttConfig, Protocol, SinkConfig, SourceConfig, is_filter, tables, topic};
 use crate::client_id::ConnectionEnd;
 use crate::client_identity::{ClientIdentity, MarkerTopics, ReplicaShare};
-use crate::connector::{ConnectorKind, Destination, LeftSession, PlannedSink, PlannedSource, Route, Warnings};
+use crate::connector::{
+    ConnectionError, ConnectorKind, Destination, LeftSession, PlannedSink, PlannedSource, Route, Warnings,
+};
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
+use crate::error::{ConfigError, ConnectorUrlError, SessionError};
 use crate::settings::{ConnectorSettings, FOR_TABLE, NamedSettings, SettingValue};
 use crate::tls::TlsFiles;
 use std::collections::{HashMap, HashSet};
@@ -164,10 +167,10 @@ impl ConnectorKind for MqttKind {
         &["mqtt", "mqtts"]
     }
 
-    fn parameters_of_url(&self, scheme: &str, rest: &str) -> Result<NamedSettings, String> {
+    fn parameters_of_url(&self, scheme: &str, rest: &str) -> Result<NamedSettings, ConnectorUrlError> {
         let rest = rest.trim_start_matches('/');
         let (user, address) = rest.rsplit_once('@').map_or((None, rest), |(user, address)| (Some(user), address));
-        let address = Address::parse(address, None, scheme == "mqtts").map_err(|error| error.to_string())?;
+        let address = Address::parse(address, None, scheme == "mqtts")?;
         let text = |name: &str, value: &str| (Arc::from(name), SettingValue::Text(value.into()));
         let port = ("port".into(), SettingValue::Integer(address.port.into()));
         let mut parameters = vec![text("host", &address.host), port];
@@ -189,7 +192,7 @@ impl ConnectorKind for MqttKind {
         subscriptions: &[ConnectorSettings],
         client: &ClientIdentity,
         warnings: &mut Warnings,
-    ) -> Result<Vec<PlannedSource>, String> {
+    ) -> Result<Vec<PlannedSource>, ConfigError> {
         let planned = |SubscribedConnection { settings, config, routes }: SubscribedConnection<'_>| PlannedSource {
             connector: settings.connector.clone(),
             setup: Box::new(MqttSourceEnd(config)),
@@ -203,7 +206,7 @@ impl ConnectorKind for MqttKind {
         uses: &[ConnectorSettings],
         client: &ClientIdentity,
         warnings: &mut Warnings,
-    ) -> Result<Vec<PlannedSink>, String> {
+    ) -> Result<Vec<PlannedSink>, ConfigError> {
         let mut connections: Vec<PublishingConnection> = Vec::new();
         for (number, settings) in uses.iter().enumerate() {
             let cost = "outputs that are on their way when a connection breaks are lost";
@@ -235,12 +238,14 @@ impl ConnectorKind for MqttKind {
         Ok(connections.into_iter().map(planned).collect())
     }
 
-    fn remove_session(&self, connector: &ConnectorSettings, session: &LeftSession<'_>) -> Result<bool, String> {
+    fn remove_session(&self, connector: &ConnectorSettings, session: &LeftSession<'_>) -> Result<bool, SessionError> {
         let mut config = connection(&ClientIdentity::of_run(""), connector, ConnectionEnd::Source)?;
         config.client_id = session.client_id.to_owned();
         let mut resources = config.resources().into_iter();
-        resources.try_for_each(|resource| session.policy.check(resource)).map_err(|why| connector.wrong(why))?;
-        super::session::remove(&config, session).map_err(|error| error.to_string())
+        resources
+            .try_for_each(|resource| session.policy.check(resource))
+            .map_err(|error| SessionError::NotAllowed { connector: connector.connector.clone(), error })?;
+        Ok(super::session::remove(&config, session).map_err(ConnectionError::from)?)
     }
 }
 
@@ -266,7 +271,7 @@ fn subscribed_connections<'s>(
     subscriptions: &'s [ConnectorSettings],
     client: &ClientIdentity,
     warnings: &mut Warnings,
-) -> Result<Vec<SubscribedConnection<'s>>, String> {
+) -> Result<Vec<SubscribedConnection<'s>>, ConfigError> {
     let mut connections: Vec<SubscribedConnection<'s>> = Vec::new();
     // By client id, and in each connection by filter.
     let (mut known, mut known_routes) = (HashMap::new(), HashMap::new());
@@ -278,7 +283,7 @@ fn subscribed_connections<'s>(
         let expiry = settings.duration("session_expiry")?;
         if expiry.is_some() && mqtt.protocol == Protocol::V311 {
             let text = "with protocol 3.1.1 the broker alone decides how long it keeps sessions, not session_expiry";
-            warnings.add(settings.wrong(text));
+            warnings.add(settings.warning(text));
         }
         let route = Route {
             position_name: Some(format!("{} {filter}", mqtt.client_id)),
@@ -333,18 +338,21 @@ fn mark_tables(config: &mut SourceConfig, routes: &[Route], uses: &[ConnectorSet
     if config.mqtt.protocol == Protocol::V311
         && let Some(route) = routes.iter().find(feeds_table)
     {
-        warnings.add(uses[route.subscriptions[0]].wrong(format_args!("with protocol 3.1.1 {}", tables::QUEUE_ADVICE)));
+        warnings
+            .add(uses[route.subscriptions[0]].warning(format_args!("with protocol 3.1.1 {}", tables::QUEUE_ADVICE)));
     }
 }
 
 /// What a `.from` subscribes to.
-fn filter(client: &ClientIdentity, settings: &ConnectorSettings) -> Result<String, String> {
+fn filter(client: &ClientIdentity, settings: &ConnectorSettings) -> Result<String, ConfigError> {
     let filter = settings.text("topic")?.unwrap_or_else(|| DEFAULT_TOPIC.into());
     if !is_filter(&filter) {
-        return Err(settings.wrong(format_args!("`{filter}` is no filter for topics")));
+        return Err(settings.invalid(format_args!("`{filter}` is no filter for topics")));
     }
     if is_for_table(settings) && filter.starts_with(topic::SHARED) {
-        return Err(settings.wrong("a table needs all rows, and a shared subscription gets a part: leave $share/… out"));
+        return Err(
+            settings.invalid("a table needs all rows, and a shared subscription gets a part: leave $share/… out")
+        );
     }
     Ok(match &client.share {
         _ if is_for_table(settings) => filter,
@@ -354,11 +362,11 @@ fn filter(client: &ClientIdentity, settings: &ConnectorSettings) -> Result<Strin
 }
 
 /// Where a `.to` sends its records.
-fn destination(settings: &ConnectorSettings, qos: Qos) -> Result<Destination, String> {
+fn destination(settings: &ConnectorSettings, qos: Qos) -> Result<Destination, ConfigError> {
     let topic = settings.text("topic")?.unwrap_or_else(|| format!("{}-output", settings.connector));
     if !is_filter(&topic) || topic.contains(['+', '#']) {
         let why = if topic.is_empty() { "it is empty" } else { "only what is read may be a filter" };
-        return Err(settings.wrong(format_args!("records cannot be sent to topic `{topic}`: {why}")));
+        return Err(settings.invalid(format_args!("records cannot be sent to topic `{topic}`: {why}")));
     }
     let options = PublishOptions { qos, retain: settings.flag("retain")? };
     Ok(Destination { topic: topic.into(), options: options.into() })
@@ -369,16 +377,16 @@ fn echo(
     client: &ClientIdentity,
     settings: &ConnectorSettings,
     Destination { topic, options }: &Destination,
-) -> Result<Option<EchoConfig>, String> {
+) -> Result<Option<EchoConfig>, ConfigError> {
     match settings.text("delivery")?.as_deref() {
         None | Some(AT_LEAST_ONCE) => return Ok(None),
         Some(EXACTLY_ONCE) => {}
         Some(other) => {
             let known = format_args!("delivery {other} is unknown; use {AT_LEAST_ONCE} or {EXACTLY_ONCE}");
-            return Err(settings.wrong(known));
+            return Err(settings.invalid(known));
         }
     }
-    let wrong = |why: &str| Err(settings.wrong(format_args!("delivery {EXACTLY_ONCE} {why}")));
+    let wrong = |why: &str| Err(settings.invalid(format_args!("delivery {EXACTLY_ONCE} {why}")));
     if PublishOptions::from(*options).qos == Qos::AtMostOnce {
         return wrong("needs qos 1: leave qos out");
     }
@@ -451,10 +459,10 @@ fn unsubscribe_former(config: &mut SourceConfig, client: &ClientIdentity) {
 }
 
 /// The quality of service that is asked for; a warning says what less than the best costs.
-fn qos(settings: &ConnectorSettings, warnings: &mut Warnings, cost: &str) -> Result<Qos, String> {
+fn qos(settings: &ConnectorSettings, warnings: &mut Warnings, cost: &str) -> Result<Qos, ConfigError> {
     Ok(match settings.integer("qos")? {
         Some(0) => {
-            warnings.add(settings.wrong(format_args!("with qos 0 {cost}")));
+            warnings.add(settings.warning(format_args!("with qos 0 {cost}")));
             Qos::AtMostOnce
         }
         Some(2) => {
@@ -462,7 +470,7 @@ fn qos(settings: &ConnectorSettings, warnings: &mut Warnings, cost: &str) -> Res
                 Protocol::V5 => "repeats carry the same rarog-id",
                 Protocol::V311 => "repeats cannot be told, as protocol 3.1.1 has no place for a rarog-id",
             };
-            warnings.add(settings.wrong(format_args!("qos 2 is used as qos 1; {repeats}")));
+            warnings.add(settings.warning(format_args!("qos 2 is used as qos 1; {repeats}")));
             Qos::AtLeastOnce
         }
         _ => Qos::AtLeastOnce,
@@ -470,15 +478,19 @@ fn qos(settings: &ConnectorSettings, warnings: &mut Warnings, cost: &str) -> Res
 }
 
 /// The connection of one end of a connector.
-fn connection(client: &ClientIdentity, settings: &ConnectorSettings, end: ConnectionEnd) -> Result<MqttConfig, String> {
-    let addresses = addresses(settings).map_err(|why| settings.wrong(why))?;
+fn connection(
+    client: &ClientIdentity,
+    settings: &ConnectorSettings,
+    end: ConnectionEnd,
+) -> Result<MqttConfig, ConfigError> {
+    let addresses = addresses(settings)?;
     let prefix = settings.text("client_id")?.unwrap_or_default();
     let prefix = if prefix.is_empty() { prefix } else { format!("{prefix}-") };
-    let first = addresses.first().cloned().ok_or_else(|| settings.wrong("no address"))?;
+    let first = addresses.first().cloned().ok_or_else(|| settings.invalid("no address"))?;
     let mut config = MqttConfig::new(first, (client.client_id)(&prefix, &settings.connector, end));
     config.addresses = addresses;
     config.protocol = protocol(settings)?;
-    config.tls = TlsFiles::of_settings(settings).map_err(|why| settings.wrong(why))?.into();
+    config.tls = TlsFiles::of_settings(settings)?.into();
     config.username = settings.text("username")?;
     config.password = settings.text("password")?;
     config.keep_alive = settings.duration("keep_alive")?.unwrap_or(config.keep_alive);
@@ -488,29 +500,35 @@ fn connection(client: &ClientIdentity, settings: &ConnectorSettings, end: Connec
 }
 
 /// The brokers. One that is given as `mqtts://` speaks TLS, and so do all if the connector says so or names certificates.
-fn addresses(settings: &ConnectorSettings) -> Result<Vec<Address>, String> {
+fn addresses(settings: &ConnectorSettings) -> Result<Vec<Address>, ConfigError> {
     let port = settings.integer("port")?.and_then(|port| u16::try_from(port).ok());
     let given = DECLARATION.one_of.iter().map(|name| settings.list(name)).collect::<Result<Vec<_>, _>>()?;
-    let given = given.into_iter().flatten().next().ok_or("give the broker as host, url, brokers or servers")?;
+    let given = given
+        .into_iter()
+        .flatten()
+        .next()
+        .ok_or_else(|| settings.invalid("give the broker as host, url, brokers or servers"))?;
     let said = settings.get("tls").is_some().then(|| settings.flag("tls")).transpose()?;
     let certified = ["ca_file", "cert_file", "key_file"].into_iter().find(|name| settings.get(name).is_some());
     let addresses = Address::parse_list(&given, port, said.unwrap_or(certified.is_some()));
-    let addresses = addresses.map_err(|error| error.to_string())?;
+    let addresses = addresses.map_err(|error| settings.invalid(error))?;
     if said == Some(false) {
         let secure = addresses.iter().find(|address| address.secure).map(|address| format!("mqtts:// of {address}"));
         if let Some(contrary) = secure.or(certified.map(str::to_owned)) {
-            return Err(format!("tls is false, and {contrary} asks for it; leave one of them out"));
+            return Err(
+                settings.invalid(format_args!("tls is false, and {contrary} asks for it; leave one of them out"))
+            );
         }
     }
     Ok(addresses)
 }
 
 /// The version of the protocol.
-fn protocol(settings: &ConnectorSettings) -> Result<Protocol, String> {
+fn protocol(settings: &ConnectorSettings) -> Result<Protocol, ConfigError> {
     match settings.text("protocol")?.as_deref() {
         None | Some("5" | "5.0") => Ok(Protocol::V5),
         Some("3.1.1") => Ok(Protocol::V311),
-        Some(other) => Err(settings.wrong(format_args!("protocol {other} is unknown; use 5 or 3.1.1"))),
+        Some(other) => Err(settings.invalid(format_args!("protocol {other} is unknown; use 5 or 3.1.1"))),
     }
 }
 
@@ -584,7 +602,7 @@ mod tests {
         assert_eq!(connections(&uses).0[0].config.table_filters, ["a/#".into()].into());
     }
 
-    fn sinks(uses: &[ConnectorSettings]) -> Result<Vec<PlannedSink>, String> {
+    fn sinks(uses: &[ConnectorSettings]) -> Result<Vec<PlannedSink>, ConfigError> {
         MqttKind.sinks(uses, &ClientIdentity::of_run("run"), &mut Warnings::default())
     }
 
@@ -610,10 +628,11 @@ mod tests {
             (("topic", "{path...}"), "begin the topic with text"),
             (("topic", "{path...}/x"), "begin the topic with text"),
         ] {
-            let refused = sinks(&[settings(BROKER, &[("delivery", EXACTLY_ONCE), more])]).expect_err(why);
+            let refused = sinks(&[settings(BROKER, &[("delivery", EXACTLY_ONCE), more])]).expect_err(why).to_string();
             assert!(refused.contains("connector broker: delivery exactly_once") && refused.contains(why), "{refused}");
         }
-        let refused = sinks(&[settings(BROKER, &[("delivery", "twice")])]).expect_err("there is no such one");
+        let refused =
+            sinks(&[settings(BROKER, &[("delivery", "twice")])]).expect_err("there is no such one").to_string();
         assert!(refused.contains("use at_least_once or exactly_once"), "{refused}");
     }
 

@@ -48,7 +48,7 @@ pub use config::{Address, AddressError, EchoConfig, MqttConfig, Protocol, SinkCo
 pub use encoding::{PacketPosition, PublishOptions, Qos};
 pub use forget::forget;
 pub use kind::MqttKind;
-pub use output_topic::OutputTopic;
+pub use output_topic::{OutputTopic, TopicError};
 pub use permit::{Permission, PermissionRequest, Permit, WAITING_FOR_OWNER};
 pub use sink::{CloseReport, MqttSink};
 pub use source::{MqttSource, is_filter};

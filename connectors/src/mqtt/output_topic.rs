@@ -9,7 +9,25 @@ const TOPIC_BYTES: usize = u16::MAX as usize;
 /// The levels of a topic at the most: mosquitto takes no more.
 const TOPIC_LEVELS: usize = 200;
 
-/// A topic in the making.
+/// A record's values do not form a valid topic. Its output becomes a dead letter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TopicError {
+    #[error("a topic cannot have {0:?}")]
+    Character(char),
+    #[error("`/` begins another level of the topic; `...` behind the field's name allows that")]
+    Separator,
+    #[error("the topic is empty")]
+    Empty,
+    #[error("the topic has {bytes} bytes, and {TOPIC_BYTES} are allowed")]
+    TooLong { bytes: usize },
+    #[error("the topic has {levels} levels, and {TOPIC_LEVELS} are allowed")]
+    TooDeep { levels: usize },
+    #[error("topics that begin with `$` are the broker's own")]
+    Reserved,
+}
+
+/// Builds a topic from literal text and field values.
 #[derive(Debug, Default)]
 pub struct OutputTopic {
     text: String,
@@ -24,12 +42,12 @@ impl OutputTopic {
     }
 
     /// Appends a value; the error says what is wrong with it. Only one that `takes_rest` may have several levels.
-    pub fn push_value(&mut self, value: &str, takes_rest: bool) -> Result<(), String> {
+    pub fn push_value(&mut self, value: &str, takes_rest: bool) -> Result<(), TopicError> {
         if let Some(char) = value.chars().find(|char| matches!(char, '+' | '#') || !is_text(*char)) {
-            return Err(format!("a topic cannot have {char:?}"));
+            return Err(TopicError::Character(char));
         }
         if !takes_rest && value.contains('/') {
-            return Err("`/` begins another level of the topic; `...` behind the field's name allows that".into());
+            return Err(TopicError::Separator);
         }
         self.begins_with_value |= self.text.is_empty();
         self.text.push_str(value);
@@ -37,16 +55,14 @@ impl OutputTopic {
     }
 
     /// The topic; the error says why nothing can be published to it.
-    pub fn finish(self) -> Result<Arc<str>, String> {
+    pub fn finish(self) -> Result<Arc<str>, TopicError> {
         let levels = self.text.split('/').count();
         match self.text.len() {
-            0 => Err("the topic is empty".into()),
-            bytes if bytes > TOPIC_BYTES => Err(format!("the topic has {bytes} bytes, and {TOPIC_BYTES} are allowed")),
-            _ if levels > TOPIC_LEVELS => Err(format!("the topic has {levels} levels, and {TOPIC_LEVELS} are allowed")),
+            0 => Err(TopicError::Empty),
+            bytes if bytes > TOPIC_BYTES => Err(TopicError::TooLong { bytes }),
+            _ if levels > TOPIC_LEVELS => Err(TopicError::TooDeep { levels }),
             // By some of them brokers are given orders.
-            _ if self.begins_with_value && self.text.starts_with('$') => {
-                Err("topics that begin with `$` are the broker's own".into())
-            }
+            _ if self.begins_with_value && self.text.starts_with('$') => Err(TopicError::Reserved),
             _ => Ok(self.text.into()),
         }
     }
@@ -61,7 +77,7 @@ fn is_text(char: char) -> bool {
 mod tests {
     use super::*;
 
-    fn topic(values: &[(&str, bool)]) -> Result<Arc<str>, String> {
+    fn topic(values: &[(&str, bool)]) -> Result<Arc<str>, TopicError> {
         let mut topic = OutputTopic::default();
         values.iter().try_for_each(|(value, takes_rest)| topic.push_value(value, *takes_rest))?;
         topic.finish()
@@ -96,7 +112,7 @@ mod tests {
             (&[(&long, false)], "65536 bytes"),
             (&[(&deep, true)], "201 levels"),
         ] {
-            let error = topic(values).expect_err(why);
+            let error = topic(values).expect_err(why).to_string();
             assert!(error.contains(why), "{error}");
         }
         assert!(topic(&[(&long[1..], false)]).is_ok() && topic(&[(&deep[1..], true)]).is_ok());

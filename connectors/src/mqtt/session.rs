@@ -9,8 +9,9 @@ use super::{
 use crate::access::Resource;
 use crate::connector::{
     BrokerSession, ConnectionError, ConnectionState, LeftSession, LostMessages, MessageCounts, MessageSource,
-    OpenConnectorSource, OutcomeHook, Sink, SinkHooks, SinkSetup, SourceError, SourceHooks, SourceSetup, StateHook,
+    OpenConnectorSource, OutcomeHook, Sink, SinkHooks, SinkSetup, SourceHooks, SourceSetup, StateHook,
 };
+use crate::error::OpenError;
 use crate::message::{Message, Outcome, Output, Receipt, RefusedOutput, ResumeState, Ticket};
 use std::io;
 use std::sync::Arc;
@@ -53,6 +54,12 @@ impl From<&MqttError> for ConnectionError {
     }
 }
 
+impl From<MqttError> for ConnectionError {
+    fn from(error: MqttError) -> ConnectionError {
+        (&error).into()
+    }
+}
+
 fn told(state: StateHook) -> super::StatusHook {
     Box::new(move |link: &LinkState| state(&link.into()))
 }
@@ -89,8 +96,8 @@ impl SourceSetup for MqttSourceEnd {
         Some(session(&self.0.mqtt, topics.chain(&self.0.markers).cloned().collect()))
     }
 
-    fn forget(&self, timeout: Duration) -> Result<(), String> {
-        forget(&self.0.mqtt, timeout).map_err(|error| error.to_string())
+    fn forget(&self, timeout: Duration) -> Result<(), ConnectionError> {
+        forget(&self.0.mqtt, timeout).map_err(ConnectionError::from)
     }
 
     fn resume(&mut self, state: &ResumeState) {
@@ -118,12 +125,12 @@ impl SourceSetup for MqttSourceEnd {
         true
     }
 
-    fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, SourceError> {
+    fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
         let SourceHooks { wake, state, lost, notice, .. } = hooks;
         let mut config = self.0;
         config.mqtt.notice = Some(notice);
         let source = MqttSource::start(config, move || wake(), Some(told(state)));
-        let source = source.map_err(|error| error.to_string())?;
+        let source = source.map_err(ConnectionError::from)?;
         source.on_loss(move |count| lost(lost_messages(count)));
         Ok(OpenConnectorSource::Messages(Arc::new(source)))
     }
@@ -217,12 +224,12 @@ impl SinkSetup for MqttSinkEnd {
         Vec::new()
     }
 
-    fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, String> {
+    fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
         let outcomes = hooks.outcomes.clone();
         let mut config = self.0;
         config.mqtt.notice = Some(hooks.notice);
         let sink = MqttSink::start(config, move |all| outcomes(all), Some(told(hooks.state)));
-        let sink = sink.map_err(|error| error.to_string())?;
+        let sink = sink.map_err(ConnectionError::from)?;
         Ok(Box::new(OpenMqttSink { sink, outcomes: hooks.outcomes }))
     }
 }

@@ -530,10 +530,12 @@ impl SourceSession {
                     }
                 }
                 Ok(LinkEvent::Subscribed(Err(refusal))) if wanted.is_optional() && self.config.are_markers_optional => {
-                    self.do_without_markers(&refusal);
+                    self.do_without_markers(&refusal.to_string());
                     self.granted(&mut wanted, &[], session_present);
                 }
-                Ok(LinkEvent::Subscribed(Err(refusal))) => return SessionEnd::Lost(ConnectionLoss::other(refusal)),
+                Ok(LinkEvent::Subscribed(Err(refusal))) => {
+                    return SessionEnd::Lost(ConnectionLoss::other(refusal.to_string()));
+                }
                 Ok(LinkEvent::Subscribed(Ok(granted))) => self.granted(&mut wanted, &granted, session_present),
                 Ok(LinkEvent::Unsubscribed) => wanted.answered(),
                 Ok(LinkEvent::Answered { refusal: Some(refusal), .. }) => {

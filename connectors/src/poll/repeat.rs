@@ -3,7 +3,8 @@
 //! Invariant: when the state becomes `Connected`, the text of that fetch can be taken.
 
 use super::{PolledSource, PolledText};
-use crate::connector::{ConnectionState, SourceError, SourceHooks};
+use crate::connector::{ConnectionState, SourceHooks};
+use crate::error::{OpenError, TransportError};
 use crate::io_threads::{ConnectionTask, may_block};
 use crate::random::SplitMix64;
 use parking_lot::Mutex;
@@ -23,7 +24,7 @@ const LONGEST_RETRY: Duration = Duration::from_secs(10);
 /// Where the content of a table is.
 pub(crate) trait TableOrigin: Send + 'static {
     /// All of it; `None`: there is nothing new.
-    fn fetch(&mut self) -> impl Future<Output = Result<Option<PolledText>, String>> + Send;
+    fn fetch(&mut self) -> impl Future<Output = Result<Option<PolledText>, TransportError>> + Send;
 }
 
 /// Starts to fetch.
@@ -32,11 +33,11 @@ pub(crate) fn start(
     refresh: Duration,
     time_limit: Duration,
     hooks: SourceHooks,
-) -> Result<Box<dyn PolledSource>, SourceError> {
+) -> Result<Box<dyn PolledSource>, OpenError> {
     let latest = Arc::new(Mutex::new(LatestFetch { text: None, state: ConnectionState::Connecting }));
     let refresh = refresh.max(SHORTEST_REFRESH);
     let task = ConnectionTask::spawn(|_| repeat(origin, refresh, time_limit, latest.clone(), hooks));
-    let task = task.map_err(|error| format!("cannot start a thread: {error}"))?;
+    let task = task.map_err(OpenError::Spawn)?;
     Ok(Box::new(RepeatedFetch { latest, task }))
 }
 
@@ -73,7 +74,7 @@ async fn repeat(
     hooks: SourceHooks,
 ) {
     let (mut retry, mut random) = (FIRST_RETRY, SplitMix64::from_process());
-    let late = |_| Err(format!("no complete answer within {} ms", time_limit.as_millis()));
+    let late = |_| Err(TransportError::Timeout { awaited: "complete answer", limit: time_limit });
     loop {
         match timeout(time_limit, origin.fetch()).await.unwrap_or_else(late) {
             Ok(text) => {
@@ -81,8 +82,8 @@ async fn repeat(
                 retry = FIRST_RETRY;
                 sleep(refresh).await;
             }
-            Err(why) => {
-                publish(&latest, &hooks, None, ConnectionState::Disconnected(why));
+            Err(error) => {
+                publish(&latest, &hooks, None, ConnectionState::Disconnected(error.to_string()));
                 let percent = 50 + (random.next_u64() % 51) as u32;
                 sleep(refresh.min(retry * percent / 100)).await;
                 retry = LONGEST_RETRY.min(retry * 2);

@@ -1,13 +1,14 @@
 //! What a connection needs to know. Plain data; nothing here connects.
 
+use crate::error::{ConfigError, ServerUrlError};
 use crate::server_login::ServerLogin;
 use crate::server_url::ServerUrl;
 use crate::settings::ConnectorSettings;
+use crate::tls::TlsError;
 use std::fmt;
 
 const DEFAULT_PORT: u16 = 5432;
 const DEFAULT_USER: &str = "postgres";
-const ONLY_POSTGRES: &str = "PostgreSQL is the only database that can be opened: the url must begin with postgres://";
 const KNOWN_OPTIONS: &str = "behind its ? the url takes only sslmode, sslrootcert, application_name and options";
 
 /// Whether TLS is spoken. If it is, the certificate and its name are proven.
@@ -31,8 +32,8 @@ pub(super) struct PostgresConfig {
 }
 
 impl PostgresConfig {
-    pub(super) fn new(settings: &ConnectorSettings) -> Result<PostgresConfig, String> {
-        let url = postgres_url(&settings.text("url")?.unwrap_or_default()).map_err(|why| settings.wrong(why))?;
+    pub(super) fn new(settings: &ConnectorSettings) -> Result<PostgresConfig, ConfigError> {
+        let url = postgres_url(&settings.text("url")?.unwrap_or_default()).map_err(|why| settings.invalid(why))?;
         let mut login = ServerLogin::new(settings, &url, DEFAULT_PORT)?;
         let (mut mode, mut application_name, mut options) = (None, "rarog".to_owned(), String::new());
         for (name, value) in url.options {
@@ -42,7 +43,7 @@ impl PostgresConfig {
                 "sslrootcert" => _ = login.tls.ca.get_or_insert(value.into()),
                 "application_name" => application_name = value,
                 "options" => options = value,
-                _ => return Err(settings.wrong(KNOWN_OPTIONS)),
+                _ => return Err(settings.invalid(KNOWN_OPTIONS)),
             }
         }
         let ssl_mode = match mode.as_deref() {
@@ -50,13 +51,15 @@ impl PostgresConfig {
             None | Some("allow" | "prefer") => SslMode::Prefer,
             Some("disable") => SslMode::Disable,
             Some("require" | "verify-ca" | "verify-full") => SslMode::Require,
-            Some(_) => return Err(settings.wrong("sslmode must be disable, prefer, require, verify-ca or verify-full")),
+            Some(_) => {
+                return Err(settings.invalid("sslmode must be disable, prefer, require, verify-ca or verify-full"));
+            }
         };
         Ok(PostgresConfig { login, ssl_mode, database: url.path, application_name, options })
     }
 
     /// Can the certificates be used, as far as they are needed?
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), TlsError> {
         if self.ssl_mode == SslMode::Require { self.login.tls_client().map(drop) } else { Ok(()) }
     }
 
@@ -85,11 +88,15 @@ impl fmt::Display for PostgresConfig {
     }
 }
 
-fn postgres_url(text: &str) -> Result<ServerUrl, &'static str> {
+fn postgres_url(text: &str) -> Result<ServerUrl, ServerUrlError> {
     // These have no host, which is not what is wrong with them.
     if text.starts_with("sqlite:") {
-        return Err(ONLY_POSTGRES);
+        return Err(ServerUrlError::UnsupportedDatabase);
     }
     let url = ServerUrl::parse(text)?;
-    if matches!(&*url.scheme, "" | "postgres" | "postgresql") { Ok(url) } else { Err(ONLY_POSTGRES) }
+    if matches!(&*url.scheme, "" | "postgres" | "postgresql") {
+        Ok(url)
+    } else {
+        Err(ServerUrlError::UnsupportedDatabase)
+    }
 }

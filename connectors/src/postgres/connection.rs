@@ -4,7 +4,7 @@
 //! is cancelled; otherwise each timeout behind a lock would leave a process there, until the server takes no more connections.
 
 use super::json::RowWriter;
-use crate::request::too_large;
+use crate::error::TransportError;
 use crate::server_login::ServerStream;
 use bytes::{Bytes, BytesMut};
 use fallible_iterator::FallibleIterator;
@@ -22,6 +22,9 @@ use tokio::runtime::Handle;
 const READ_BYTES: usize = 16 * 1024;
 /// How long it is tried to cancel a query.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The server's reason for rejecting a query. The connection remains usable.
+pub(super) struct QueryRejected(pub(super) String);
 
 pub(super) struct PostgresConnection {
     stream: Box<dyn ServerStream>,
@@ -50,7 +53,7 @@ impl PostgresConnection {
     pub(super) async fn receive(&mut self) -> io::Result<Message> {
         loop {
             if Header::parse(&self.received)?.is_some_and(|header| header.len() as usize > self.limit_bytes) {
-                return Err(io::Error::other(too_large(self.limit_bytes)));
+                return Err(io::Error::other(TransportError::TooLarge { limit_bytes: self.limit_bytes }));
             }
             match Message::parse(&mut self.received)? {
                 Some(Message::NoticeResponse(_) | Message::ParameterStatus(_) | Message::NotificationResponse(_)) => {}
@@ -66,7 +69,7 @@ impl PostgresConnection {
     }
 
     /// All rows as JSON lines, with a key only the first; or why the server refuses, after which the connection goes on.
-    pub(super) async fn query(&mut self, sql: &str, key: Option<&str>) -> io::Result<Result<Bytes, String>> {
+    pub(super) async fn query(&mut self, sql: &str, key: Option<&str>) -> io::Result<Result<Bytes, QueryRejected>> {
         self.is_busy = true;
         self.send(|out| write_query(sql, key, out)).await?;
         let (mut writer, mut lines, mut refused) = (RowWriter::default(), Vec::new(), None);
@@ -81,11 +84,11 @@ impl PostgresConnection {
                 Err(error) => return Err(refused.map_or(error, io::Error::other)),
             }
             if lines.len() > self.limit_bytes {
-                return Err(io::Error::other(too_large(self.limit_bytes)));
+                return Err(io::Error::other(TransportError::TooLarge { limit_bytes: self.limit_bytes }));
             }
         }
         self.is_busy = false;
-        Ok(refused.map_or(Ok(lines.into()), Err))
+        Ok(refused.map_or(Ok(lines.into()), |why| Err(QueryRejected(why))))
     }
 
     /// Leaves in the way that the server does not log as a fault.

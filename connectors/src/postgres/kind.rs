@@ -5,6 +5,7 @@ use super::queries::{KeyQuery, TableQuery};
 use crate::client_identity::ClientIdentity;
 use crate::connector::{ConnectorKind, PlannedSource, Warnings};
 use crate::declaration::{KindDeclaration, Parameter, SettingType};
+use crate::error::{ConfigError, ConnectorUrlError};
 use crate::poll::PollSetup;
 use crate::poll::repeat::FETCH_TIMEOUT;
 use crate::request::{RequestSetup, concurrency, concurrency_parameter};
@@ -67,7 +68,7 @@ impl ConnectorKind for PostgresKind {
         if self.0.name == POSTGRES.name { &["postgres", "postgresql"] } else { &[] }
     }
 
-    fn parameters_of_url(&self, scheme: &str, rest: &str) -> Result<NamedSettings, String> {
+    fn parameters_of_url(&self, scheme: &str, rest: &str) -> Result<NamedSettings, ConnectorUrlError> {
         parameters_of_url(scheme, rest)
     }
 
@@ -80,19 +81,19 @@ impl ConnectorKind for PostgresKind {
         subscriptions: &[ConnectorSettings],
         _client: &ClientIdentity,
         _warnings: &mut Warnings,
-    ) -> Result<Vec<PlannedSource>, String> {
+    ) -> Result<Vec<PlannedSource>, ConfigError> {
         let why = "a database is for tables and .enrich, not for streams: write `table NAME = EVENT .from(…) .key(…)`";
-        subscriptions.first().map_or(Ok(Vec::new()), |settings| Err(settings.wrong(why)))
+        subscriptions.first().map_or(Ok(Vec::new()), |settings| Err(settings.unsupported(why)))
     }
 
-    fn requests(&self, settings: &ConnectorSettings) -> Result<Box<dyn RequestSetup>, String> {
+    fn requests(&self, settings: &ConnectorSettings) -> Result<Box<dyn RequestSetup>, ConfigError> {
         let config = PostgresConfig::new(settings)?;
         let why = ".enrich needs a query with $1 for the key: query: \"SELECT * FROM users WHERE id = $1\"";
-        let sql = settings.text("query")?.filter(|sql| takes_key(sql)).ok_or_else(|| settings.wrong(why))?;
+        let sql = settings.text("query")?.filter(|sql| takes_key(sql)).ok_or_else(|| settings.invalid(why))?;
         Ok(Box::new(KeyQuery { config, sql, concurrency: concurrency(settings)? }))
     }
 
-    fn polled(&self, settings: &ConnectorSettings) -> Option<Result<Box<dyn PollSetup>, String>> {
+    fn polled(&self, settings: &ConnectorSettings) -> Option<Result<Box<dyn PollSetup>, ConfigError>> {
         Some(table_query(settings))
     }
 }
@@ -101,7 +102,7 @@ fn takes_key(sql: &str) -> bool {
     sql.contains("$1")
 }
 
-fn table_query(settings: &ConnectorSettings) -> Result<Box<dyn PollSetup>, String> {
+fn table_query(settings: &ConnectorSettings) -> Result<Box<dyn PollSetup>, ConfigError> {
     let config = PostgresConfig::new(settings)?;
     let given = match (settings.text_of_use("query")?, settings.text_of_use("table")?) {
         // The query of the connector may be the one for `.enrich`.
@@ -113,9 +114,9 @@ fn table_query(settings: &ConnectorSettings) -> Result<Box<dyn PollSetup>, Strin
         (None, Some(table)) => {
             format!("SELECT * FROM {}", table.split('.').map(escape_identifier).collect::<Vec<_>>().join("."))
         }
-        (Some(_), Some(_)) => return Err(settings.wrong("query and table are given; leave one of them out")),
+        (Some(_), Some(_)) => return Err(settings.invalid("query and table are given; leave one of them out")),
         (None, None) => {
-            return Err(settings.wrong("give .from the rows as table: \"devices\", or as a query without $1"));
+            return Err(settings.invalid("give .from the rows as table: \"devices\", or as a query without $1"));
         }
     };
     Ok(Box::new(TableQuery { config, sql, time_limit: settings.duration("timeout")?.unwrap_or(FETCH_TIMEOUT) }))

@@ -4,8 +4,9 @@
 
 use super::config::{PostgresConfig, SslMode};
 use super::connection::{PostgresConnection, not_postgres, refusal};
+use crate::error::TransportError;
 use crate::io_threads::may_block;
-use crate::server_login::reason;
+use crate::server_login::transport_error;
 use bytes::BytesMut;
 use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
@@ -16,28 +17,33 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// Connects and logs in. `limit_bytes`: the largest answer.
-pub(super) async fn connect(config: &PostgresConfig, limit_bytes: usize) -> Result<PostgresConnection, String> {
+pub(super) async fn connect(config: &PostgresConfig, limit_bytes: usize) -> Result<PostgresConnection, TransportError> {
     let mut stream = config.login.dial().await?;
-    let mut tls_failure = String::new();
-    if config.ssl_mode != SslMode::Disable && offers_tls(&mut stream).await.map_err(reason)? {
-        let address = stream.peer_addr().map_err(reason)?;
+    let mut tls_failure = None;
+    if config.ssl_mode != SslMode::Disable && offers_tls(&mut stream).await.map_err(transport_error)? {
+        let address = stream.peer_addr().map_err(transport_error)?;
         match config.login.encrypt(stream).await {
             Ok(stream) => {
                 return log_in(config, PostgresConnection::new(stream, address, limit_bytes), true)
                     .await
-                    .map_err(reason);
+                    .map_err(transport_error);
             }
             Err(why) if config.ssl_mode == SslMode::Require => return Err(why),
-            Err(why) => tls_failure = format!(" (tried unencrypted, after {why})"),
+            Err(why) => tls_failure = Some(why),
         }
         stream = config.login.dial().await?;
     }
     if config.ssl_mode == SslMode::Require {
-        return Err("the server does not offer TLS; sslmode=disable in the url does without".into());
+        return Err(TransportError::Handshake(
+            "the server does not offer TLS; sslmode=disable in the url does without".into(),
+        ));
     }
-    let address = stream.peer_addr().map_err(reason)?;
+    let address = stream.peer_addr().map_err(transport_error)?;
     let connection = PostgresConnection::new(Box::new(stream), address, limit_bytes);
-    log_in(config, connection, config.ssl_mode == SslMode::Disable).await.map_err(|error| reason(error) + &tls_failure)
+    log_in(config, connection, config.ssl_mode == SslMode::Disable).await.map_err(|error| match tls_failure {
+        Some(tls) => TransportError::Fallback { error: transport_error(error).into(), tls: tls.into() },
+        None => transport_error(error),
+    })
 }
 
 async fn offers_tls(stream: &mut TcpStream) -> io::Result<bool> {

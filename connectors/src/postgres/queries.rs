@@ -1,16 +1,17 @@
 //! The two uses of a database: a query for each key, over connections that are kept, and one for all rows, over a new one each time.
 
 use super::config::PostgresConfig;
-use super::connection::PostgresConnection;
+use super::connection::{PostgresConnection, QueryRejected};
 use super::login::connect;
 use crate::access::Resource;
-use crate::connector::{SourceError, SourceHooks};
+use crate::connector::SourceHooks;
+use crate::error::{OpenError, TransportError};
 use crate::failure_log::TroubleHook;
 use crate::poll::repeat::{self, SERVER_REFRESH, TableOrigin};
 use crate::poll::{PollSetup, PolledSource, PolledText, TEXT_LIMIT_BYTES};
 use crate::request::attempt::{KeyAnswer, KeyServer, json_object};
 use crate::request::{ANSWER_LIMIT_BYTES, RequestClient, RequestError, RequestSetup, queue};
-use crate::server_login::reason;
+use crate::server_login::transport_error;
 use crate::text::LineFormat;
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ impl RequestSetup for KeyQuery {
         self.config.login.resources()
     }
 
-    fn open(self: Box<Self>, timeout: Duration, trouble: TroubleHook) -> Result<Box<dyn RequestClient>, String> {
+    fn open(self: Box<Self>, timeout: Duration, trouble: TroubleHook) -> Result<Box<dyn RequestClient>, OpenError> {
         self.config.check()?;
         let concurrency = self.concurrency;
         queue::start(*self, concurrency, timeout, trouble)
@@ -40,15 +41,15 @@ impl RequestSetup for KeyQuery {
 impl KeyServer for KeyQuery {
     type Connection = PostgresConnection;
 
-    async fn connect(&self) -> Result<PostgresConnection, String> {
+    async fn connect(&self) -> Result<PostgresConnection, TransportError> {
         connect(&self.config, ANSWER_LIMIT_BYTES).await
     }
 
-    async fn ask(&self, connection: &mut PostgresConnection, key: &str) -> Result<KeyAnswer, String> {
-        Ok(match connection.query(&self.sql, Some(key)).await.map_err(reason)? {
+    async fn ask(&self, connection: &mut PostgresConnection, key: &str) -> Result<KeyAnswer, TransportError> {
+        Ok(match connection.query(&self.sql, Some(key)).await.map_err(transport_error)? {
             Ok(line) if line.is_empty() => Err(RequestError::NotFound),
             Ok(line) => json_object(&line),
-            Err(why) => Err(RequestError::Failed(why)),
+            Err(QueryRejected(why)) => Err(RequestError::Failed(why)),
         })
     }
 }
@@ -73,7 +74,7 @@ impl PollSetup for TableQuery {
         self: Box<Self>,
         refresh: Option<Duration>,
         hooks: SourceHooks,
-    ) -> Result<Box<dyn PolledSource>, SourceError> {
+    ) -> Result<Box<dyn PolledSource>, OpenError> {
         self.config.check()?;
         let time_limit = self.time_limit;
         repeat::start(*self, refresh.unwrap_or(SERVER_REFRESH), time_limit, hooks)
@@ -81,11 +82,12 @@ impl PollSetup for TableQuery {
 }
 
 impl TableOrigin for TableQuery {
-    async fn fetch(&mut self) -> Result<Option<PolledText>, String> {
+    async fn fetch(&mut self) -> Result<Option<PolledText>, TransportError> {
         let mut connection = connect(&self.config, TEXT_LIMIT_BYTES).await?;
-        let rows = connection.query(&self.sql, None).await.map_err(reason)?;
+        let rows = connection.query(&self.sql, None).await.map_err(transport_error)?;
         connection.close().await;
-        let text = PolledText { bytes: rows?, format: Some(LineFormat::Jsonl) };
+        let bytes = rows.map_err(|QueryRejected(why)| TransportError::Rejected(why))?;
+        let text = PolledText { bytes, format: Some(LineFormat::Jsonl) };
         Ok(Some(if text.bytes.is_empty() { PolledText::no_rows() } else { text }))
     }
 }

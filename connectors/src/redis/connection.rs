@@ -2,8 +2,9 @@
 //!
 //! Invariant: no more than [`ANSWER_LIMIT_BYTES`] are read for one answer, whatever lengths it announces.
 
-use crate::request::{ANSWER_LIMIT_BYTES, too_large};
-use crate::server_login::{ServerStream, reason};
+use crate::error::TransportError;
+use crate::request::ANSWER_LIMIT_BYTES;
+use crate::server_login::{ServerStream, transport_error};
 use std::io;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Take};
 
@@ -23,14 +24,20 @@ impl RedisConnection {
     }
 
     /// Sends a command and reads its answer. After an error the connection is of no use.
-    pub(super) async fn call(&mut self, words: &[&str]) -> Result<RedisAnswer, String> {
+    pub(super) async fn call(&mut self, words: &[&str]) -> Result<RedisAnswer, TransportError> {
         let mut command = format!("*{}\r\n", words.len());
         command.extend(words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())));
-        self.0.get_mut().write_all(command.as_bytes()).await.map_err(reason)?;
-        self.0.get_mut().flush().await.map_err(reason)?;
+        self.0.get_mut().write_all(command.as_bytes()).await.map_err(transport_error)?;
+        self.0.get_mut().flush().await.map_err(transport_error)?;
         self.0.set_limit(ANSWER_LIMIT_BYTES as u64);
         let answer = self.answer().await;
-        answer.map_err(|error| if self.0.limit() == 0 { too_large(ANSWER_LIMIT_BYTES) } else { reason(error) })
+        answer.map_err(|error| {
+            if self.0.limit() == 0 {
+                TransportError::TooLarge { limit_bytes: ANSWER_LIMIT_BYTES }
+            } else {
+                transport_error(error)
+            }
+        })
     }
 
     async fn answer(&mut self) -> io::Result<RedisAnswer> {

@@ -2,6 +2,7 @@
 
 use super::connection::{RedisAnswer, RedisConnection};
 use crate::access::Resource;
+use crate::error::{OpenError, TransportError};
 use crate::failure_log::TroubleHook;
 use crate::request::attempt::{KeyAnswer, KeyServer, json_object};
 use crate::request::{RequestClient, RequestError, RequestSetup, queue};
@@ -28,7 +29,7 @@ impl RequestSetup for RedisKeys {
         self.login.resources()
     }
 
-    fn open(self: Box<Self>, timeout: Duration, trouble: TroubleHook) -> Result<Box<dyn RequestClient>, String> {
+    fn open(self: Box<Self>, timeout: Duration, trouble: TroubleHook) -> Result<Box<dyn RequestClient>, OpenError> {
         if self.is_secure {
             self.login.tls_client()?;
         }
@@ -40,7 +41,7 @@ impl RequestSetup for RedisKeys {
 impl KeyServer for RedisKeys {
     type Connection = RedisConnection;
 
-    async fn connect(&self) -> Result<RedisConnection, String> {
+    async fn connect(&self) -> Result<RedisConnection, TransportError> {
         let stream = self.login.dial().await?;
         let stream = if self.is_secure { self.login.encrypt(stream).await? } else { Box::new(stream) };
         let mut connection = RedisConnection::new(stream);
@@ -53,17 +54,20 @@ impl KeyServer for RedisKeys {
             && let RedisAnswer::Refusal(why) = connection.call(&greeting).await?
         {
             // A server that does not know a command repeats its arguments, in quotes.
-            return Err(format!("the server refuses the login: {}", why.split(['\'', '`']).next().unwrap_or_default()));
+            return Err(TransportError::Rejected(format!(
+                "the server refuses the login: {}",
+                why.split(['\'', '`']).next().unwrap_or_default()
+            )));
         }
         if self.database != 0
             && let RedisAnswer::Refusal(why) = connection.call(&["SELECT", &self.database.to_string()]).await?
         {
-            return Err(format!("the server refuses database {}: {why}", self.database));
+            return Err(TransportError::Rejected(format!("the server refuses database {}: {why}", self.database)));
         }
         Ok(connection)
     }
 
-    async fn ask(&self, connection: &mut RedisConnection, key: &str) -> Result<KeyAnswer, String> {
+    async fn ask(&self, connection: &mut RedisConnection, key: &str) -> Result<KeyAnswer, TransportError> {
         let key = format!("{}{key}", self.prefix);
         let answer = match connection.call(&["HGETALL", &key]).await? {
             RedisAnswer::Refusal(why) if why.starts_with("WRONGTYPE") => connection.call(&["GET", &key]).await?,

@@ -3,6 +3,7 @@
 use super::keys::RedisKeys;
 use crate::connector::ConnectorKind;
 use crate::declaration::{KindDeclaration, Parameter};
+use crate::error::{ConfigError, ConnectorUrlError};
 use crate::request::{RequestSetup, concurrency, concurrency_parameter};
 use crate::server_login::{CA_FILE, CERT_FILE, KEY_FILE, PASSWORD, PASSWORD_FILE, ServerLogin};
 use crate::server_url::{ServerUrl, parameters_of_url};
@@ -48,7 +49,7 @@ impl ConnectorKind for RedisKind {
         &["redis", "rediss"]
     }
 
-    fn parameters_of_url(&self, scheme: &str, rest: &str) -> Result<NamedSettings, String> {
+    fn parameters_of_url(&self, scheme: &str, rest: &str) -> Result<NamedSettings, ConnectorUrlError> {
         parameters_of_url(scheme, rest)
     }
 
@@ -56,11 +57,11 @@ impl ConnectorKind for RedisKind {
         &["url"]
     }
 
-    fn requests(&self, settings: &ConnectorSettings) -> Result<Box<dyn RequestSetup>, String> {
-        let url = ServerUrl::parse(&settings.text("url")?.unwrap_or_default()).map_err(|why| settings.wrong(why))?;
+    fn requests(&self, settings: &ConnectorSettings) -> Result<Box<dyn RequestSetup>, ConfigError> {
+        let url = ServerUrl::parse(&settings.text("url")?.unwrap_or_default()).map_err(|why| settings.invalid(why))?;
         let database = if url.path.is_empty() { Ok(0) } else { url.path.parse() };
         let ("" | "redis" | "rediss", Ok(database), []) = (&*url.scheme, database, &url.options[..]) else {
-            return Err(settings.wrong("write the url as redis://host:port/NUMBER, or with rediss:// for TLS"));
+            return Err(settings.invalid("write the url as redis://host:port/NUMBER, or with rediss:// for TLS"));
         };
         let login = ServerLogin::new(settings, &url, DEFAULT_PORT)?;
         Ok(Box::new(RedisKeys {

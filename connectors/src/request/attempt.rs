@@ -1,6 +1,7 @@
 //! One request from leaving the queue to its end, and what a kind of connector has to do for it.
 
 use super::RequestError;
+use crate::error::TransportError;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 use std::sync::Arc;
@@ -15,22 +16,22 @@ pub(crate) trait KeyServer: Send + Sync + 'static {
     type Connection: Send + 'static;
 
     /// Connects and logs in.
-    fn connect(&self) -> impl Future<Output = Result<Self::Connection, String>> + Send;
+    fn connect(&self) -> impl Future<Output = Result<Self::Connection, TransportError>> + Send;
 
     /// Asks for a key. After an error the connection is not used again.
     fn ask(
         &self,
         connection: &mut Self::Connection,
         key: &str,
-    ) -> impl Future<Output = Result<KeyAnswer, String>> + Send;
+    ) -> impl Future<Output = Result<KeyAnswer, TransportError>> + Send;
 }
 
 pub(super) enum AttemptEnd<C> {
     Answered(C, KeyAnswer),
     /// No connection could be made.
-    Unconnected(String),
+    Unconnected(TransportError),
     /// No complete answer came over a new connection.
-    Broken(String),
+    Broken(TransportError),
     Late,
 }
 

@@ -7,6 +7,7 @@
 
 use super::attempt::{AttemptEnd, KeyServer, attempt};
 use super::{Reply, RequestClient, RequestError};
+use crate::error::{OpenError, TransportError};
 use crate::failure_log::{FailureLog, TroubleHook};
 use crate::io_threads::ConnectionTask;
 use bytes::Bytes;
@@ -27,7 +28,7 @@ pub(crate) fn start<S: KeyServer>(
     concurrency: usize,
     timeout: Duration,
     trouble: TroubleHook,
-) -> Result<Box<dyn RequestClient>, String> {
+) -> Result<Box<dyn RequestClient>, OpenError> {
     let (requests, arrivals) = unbounded_channel();
     let queue = RequestQueue {
         server: Arc::new(server),
@@ -42,7 +43,7 @@ pub(crate) fn start<S: KeyServer>(
         refusal: None,
     };
     let task = ConnectionTask::spawn(|_| queue.run(arrivals));
-    let task = task.map_err(|error| format!("cannot start a thread: {error}"))?;
+    let task = task.map_err(OpenError::Spawn)?;
     Ok(Box::new(QueueingClient { requests, _task: task }))
 }
 
@@ -92,7 +93,7 @@ impl<S: KeyServer> RequestQueue<S> {
                 },
                 Some(ended) = self.attempts.join_next_with_id() => match ended {
                     Ok((id, end)) => self.ended(id, end),
-                    Err(error) => self.ended(error.id(), AttemptEnd::Broken(error.to_string())),
+                    Err(error) => self.ended(error.id(), AttemptEnd::Broken(TransportError::Io(std::io::Error::other(error)))),
                 },
             }
             self.begin_attempts();
@@ -128,7 +129,8 @@ impl<S: KeyServer> RequestQueue<S> {
                 self.idle.push((connection, Instant::now()));
                 self.reply(request, result);
             }
-            AttemptEnd::Unconnected(why) => {
+            AttemptEnd::Unconnected(error) => {
+                let why = error.to_string();
                 self.refusal = Some((Instant::now(), why.clone()));
                 if request.was_put_back {
                     self.reply(request, Err(RequestError::Failed(why)));
@@ -137,7 +139,7 @@ impl<S: KeyServer> RequestQueue<S> {
                     self.waiting.push_front(OpenRequest { was_put_back: true, ..request });
                 }
             }
-            AttemptEnd::Broken(why) => self.reply(request, Err(RequestError::Failed(why))),
+            AttemptEnd::Broken(error) => self.reply(request, Err(RequestError::Failed(error.to_string()))),
             AttemptEnd::Late => {
                 let is_silent = self.last_answer.is_none_or(|at| at <= request.since);
                 self.reply(request, Err(RequestError::Timeout));

@@ -6,9 +6,11 @@ use crate::access::{AddressLimit, Resource};
 use crate::client_identity::ClientIdentity;
 use crate::connector::{
     ConnectorKind, Destination, OpenConnectorSource, PlannedSink, PlannedSource, Route, Sink, SinkHooks, SinkSetup,
-    SourceError, SourceHooks, SourceSetup, Warnings,
+    SourceHooks, SourceSetup, Warnings,
 };
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
+use crate::error::{ConfigError, ConnectorUrlError, OpenError};
+use crate::host_port::UrlHost;
 use crate::settings::{ConnectorSettings, NamedSettings, SettingValue};
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,10 +58,10 @@ impl ConnectorKind for TcpKind {
         &DECLARATION
     }
 
-    fn parameters_of_url(&self, _scheme: &str, rest: &str) -> Result<NamedSettings, String> {
+    fn parameters_of_url(&self, _scheme: &str, rest: &str) -> Result<NamedSettings, ConnectorUrlError> {
         let address = rest.trim_start_matches('/').rsplit_once(':');
         let address = address.and_then(|(host, port)| Some((host, port.parse().ok().filter(|port: &u16| *port > 0)?)));
-        let (host, port) = address.ok_or("it needs a port from 1 to 65535, as in tcp://localhost:9000")?;
+        let (host, port) = address.ok_or(ConnectorUrlError::MissingPort)?;
         let mut parameters = vec![("port".into(), SettingValue::Integer(port.into()))];
         let host = host.trim_start_matches('[').trim_end_matches(']');
         parameters.extend((!host.is_empty()).then(|| ("host".into(), SettingValue::Text(host.into()))));
@@ -75,7 +77,7 @@ impl ConnectorKind for TcpKind {
         subscriptions: &[ConnectorSettings],
         _client: &ClientIdentity,
         _warnings: &mut Warnings,
-    ) -> Result<Vec<PlannedSource>, String> {
+    ) -> Result<Vec<PlannedSource>, ConfigError> {
         let mut sources: Vec<PlannedSource> = Vec::new();
         for (number, settings) in subscriptions.iter().enumerate() {
             let address = address(settings)?;
@@ -97,7 +99,7 @@ impl ConnectorKind for TcpKind {
         uses: &[ConnectorSettings],
         _client: &ClientIdentity,
         _warnings: &mut Warnings,
-    ) -> Result<Vec<PlannedSink>, String> {
+    ) -> Result<Vec<PlannedSink>, ConfigError> {
         let mut sinks: Vec<(Arc<str>, PlannedSink)> = Vec::new();
         for (number, settings) in uses.iter().enumerate() {
             let address = address(settings)?;
@@ -131,17 +133,14 @@ pub(super) struct TcpAddress {
 
 impl std::fmt::Display for TcpAddress {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.host.contains(':') {
-            true => write!(f, "[{}]:{}", self.host, self.port),
-            false => write!(f, "{}:{}", self.host, self.port),
-        }
+        write!(f, "{}:{}", UrlHost(&self.host), self.port)
     }
 }
 
-fn address(settings: &ConnectorSettings) -> Result<TcpAddress, String> {
+fn address(settings: &ConnectorSettings) -> Result<TcpAddress, ConfigError> {
     let host = settings.text("host")?.unwrap_or_else(|| DEFAULT_HOST.into());
     let port = settings.integer("port")?.and_then(|port| u16::try_from(port).ok());
-    let port = port.ok_or_else(|| settings.wrong("give the port"))?;
+    let port = port.ok_or_else(|| settings.invalid("give the port"))?;
     Ok(TcpAddress { host, port, limit: AddressLimit::default() })
 }
 
@@ -154,7 +153,7 @@ impl SourceSetup for TcpAddress {
         vec![Resource::Port(self.port)]
     }
 
-    fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, SourceError> {
+    fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
         Ok(OpenConnectorSource::Messages(Arc::new(TcpSource::listen(&self, hooks.wake)?)))
     }
 }
@@ -180,7 +179,7 @@ impl SinkSetup for TcpServer {
         self.connect_timeout = timeout;
     }
 
-    fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, String> {
+    fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
         Ok(Box::new(TcpSink::start(self.address, self.connect_timeout, hooks)?))
     }
 }

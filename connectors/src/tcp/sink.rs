@@ -7,6 +7,7 @@ use super::kind::TcpAddress;
 use crate::backoff::Backoff;
 use crate::connector::{ConnectionError, ConnectionState, OutcomeHook, Sink, SinkHooks, StateHook};
 use crate::dial::dial;
+use crate::error::{OpenError, TransportError};
 use crate::io_threads::{ConnectionTask, latest, may_block};
 use crate::message::{Outcome, Output, Ticket};
 use crate::random::SplitMix64;
@@ -55,7 +56,7 @@ impl TcpSink {
         address: TcpAddress,
         connect_timeout: Option<Duration>,
         hooks: SinkHooks,
-    ) -> Result<TcpSink, String> {
+    ) -> Result<TcpSink, OpenError> {
         let content =
             QueuedLines { outputs: VecDeque::new(), bytes: 0, confirmed: 0, state: ConnectionState::Connecting };
         let queue = Arc::new(LineQueue {
@@ -70,7 +71,7 @@ impl TcpSink {
             let _guard = guard;
             write_until_failed(&of_task, &address, connect_timeout).await;
         });
-        Ok(TcpSink { queue, task: task.map_err(|error| format!("cannot start a thread: {error}"))? })
+        Ok(TcpSink { queue, task: task.map_err(OpenError::Spawn)? })
     }
 
     /// Waits until something holds; false at the deadline. Callbacks do not wait.
@@ -185,18 +186,18 @@ async fn write_until_failed(queue: &LineQueue, address: &TcpAddress, connect_tim
             let why = format!("no connection to {address} within {} ms: {reason}", after.as_millis());
             return queue.set_state(ConnectionState::Failed(ConnectionError::Unreachable(why)));
         }
-        queue.set_state(ConnectionState::Disconnected(reason));
+        queue.set_state(ConnectionState::Disconnected(reason.to_string()));
         tokio::time::sleep(backoff.next_delay(random.next_u64())).await;
     }
 }
 
-async fn connect(address: &TcpAddress, limit: Duration) -> Result<TcpStream, String> {
+async fn connect(address: &TcpAddress, limit: Duration) -> Result<TcpStream, TransportError> {
     let connected = tokio::time::timeout(limit, dial(&address.host, address.port, &address.limit)).await;
-    connected.unwrap_or_else(|_| Err(format!("no answer within {} ms", limit.as_millis())))
+    connected.unwrap_or_else(|_| Err(TransportError::Timeout { awaited: "answer", limit }))
 }
 
 /// Writes until the connection breaks: why.
-async fn write_lines(queue: &LineQueue, stream: &TcpStream) -> String {
+async fn write_lines(queue: &LineQueue, stream: &TcpStream) -> TransportError {
     loop {
         let (bytes, count) = queue.next();
         if count > 0 {
@@ -205,7 +206,7 @@ async fn write_lines(queue: &LineQueue, stream: &TcpStream) -> String {
             let whole = bytes[..written].iter().filter(|byte| **byte == b'\n').count();
             queue.written(whole.min(count));
             if let Err(error) = result {
-                return error.to_string();
+                return TransportError::Io(error);
             }
             continue;
         }
@@ -234,17 +235,17 @@ async fn write_all(stream: &TcpStream, bytes: &[u8]) -> (usize, io::Result<()>) 
 }
 
 /// Returns when the server has closed the connection; what it says until then means nothing.
-async fn wait_for_end(stream: &TcpStream) -> String {
+async fn wait_for_end(stream: &TcpStream) -> TransportError {
     let mut buffer = [0; 256];
     loop {
         if let Err(error) = stream.readable().await {
-            return error.to_string();
+            return TransportError::Io(error);
         }
         match stream.try_read(&mut buffer) {
-            Ok(0) => return "the server has closed the connection".into(),
+            Ok(0) => return TransportError::Closed,
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-            Err(error) => return error.to_string(),
+            Err(error) => return TransportError::Io(error),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::kind::TcpAddress;
 use crate::connector::{MessageCounts, MessageSource};
+use crate::error::OpenError;
 use crate::http::MESSAGE_LIMIT_BYTES;
 use crate::io_threads::{ConnectionTask, TaskGuard};
 use crate::message::{Message, Receipt};
@@ -52,8 +53,8 @@ struct WaitingLines {
 
 impl TcpSource {
     /// Listens on an address. `wake` is called when a line arrives in an empty inbox; it must not block.
-    pub(super) fn listen(address: &TcpAddress, wake: Arc<dyn Fn() + Send + Sync>) -> Result<TcpSource, String> {
-        let failed = |error: std::io::Error| format!("cannot listen on {address}: {error}");
+    pub(super) fn listen(address: &TcpAddress, wake: Arc<dyn Fn() + Send + Sync>) -> Result<TcpSource, OpenError> {
+        let failed = |error: std::io::Error| OpenError::Listen { address: address.to_string(), error };
         let listener = TcpListener::bind((&*address.host, address.port)).map_err(failed)?;
         listener.set_nonblocking(true).map_err(failed)?;
         let local = listener.local_addr().map_err(failed)?;

@@ -1,14 +1,15 @@
 //! Files of tables.
 
 use crate::reference_data::uses::{Table, hooks, polled};
-use rarog_connectors::connector::{ConnectionState, SourceError};
+use rarog_connectors::connector::ConnectionState;
+use rarog_connectors::error::OpenError;
 use std::fs;
 
 #[test]
 fn a_file_is_given_again_when_it_has_changed() {
     let path = format!("{}/table-{}.csv", env!("CARGO_TARGET_TMPDIR"), std::process::id());
     let missing = polled("file", &[("path", &path)]).expect("it is polled").open(None, hooks());
-    assert!(matches!(missing, Err(SourceError::File { .. })));
+    assert!(matches!(missing, Err(OpenError::Read(_))));
     fs::write(&path, "a\n1\n").expect("it can be written");
     let table = Table::new("file", &[("path", &path)]);
     table.wait_for_text("a\n1\n");

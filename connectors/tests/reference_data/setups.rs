@@ -31,7 +31,7 @@ fn refusals_say_why_and_have_no_secrets() {
         ("http", "http://h/{id}", "?key="),
         ("mqtt", "mqtt://h", "redis can"),
     ] {
-        let why = requests(kind, &[("url", url)]).expect_err(url);
+        let why = requests(kind, &[("url", url)]).expect_err(url).to_string();
         assert!(why.contains(reason) && !why.contains("hush"), "{why}");
     }
 }

@@ -1,6 +1,7 @@
 //! Connectors as a pipeline uses them.
 
 use rarog_connectors::connector::{ConnectionState, SourceHooks};
+use rarog_connectors::error::ConfigError;
 use rarog_connectors::poll::{PollSetup, PolledSource};
 use rarog_connectors::request::{Reply, RequestClient, RequestError, RequestSetup};
 use rarog_connectors::settings::{ConnectorSettings, SettingValue};
@@ -21,7 +22,7 @@ pub fn settings(kind: &str, parameters: &[(&str, &str)]) -> ConnectorSettings {
     ConnectorSettings { connector: "c".into(), declaration, of_use, of_connector: Vec::new() }
 }
 
-pub fn requests(kind: &str, parameters: &[(&str, &str)]) -> Result<Box<dyn RequestSetup>, String> {
+pub fn requests(kind: &str, parameters: &[(&str, &str)]) -> Result<Box<dyn RequestSetup>, ConfigError> {
     rarog_connectors::kind(kind).expect("there is such a kind").requests(&settings(kind, parameters))
 }
 
@@ -50,7 +51,7 @@ impl Client {
     }
 
     pub fn within(timeout: Duration, kind: &str, parameters: &[(&str, &str)]) -> Client {
-        Client(requests(kind, parameters).and_then(|setup| setup.open(timeout, Box::new(|_| {}))).expect("it opens"))
+        Client(requests(kind, parameters).expect("it can be set up").open(timeout, Box::new(|_| {})).expect("it opens"))
     }
 
     pub fn begin(&self, key: &str) -> Receiver<Answer> {

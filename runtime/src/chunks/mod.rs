@@ -9,6 +9,7 @@
 
 mod blocks;
 
+use crate::error::TextError;
 use blocks::{Blocks, READ_BYTES};
 use rarog_connectors::text::LineFormat;
 use rarog_dataflow::decode::csv::WantedColumns;
@@ -144,7 +145,11 @@ impl ChunkCutter {
 
     /// The next chunk, if there is enough for one; the last one may be empty. `quiet`: what is there is enough, as far as records
     /// are whole. `spare` may have a buffer to go on with. The error says why the text cannot be read.
-    pub fn cut(&mut self, quiet: bool, spare: impl FnOnce() -> Option<Vec<u8>>) -> Result<Option<TextChunk>, String> {
+    pub fn cut(
+        &mut self,
+        quiet: bool,
+        spare: impl FnOnce() -> Option<Vec<u8>>,
+    ) -> Result<Option<TextChunk>, TextError> {
         if let FormCutter::Unknown(head, looked) = &mut self.cutter {
             let (head, looked) = (std::mem::take(head), *looked);
             self.recognise(head, looked)?;
@@ -169,7 +174,7 @@ impl ChunkCutter {
     }
 
     /// Looks at the first bytes, in steps of one size, so that what comes of a file does not depend on how it is read.
-    fn recognise(&mut self, head: Vec<u8>, mut looked: usize) -> Result<(), String> {
+    fn recognise(&mut self, head: Vec<u8>, mut looked: usize) -> Result<(), TextError> {
         let found = loop {
             let length = head.len().min(looked + GUESS_BYTES);
             let is_whole = self.ended && length == head.len() || length >= GUESS_LIMIT_BYTES;
@@ -179,7 +184,7 @@ impl ChunkCutter {
             }
         };
         let begin = match found {
-            FormGuess::Refused(cause) => return Err(cause),
+            FormGuess::Refused(cause) => return Err(TextError::UnsupportedFormat(cause)),
             FormGuess::Open => {
                 self.cutter = FormCutter::Unknown(head, looked);
                 return Ok(());

@@ -5,6 +5,7 @@
 
 mod cache;
 
+use crate::error::PipelineError;
 use crate::intake::IntakeObservers;
 use crate::pipeline::status::EndpointStatus;
 use crate::recording::{self, RecordedAnswers};
@@ -74,7 +75,7 @@ impl Enrichment {
         ends: Vec<RequestEndpoint>,
         context: &RunContext,
         observers: &Arc<IntakeObservers>,
-    ) -> Result<Enrichment, String> {
+    ) -> Result<Enrichment, PipelineError> {
         let mut enrichment = Enrichment::default();
         for RequestEndpoint { name, node, setup } in ends {
             let Op::Enrich(enrich) = &plan.nodes[node as usize].op else { continue };
@@ -96,7 +97,7 @@ impl Enrichment {
                     told.lock().state = ConnectionState::Connected;
                 }
             };
-            let client = setup.open(timeout, Box::new(say)).map_err(|why| context.secrets.hidden(&why))?;
+            let client = setup.open(timeout, Box::new(say)).map_err(|error| context.secrets.redact(error))?;
             let enricher = Enricher {
                 name: recording::enrich_name(plan, node),
                 fields: enrich.fields.clone(),

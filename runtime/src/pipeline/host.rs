@@ -293,7 +293,7 @@ impl LiveHost {
         for (output, topic) in outputs.into_iter().zip(topic.topics(&of_node.rows)) {
             match topic {
                 Ok(topic) => sent.push(Output { topic, ..output }),
-                Err(reason) => refused.push(RefusedOutput { ticket: Ticket(0), output, reason }),
+                Err(error) => refused.push(RefusedOutput { ticket: Ticket(0), output, reason: error.to_string() }),
             }
         }
         if self.parts.sinks[sender.sending.sink].holding().is_some() {

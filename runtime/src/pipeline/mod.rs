@@ -28,6 +28,7 @@ use crate::stop::Stop;
 use crate::wiring::{EndpointName, SourceEndpoint, Wiring};
 use parking_lot::Mutex;
 use rarog_connectors::connector::{ConnectionState, LostMessages, MessageCounts, Sink, SourceHooks, StateHook};
+use rarog_connectors::error::OpenError;
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{Counters, Gauges, PipelineJob};
 use rarog_dataflow::table::Tables;
@@ -76,7 +77,7 @@ impl LivePipeline {
         mut beginning: LiveStart,
         context: &RunContext,
         options: &PipelineOptions,
-    ) -> Result<(Arc<LivePipeline>, PipelineJob), String> {
+    ) -> Result<(Arc<LivePipeline>, PipelineJob), PipelineError> {
         let loading = if options.stands_by { Vec::new() } else { beginning.loading_sources(&mut wiring.sources) };
         let LiveStart { checkpoints, start, position, standard, changes, outputs, seen, only_delivers } = beginning;
         context.output.begin(start.chunk > 0 && changes.is_none());
@@ -106,7 +107,7 @@ impl LivePipeline {
             notice: options.notice.clone(),
         };
         let sinks = sinks::open(sinks, outputs, checkpoints.as_ref(), &watch, &reports, options);
-        let sinks = Arc::new(sinks.map_err(|why| secrets.hidden(&why))?);
+        let sinks = Arc::new(sinks.map_err(|error| secrets.redact(error))?);
         if let Some(checkpoints) = &checkpoints {
             let told = (progress.clone(), Arc::downgrade(&sinks), Arc::downgrade(&trouble));
             tell_of_stored(checkpoints, told, (options.notice.clone(), wakers.clone()));
@@ -185,7 +186,7 @@ impl LivePipeline {
         places: Vec<(u64, Option<TextForm>)>,
         watch: ConnectionWatch,
         options: PipelineOptions,
-    ) -> Result<(), String> {
+    ) -> Result<(), PipelineError> {
         // Also while the sinks are waited for: what waits at brokers must not come late because time has run on.
         let unheard: Vec<u32> = sources.iter().flat_map(|end| &end.routes).map(|route| route.source).collect();
         self.intake.connected(&unheard, false);
@@ -204,11 +205,11 @@ impl LivePipeline {
                     this.intake.attach(sources);
                     options.notice.iter().for_each(|notice| notice());
                 }
-                Err(message) => this.trouble.fail(PipelineError::Unusable(message)),
+                Err(error) => this.trouble.fail(error.into()),
             }
         };
         let started = thread::Builder::new().name("connect".into()).spawn(connect);
-        let started = started.map_err(|error| format!("cannot start a thread: {error}"))?;
+        let started = started.map_err(OpenError::Spawn)?;
         *self.connecting.lock() = Some(started);
         Ok(())
     }
@@ -238,7 +239,7 @@ impl LivePipeline {
                 let Err(error) = end.setup.forget(GOODBYE) else { return true };
                 left = left.map(|left| left.saturating_sub(GOODBYE));
                 if left == Some(Duration::ZERO) {
-                    self.trouble.fail(PipelineError::Unreachable(error));
+                    self.trouble.fail(PipelineError::Unreachable(error.to_string()));
                 }
                 if self.stop.is_requested() {
                     return false;
@@ -253,7 +254,7 @@ impl LivePipeline {
         places: &[(u64, Option<TextForm>)],
         watch: &ConnectionWatch,
         options: &PipelineOptions,
-    ) -> Result<Vec<OpenSource>, String> {
+    ) -> Result<Vec<OpenSource>, OpenError> {
         let open = |mut end: SourceEndpoint| {
             let place = end.routes.first().and_then(|route| places.get(route.source as usize));
             let (position, form) = place.cloned().unwrap_or_default();
@@ -266,16 +267,16 @@ impl LivePipeline {
                 form,
                 say: watch.speaker(),
                 // Whoever reads a text holds the intake, which a failure stops: it is told from another thread.
-                failed: Box::new(move |message| {
+                failed: Box::new(move |error| {
                     let of_text = of_text.clone();
-                    thread::spawn(move || of_text.fail(PipelineError::Unusable(message)));
+                    thread::spawn(move || of_text.fail(error.into()));
                 }),
             };
             let sources: Vec<u32> = end.routes.iter().map(|route| route.source).collect();
             let hooks = SourceHooks {
                 wake: Arc::new(move || wakers.wake()),
                 state: self.tell_clocks(sources.clone(), watch.state_hook(format!("{what} (in)"))),
-                failed: Box::new(move |message| trouble.fail(PipelineError::Unusable(message))),
+                failed: Box::new(move |error| trouble.fail(PipelineError::Unusable(error.to_string()))),
                 lost: watch.losses(&what),
                 notice: watch.notice_hook(format!("{what} (in)")),
             };

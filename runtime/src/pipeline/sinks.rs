@@ -31,7 +31,7 @@ pub(super) fn open(
     watch: &ConnectionWatch,
     reports: &SinkReports,
     options: &PipelineOptions,
-) -> Result<Vec<OpenSink>, String> {
+) -> Result<Vec<OpenSink>, PipelineError> {
     let left = taken_over(&mut sinks, left, reports);
     let open_sink = |(SinkEndpoint { name, mut setup }, left): (SinkEndpoint, SinkOutputs)| {
         setup.set_connect_timeout(options.connect_timeout);
@@ -89,15 +89,15 @@ fn outbox(
     setup: &dyn SinkSetup,
     left: SinkOutputs,
     checkpoints: Option<&Arc<Checkpoints>>,
-) -> Result<Option<Arc<Outbox>>, String> {
+) -> Result<Option<Arc<Outbox>>, PipelineError> {
     let holds = setup.delivers_once();
     if !holds && left.outputs.is_empty() {
         return Ok(None);
     }
     let Some(checkpoints) = checkpoints.filter(|checkpoints| !checkpoints.is_at_end() || !holds) else {
-        return Err(format!(
+        return Err(PipelineError::Unusable(format!(
             "connector {connector}: delivery exactly_once needs checkpoints, and nobody stores those of this pipeline"
-        ));
+        )));
     };
     let sink = SinkManifest { client: client_id(setup), connector: connector.to_string(), next: left.sink.next };
     Ok(Some(Arc::new(Outbox::new(holds, SinkOutputs { sink, ..left }, checkpoints.clone()))))

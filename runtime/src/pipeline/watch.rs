@@ -7,7 +7,7 @@ use crate::reporter::Reporter;
 use crate::secrets::Secrets;
 use crate::stop::Stop;
 use parking_lot::Mutex;
-use rarog_connectors::connector::{ConnectionError, ConnectionState, LostMessages, NoticeHook, StateHook};
+use rarog_connectors::connector::{ConnectionState, LostMessages, NoticeHook, StateHook};
 use rarog_connectors::failure_log::{TroubleHook, TroubleReport};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,7 +52,7 @@ impl PipelineFailure {
 
     /// The pipeline cannot go on.
     pub fn fail(&self, error: PipelineError) {
-        let error = error.with_message(|message| self.secrets.hidden(&message));
+        let error = self.secrets.redact(error);
         let mut failure = self.failure.lock();
         if let (None, Some(reporter)) = (&*failure, &self.announce) {
             reporter.report(&format!("{}{error}", self.label));
@@ -172,16 +172,5 @@ impl ConnectionWatch {
                 notice();
             }
         })
-    }
-}
-
-impl From<ConnectionError> for PipelineError {
-    fn from(error: ConnectionError) -> PipelineError {
-        match error {
-            ConnectionError::TakenOver(message) => PipelineError::TakenOver(message),
-            ConnectionError::Unreachable(message) => PipelineError::Unreachable(message),
-            ConnectionError::Unusable(message) => PipelineError::Unusable(message),
-            other => PipelineError::Failed(other.to_string()),
-        }
     }
 }

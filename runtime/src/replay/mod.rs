@@ -19,6 +19,7 @@ pub mod stoppable;
 
 use crate::checkpoint::{Checkpoints, FilePosition, InputPosition};
 use crate::chunks::ChunkCutter;
+use crate::error::{InputError, TextError};
 use crate::files;
 use crate::reporter::Reporter;
 use batch_order::{BatchOrder, OrderedFile};
@@ -105,8 +106,8 @@ enum ReplayInput {
 }
 
 /// The file, and its size if it has one.
-fn open(input: &Path) -> Result<(ReplayInput, Option<u64>), String> {
-    let failed = |error: std::io::Error| files::cannot_read(input, &error);
+fn open(input: &Path) -> Result<(ReplayInput, Option<u64>), InputError> {
+    let failed = |error: std::io::Error| InputError::file(input, error);
     let file = match files::is_stdin(input) {
         true => File::from(std::io::stdin().as_fd().try_clone_to_owned().map_err(failed)?),
         false => File::open(input).map_err(failed)?,
@@ -129,9 +130,9 @@ impl Replay {
         plan: Arc<Plan>,
         batch_rows: Option<usize>,
         from: ReplayStart,
-    ) -> Result<Replay, String> {
+    ) -> Result<Replay, InputError> {
         let ReplayStart { chunk, position, checkpoints, reporter, shown_to, pace, tables } = from;
-        let failed = |error: std::io::Error| files::cannot_read(input, &error);
+        let failed = |error: std::io::Error| InputError::file(input, error);
         let (mut source, total) = open(input)?;
         let mut order = None;
         // Standard input may be a file, but is taken as it comes.
@@ -149,10 +150,7 @@ impl Replay {
                 file.seek(SeekFrom::Start(position.offset)).map_err(failed)?;
             }
             ReplayInput::Pipe(_) if checkpoints.is_some() => {
-                return Err(format!(
-                    "{} cannot be read again, so checkpoints are of no use; give a file",
-                    input.display()
-                ));
+                return Err(InputError::NotSeekable(input.into()));
             }
             ReplayInput::File(_) | ReplayInput::Ordered(_) | ReplayInput::Pipe(_) => {}
         }
@@ -205,13 +203,13 @@ enum ReadResult {
     Chunk(TextChunk, bool),
     /// Nothing at the moment.
     Nothing,
-    Failed(String),
+    Failed(TextError),
 }
 
 impl ReplayShared {
     /// Reads until there is a chunk.
     fn next(&self, state: &mut ReplayState) -> ReadResult {
-        let failed = |error: std::io::Error| ReadResult::Failed(error.to_string());
+        let failed = |error: std::io::Error| ReadResult::Failed(error.into());
         loop {
             let quiet = match &state.source {
                 ReplayInput::File(_) | ReplayInput::Ordered(_) => false,
@@ -276,7 +274,7 @@ impl ReplayShared {
                 PullResult::Chunk(Box::new(|| decoded))
             }
             Err(failure) => {
-                (state.ended, *self.failure.lock()) = (true, Some(failure));
+                (state.ended, *self.failure.lock()) = (true, Some(failure.to_string()));
                 PullResult::End
             }
         })
@@ -380,9 +378,10 @@ impl Intake for Replay {
         let (part, end) = match self.inner.next(&mut state) {
             ReadResult::Chunk(part, end) => (part, end),
             ReadResult::Nothing => return PullResult::Pending,
-            ReadResult::Failed(cause) => {
+            ReadResult::Failed(error) => {
                 state.ended = true;
-                *self.inner.failure.lock() = Some(format!("cannot read {}: {cause}", self.inner.name));
+                *self.inner.failure.lock() =
+                    Some(InputError::Text { name: self.inner.name.clone(), error }.to_string());
                 return PullResult::End;
             }
         };

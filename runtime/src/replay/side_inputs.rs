@@ -5,7 +5,7 @@
 
 use crate::chunks::text_format;
 use crate::enrichment::Enrichment;
-use crate::files;
+use crate::error::{InputError, PipelineError, WiringError};
 use crate::recording::{RecordedNotes, has_notes};
 use crate::reporter::Reporter;
 use crate::run_report::RunContext;
@@ -53,7 +53,7 @@ struct TableFile {
 
 impl SideInputs<'_> {
     /// Opens files and clients.
-    pub fn open(&self) -> Result<(TableFiles, Enrichment), String> {
+    pub fn open(&self) -> Result<(TableFiles, Enrichment), PipelineError> {
         if !has_notes(self.plan) {
             return Ok(Default::default());
         }
@@ -62,16 +62,18 @@ impl SideInputs<'_> {
         let (mut texts, decoder) = (TableFiles::default(), Arc::new(Decoder::new(self.plan)));
         for (node, name, _) in self.plan.tables().filter(|(node, ..)| !self.start.has_state(*node)) {
             let opened = self.open_table((node, name), notes.tables.remove(&node), &decoder);
-            texts.0.extend(opened.map_err(|why| format!("table {name}: {}", self.context.secrets.hidden(&why)))?);
+            texts.0.extend(
+                opened.map_err(|error| self.context.secrets.redact(error).labelled(&format!("table {name}: ")))?,
+            );
         }
         let asks = |node: &NodeId| {
             matches!(self.plan.nodes[*node as usize].op, Op::Enrich(_)) && !notes.answers.contains_key(node)
         };
-        let ends: Result<Vec<_>, String> =
+        let ends: Result<Vec<_>, WiringError> =
             (0..).take(self.plan.nodes.len()).filter(asks).map(|node| self.server(node)).collect();
         let enrichment = Enrichment::open(
             self.plan,
-            ends.map_err(|why| self.context.secrets.hidden(&why))?,
+            ends.map_err(|error| self.context.secrets.redact(error))?,
             self.context,
             &Arc::default(),
         )?;
@@ -79,11 +81,11 @@ impl SideInputs<'_> {
     }
 
     /// A plan of one end, with what stands for its variables: those of other ends need not be set.
-    fn filled(&self, end: Plan) -> Result<Plan, String> {
+    fn filled(&self, end: Plan) -> Result<Plan, WiringError> {
         filled_in(&self.context.secrets, &Plan { connectors: self.plan.connectors.clone(), ..end })
     }
 
-    fn server(&self, node: NodeId) -> Result<RequestEndpoint, String> {
+    fn server(&self, node: NodeId) -> Result<RequestEndpoint, WiringError> {
         let alone = self.filled(Plan { nodes: vec![self.plan.nodes[node as usize].clone()], ..Plan::default() })?;
         Ok(RequestEndpoint { node, ..request_endpoint(&alone, 0).expect("it is an enrich")? })
     }
@@ -93,12 +95,11 @@ impl SideInputs<'_> {
         (node, name): (NodeId, &str),
         recorded: Option<Vec<u8>>,
         decoder: &Arc<Decoder>,
-    ) -> Result<Vec<TableFile>, String> {
+    ) -> Result<Vec<TableFile>, PipelineError> {
         let given = self.given.iter().filter(|(table, _)| table == name);
         let mut paths: Vec<_> = given.map(|(_, path)| (path.clone(), LineFormat::of_path(path))).collect();
         let Some(input) = self.plan.input_of_table(node) else {
-            let why = "the program computes its rows, so --table cannot give them; give what they are made of";
-            return if paths.is_empty() { Ok(Vec::new()) } else { Err(why.into()) };
+            return if paths.is_empty() { Ok(Vec::new()) } else { Err(InputError::ComputedTable.into()) };
         };
         let (numbers, own): (Vec<u32>, Vec<&Subscription>) = self.plan.subscriptions_of_table(node).unzip();
         let reading = Arc::new(decoder.readings().of_table(name, &self.plan.inputs[input as usize].event, &numbers));
@@ -112,8 +113,10 @@ impl SideInputs<'_> {
             None => paths = own.into_iter().filter_map(|of| self.own_file(of).transpose()).collect::<Result<_, _>>()?,
         }
         let open = |(path, format): (PathBuf, Option<LineFormat>)| {
-            let file = File::open(&path).map_err(|error| {
-                format!("{}; --table {name}=FILE says where its rows are", files::cannot_read(&path, &error))
+            let file = File::open(&path).map_err(|error| InputError::TableFile {
+                table: name.into(),
+                path: path.clone(),
+                error,
             })?;
             let text = TableText::new(file, format.map(text_format), read_by(), TIMELESS);
             Ok(TableFile { name: path.display().to_string(), text, is_recorded: false })
@@ -122,7 +125,7 @@ impl SideInputs<'_> {
     }
 
     /// The file that a `.from` reads, if it reads one.
-    fn own_file(&self, of: &Subscription) -> Result<Option<(PathBuf, Option<LineFormat>)>, String> {
+    fn own_file(&self, of: &Subscription) -> Result<Option<(PathBuf, Option<LineFormat>)>, WiringError> {
         if &*self.plan.connectors[of.connector as usize].kind != "file" {
             return Ok(None);
         }
@@ -142,9 +145,13 @@ impl TableFiles {
     }
 
     /// The next rows as the chunk with this number; `None`: all are read.
-    pub(super) fn next_chunk(&mut self, seq: u64, reporter: Option<&Reporter>) -> Result<Option<DecodedChunk>, String> {
+    pub(super) fn next_chunk(
+        &mut self,
+        seq: u64,
+        reporter: Option<&Reporter>,
+    ) -> Result<Option<DecodedChunk>, InputError> {
         while let Some(TableFile { name, text, is_recorded }) = self.0.front_mut() {
-            let Some(part) = text.next_part().map_err(|why| format!("cannot read {name}: {why}"))? else {
+            let Some(part) = text.next_part().map_err(|error| InputError::Text { name: name.clone(), error })? else {
                 self.0.pop_front();
                 continue;
             };

@@ -1,7 +1,7 @@
 //! Topics that depend on the record: the fields in them are filled in.
 
 use parking_lot::Mutex;
-use rarog_connectors::mqtt::OutputTopic;
+use rarog_connectors::mqtt::{OutputTopic, TopicError};
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::column::Column;
 use rarog_dataflow::kernel::Kernel;
@@ -13,6 +13,20 @@ use std::sync::Arc;
 
 /// Characters of a value that a message shows.
 const SHOWN_CHARS: usize = 80;
+
+/// A record has no valid topic. Its output becomes a dead letter.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RecordTopicError {
+    #[error("{field} is null")]
+    Null { field: String },
+    #[error("{field} is {value}, and not one value")]
+    NotScalar { field: String, value: String },
+    #[error("{field} is {value}: {error}")]
+    Value { field: String, value: String, error: TopicError },
+    #[error(transparent)]
+    Topic(#[from] TopicError),
+}
 
 /// The topic of one `.to`.
 pub struct RecordTopic {
@@ -48,7 +62,7 @@ impl RecordTopic {
     }
 
     /// The topic of each row, or why it has none.
-    pub fn topics(&self, rows: &Rows) -> Vec<Result<Arc<str>, String>> {
+    pub fn topics(&self, rows: &Rows) -> Vec<Result<Arc<str>, RecordTopicError>> {
         let mut parts = self.parts.lock();
         let evaluated = parts.iter_mut().map(|part| match part {
             CompiledPart::Text(text) => EvaluatedPart::Text(text),
@@ -61,7 +75,7 @@ impl RecordTopic {
     }
 }
 
-fn topic(parts: &[EvaluatedPart<'_>], row: usize) -> Result<Arc<str>, String> {
+fn topic(parts: &[EvaluatedPart<'_>], row: usize) -> Result<Arc<str>, RecordTopicError> {
     let mut topic = OutputTopic::default();
     for part in parts {
         match part {
@@ -69,17 +83,24 @@ fn topic(parts: &[EvaluatedPart<'_>], row: usize) -> Result<Arc<str>, String> {
             EvaluatedPart::Field { name, values, takes_rest } => {
                 let value = values.get(row);
                 let text = match &value {
-                    Value::Null => return Err(format!("{name} is null")),
+                    Value::Null => return Err(RecordTopicError::Null { field: name.to_string() }),
                     Value::Array(_) | Value::Map(_) => {
-                        return Err(format!("{name} is {}, and not one value", shown(&to_text(&value))));
+                        return Err(RecordTopicError::NotScalar {
+                            field: name.to_string(),
+                            value: shown(&to_text(&value)),
+                        });
                     }
                     value => to_text(value),
                 };
-                topic.push_value(&text, *takes_rest).map_err(|why| format!("{name} is {}: {why}", shown(&text)))?;
+                topic.push_value(&text, *takes_rest).map_err(|error| RecordTopicError::Value {
+                    field: name.to_string(),
+                    value: shown(&text),
+                    error,
+                })?;
             }
         }
     }
-    topic.finish()
+    Ok(topic.finish()?)
 }
 
 /// A value in quotes, as far as it is short.

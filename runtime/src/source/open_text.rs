@@ -1,6 +1,7 @@
 //! A text that a pipeline reads by itself: the bytes of a file or of standard input, or lines of a generator, as records.
 
 use crate::chunks::{ChunkCutter, text_format};
+use crate::error::InputError;
 use rarog_connectors::text::{TextBlock, TextSource, TextUnit};
 use rarog_dataflow::decode::TopicReading;
 use rarog_dataflow::decode::csv::WantedColumns;
@@ -27,7 +28,7 @@ pub struct TextStart {
     /// Told what it was taken for.
     pub say: Box<dyn Fn(&str) + Send + Sync>,
     /// Told why it cannot be read.
-    pub failed: Box<dyn Fn(String) + Send + Sync>,
+    pub failed: Box<dyn Fn(InputError) + Send + Sync>,
 }
 
 /// A text that is being read.
@@ -111,9 +112,9 @@ impl OpenText {
                     None if self.text.has_ended() => cutter.end(),
                     None => return None,
                 },
-                Err(cause) => {
+                Err(error) => {
                     self.has_failed = true;
-                    (self.start.failed)(format!("cannot read {}: {cause}", self.what));
+                    (self.start.failed)(InputError::Text { name: self.what.clone(), error });
                 }
             }
         }

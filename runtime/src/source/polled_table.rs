@@ -111,7 +111,10 @@ impl PolledTable {
         if let Ok(Some(part)) = part {
             return Some(RefreshPart::Rows(part));
         }
-        let why = part.err().or_else(|| Some(format!("a record is no row: {}", text.complaint()?)));
+        let why = part
+            .err()
+            .map(|error| error.to_string())
+            .or_else(|| Some(format!("a record is no row: {}", text.complaint()?)));
         self.text = None;
         why.iter().for_each(|why| self.say_incomplete(why));
         self.command(if why.is_some() { TableCommand::Merge } else { TableCommand::End })

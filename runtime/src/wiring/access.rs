@@ -1,27 +1,28 @@
 //! Holds what a program opens against what the policy of a worker allows.
 
 use super::Wiring;
+use crate::error::PolicyViolations;
 use rarog_connectors::access::AccessPolicy;
 
 impl Wiring {
     /// Fails if an end uses more than this allows, and names each that does, with what it wants. Names that may stand for some
     /// addresses alone lead to no others from here on.
-    pub fn restrict(&mut self, policy: &AccessPolicy) -> Result<(), String> {
+    pub fn restrict(&mut self, policy: &AccessPolicy) -> Result<(), PolicyViolations> {
         let sources = self.sources.iter_mut().map(|end| (&end.name.connector, end.setup.resources()));
         let sinks = self.sinks.iter_mut().map(|end| (&end.name.connector, end.setup.resources()));
         let requests = self.requests.iter_mut().map(|end| (&end.name.connector, end.setup.resources()));
-        let mut refusals: Vec<String> = Vec::new();
+        let mut refusals = Vec::new();
         for (connector, resources) in sources.chain(sinks).chain(requests) {
             let is_declared = self.plan.connectors.iter().any(|of_plan| of_plan.name == *connector);
             // Statements that need no connector have sinks that are called as they are.
             let end = if is_declared { format!("connector {connector}") } else { format!(".{connector}") };
             for refusal in resources.into_iter().filter_map(|resource| policy.check(resource).err()) {
-                let refusal = format!("{end}: {refusal}");
+                let refusal = (end.clone(), refusal);
                 if !refusals.contains(&refusal) {
                     refusals.push(refusal);
                 }
             }
         }
-        if refusals.is_empty() { Ok(()) } else { Err(refusals.join("; ")) }
+        if refusals.is_empty() { Ok(()) } else { Err(PolicyViolations(refusals)) }
     }
 }

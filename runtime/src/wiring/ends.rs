@@ -3,6 +3,7 @@
 //! the program.
 
 use super::filled_in;
+use crate::error::{PipelineError, WiringError};
 use crate::secrets::Secrets;
 use crate::settings;
 use crate::wiring::wire;
@@ -19,25 +20,26 @@ const CODE: &str = "E0600";
 const CODE_OF_CHECK: &str = "W0600";
 
 /// Says why a connector can neither give records nor take them, on a worker.
-pub fn check_connector(connector: &Connector) -> Result<(), String> {
+pub fn check_connector(connector: &Connector) -> Result<(), PipelineError> {
     let secrets = Secrets::of_check(true);
-    check_filled_in(&filled_in::connector(&secrets, connector)?).map_err(|why| secrets.hidden(&why))
+    check_filled_in(&filled_in::connector(&secrets, connector)?).map_err(|error| secrets.redact(error))
 }
 
-fn check_filled_in(connector: &Connector) -> Result<(), String> {
+fn check_filled_in(connector: &Connector) -> Result<(), WiringError> {
     let (kind, settings) = settings::of_use(connector, &[])?;
     let (client, uses, mut warnings) = (ClientIdentity::of_run(""), [settings], Warnings::default());
     // A `.from` may say which rows.
     let (_, of_table) = settings::of_use(connector, &[("table".into(), Value::Str("any".into()))])?;
     match (kind.requests(&uses[0]), kind.polled(&of_table)) {
         (Ok(_), _) | (_, Some(Ok(_))) if kind.declaration().sink.is_empty() => return Ok(()),
-        (_, Some(Err(why))) if kind.declaration().sink.is_empty() => return Err(why),
+        (_, Some(Err(why))) if kind.declaration().sink.is_empty() => return Err(why.into()),
         _ => {}
     }
     if kind.sources(&uses, &client, &mut warnings).is_ok() {
         return Ok(());
     }
-    kind.sinks(&uses, &client, &mut warnings).map(drop)
+    kind.sinks(&uses, &client, &mut warnings)?;
+    Ok(())
 }
 
 /// Everything that keeps a run from opening the ends of a plan. What no run could open yet is a warning: the program runs on files.
@@ -75,7 +77,7 @@ pub fn problems_on_workers(plan: &Plan) -> Vec<Diagnostic> {
 }
 
 fn refusal(secrets: &Secrets, plan: &Plan) -> Option<String> {
-    wire(&ClientIdentity::of_run(""), secrets, plan).err()
+    wire(&ClientIdentity::of_run(""), secrets, plan).err().map(|error| error.to_string())
 }
 
 fn problems_of(secrets: &Secrets, plan: &Plan) -> Vec<Diagnostic> {

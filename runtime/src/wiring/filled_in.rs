@@ -2,14 +2,16 @@
 //!
 //! Invariant: it goes no further than to these ends. What runs, and what is shown and stored of it, is the plan as it is written.
 
-use crate::secrets::Secrets;
+use crate::error::WiringError;
+use crate::secrets::{SecretError, Secrets};
 use rarog_connectors::connector::Warnings;
 use rarog_lang::plan::{Connector, Enrich, Op, Plan, TopicPart};
 use rarog_lang::value::Value;
 use rarog_lang::variables::outside;
+use std::sync::Arc;
 
 /// The error says which connector lacks what.
-pub fn filled_in(secrets: &Secrets, plan: &Plan) -> Result<Plan, String> {
+pub fn filled_in(secrets: &Secrets, plan: &Plan) -> Result<Plan, WiringError> {
     let mut filled = plan.clone();
     let of_subscriptions = plan.subscriptions.iter().map(|subscription| subscription.connector);
     let of_outputs = plan.nodes.iter().filter_map(|node| match node.op {
@@ -25,25 +27,25 @@ pub fn filled_in(secrets: &Secrets, plan: &Plan) -> Result<Plan, String> {
     for subscription in &mut filled.subscriptions {
         let Connector { name, kind, .. } = &plan.connectors[subscription.connector as usize];
         let params = secrets.params(kind, &subscription.params);
-        subscription.params = params.map_err(|why| format!("connector {name}: {why}"))?;
+        subscription.params = params.map_err(in_connector(name))?;
         let topic = subscription.topic.as_ref();
-        let topic = topic.map(|topic| topic.filled_in(|text| secrets.text(kind, "topic", text))).transpose();
-        subscription.topic = topic.map_err(|why| format!("connector {name}: topic: {why}"))?;
+        let fill_in = |text: &str| secrets.text(kind, "topic", text).map_err(|error| error.to_string());
+        let topic = topic.map(|topic| topic.filled_in(fill_in)).transpose();
+        subscription.topic = topic.map_err(|reason| WiringError::TopicPattern { connector: name.clone(), reason })?;
     }
     for node in &mut filled.nodes {
         match &mut node.op {
             Op::Send { connector, params, topic, .. } => {
                 let Connector { name, kind, .. } = &plan.connectors[*connector as usize];
-                let of_connector = |why: String| format!("connector {name}: {why}");
-                *params = secrets.params(kind, params).map_err(of_connector)?;
+                *params = secrets.params(kind, params).map_err(in_connector(name))?;
                 for part in topic {
                     if let TopicPart::Text(text) = part {
-                        *text = secrets.text(kind, "topic", text).map_err(of_connector)?.into();
+                        *text = secrets.text(kind, "topic", text).map_err(in_connector(name))?.into();
                     }
                 }
             }
             Op::Alert { webhook: Some(url), .. } => {
-                *url = secrets.text("http", "url", url).map_err(|why| format!(".alert: {why}"))?.into();
+                *url = secrets.text("http", "url", url).map_err(WiringError::WebhookSecret)?.into();
             }
             _ => {}
         }
@@ -63,8 +65,12 @@ pub fn warn_of_misspelt_variables(plan: &Plan, warnings: &mut Warnings) {
 }
 
 /// A connector with what stands for its variables and files.
-pub fn connector(secrets: &Secrets, connector: &Connector) -> Result<Connector, String> {
+pub fn connector(secrets: &Secrets, connector: &Connector) -> Result<Connector, WiringError> {
     let params = secrets.params(&connector.kind, &connector.params);
-    let params = params.map_err(|why| format!("connector {}: {why}", connector.name))?;
+    let params = params.map_err(in_connector(&connector.name))?;
     Ok(Connector { params, ..connector.clone() })
+}
+
+fn in_connector(name: &Arc<str>) -> impl FnOnce(SecretError) -> WiringError {
+    |error| WiringError::Secret { connector: name.clone(), error }
 }

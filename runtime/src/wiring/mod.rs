@@ -8,6 +8,7 @@ pub mod ends;
 pub mod filled_in;
 pub mod tables;
 
+use crate::error::{PipelineError, WiringError};
 use crate::secrets::Secrets;
 use crate::settings::{self, Constants};
 use crate::source::SessionMarkers;
@@ -111,16 +112,16 @@ pub struct Wiring {
 }
 
 /// Finds out what a program opens.
-pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<Wiring, String> {
+pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<Wiring, PipelineError> {
     let mut warnings = Warnings::default();
-    let hidden = |why: String| secrets.hidden(&why);
-    let opened = filled_in(secrets, plan).map_err(hidden)?;
+    let redact = |error: WiringError| secrets.redact(error);
+    let opened = filled_in(secrets, plan).map_err(redact)?;
     warn_of_misspelt_variables(plan, &mut warnings);
-    let planned = planned_sources(client, &opened, &mut warnings).map_err(hidden)?;
+    let planned = planned_sources(client, &opened, &mut warnings).map_err(redact)?;
     let (mut sources, numbers) = numbered(client, planned, &opened);
     let requests = (0..).take(opened.nodes.len()).filter_map(|node| tables::request_endpoint(&opened, node));
-    let requests = requests.collect::<Result<_, _>>().map_err(hidden)?;
-    let (sinks, sending) = sinks(client, &opened, &mut warnings).map_err(hidden)?;
+    let requests = requests.collect::<Result<_, _>>().map_err(redact)?;
+    let (sinks, sending) = sinks(client, &opened, &mut warnings).map_err(redact)?;
     let mut idle: Vec<Option<i64>> = vec![None; sources.iter().flat_map(|end| &end.routes).count()];
     for (subscription, number) in plan.subscriptions.iter().zip(&numbers) {
         // Of several the longest: nobody's records may be late because others wait less.
@@ -144,7 +145,7 @@ pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<W
         input.subscriptions.sort_unstable();
         input.subscriptions.dedup();
     }
-    let warnings = warnings.into_vec().into_iter().map(hidden).collect();
+    let warnings = warnings.into_vec().into_iter().map(|warning| secrets.hidden(&warning)).collect();
     Ok(Wiring { plan: Arc::new(named), sources, sinks, requests, sending, idle, warnings })
 }
 
@@ -156,7 +157,7 @@ fn planned_sources(
     client: &ClientIdentity,
     plan: &Plan,
     warnings: &mut Warnings,
-) -> Result<Vec<PlannedConnection>, String> {
+) -> Result<Vec<PlannedConnection>, WiringError> {
     let uses = plan.subscriptions.iter().map(|subscription| (subscription.connector, &subscription.params[..]));
     let mut planned = Vec::new();
     for (kind, uses) in by_kind(plan, uses)? {
@@ -189,7 +190,7 @@ type ConnectorUse<'p> = (u32, &'p Constants);
 type UsesOfKind = (&'static dyn ConnectorKind, Vec<(usize, ConnectorSettings)>);
 
 /// Uses of connectors by their kinds.
-fn by_kind<'p>(plan: &Plan, uses: impl Iterator<Item = ConnectorUse<'p>>) -> Result<Vec<UsesOfKind>, String> {
+fn by_kind<'p>(plan: &Plan, uses: impl Iterator<Item = ConnectorUse<'p>>) -> Result<Vec<UsesOfKind>, WiringError> {
     let mut kinds: BTreeMap<usize, UsesOfKind> = BTreeMap::new();
     let mut places: Vec<&str> = Vec::new();
     for (number, (connector, params)) in uses.enumerate() {
@@ -259,7 +260,7 @@ fn sinks(
     client: &ClientIdentity,
     plan: &Plan,
     warnings: &mut Warnings,
-) -> Result<(Vec<SinkEndpoint>, Vec<Option<NodeOutput>>), String> {
+) -> Result<(Vec<SinkEndpoint>, Vec<Option<NodeOutput>>), WiringError> {
     let senders: Vec<usize> = (0..plan.nodes.len()).filter(|node| sends(plan, *node).is_some()).collect();
     let mut planned: Vec<SharedSink> = Vec::new();
     for (kind, uses) in by_kind(plan, senders.iter().filter_map(|node| sends(plan, *node)))? {
@@ -300,7 +301,7 @@ fn topic_parts(plan: &Plan, node: usize) -> Vec<TopicPart> {
 }
 
 /// The sinks of alerts, one for each URL.
-fn alerts(plan: &Plan) -> Result<Vec<SharedSink>, String> {
+fn alerts(plan: &Plan) -> Result<Vec<SharedSink>, WiringError> {
     let mut by_url: BTreeMap<Arc<str>, Vec<usize>> = BTreeMap::new();
     for (node, of_plan) in plan.nodes.iter().enumerate() {
         if let Op::Alert { webhook: Some(url), .. } = &of_plan.op {

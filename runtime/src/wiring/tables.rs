@@ -1,6 +1,7 @@
 //! The ends of a plan that tables and `.enrich` have.
 
 use super::{EndpointName, PlannedConnection, Wiring};
+use crate::error::WiringError;
 use crate::settings;
 use rarog_connectors::connector::{PlannedSource, Route};
 use rarog_connectors::poll::{PollSetup, Polling};
@@ -47,20 +48,20 @@ fn duration(ns: i64) -> Duration {
 }
 
 /// How a `.from` fetches all rows of its table, if it does.
-pub fn poll_setup(plan: &Plan, of: &Subscription) -> Result<Option<Box<dyn PollSetup>>, String> {
+pub fn poll_setup(plan: &Plan, of: &Subscription) -> Result<Option<Box<dyn PollSetup>>, WiringError> {
     let Some(table) = &of.table else { return Ok(None) };
     let (kind, settings) = settings::of_use(&plan.connectors[of.connector as usize], &of.params)?;
     let setup = kind.polled(&settings).transpose()?;
     let given = of.params.iter().map(|(name, _)| &**name).find(|name| matches!(*name, "query" | "table"));
     let in_vain = given.filter(|name| kind.declaration().parameter(name).is_none());
     match in_vain.or(table.refresh.filter(|_| setup.is_none()).map(|_| "refresh")) {
-        Some(name) => Err(settings.wrong(format_args!("{name}: means nothing for this source; leave it out"))),
+        Some(name) => Err(settings.invalid(format_args!("{name}: means nothing for this source; leave it out")).into()),
         None => Ok(setup),
     }
 }
 
 /// The source of such a `.from`, which has this number.
-pub(super) fn polled(plan: &Plan, number: usize) -> Result<Option<PlannedConnection>, String> {
+pub(super) fn polled(plan: &Plan, number: usize) -> Result<Option<PlannedConnection>, WiringError> {
     let of = &plan.subscriptions[number];
     let Some((setup, table)) = poll_setup(plan, of)?.zip(of.table.as_ref()) else { return Ok(None) };
     let (kind, settings) = settings::of_use(&plan.connectors[of.connector as usize], &[])?;
@@ -94,7 +95,7 @@ pub(super) fn route(plan: &Plan, subscription: u32, has_session: bool) -> Option
 }
 
 /// Whom a node asks, if it is an `.enrich`.
-pub fn request_endpoint(plan: &Plan, node: NodeId) -> Option<Result<RequestEndpoint, String>> {
+pub fn request_endpoint(plan: &Plan, node: NodeId) -> Option<Result<RequestEndpoint, WiringError>> {
     let Op::Enrich(enrich) = &plan.nodes[node as usize].op else { return None };
     Some(settings::of_use(&plan.connectors[enrich.connector as usize], &[]).and_then(|(kind, settings)| {
         let name =

@@ -134,7 +134,10 @@ fn paths_of_a_port_share_a_server_and_requests_of_a_kind_a_sink() {
     assert_eq!(sinks, [0, 1, 0, 2, 2], "alerts are given up sooner than records");
     plan.connectors.push(connector("i", "http", &[("port", "8080"), ("token", "t")]));
     plan.subscriptions.push(from("D", 1, &[]));
-    assert!(wire(&ClientIdentity::of_run("run"), &Secrets::of_run(), &plan).is_err_and(|error| error.contains("8080")));
+    assert!(
+        wire(&ClientIdentity::of_run("run"), &Secrets::of_run(), &plan)
+            .is_err_and(|error| error.to_string().contains("8080"))
+    );
 }
 
 #[test]
@@ -163,7 +166,7 @@ fn what_cannot_be_opened_is_said() {
     let refused = |connector: Connector, params: &[(&str, &str)]| {
         let mut plan = Plan { connectors: vec![connector], ..Plan::default() };
         plan.nodes = vec![send(0, params)];
-        wire(&ClientIdentity::of_run("run"), &Secrets::of_run(), &plan).expect_err("it cannot be opened")
+        wire(&ClientIdentity::of_run("run"), &Secrets::of_run(), &plan).expect_err("it cannot be opened").to_string()
     };
     for (error, part) in [
         (refused(connector("c", "mqtt", &[]), &[]), "host"),
@@ -203,7 +206,7 @@ fn all_that_a_program_uses_is_held_against_the_policy_of_a_worker() {
     assert_eq!(wired(&plan).restrict(&AccessPolicy::default()), Ok(()));
     let none = ["none".to_owned()];
     let policy = AccessPolicy::new(&["none".into()], &none, &none).expect("it can be read");
-    let refusal = wired(&plan).restrict(&policy).expect_err("nothing is allowed");
+    let refusal = wired(&plan).restrict(&policy).expect_err("nothing is allowed").to_string();
     let refusals = refusal.split("; ").map(|refusal| refusal.split(" is not allowed").next().unwrap_or_default());
     assert_eq!(
         refusals.collect::<Vec<_>>(),
@@ -230,7 +233,7 @@ fn a_policy_sees_what_variables_stand_for() {
         ..Plan::default()
     };
     let policy = AccessPolicy::new(&["none".into()], &[], &[]).expect("it can be read");
-    let refusal = wired(&plan).restrict(&policy).expect_err("nothing is allowed");
+    let refusal = wired(&plan).restrict(&policy).expect_err("nothing is allowed").to_string();
     let path = std::env::var("PATH").expect("every test process has one");
     assert!(refusal.contains(&format!("the file /{path} is not allowed")), "{refusal}");
 }

@@ -107,7 +107,8 @@ pub(super) fn open(
         shared.tell(EngineEvent::Noted { pipeline: order.pipeline.clone(), epoch: order.epoch, note });
     }
     let tap = Arc::new(Tap::new(&wiring.plan, shared.logs.sender(&order.pipeline)));
-    let (pipeline, job) = LivePipeline::open(&name, wiring, beginning, &context, &options)?;
+    let (pipeline, job) =
+        LivePipeline::open(&name, wiring, beginning, &context, &options).map_err(|error| error.to_string())?;
     pipeline.observe(tap.clone());
     let opened = OpenedPipeline { job, stop: pipeline.stop.clone() };
     let run = shared.workers.start(opened, 1).inspect_err(|_| pipeline.cut());

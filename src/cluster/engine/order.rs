@@ -52,8 +52,9 @@ pub fn wiring(
     secrets: &Secrets,
     permit: Option<Arc<dyn Permit>>,
 ) -> Result<Wiring, Refused> {
-    let mut wiring = wire(&client_identity(order, secrets, permit), secrets, plan).map_err(Refused::Cannot)?;
-    wiring.restrict(&settings.policy).map_err(|why| Refused::NotAllowed(secrets.hidden(&why)))?;
+    let mut wiring = wire(&client_identity(order, secrets, permit), secrets, plan)
+        .map_err(|error| Refused::Cannot(error.to_string()))?;
+    wiring.restrict(&settings.policy).map_err(|error| Refused::NotAllowed(secrets.hidden(&error.to_string())))?;
     Ok(wiring)
 }
 
@@ -89,7 +90,7 @@ pub fn filters(secrets: &Secrets, written: &[String]) -> Vec<String> {
 
 /// The sessions that a pipeline makes at brokers, by client id. The cluster keeps them, so they are without secrets.
 pub fn clients(order: &InstallOrder, settings: &EngineSettings) -> Result<BTreeMap<String, ClientSession>, Refused> {
-    let (plan, secrets) = (plan(order).map_err(Refused::Cannot)?, settings.secrets());
+    let (plan, secrets) = (plan(order).map_err(|error| Refused::Cannot(error.to_string()))?, settings.secrets());
     let wiring = wiring(order, &plan, settings, &secrets, None)?;
     let connector = |name: &str| match order.connectors.get(name) {
         Some(spec) => Some(spec.clone()),

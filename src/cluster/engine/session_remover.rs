@@ -79,8 +79,8 @@ fn start(shared: &Arc<EngineShared>, sessions: &mut RemovalQueue) {
     let body = move || {
         while let Some((session, tombstone)) = shared.session_remover.next() {
             let secrets = shared.settings.secrets();
-            let result =
-                remove_session(&session, &tombstone, &shared.settings, &secrets).map_err(|why| secrets.hidden(&why));
+            let result = remove_session(&session, &tombstone, &shared.settings, &secrets)
+                .map_err(|error| secrets.hidden(&error.to_string()));
             shared.session_remover.0.lock().known.remove(&session);
             shared.tell(EngineEvent::SessionRemoved { session, result });
         }
@@ -93,7 +93,7 @@ fn remove_session(
     tombstone: &Tombstone,
     settings: &EngineSettings,
     secrets: &Secrets,
-) -> Result<(), String> {
+) -> Result<(), Box<dyn std::error::Error>> {
     let connector = filled_in::connector(secrets, &order::connector(&tombstone.connector)?)?;
     let (kind, connector) = connector_settings::of_use(&connector, &[])?;
     let session = LeftSession {

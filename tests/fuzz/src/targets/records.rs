@@ -262,7 +262,7 @@ fn in_chunks(input: &[u8], format: Option<TextFormat>, rows: Option<usize>) -> R
     cutter.end();
     let (mut summary, mut batch, mut chunks) = (TextSummary::default(), 0, 0);
     while !cutter.is_empty() {
-        let part = cutter.cut(false, || None)?.expect("nothing more will come");
+        let part = cutter.cut(false, || None).map_err(|error| error.to_string())?.expect("nothing more will come");
         chunks += 1;
         assert!(chunks <= input.len() + 1, "chunks without end");
         summary.add(&decoder.text(Chunk::default(), &part, batch, &carries.carry()));
