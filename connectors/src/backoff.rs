@@ -5,19 +5,17 @@
 
 use std::time::Duration;
 
-/// The delays of one series of attempts.
+/// The delays between retries.
 #[derive(Debug, Clone, Default)]
 pub struct Backoff {
     attempts: u32,
 }
 
 impl Backoff {
-    /// The shortest delay.
     pub const SHORTEST: Duration = Duration::from_millis(50);
-    /// The longest delay.
     pub const LONGEST: Duration = Duration::from_millis(500);
 
-    /// The delay before the next attempt; `random` is any uniformly distributed number.
+    /// Returns the delay before the next attempt. `random` must be uniformly distributed.
     pub fn next_delay(&mut self, random: u64) -> Duration {
         let ceiling = (Self::SHORTEST * 2).saturating_mul(1 << self.attempts.min(8)).min(Self::LONGEST);
         self.attempts = self.attempts.saturating_add(1);
@@ -25,7 +23,7 @@ impl Backoff {
         Self::SHORTEST + Duration::from_micros(random % (span + 1))
     }
 
-    /// Starts the series again, after an attempt that held.
+    /// Resets the delay after a successful attempt.
     pub fn reset(&mut self) {
         self.attempts = 0;
     }

@@ -3,22 +3,20 @@
 //! Invariant: a client id consists of `[A-Za-z0-9-]`, is at most [`MAX_LENGTH`] characters long,
 //! and two different (name, connector, end) give two different ids.
 
-/// The longest client id that is made.
+/// The maximum length of a generated client id.
 pub const MAX_LENGTH: usize = 64;
 
 /// Length of the suffix that keeps shortened or altered ids apart.
 const SUFFIX_LENGTH: usize = 13;
 
-/// Which end of a connector a client id is for.
+/// The role of the connection that a client id is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConnectionEnd {
-    /// Messages come in.
     Source,
-    /// Messages go out.
     Sink,
-    /// Messages go out, and are to arrive once.
+    /// A sink with exactly-once delivery.
     OnceSink,
-    /// What arrived of those comes back.
+    /// The subscriber that reads back the outputs of an exactly-once sink.
     Echo,
 }
 

@@ -14,22 +14,22 @@ use std::time::Duration;
 /// How long brokers keep the sessions of a run while it is away.
 const SESSION_EXPIRY: Duration = Duration::from_secs(3600);
 
-/// Gives the client id of an end of a connector; the first text stands before it.
+/// Builds a client id from a prefix, the connector's name and the connection's role.
 pub type ClientIds = Box<dyn Fn(&str, &str, ConnectionEnd) -> String + Send + Sync>;
 
 /// Returns the id of a local process that started using the given client id after this one, if there is one.
 pub type SuccessorCheck = Arc<dyn Fn(&str) -> Option<u32> + Send + Sync>;
 
-/// Of what comes in, what is for this replica among several that divide the work.
+/// How replicas divide the input.
 #[derive(Clone)]
 pub enum ReplicaShare {
-    /// Messages with these payloads: each replica gets all messages and leaves out those of the others.
+    /// Every replica receives all messages and discards those of the other replicas.
     Payloads(PayloadFilter),
-    /// Whatever the broker gives to this member of the group of this name, as a shared subscription.
+    /// The broker divides the messages among the members of this shared subscription group.
     Group(String),
 }
 
-/// Says which messages are for this replica, by their payloads, and by their topics if these give the key.
+/// Selects the messages of this replica by payload, or by topic if the topic contains the key.
 #[derive(Clone)]
 pub struct PayloadFilter {
     payloads: Arc<PayloadPredicate>,
@@ -41,22 +41,23 @@ type PayloadPredicate = dyn Fn(&[u8]) -> bool + Send + Sync;
 type TopicPredicate = dyn Fn(&str) -> bool + Send + Sync;
 
 impl PayloadFilter {
-    /// Those for which this says so.
+    /// Creates a filter from a predicate on payloads.
     pub fn new(takes: impl Fn(&[u8]) -> bool + Send + Sync + 'static) -> PayloadFilter {
         PayloadFilter { payloads: Arc::new(takes), topics: None }
     }
 
-    /// If a topic gives this field, its value there decides.
+    /// Adds a predicate on the value of `field`, used instead if the topic provides that field.
     pub fn with_topics(self, field: &str, takes: impl Fn(&str) -> bool + Send + Sync + 'static) -> PayloadFilter {
         PayloadFilter { topics: Some((field.into(), Arc::new(takes))), ..self }
     }
 
-    /// Is one with this payload among them?
+    /// Returns whether a message with this payload belongs to this replica.
     pub fn takes(&self, payload: &[u8]) -> bool {
         (self.payloads)(payload)
     }
 
-    /// Are all of a topic among them? `None`: their payloads say it. `value`: what the topic gives for a field.
+    /// Returns whether all messages of a topic belong to this replica, or `None` if that depends on their payloads.
+    /// `value` looks up a field in the topic.
     pub fn takes_topic<'t>(&self, value: impl FnOnce(&str) -> Option<&'t str>) -> Option<bool> {
         let (field, takes) = self.topics.as_ref()?;
         value(field).map(|value| takes(value))
@@ -69,40 +70,39 @@ impl fmt::Debug for PayloadFilter {
     }
 }
 
-/// The topics of messages by which replicas agree on who takes what of the sessions that they read.
+/// The topics of the marker messages at which replicas hand over their input during a rescale.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MarkerTopics {
-    /// The one behind which this replica begins.
+    /// The marker after which this replica starts processing.
     pub begins_behind: Option<String>,
-    /// The one at which it ends.
+    /// The marker at which this replica stops.
     pub ends_at: Option<String>,
-    /// Does it only wait for the first of them?
+    /// Whether the replica only waits for the start marker.
     pub stands_by: bool,
-    /// Does it publish that one, once it has subscribed?
+    /// Whether the replica publishes the start marker after subscribing.
     pub marks: bool,
 }
 
-/// The identity of one pipeline.
+/// The identity of a pipeline at its servers.
 pub struct ClientIdentity {
     pub client_id: ClientIds,
-    /// How long brokers keep its sessions while it is away, unless the program says otherwise.
+    /// How long brokers keep the sessions while the pipeline is disconnected, unless the program overrides it.
     pub session_expiry: Duration,
-    /// Asked before connections are made and used.
+    /// Consulted before a connection is made and before it is used.
     pub permit: Option<Arc<dyn Permit>>,
-    /// Tells who has taken the client ids, where nobody gives permits.
+    /// Detects a takeover of the client ids when there is no permit.
     pub successor: Option<SuccessorCheck>,
-    /// By client id, topic filters that its sessions have from earlier.
+    /// The topic filters that earlier runs subscribed to, by client id.
     pub subscribed: BTreeMap<String, Vec<String>>,
-    /// What is for this replica, if there are several.
+    /// This replica's share of the input, if there are several replicas.
     pub share: Option<ReplicaShare>,
-    /// What it goes by where replicas take over from others.
     pub markers: MarkerTopics,
-    /// It only looks: its sessions end with their connections, whatever the protocol is.
+    /// Whether sessions end with their connections, in every protocol version.
     pub is_observer: bool,
 }
 
 impl ClientIdentity {
-    /// A run of this name.
+    /// Returns the identity of a `rarog run` with this name.
     pub fn of_run(name: &str) -> ClientIdentity {
         let name = name.to_owned();
         ClientIdentity {
@@ -117,7 +117,7 @@ impl ClientIdentity {
         }
     }
 
-    /// Somebody who looks at what comes and leaves nothing behind. Nobody else has the name.
+    /// Returns a unique identity for an observer, which leaves no sessions behind.
     pub fn of_observer() -> ClientIdentity {
         let name = format!("look{:016x}", SplitMix64::from_process().next_u64());
         ClientIdentity { session_expiry: Duration::ZERO, is_observer: true, ..ClientIdentity::of_run(&name) }

@@ -24,22 +24,24 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A kind of connector.
+/// A kind of connector, such as `mqtt` or `http`.
+///
+/// The methods that plan sources, sinks and requests validate parameters and perform no I/O.
 pub trait ConnectorKind: Sync {
-    /// What it says of itself.
+    /// Returns the kind's name, parameters and guarantees.
     fn declaration(&self) -> &'static KindDeclaration;
 
-    /// Has this build more of it than the declaration? Otherwise programs with such connectors run on files alone.
+    /// Returns whether this build implements the kind. If not, programs that use it run only on files.
     fn can_be_opened(&self) -> bool {
         true
     }
 
-    /// How URLs of this kind begin.
+    /// Returns the URL schemes that select this kind.
     fn url_schemes(&self) -> &'static [&'static str] {
         std::slice::from_ref(&self.declaration().name)
     }
 
-    /// The parameters that a URL stands for, or what is wrong with it. `rest`: what follows the colon behind the scheme.
+    /// Converts a URL to connector parameters. `rest` is the text after `scheme:`.
     fn parameters_of_url(&self, scheme: &str, rest: &str) -> Result<NamedSettings, ConnectorUrlError> {
         if rest.is_empty() {
             Ok(Vec::new())
@@ -48,12 +50,12 @@ pub trait ConnectorKind: Sync {
         }
     }
 
-    /// The parameters that say where it connects to: a URL stands for all of them.
+    /// Returns the parameters that hold the address. A URL replaces all of them.
     fn address_parameters(&self) -> &'static [&'static str] {
         &[]
     }
 
-    /// What has to be opened for these `.from`; the error says what is wrong with one of them.
+    /// Plans the sources for these `.from` uses. Uses that can share a connection get one source.
     fn sources(
         &self,
         subscriptions: &[ConnectorSettings],
@@ -66,7 +68,7 @@ pub trait ConnectorKind: Sync {
         subscriptions.first().map_or(Ok(Vec::new()), |settings| Err(refused(settings)))
     }
 
-    /// What has to be opened for these `.to`; the error says what is wrong with one of them.
+    /// Plans the sinks for these `.to` uses. Uses that can share a connection get one sink.
     fn sinks(
         &self,
         uses: &[ConnectorSettings],
@@ -79,26 +81,27 @@ pub trait ConnectorKind: Sync {
         uses.first().map_or(Ok(Vec::new()), |settings| Err(refused(settings)))
     }
 
-    /// What has to be opened for an `.enrich`.
+    /// Plans the client for an `.enrich`.
     fn requests(&self, settings: &ConnectorSettings) -> Result<Box<dyn RequestSetup>, ConfigError> {
         let name = self.declaration().name;
         Err(settings
             .unsupported(format_args!("{name} cannot be asked for a key; http, database, postgres and redis can")))
     }
 
-    /// What has to be opened for the `.from` of a table whose whole content is fetched; `None`: it is an ordinary source.
+    /// Plans a source that fetches a whole table periodically. Returns `None` if the `.from` is an ordinary source.
     fn polled(&self, _settings: &ConnectorSettings) -> Option<Result<Box<dyn PollSetup>, ConfigError>> {
         None
     }
 
-    /// Removes a session that an earlier pipeline has left at the server of a connector; false: its pipeline is there still, by
-    /// another name of the server, and keeps it. Kinds without sessions have nothing to remove.
+    /// Removes a session that an earlier pipeline left at the server. Kinds without sessions do nothing.
+    ///
+    /// Returns `false` if the session was kept because its pipeline still uses the server under another address.
     fn remove_session(&self, _connector: &ConnectorSettings, _session: &LeftSession<'_>) -> Result<bool, SessionError> {
         Ok(true)
     }
 }
 
-/// What the user should know, each thing once.
+/// Warnings for the user, without duplicates.
 #[derive(Debug, Default)]
 pub struct Warnings(Vec<String>);
 
@@ -109,75 +112,77 @@ impl Warnings {
         }
     }
 
-    /// All of them, in order.
+    /// Returns the warnings in the order in which they were added.
     pub fn into_vec(self) -> Vec<String> {
         self.0
     }
 }
 
-/// A session whose pipeline is gone, or has moved to another server.
+/// A session whose pipeline was deleted or has moved to another server.
 #[derive(Debug)]
 pub struct LeftSession<'s> {
     pub client_id: &'s str,
-    /// The topic filters under which its pipeline may still be at this very server, by another name of it; empty: it is gone.
+    /// The topic filters of a pipeline that has moved, perhaps only to another address of this server. Empty if it was
+    /// deleted.
     pub moved: &'s [String],
-    /// How long the server keeps the session while nobody is connected.
+    /// How long the server keeps the session without a connection.
     pub expiry: Duration,
-    /// How long the server is tried.
+    /// How long to retry connecting.
     pub patience: Duration,
-    /// What may be used for that.
     pub policy: &'s AccessPolicy,
 }
 
-/// A source that is to be opened.
+/// A source that is planned but not yet open.
 #[derive(Debug)]
 pub struct PlannedSource {
-    /// The connector that it is of.
+    /// The name of the connector.
     pub connector: Arc<str>,
     pub setup: Box<dyn SourceSetup>,
-    /// Its parts; at least one.
+    /// Never empty.
     pub routes: Vec<Route>,
 }
 
-/// A part of a source with its own clock: what one or several `.from` see alike.
+/// A part of a source with its own event-time clock, read by one or more `.from`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
-    /// Topic filter or path.
+    /// The topic filter or path.
     pub filter: String,
-    /// By what a later run finds its position again; `None`: by its number among the sources.
+    /// The name under which checkpoints store the route's position. `None`: it is named after its index among the
+    /// sources.
     pub position_name: Option<String>,
-    /// The `.from` that see it, as numbers among those that were given.
+    /// The indices of the `.from` uses that read the route, in the slice passed to [`ConnectorKind::sources`].
     pub subscriptions: Vec<usize>,
 }
 
-/// How to open a source.
+/// The configuration of a source, which can be adjusted before it is opened.
 pub trait SourceSetup: Debug + Send {
-    /// What it reads, for people: addresses, a path.
+    /// Returns the addresses or the path, for log messages.
     fn describe(&self) -> String;
 
-    /// All that it uses of the machine and the network when it is open.
+    /// Returns the files, servers and ports that it will use, for the access policy.
     fn resources(&mut self) -> Vec<Resource<'_>>;
 
-    /// Limits how long the first connection may take.
+    /// Sets the timeout for the first connection.
     fn set_connect_timeout(&mut self, _timeout: Option<Duration>) {}
 
-    /// The session that it makes at a broker, if it makes one.
+    /// Returns the broker session that the source creates, if any.
     fn session(&self) -> Option<BrokerSession> {
         None
     }
 
-    /// Removes what the server holds for it from earlier.
+    /// Removes the session that an earlier run left at the server.
     fn forget(&self, _timeout: Duration) -> Result<(), ConnectionError> {
         Ok(())
     }
 
-    /// Tells it of messages that were taken in before and that may come again.
+    /// Restores the state that [`MessageSource::resume_state`] returned for the checkpoint being resumed.
     fn resume(&mut self, _state: &ResumeState) {}
 
-    /// Tells it of the topic of the marker behind which the pipeline begins. A session that is made anew has lost it.
+    /// Sets the topic of the marker after which the pipeline starts. A newly created session will not contain that
+    /// marker.
     fn begin_behind(&mut self, _marker: &str) {}
 
-    /// Tells it that the table of a route goes on with its rows: what a broker has retained may be older than these.
+    /// Skips the initial snapshot of a route, because its table was restored from a checkpoint and may have newer rows.
     fn skip_snapshot(&mut self, _filter: &str) {}
 
     /// Returns whether a message can match the filters of two routes.
@@ -185,67 +190,65 @@ pub trait SourceSetup: Debug + Send {
         filter == other
     }
 
-    /// Can a run that begins again read what came before?
+    /// Returns whether a restarted run can read the input again.
     fn is_repeatable(&self) -> bool {
         true
     }
 
-    /// Can replicas of a pipeline divide what it gives?
+    /// Returns whether replicas can divide the input.
     fn is_divisible(&self) -> bool {
         false
     }
 
-    /// Opens it; a text is read from this position on.
+    /// Opens the source. A text source starts reading at `position`.
     fn open(self: Box<Self>, position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError>;
 }
 
-/// A session at a broker.
+/// A persistent session at a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerSession {
     pub client_id: String,
-    /// What it subscribes to.
+    /// The subscribed topic filters.
     pub filters: Vec<String>,
     /// Hosts and ports of the broker.
     pub servers: Vec<(String, u16)>,
 }
 
-/// Whom a source tells of things. None of them may wait for the source.
+/// Source callbacks. None of them may wait for the source.
 pub struct SourceHooks {
-    /// Something has come in, or nothing will any more. Must not block.
+    /// Called when input is available or has ended. Must not block.
     pub wake: Arc<dyn Fn() + Send + Sync>,
-    /// The connection has another state.
     pub state: StateHook,
-    /// It cannot be read further: why.
+    /// Called when a text source cannot be read any further.
     pub failed: Box<dyn Fn(ReadError) + Send>,
-    /// So many messages were lost so far for lack of room.
+    /// Called with the total of messages dropped so far because the buffer was full.
     pub lost: Box<dyn Fn(LostMessages) + Send + Sync>,
-    /// A server does not do what it was asked to; said once each.
     pub notice: NoticeHook,
 }
 
 pub enum OpenConnectorSource {
-    /// Messages that are acknowledged one by one.
+    /// Messages that are acknowledged individually.
     Messages(Arc<dyn MessageSource>),
-    /// A text in which everything has a position.
+    /// A text with byte or line positions.
     Text(TextSource),
-    /// All rows of a table, again and again.
+    /// The full contents of a table, fetched periodically.
     Polled(Box<dyn PolledSource>),
 }
 
-/// A source of messages. Nothing here waits but [`MessageSource::close`].
+/// An open source of messages. Only [`MessageSource::close`] blocks.
 pub trait MessageSource: Send + Sync {
-    /// Takes up to `limit` messages that have come.
+    /// Takes up to `limit` buffered messages.
     fn receive(&self, limit: usize) -> Vec<Message>;
 
-    /// The effects of these messages are safe.
+    /// Acknowledges messages whose effects are durable.
     fn acknowledge(&self, receipts: &mut dyn Iterator<Item = Receipt>);
 
-    /// Does somebody wait for acknowledgements before more comes?
+    /// Returns whether the sender is waiting for acknowledgements before it sends more.
     fn is_waited_for(&self) -> bool {
         false
     }
 
-    /// The messages up to this one that may come again, as a later process recognises them.
+    /// Serializes the state with which a later run recognises redeliveries of the messages up to and including `until`.
     fn resume_state(&self, _until: Receipt) -> ResumeState {
         ResumeState::default()
     }
@@ -255,48 +258,45 @@ pub trait MessageSource: Send + Sync {
         None
     }
 
-    /// Takes in no more.
+    /// Stops accepting new messages.
     fn stop(&self);
 
-    /// Ends it, with as much time for the last acknowledgements.
+    /// Closes the source, waiting up to `timeout` for pending acknowledgements to be sent.
     fn close(&self, timeout: Duration);
 
-    /// Does a message of this topic or path belong to a route?
+    /// Returns whether a topic or path matches a route's filter.
     fn matches(&self, filter: &str, topic: &str) -> bool {
         filter == topic
     }
 
-    /// The state of its connection.
     fn state(&self) -> ConnectionState {
         ConnectionState::Connected
     }
 
-    /// Is it connected, and has the server confirmed all subscriptions?
+    /// Returns whether the source is connected and the server has confirmed all subscriptions.
     fn is_subscribed(&self) -> bool {
         true
     }
 
-    /// Where it listens, if others connect to it.
+    /// Returns the listening address, if the source is a server.
     fn listens_on(&self) -> Option<String> {
         None
     }
 
-    /// What it has counted so far.
     fn counts(&self) -> MessageCounts;
 }
 
-/// What a source of messages has counted since its start.
+/// The counters of a message source since it was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct MessageCounts {
-    /// Messages taken in.
+    /// Messages accepted.
     pub received: u64,
-    /// Messages that came again and were not taken in again.
+    /// Redelivered messages that were dropped as duplicates.
     pub recognised: u64,
-    /// Messages that found no room and were fetched again.
+    /// Messages left at the broker and fetched again because the buffer was full.
     pub passed_over: u64,
-    /// Messages that found no room and are lost.
     pub lost: LostMessages,
-    /// Acknowledgements that could not be sent so far.
+    /// Acknowledgements that are not yet sent.
     pub due: u64,
 }
 
@@ -320,20 +320,20 @@ impl fmt::Display for LostMessages {
     }
 }
 
-/// A sink that is to be opened.
+/// A sink that is planned but not yet open.
 #[derive(Debug)]
 pub struct PlannedSink {
-    /// The connector that it is of.
+    /// The name of the connector.
     pub connector: Arc<str>,
     pub setup: Box<dyn SinkSetup>,
-    /// For each `.to` that uses it, as a number among those that were given, where in it its records go.
+    /// The destination of each `.to` use, with its index in the slice passed to [`ConnectorKind::sinks`].
     pub destinations: Vec<(usize, Destination)>,
 }
 
-/// Where records go within a sink.
+/// The target of a `.to` within a sink.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Destination {
-    /// Topic, or URL.
+    /// The topic or URL.
     pub topic: Arc<str>,
     pub options: SendOptions,
 }
@@ -345,139 +345,136 @@ impl Destination {
     }
 }
 
-/// How to open a sink.
+/// The configuration of a sink, which can be adjusted before it is opened.
 pub trait SinkSetup: Debug + Send {
-    /// Where it sends to, for people: addresses, a path.
+    /// Returns the addresses or the path, for log messages.
     fn describe(&self) -> String;
 
-    /// All that it uses of the machine and the network when it is open.
+    /// Returns the files, servers and ports that it will use, for the access policy.
     fn resources(&mut self) -> Vec<Resource<'_>>;
 
-    /// Limits how long the first connection may take.
+    /// Sets the timeout for the first connection.
     fn set_connect_timeout(&mut self, _timeout: Option<Duration>) {}
 
-    /// The sessions that it makes at a broker. By the first of them a later run finds its outputs again.
+    /// Returns the broker sessions that the sink creates. Checkpoints store pending outputs under the client id of the
+    /// first.
     fn sessions(&self) -> Vec<BrokerSession> {
         Vec::new()
     }
 
-    /// Are its outputs to arrive once, whatever crashes? Then it is given only what a stored checkpoint has, with tags that are
-    /// never used twice.
+    /// Returns whether delivery is exactly once. Such a sink receives only outputs that are in a stored checkpoint, and
+    /// their tags are never reused.
     fn delivers_once(&self) -> bool {
         false
     }
 
-    /// Takes outputs of an earlier run, to be sent before all others; gives back those that it cannot take. `maybe_sent`: that run may have
-    /// sent them.
+    /// Queues the pending outputs of an earlier run before all others, and returns those that the sink cannot accept.
+    /// `maybe_sent` is true if that run may have sent them.
     fn take_over(&mut self, outputs: Vec<Output>, _maybe_sent: bool) -> Vec<Output> {
         outputs
     }
 
-    /// The file that it appends to, which a run that goes on from a checkpoint cuts back.
+    /// Returns the file that the sink appends to. Resuming from a checkpoint truncates it to its length at that
+    /// checkpoint.
     fn file(&self) -> Option<&Path> {
         None
     }
 
-    /// Opens it; does not wait for a server.
+    /// Opens the sink without waiting for a server.
     fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError>;
 }
 
-/// Told of outputs that are confirmed or have failed for good.
+/// Called with outputs that are confirmed or have failed permanently.
 pub type OutcomeHook = Arc<dyn Fn(&[Outcome]) + Send + Sync>;
 
-/// Whom a sink tells of things. None of them may wait for the sink.
+/// Sink callbacks. None of them may wait for the sink.
 pub struct SinkHooks {
-    /// Outputs are confirmed, or have failed for good.
     pub outcomes: OutcomeHook,
-    /// The connection has another state.
     pub state: StateHook,
-    /// Requests fail, or pass again.
     pub trouble: TroubleHook,
-    /// A server does not do what it was asked to; said once each.
     pub notice: NoticeHook,
 }
 
 /// An open sink.
 ///
-/// Sending does not wait for a server: the list of unconfirmed outputs may go over its limit by what is under way, and
-/// [`Sink::has_room`] says when the intake has to hold back.
+/// Sending never waits for a server, so the queue of unconfirmed outputs may exceed its limit by the chunks in flight.
+/// The caller applies backpressure through [`Sink::has_room`].
 pub trait Sink: Send + Sync {
-    /// Takes outputs, in order. The error is one of the local disk; what becomes of the outputs is told by the hook.
+    /// Queues outputs in order. Only local I/O errors are returned; delivery results go to [`SinkHooks::outcomes`].
     fn send(&self, outputs: &[Output]) -> io::Result<()>;
 
-    /// Is there room for the outputs of another chunk?
+    /// Returns whether the sink can accept the outputs of another chunk.
     fn has_room(&self) -> bool {
         true
     }
 
-    /// Waits until it is connected, if it has a connection that stands; false at the deadline, or if it has ended.
+    /// Waits until a sink with a persistent connection is connected. Returns `false` on timeout or if the sink has
+    /// ended.
     fn wait_connected(&self, _timeout: Duration) -> bool {
         true
     }
 
-    /// Waits until all outputs are confirmed or have failed; false at the deadline.
+    /// Waits until all outputs are confirmed or have failed. Returns `false` on timeout.
     fn flush(&self, _timeout: Duration) -> bool {
         true
     }
 
-    /// Ends it; what is not confirmed by the deadline stays so.
+    /// Closes the sink. Outputs that are not confirmed within the timeout remain unconfirmed.
     fn close(&self, _timeout: Duration) {}
 
-    /// The state of its connection.
     fn state(&self) -> ConnectionState {
         ConnectionState::Connected
     }
 
-    /// Outputs that were confirmed, if it counts them.
+    /// Returns the number of confirmed outputs, or 0 if the sink does not count them.
     fn confirmed(&self) -> u64 {
         0
     }
 
-    /// No later run will be given the outputs with these tags: it need not be known any more that they have arrived.
+    /// Releases the deduplication state for these tags, which no later run will send again.
     fn forget(&self, _tags: &[u64]) {}
 
-    /// Of the outputs that were to arrive once, those that may have arrived again.
+    /// Returns the number of exactly-once outputs that may have been duplicated.
     fn maybe_repeated(&self) -> u64 {
         0
     }
 }
 
-/// Whether records can pass a connection.
+/// The state of a source's or sink's connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConnectionState {
-    /// It waits for its first connection.
+    /// The first connection is not yet established.
     Connecting,
-    /// They can.
     Connected,
-    /// They cannot: why. It is tried again.
+    /// Disconnected for this reason, and retrying.
     Disconnected(String),
-    /// It was closed as asked.
+    /// Closed on request.
     Closed,
-    /// They never will again.
+    /// Failed permanently.
     Failed(ConnectionError),
 }
 
 impl ConnectionState {
-    /// Will it never be another one?
+    /// Returns whether the state can no longer change.
     pub fn is_final(&self) -> bool {
         matches!(self, ConnectionState::Closed | ConnectionState::Failed(_))
     }
 }
 
-/// Why a connection has ended for good; each has a message for people.
+/// A permanent connection failure, with a message for the user. It is not retried.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectionError {
-    /// Another client has taken its identity.
+    /// Another client has connected with the same client id.
     #[error("{0}")]
     TakenOver(String),
-    /// It belongs to a newer owner.
+    /// The cluster has assigned the client id to a newer owner.
     #[error("{0}")]
     Superseded(String),
-    /// The first connection took longer than allowed.
+    /// The first connection timed out.
     #[error("{0}")]
     Unreachable(String),
-    /// What it was given cannot work.
+    /// The configuration is invalid.
     #[error("{0}")]
     Unusable(String),
     #[error("{0}")]
@@ -487,5 +484,5 @@ pub enum ConnectionError {
 /// Called once for each requested feature that a server does not provide. May block.
 pub type NoticeHook = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// Told every new state of a connection, one after the other.
+/// Called with each new state of a connection, never concurrently.
 pub type StateHook = Box<dyn Fn(&ConnectionState) + Send + Sync>;

@@ -1,39 +1,39 @@
 //! What a kind of connector says of itself: plain data, from which the checker, `rarog explain`, the check of a connector over
 //! REST and the table in the documentation are made.
 
-/// A kind of connector.
+/// The static description of a kind of connector.
 #[derive(Debug)]
 pub struct KindDeclaration {
-    /// As programs name it.
+    /// The name used in programs.
     pub name: &'static str,
-    /// What it connects, in a sentence.
+    /// A one-sentence description.
     pub summary: &'static str,
-    /// What a connector of this kind may be given, in the order in which it is shown.
+    /// The accepted parameters, in display order.
     pub parameters: &'static [Parameter],
-    /// One of these parameters is needed; empty: none is.
+    /// At least one of these parameters is required, unless the list is empty.
     pub one_of: &'static [&'static str],
-    /// Two parameters that go together.
+    /// Two parameters that must be given together.
     pub pair: Option<[&'static str; 2]>,
-    /// The parameter that says what a `.from` reads, if `rarog explain` is to show it.
+    /// The parameter that `rarog explain` shows as the input of a `.from`.
     pub shown: Option<&'static str>,
-    /// The parameter that says which topics, or which path, a `.from` reads; `None`: it reads all that comes.
+    /// The parameter that selects the topics or the path of a `.from`. `None`: it reads everything.
     pub topic: Option<&'static str>,
-    /// Have topics levels and wildcards, and does their last part tell the type of a message that has none?
+    /// Whether topics have levels and wildcards. If so, the last level is the default event type of a message.
     pub has_wildcards: bool,
-    /// What holds for records that come in; empty: nothing is said.
+    /// The delivery guarantees of sources; may be empty.
     pub source: &'static [Guarantee],
-    /// What holds for records that go out.
+    /// The delivery guarantees of sinks.
     pub sink: &'static [Guarantee],
 }
 
-/// A parameter of a connector; `.from` and `.to` take most of them, too, and theirs win.
+/// A connector parameter. `.from` and `.to` can override most parameters.
 #[derive(Debug)]
 pub struct Parameter {
     pub name: &'static str,
     pub takes: SettingType,
-    /// What counts without it, for people and as `rarog explain` reads it; empty: nothing.
+    /// The default, as displayed and as `rarog explain` parses it. Empty if there is none.
     pub default: &'static str,
-    /// What it does, in a sentence.
+    /// A one-sentence description.
     pub description: &'static str,
 }
 
@@ -44,42 +44,38 @@ impl Parameter {
     }
 }
 
-/// The values that a parameter takes.
+/// The type of a parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SettingType {
     Text,
-    /// A text or a list of texts.
+    /// A string or a list of strings.
     Texts,
-    /// An integer within limits, which are included.
+    /// An integer in an inclusive range.
     Integer {
-        /// The smallest.
         least: i64,
-        /// The largest.
         most: i64,
     },
-    /// A number of at least 0.
+    /// A non-negative number.
     Number,
-    /// True or false.
     Flag,
-    /// A duration of at least 0.
+    /// A non-negative duration.
     Duration,
-    /// One of these texts; the first is recommended.
+    /// One of these strings; the first is recommended.
     OneOf(&'static [&'static str]),
     /// Any constant.
     Any,
 }
 
-/// What holds for records under a condition; the first that applies counts.
+/// A delivery guarantee under a condition. The first guarantee whose condition holds applies.
 #[derive(Debug)]
 pub struct Guarantee {
-    /// Parameters that must have these values.
+    /// The required parameter values.
     pub when: &'static [(&'static str, &'static str)],
-    /// What holds, in words.
     pub text: &'static str,
 }
 
 impl KindDeclaration {
-    /// A parameter by its name.
+    /// Looks up a parameter by name.
     pub fn parameter(&self, name: &str) -> Option<&'static Parameter> {
         self.parameters.iter().find(|parameter| parameter.name == name)
     }

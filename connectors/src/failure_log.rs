@@ -9,22 +9,21 @@ use std::time::{Duration, Instant};
 /// The shortest time between two reports of failures.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// What is reported.
+/// A rate-limited report on failing requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TroubleReport<'r> {
-    /// Requests fail and are repeated.
+    /// Requests are failing and being retried.
     Failing {
-        /// Why the latest failed.
+        /// The reason for the latest failure.
         reason: &'r str,
-        /// How many have failed since the last report.
+        /// The number of failures since the last report.
         attempts: u64,
     },
-    /// Requests pass again.
+    /// Requests succeed again.
     Over,
 }
 
-/// Called when requests begin to fail, now and then while they do, and when they pass again. It may block, as a line for a
-/// terminal does.
+/// Called when requests start to fail, periodically while they fail, and when they recover. May block.
 pub type TroubleHook = Box<dyn Fn(TroubleReport<'_>) + Send + Sync>;
 
 /// Failures since the last report.

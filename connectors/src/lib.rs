@@ -54,7 +54,7 @@ pub mod unopened;
 
 use connector::ConnectorKind;
 
-/// All kinds of connectors that this build has.
+/// All connector kinds in this build.
 pub static KINDS: &[&dyn ConnectorKind] = &[
     &mqtt::MqttKind,
     &file::FileKind,
@@ -71,7 +71,7 @@ pub static KINDS: &[&dyn ConnectorKind] = &[
     &unopened::UnopenedKind(&unopened::NATS),
 ];
 
-/// The kind of this name.
+/// Looks up a connector kind by name.
 pub fn kind(name: &str) -> Option<&'static dyn ConnectorKind> {
     KINDS.iter().copied().find(|kind| kind.declaration().name == name)
 }

@@ -16,45 +16,46 @@ use std::fmt::Debug;
 use std::path::Path;
 use std::time::Duration;
 
-/// The largest text.
+/// The maximum size of a fetched table.
 pub const TEXT_LIMIT_BYTES: usize = 1024 * 1024 * 1024;
 
-/// How to open a polled source.
+/// The configuration of a polled source.
 pub trait PollSetup: Debug + Send {
-    /// What it reads, for people; without secrets.
+    /// Returns the server or path, without secrets, for log messages.
     fn describe(&self) -> String;
 
-    /// All that it uses of the machine and the network when it is open.
+    /// Returns the files and servers that it will use, for the access policy.
     fn resources(&mut self) -> Vec<Resource<'_>>;
 
-    /// The file that it reads, and what that is said to be.
+    /// Returns the path and declared format, if the source is a file.
     fn file(&self) -> Option<(&Path, Option<LineFormat>)> {
         None
     }
 
-    /// Opens it; does not wait for a server. `refresh` is the pause between two fetches: by default a minute, for a file a second.
+    /// Opens the source without waiting for a server. `refresh` is the interval between fetches: by default a minute,
+    /// or a second for a file.
     fn open(self: Box<Self>, refresh: Option<Duration>, hooks: SourceHooks)
     -> Result<Box<dyn PolledSource>, OpenError>;
 }
 
 /// An open polled source. Dropping it closes it.
 pub trait PolledSource: Send + Sync {
-    /// The newest text, if one has come since the last call.
+    /// Takes the latest text, if one has arrived since the last call.
     fn take(&self) -> Option<PolledText>;
 
-    /// Whether the last fetch has passed.
+    /// Returns `Connected` if the last fetch succeeded.
     fn state(&self) -> ConnectionState;
 
-    /// Fetches no more.
+    /// Stops fetching.
     fn close(&self);
 }
 
 /// All rows of a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolledText {
-    /// The text. An empty one is taken for an accident.
+    /// An empty text is treated as a failed fetch, not as an empty table.
     pub bytes: Bytes,
-    /// What it is said to be.
+    /// The declared format.
     pub format: Option<LineFormat>,
 }
 
@@ -65,10 +66,9 @@ impl PolledText {
     }
 }
 
-/// A polled source among the others of a pipeline.
+/// Adapts a [`PollSetup`] to [`SourceSetup`].
 #[derive(Debug)]
 pub struct Polling {
-    /// What is fetched.
     pub setup: Box<dyn PollSetup>,
     /// See [`PollSetup::open`].
     pub refresh: Option<Duration>,

@@ -17,47 +17,46 @@ use bytes::Bytes;
 use std::fmt::Debug;
 use std::time::Duration;
 
-/// The largest answer to a request.
+/// The maximum size of a response.
 pub const ANSWER_LIMIT_BYTES: usize = 1024 * 1024;
 
-/// How to open a client.
+/// The configuration of an `.enrich` client.
 pub trait RequestSetup: Debug + Send {
-    /// Whom it asks, for people; without secrets.
+    /// Returns the server, without secrets, for log messages.
     fn describe(&self) -> String;
 
-    /// All that it uses of the machine and the network when it is open.
+    /// Returns the files and servers that it will use, for the access policy.
     fn resources(&mut self) -> Vec<Resource<'_>>;
 
-    /// Opens it; does not wait for a server. `timeout` counts from when a request leaves the queue.
+    /// Opens the client without waiting for a server. `timeout` starts when a request leaves the queue.
     fn open(self: Box<Self>, timeout: Duration, trouble: TroubleHook) -> Result<Box<dyn RequestClient>, OpenError>;
 }
 
-/// Asks a server. Dropping it cancels all requests.
+/// Looks up keys at a server. Dropping it cancels all requests.
 pub trait RequestClient: Send + Sync {
-    /// Queues a request and never blocks: the caller bounds how many are open. `reply` is called on a thread that connections
-    /// share, and must not block.
+    /// Queues a request without blocking; the caller limits the number of open requests. `reply` runs on a shared I/O
+    /// thread and must not block.
     fn ask(&self, key: String, reply: Box<dyn FnOnce(Reply) + Send>);
 }
 
-/// What became of a request.
+/// The result of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reply {
     /// One JSON object.
     pub result: Result<Bytes, RequestError>,
-    /// The time since it left the queue; for one that timed out there, the time in it.
+    /// The time since the request left the queue, or its time in the queue if it timed out there.
     pub took: Duration,
 }
 
-/// Why a request has no answer.
+/// Why a request returned no value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// The server has nothing under this key.
+    /// The key does not exist.
     #[error("the server has nothing under this key")]
     NotFound,
-    /// The server has not answered in time.
     #[error("the server has not answered in time")]
     Timeout,
-    /// Something else, in words.
+    /// The connection failed, or the response was an error or invalid.
     #[error("{0}")]
     Failed(String),
 }

@@ -10,7 +10,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The flag of a `.from` that feeds a table. No program can write a parameter of this name.
+/// The internal flag that marks a `.from` as feeding a table. Its name is not a valid parameter name in programs.
 pub const FOR_TABLE: &str = "for a table";
 
 /// The value of a parameter.
@@ -18,30 +18,26 @@ pub const FOR_TABLE: &str = "for a table";
 pub enum SettingValue {
     Text(String),
     Integer(i64),
-    /// Another number.
+    /// A floating-point number.
     Number(f64),
-    /// True or false.
     Flag(bool),
     /// Nanoseconds.
     Duration(i64),
     List(Vec<SettingValue>),
-    /// Names and values.
     Map(Vec<(String, String)>),
 }
 
 /// Names and values of parameters.
 pub type NamedSettings = Vec<(Arc<str>, SettingValue)>;
 
-/// All that is said of one use of a connector.
+/// The parameters of one use of a connector.
 #[derive(Clone, Debug)]
 pub struct ConnectorSettings {
-    /// Name of the connector.
     pub connector: Arc<str>,
-    /// What its kind declares.
     pub declaration: &'static KindDeclaration,
-    /// Of the `.from` or `.to`.
+    /// The parameters of the `.from` or `.to`, which take precedence.
     pub of_use: NamedSettings,
-    /// Of the connector.
+    /// The parameters of the connector declaration.
     pub of_connector: NamedSettings,
 }
 
@@ -61,7 +57,7 @@ impl ConnectorSettings {
         format!("connector {}: {text}", self.connector)
     }
 
-    /// The value of a parameter as it is.
+    /// Returns the raw value of a parameter.
     pub fn get(&self, name: &str) -> Option<&SettingValue> {
         let find = |list: &'_ NamedSettings| list.iter().position(|(of, _)| &**of == name);
         match find(&self.of_use) {
@@ -74,13 +70,13 @@ impl ConnectorSettings {
         ConfigError::Parameter { connector: self.connector.clone(), name: name.into(), expected: expected.into() }
     }
 
-    /// A text of the `.from` or `.to` alone.
+    /// Like [`Self::text`], but ignores the connector declaration.
     pub fn text_of_use(&self, name: &str) -> Result<Option<String>, ConfigError> {
         let own = ConnectorSettings { of_connector: Vec::new(), ..self.clone() };
         own.text(name)
     }
 
-    /// A text; numbers and truth values are texts, too.
+    /// Returns a string parameter. Integers and booleans are converted.
     pub fn text(&self, name: &str) -> Result<Option<String>, ConfigError> {
         Ok(match self.get(name) {
             None => None,
@@ -91,7 +87,7 @@ impl ConnectorSettings {
         })
     }
 
-    /// A text or a list of texts, joined by commas.
+    /// Returns a string, or a list of strings joined by commas.
     pub fn list(&self, name: &str) -> Result<Option<String>, ConfigError> {
         let Some(SettingValue::List(items)) = self.get(name) else { return self.text(name) };
         let text = |item: &SettingValue| match item {
@@ -101,7 +97,7 @@ impl ConnectorSettings {
         Ok(Some(items.iter().map(text).collect::<Result<Vec<_>, _>>()?.join(",")))
     }
 
-    /// An integer within the limits of the declaration.
+    /// Returns an integer parameter, checked against its declared range.
     pub fn integer(&self, name: &str) -> Result<Option<i64>, ConfigError> {
         let number = match self.get(name) {
             None => return Ok(None),
@@ -117,7 +113,7 @@ impl ConnectorSettings {
         number.map(Some).ok_or_else(|| self.misfit(name, &format!("an integer from {least} to {most}")))
     }
 
-    /// A number of at least 0.
+    /// Returns a non-negative number.
     pub fn number(&self, name: &str) -> Result<Option<f64>, ConfigError> {
         let number = match self.get(name) {
             None => return Ok(None),
@@ -130,7 +126,7 @@ impl ConnectorSettings {
         number.map(Some).ok_or_else(|| self.misfit(name, "a number of at least 0"))
     }
 
-    /// A truth value; false if nothing is said.
+    /// Returns a boolean parameter, `false` by default.
     pub fn flag(&self, name: &str) -> Result<bool, ConfigError> {
         match self.get(name) {
             None => Ok(false),
@@ -140,7 +136,7 @@ impl ConnectorSettings {
         }
     }
 
-    /// A duration; a bare number is seconds.
+    /// Returns a duration parameter. A bare number means seconds.
     pub fn duration(&self, name: &str) -> Result<Option<Duration>, ConfigError> {
         let duration = match self.get(name) {
             None => return Ok(None),

@@ -15,19 +15,17 @@ use std::thread;
 /// Blocks that may wait to be taken.
 const BLOCK_QUEUE: usize = 2;
 
-/// What somebody says that a text is.
+/// The declared format of a text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LineFormat {
-    /// `.evt`
     Evt,
-    /// JSON: lines, or a document.
+    /// JSON lines or a JSON document.
     Jsonl,
-    /// Rows of CSV.
     Csv,
 }
 
 impl LineFormat {
-    /// What a file is by its extension, if that says it.
+    /// Infers the format from a file extension.
     pub fn of_path(path: &Path) -> Option<LineFormat> {
         match &*path.extension()?.to_str()?.to_ascii_lowercase() {
             "evt" => Some(LineFormat::Evt),
@@ -38,29 +36,28 @@ impl LineFormat {
     }
 }
 
-/// What positions of a source count.
+/// The unit of a text source's positions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TextUnit {
-    /// Bytes, in blocks that end anywhere; what they are said to be.
+    /// Bytes, in blocks that may end mid-record; holds the declared format.
     Bytes(Option<LineFormat>),
-    /// Lines of JSON, in whole ones.
+    /// JSON lines, in blocks of whole lines.
     Lines,
 }
 
-/// Some bytes of a source.
+/// A block read from a text source.
 #[derive(Debug, PartialEq, Eq)]
 pub struct TextBlock {
     pub bytes: Vec<u8>,
-    /// Where the first of them stands in the source.
+    /// The position of the start of the block.
     pub offset: u64,
-    /// Where what follows them begins.
+    /// The position after the block.
     pub behind: u64,
 }
 
-/// A text that a thread reads.
+/// A text that is read on a dedicated thread.
 pub struct TextSource {
     queue: Mutex<Receiver<NextPiece>>,
-    /// What its positions count.
     pub unit: TextUnit,
     ended: bool,
 }
@@ -87,7 +84,7 @@ impl TextSource {
         Ok(TextSource { queue: Mutex::new(receiver), unit, ended: false })
     }
 
-    /// The next block, if one has come.
+    /// Takes the next block without blocking.
     pub fn take(&mut self) -> Option<TextBlock> {
         let next = self.queue.lock().try_recv();
         match next {
@@ -107,7 +104,7 @@ impl TextSource {
         }
     }
 
-    /// Has it given all there is?
+    /// Returns whether all blocks have been taken.
     pub fn has_ended(&self) -> bool {
         self.ended
     }

@@ -18,51 +18,37 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-/// Files in PEM form that a client's configuration is made of.
+/// The PEM files of a TLS client configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct TlsFiles {
-    /// The authorities to trust; `None`: those that this machine trusts.
+    /// The trusted authorities; `None` uses the system's.
     pub ca: Option<PathBuf>,
-    /// Who the client is, if servers ask.
+    /// The client certificate.
     pub identity: Option<TlsIdentity>,
 }
 
-/// A certificate with what vouches for it, and its key.
+/// A certificate chain and its private key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct TlsIdentity {
-    /// The certificate first, then those between it and the authority.
+    /// The leaf certificate, followed by the intermediates.
     pub certificates: PathBuf,
-    /// Its private key, not encrypted.
+    /// The unencrypted private key.
     pub key: PathBuf,
 }
 
-/// Certificates that cannot be used.
+/// Certificates or keys cannot be loaded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
-    /// A file that cannot be read.
     #[error("cannot read {}: {why}", path.display())]
-    Unreadable {
-        /// The file.
-        path: PathBuf,
-        why: String,
-    },
-    /// A file without what is looked for in it.
+    Unreadable { path: PathBuf, why: String },
+    /// The file lacks the expected PEM section.
     #[error("{} has no {what} in PEM form", path.display())]
-    Lacks {
-        /// The file.
-        path: PathBuf,
-        /// What it should have.
-        what: &'static str,
-    },
-    /// What was read cannot be used.
+    Lacks { path: PathBuf, what: &'static str },
+    /// The file's content is invalid.
     #[error("{} cannot be used: {why}", path.display())]
-    Unusable {
-        /// The file.
-        path: PathBuf,
-        why: String,
-    },
-    /// There is nobody to trust.
+    Unusable { path: PathBuf, why: String },
+    /// The system has no trusted certificates.
     #[error("this machine has no certificates to trust{0}; install them or set SSL_CERT_FILE")]
     NobodyTrusted(String),
 }
@@ -85,7 +71,7 @@ impl TlsFiles {
         self.ca.iter().chain(identity).map(|path| Resource::File(path))
     }
 
-    /// The configuration of a client: it proves every server's certificate and name.
+    /// Builds a client configuration that verifies the server's certificate and host name.
     pub fn client(&self) -> Result<ClientConfig, TlsError> {
         let roots = match &self.ca {
             Some(path) => authorities(path)?,
@@ -101,7 +87,7 @@ impl TlsFiles {
 }
 
 impl TlsFiles {
-    /// The same for a server that is connected to by one of its addresses: its certificate must be for this name.
+    /// Like [`Self::client`], for connecting by IP address: the certificate is verified against `name`.
     pub fn client_for(&self, name: &str) -> Result<ClientConfig, TlsError> {
         let mut client = self.client()?;
         let roots = match &self.ca {
@@ -160,7 +146,7 @@ impl ServerCertVerifier for NamedServer {
 }
 
 impl TlsIdentity {
-    /// The certificates and the key.
+    /// Reads the certificate chain and the key.
     pub fn read(&self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
         let certificates = certificates(&self.certificates)?;
         let key = PrivateKeyDer::from_pem_file(&self.key);
@@ -168,7 +154,7 @@ impl TlsIdentity {
         Ok((certificates, key))
     }
 
-    /// What is wrong with certificates and a key that were read and are refused.
+    /// Explains why rustls rejected the certificate chain or the key.
     pub fn misfit(&self, error: &rustls::Error) -> TlsError {
         let why = match error {
             rustls::Error::InconsistentKeys(_) => format!("{} is not its key", self.key.display()),
@@ -187,7 +173,7 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// The authorities of a file.
+/// Reads the certificate authorities in a file.
 pub fn authorities(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path)? {
@@ -232,16 +218,16 @@ fn of_this_machine() -> Result<Arc<RootCertStore>, TlsError> {
     ROOTS.get_or_init(load).clone()
 }
 
-/// How the user of a connection names what it is made of, for advice.
+/// The names of the TLS settings, for use in error messages.
 #[derive(Debug, Clone, Copy)]
 pub struct TlsSettingNames {
-    /// Where authorities are given.
+    /// The setting for the authorities.
     pub ca: &'static str,
-    /// Where a client's certificate and its key are given.
+    /// The settings for the client certificate and key.
     pub identity: &'static str,
 }
 
-/// Why TLS failed, with the way out, if it is TLS that failed.
+/// Explains a TLS failure and suggests a remedy. Returns `None` for other errors.
 pub fn failure(error: &(dyn Error + 'static), names: TlsSettingNames) -> Option<String> {
     use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage};
     let error = cause(error)?;

@@ -6,7 +6,7 @@ use crate::declaration::{KindDeclaration, Parameter, SettingType};
 use crate::error::ConfigError;
 use crate::settings::ConnectorSettings;
 
-/// Such a kind.
+/// A kind that programs may declare but that this build cannot open.
 pub struct UnopenedKind(pub &'static KindDeclaration);
 
 const fn parameter(

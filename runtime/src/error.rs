@@ -16,16 +16,16 @@ use std::sync::Arc;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PipelineError {
-    /// A program, a connector's parameters or a file cannot be used as they are.
+    /// The program, a connector's parameters or a file is invalid.
     #[error("{0}")]
     Unusable(String),
-    /// A connector was not reached in the time allowed.
+    /// The first connection to a server timed out.
     #[error("{0}")]
     Unreachable(String),
-    /// Another client with the same identity has taken a connection over.
+    /// Another client has connected with the same client id.
     #[error("{0}")]
     TakenOver(String),
-    /// Something that the pipeline needs has failed while it ran.
+    /// A dependency failed while the pipeline was running.
     #[error("{0}")]
     Failed(String),
 }

@@ -4,12 +4,12 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// Does a path mean standard input?
+/// Returns whether a path is `-`, which means standard input.
 pub fn is_stdin(path: &Path) -> bool {
     path == Path::new("-")
 }
 
-/// Why a file cannot be read, and what to do.
+/// Formats a read error with a suggested remedy.
 pub fn cannot_read(path: &Path, error: &io::Error) -> String {
     let shown = path.display();
     match error.kind() {
@@ -22,7 +22,7 @@ pub fn cannot_read(path: &Path, error: &io::Error) -> String {
     }
 }
 
-/// Why a file cannot be written, and what to do.
+/// Formats a write error with a suggested remedy.
 pub fn cannot_write(path: &Path, error: &io::Error) -> String {
     let shown = path.display();
     match error.kind() {

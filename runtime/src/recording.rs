@@ -21,15 +21,15 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::sync::Arc;
 
-/// By key the answers, in the order in which they were needed.
+/// The answers for each key, in the order in which they were used.
 pub type RecordedAnswers = HashMap<Arc<str>, VecDeque<EnrichAnswer>>;
 
-/// What a file has for a plan.
+/// The table rows and `.enrich` answers in a recording.
 #[derive(Default)]
 pub struct RecordedNotes {
-    /// By table its rows, as lines of `.evt`.
+    /// The rows of each table, as `.evt` lines.
     pub tables: BTreeMap<NodeId, Vec<u8>>,
-    /// By `.enrich`.
+    /// The answers of each `.enrich`.
     pub answers: BTreeMap<NodeId, RecordedAnswers>,
 }
 
@@ -46,7 +46,7 @@ struct AnswerLine {
     error: Option<Arc<str>>,
 }
 
-/// Have recordings of a plan such lines?
+/// Returns whether recordings of a plan contain table rows or answers.
 pub fn has_notes(plan: &Plan) -> bool {
     plan.nodes.iter().any(|node| matches!(node.op, Op::Table(_) | Op::Enrich(_)))
 }
@@ -61,7 +61,7 @@ pub(crate) fn enrich_name(plan: &Plan, node: NodeId) -> String {
     }
 }
 
-/// The lines of a table.
+/// Serializes a table as recording lines.
 pub fn table_lines(name: Arc<str>, export: TableExport) -> impl Iterator<Item = String> + Send {
     std::iter::once(format!("#table {name}")).chain(export.records().map(move |(time, record)| {
         let mut line = format!("#row {name} @{} ", time.max(0) / 1_000_000);
@@ -88,7 +88,7 @@ pub(crate) fn answer_line(enrich: &str, key: &Arc<str>, answer: &EnrichAnswer) -
 }
 
 impl RecordedNotes {
-    /// Reads a file of `.evt`. What names nothing of the plan is a comment like any other.
+    /// Parses an `.evt` file. Lines that name no table or `.enrich` of the plan are ordinary comments.
     pub fn read(path: &Path, plan: &Plan) -> Result<RecordedNotes, InputError> {
         let failed = |error| InputError::file(path, error);
         let tables: HashMap<&str, NodeId> = plan.tables().map(|(node, name, _)| (&**name, node)).collect();

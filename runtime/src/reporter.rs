@@ -7,12 +7,12 @@ use std::sync::Arc;
 /// Takes a line; one of `.log` comes with its level.
 type LineHook = dyn Fn(Option<&str>, &str) + Send + Sync;
 
-/// Takes lines for people: on standard error, in the log of a worker, or nowhere.
+/// Receives log lines, which go to standard error, a worker's log, or nowhere.
 #[derive(Clone)]
 pub struct Reporter(Arc<LineHook>);
 
 impl Reporter {
-    /// Hands every line to this. The level of a `.log` stands before its line.
+    /// Creates a reporter from a callback. Lines of `.log` are prefixed with their level.
     pub fn new(listener: impl Fn(&str) + Send + Sync + 'static) -> Reporter {
         Reporter::with_levels(move |level, line| match level {
             Some(level) => listener(&format!("{level}: {line}")),
@@ -20,17 +20,17 @@ impl Reporter {
         })
     }
 
-    /// Hands every line to this, with the level of a `.log`.
+    /// Creates a reporter whose callback receives the level of a `.log` separately.
     pub fn with_levels(listener: impl Fn(Option<&str>, &str) + Send + Sync + 'static) -> Reporter {
         Reporter(Arc::new(listener))
     }
 
-    /// Takes a line.
+    /// Logs a line.
     pub fn report(&self, line: &str) {
         (self.0)(None, line);
     }
 
-    /// Takes a line of `.log`.
+    /// Logs a line of `.log`.
     pub fn log(&self, level: &str, line: &str) {
         (self.0)(Some(level), line);
     }
@@ -42,13 +42,13 @@ impl fmt::Debug for Reporter {
     }
 }
 
-/// Does a character show nothing by itself, and end a line or change what is shown of others?
+/// Returns whether a character is invisible and can break a line or alter the display of others.
 pub fn is_unseen(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
 }
 
-/// What events say, on one line: such characters are written as escapes, but for tabs.
+/// Escapes [invisible](is_unseen) characters other than tabs, so that event data stays on one line.
 pub fn on_one_line(text: &str) -> Cow<'_, str> {
     let is_escaped = |character: char| character != '\t' && is_unseen(character);
     if !text.contains(is_escaped) {
@@ -64,7 +64,7 @@ pub fn on_one_line(text: &str) -> Cow<'_, str> {
     shown.into()
 }
 
-/// `950`, `12.3k`, `4.5M`.
+/// Formats a number as `950`, `12.3k` or `4.5M`.
 pub fn abbreviated(number: f64) -> String {
     match number {
         n if n >= 999_950.0 => format!("{:.1}M", n / 1e6),

@@ -14,19 +14,19 @@ use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Form of results on standard output.
+/// The format of results on standard output.
 #[derive(Clone, Debug)]
 pub enum ResultFormat {
     /// One JSON object per line.
     Jsonl,
     Pretty,
-    /// Rows of one table for all outputs.
+    /// One CSV table for all outputs.
     Csv(Arc<ResultTable>),
-    /// They are counted, not printed.
+    /// Results are only counted.
     None,
 }
 
-/// The table of a run, which its pipelines share.
+/// The CSV table that the pipelines of a run share.
 #[derive(Debug)]
 pub struct ResultTable {
     table: CsvTable,
@@ -35,7 +35,7 @@ pub struct ResultTable {
 }
 
 impl ResultTable {
-    /// A table for the outputs of these programs.
+    /// Creates the table for the outputs of these plans.
     pub fn new<'p>(plans: impl IntoIterator<Item = &'p Plan>) -> ResultTable {
         let layouts = plans.into_iter().flat_map(|plan| {
             let outputs = plan.nodes.iter().filter(|node| node.op.gives_results());
@@ -44,8 +44,8 @@ impl ResultTable {
         ResultTable { table: CsvTable::new(layouts), has_header: AtomicBool::new(false) }
     }
 
-    /// A pipeline begins: the first one writes the header, unless it `continues` a table. What becomes of it shows when results
-    /// follow.
+    /// Called when a pipeline starts. The first one writes the header, unless it `continues` a table. A write error
+    /// surfaces with the next results.
     pub fn begin(&self, continues: bool) {
         if !self.has_header.swap(true, Ordering::AcqRel) && !continues {
             let mut header = Vec::new();
@@ -57,12 +57,12 @@ impl ResultTable {
 }
 
 impl ResultFormat {
-    /// Are results counted alone?
+    /// Returns whether results are only counted.
     pub fn is_none(&self) -> bool {
         matches!(self, ResultFormat::None)
     }
 
-    /// A pipeline begins, or goes on from a checkpoint with the same program.
+    /// Called when a pipeline starts; `continues` is true if it resumes the same program from a checkpoint.
     pub fn begin(&self, continues: bool) {
         if let ResultFormat::Csv(table) = self {
             table.begin(continues);
@@ -73,7 +73,7 @@ impl ResultFormat {
 /// Bytes of results that are written at once.
 const WRITE_BYTES: usize = 64 * 1024;
 
-/// The results of one pipeline.
+/// Writes and counts the results of one pipeline.
 pub struct Results {
     format: ResultFormat,
     /// By node; the nodes whose rows are outputs of the run.
@@ -88,7 +88,7 @@ pub struct Results {
 }
 
 impl Results {
-    /// None so far. A reader that goes away, or a full disk, asks the run to stop.
+    /// A closed pipe or a full disk triggers `stop`.
     pub fn new(plan: &Arc<Plan>, format: ResultFormat, stop: Arc<Stop>) -> Results {
         let encoders = plan
             .nodes
@@ -110,7 +110,7 @@ impl Results {
         }
     }
 
-    /// Takes what a chunk has caused.
+    /// Processes the results of a completed chunk.
     pub fn take(&mut self, completed: &CompletedChunk) {
         let is_output = |output: &&OutputRows| self.encoders[output.node as usize].is_some();
         let outputs: Vec<&OutputRows> = completed.outputs.iter().filter(is_output).collect();
@@ -145,7 +145,7 @@ impl Results {
         }
     }
 
-    /// Writes what is left.
+    /// Flushes buffered results.
     pub fn flush(&mut self) {
         let mut out = io::stdout().lock();
         let shown = if self.on_terminal { seen(&self.buffer) } else { (&self.buffer).into() };
@@ -162,12 +162,12 @@ impl Results {
         }
     }
 
-    /// Why results could not be written.
+    /// Returns the write error, if any.
     pub fn failure(&self) -> Option<String> {
         self.failure.clone()
     }
 
-    /// How many, by type.
+    /// Returns the number of results by event type.
     pub fn written(&self) -> &BTreeMap<Arc<str>, u64> {
         &self.written
     }

@@ -18,18 +18,15 @@ use std::time::Duration;
 /// Dead letters for these reasons were made of records that came in and were counted as such.
 const AFTER_INTAKE: [&str; 5] = ["late", "no_key", "no_answer", "eval_limit", "undeliverable"];
 
-/// What the pipelines of one run share.
+/// The state that the pipelines of a run share.
 #[derive(Clone)]
 pub struct RunContext {
-    /// What goes to stdout.
     pub output: ResultFormat,
-    /// Where dead letters go.
     pub dead: DeadFile,
-    /// Lines for people.
     pub reporter: Reporter,
-    /// Asked to stop?
+    /// The stop signal of the run.
     pub stop: Arc<Stop>,
-    /// What stands for the variables and files of connectors, and is not to show.
+    /// Resolves and redacts the variables and secret files of connectors.
     pub secrets: Secrets,
 }
 
@@ -45,7 +42,7 @@ pub struct RunReport {
 }
 
 impl RunReport {
-    /// Nothing so far. `checkpoints`: those that keep its state, if there are any.
+    /// `checkpoints` are the pipeline's checkpoints, if it has any.
     pub fn new(
         plan: Arc<Plan>,
         label: Option<String>,
@@ -57,7 +54,7 @@ impl RunReport {
         RunReport { plan, label, context, results, dead, checkpoints, posts_alerts: false }
     }
 
-    /// The same of a run that posts alerts.
+    /// Marks the run as one that posts alerts.
     pub fn posting_alerts(self) -> RunReport {
         RunReport { posts_alerts: true, ..self }
     }
@@ -66,42 +63,42 @@ impl RunReport {
         self.results.lock()
     }
 
-    /// Takes the results of a chunk.
+    /// Processes the results of a completed chunk.
     pub fn completed(&self, completed: &CompletedChunk) {
         self.results().take(completed);
     }
 
-    /// What was wrong with the first dead letter of the most frequent reason.
+    /// Returns the detail of the first dead letter with the most frequent reason.
     pub fn dead_letter_example(&self) -> Option<String> {
         Some(self.dead.example()?.detail)
     }
 
-    /// Gives each dead letter to a store as well.
+    /// Additionally writes each dead letter to `store`.
     pub fn copy_dead_letters(&self, store: Arc<dyn DeadLetterStore>) {
         self.dead.copy_to(store);
     }
 
-    /// Takes a dead letter, and where it came in.
+    /// Records a dead letter with its origin.
     pub fn dead(&self, record: &DeadRecord, origin: &RecordOrigin) {
         self.dead.take(record, origin);
     }
 
-    /// Dead letters so far.
+    /// Returns the number of dead letters.
     pub fn dead_letters(&self) -> u64 {
         self.dead.counts().values().sum()
     }
 
-    /// Results so far, printed or not.
+    /// Returns the number of results, printed or not.
     pub fn outputs(&self) -> u64 {
         self.results().written().values().sum()
     }
 
-    /// Why results could not be written.
+    /// Returns the error from writing results, if any.
     pub fn failure(&self) -> Option<String> {
         self.results().failure()
     }
 
-    /// If records came and not one of them could be used: what came, and what was expected.
+    /// Describes the actual and expected input if records arrived but none was usable.
     pub fn unusable_input(&self, counters: &Counters) -> Option<String> {
         let refused = self.refused();
         if refused == 0 || counters.records.load(Ordering::Relaxed) > 0 {
@@ -116,7 +113,7 @@ impl RunReport {
         self.dead.counts().iter().filter(|(reason, _)| !AFTER_INTAKE.contains(reason)).map(|(_, n)| n).sum()
     }
 
-    /// Says what came in and what became of it.
+    /// Reports the input and output totals.
     pub fn summary(&self, counters: &Counters, elapsed: Duration) {
         self.context.reporter.report(self.summary_text(counters, elapsed).trim_end());
     }

@@ -21,7 +21,8 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// How variables are called that workers read: whoever may deploy a program may not read all that a worker knows.
+/// The prefix of the environment variables that workers expose to programs. Permission to deploy must not grant access
+/// to a worker's whole environment.
 pub const WORKER_PREFIX: &str = "RAROG_SECRET_";
 /// Bytes of a file with a secret at the most.
 const FILE_BYTES: u64 = 64 * 1024;
@@ -70,7 +71,7 @@ enum SecretAccess {
     Check { for_workers: bool },
 }
 
-/// Clones know the same values.
+/// Resolves secrets and redacts them from messages. Clones share the resolved values.
 #[derive(Clone, Debug)]
 pub struct Secrets {
     access: SecretAccess,
@@ -92,17 +93,17 @@ impl fmt::Debug for SecretTexts {
 }
 
 impl Secrets {
-    /// Those that the user of this process may read.
+    /// Allows everything that the user of this process can read.
     pub fn of_run() -> Secrets {
         Secrets::new(SecretAccess::Run)
     }
 
-    /// Those that programs on a worker may use; files lie below a folder, if there is one.
+    /// Allows variables with [`WORKER_PREFIX`] and, if `folder` is given, the files below it.
     pub fn of_worker(folder: Option<PathBuf>) -> Secrets {
         Secrets::new(SecretAccess::Worker(folder))
     }
 
-    /// None: it is only checked whether connectors can be opened; by a worker, or by a run.
+    /// Reads nothing and substitutes placeholders, to validate a program for a worker or for a run.
     pub fn of_check(for_workers: bool) -> Secrets {
         Secrets::new(SecretAccess::Check { for_workers })
     }
@@ -115,7 +116,7 @@ impl Secrets {
         self.read.lock()
     }
 
-    /// The parameters of a connector of this kind with what stands for variables and files.
+    /// Resolves the variables and secret files in the parameters of a connector of this kind.
     pub fn params(&self, kind: &str, params: &Constants) -> Result<Vec<(Arc<str>, Value)>, SecretError> {
         let mut read: Vec<(Arc<str>, Value)> = Vec::with_capacity(params.len());
         for (name, value) in params {
@@ -152,7 +153,7 @@ impl Secrets {
         })
     }
 
-    /// A text of a parameter with what its variables hold.
+    /// Expands the variables in the text of a parameter.
     pub fn text(&self, kind: &str, parameter: &str, text: &str) -> Result<String, SecretError> {
         let mut read = String::with_capacity(text.len());
         for part in variables::parts(text) {
@@ -221,7 +222,7 @@ impl Secrets {
         error.into().with_message(|message| self.hidden(&message))
     }
 
-    /// A text without the values that were read: as it is written.
+    /// Replaces each resolved value in a text with the variable or file that it came from.
     pub fn hidden(&self, text: &str) -> String {
         let known = self.known();
         let mut values: Vec<(&String, &String)> =

@@ -8,10 +8,10 @@ use rarog_lang::plan::Connector;
 use rarog_lang::value::Value;
 use std::sync::Arc;
 
-/// Names and values of parameters, as a plan has them.
+/// The parameters of a connector or use, as stored in a plan.
 pub type Constants = [(Arc<str>, Value)];
 
-/// The settings of one use of a connector, and its kind; the error says that this build does not have the kind.
+/// Returns the kind and the settings of one use of a connector.
 pub fn of_use(
     connector: &Connector,
     params: &Constants,
@@ -51,7 +51,7 @@ fn setting(value: &Value) -> Option<SettingValue> {
     })
 }
 
-/// A setting as a program would give it.
+/// Converts a setting to a program constant.
 pub fn constant(setting: &SettingValue) -> Value {
     match setting {
         SettingValue::Text(text) => Value::Str(text.as_str().into()),

@@ -28,43 +28,41 @@ const CHUNK_PAYLOAD_BYTES: usize = 4 << 20;
 /// Topics whose subscriptions are remembered.
 const TOPICS_REMEMBERED: usize = 4096;
 
-/// What a chunk is made of.
+/// The raw input of a chunk.
 pub enum ChunkBody {
-    /// Messages that came for the same subscriptions.
+    /// Messages for the same subscriptions.
     Messages {
         messages: Vec<Message>,
-        /// How each is read.
+        /// How to decode each message.
         readings: Vec<Arc<TopicReading>>,
-        /// The sources that they belong to; at least one.
+        /// The plan's sources that receive them; never empty.
         sources: Arc<[u32]>,
     },
-    /// Messages that nobody has to acknowledge.
+    /// Injected messages, which need no acknowledgement.
     Injected {
         messages: Vec<Message>,
-        /// How each is read.
+        /// How to decode each message.
         readings: Vec<Arc<TopicReading>>,
-        /// The source that they belong to.
         source: u32,
-        /// Told the number of their chunk, before that is given to anybody.
+        /// Called with the chunk's number before the chunk is yielded.
         cut: Box<dyn FnOnce(u64) + Send>,
     },
     /// Records of a text.
     Text(TextRecords),
-    /// A part of all rows of a table, and the source that they belong to.
+    /// A part of a table refresh, and its source.
     Refresh(RefreshPart, u32),
 }
 
 /// An open source of a pipeline.
 pub enum OpenSource {
-    /// Messages that are acknowledged one by one.
+    /// Messages that are acknowledged individually.
     Messages(RoutedMessages),
     Text(OpenText),
-    /// All rows of a table, again and again.
+    /// The full contents of a table, fetched periodically.
     Polled(Box<PolledTable>),
 }
 
 impl OpenSource {
-    /// Opens it.
     pub fn open(
         end: SourceEndpoint,
         start: TextStart,
@@ -98,7 +96,7 @@ impl OpenSource {
         })
     }
 
-    /// What has come, in bodies of at most `rows` messages, and at most `most` records of any kind; nothing if nothing has.
+    /// Takes the available input without blocking: at most `rows` messages, and at most `most` records of any kind.
     pub fn take(&mut self, rows: usize, most: Option<usize>) -> Vec<ChunkBody> {
         match self {
             OpenSource::Messages(messages) => messages.take(rows.min(most.unwrap_or(rows))),
@@ -109,7 +107,7 @@ impl OpenSource {
         }
     }
 
-    /// The source of the plan that has ended with this one, once nothing more will come.
+    /// Returns the plan's source if this text has ended.
     pub fn ended(&self) -> Option<u32> {
         match self {
             OpenSource::Messages(_) | OpenSource::Polled(_) => None,
@@ -117,7 +115,7 @@ impl OpenSource {
         }
     }
 
-    /// Where its messages are acknowledged, if it has some.
+    /// Returns the message source, if it is one.
     pub fn messages(&self) -> Option<Arc<dyn MessageSource>> {
         match self {
             OpenSource::Messages(messages) => Some(messages.source.clone()),
@@ -125,12 +123,12 @@ impl OpenSource {
         }
     }
 
-    /// It, if it is polled.
+    /// Returns the polled table, if it is one.
     pub fn polled(&self) -> Option<&PolledTable> {
         if let OpenSource::Polled(table) = self { Some(table) } else { None }
     }
 
-    /// Was all that was taken last for others, so that more may be there?
+    /// Returns whether the last batch was skipped entirely, so that more input may be buffered without a wake-up.
     pub fn has_passed_over(&self) -> bool {
         match self {
             OpenSource::Messages(messages) => messages.has_passed_over,
@@ -138,7 +136,7 @@ impl OpenSource {
         }
     }
 
-    /// Is all that follows for other replicas?
+    /// Returns whether all further input belongs to other replicas.
     pub fn is_at_marker(&self) -> bool {
         match self {
             OpenSource::Messages(messages) => messages.is_at_marker,
@@ -148,7 +146,7 @@ impl OpenSource {
         }
     }
 
-    /// The sources of the plan that get records of it.
+    /// Returns the plan's sources that receive its records.
     pub fn sources(&self) -> Vec<u32> {
         match self {
             OpenSource::Messages(messages) => messages.routes.iter().map(|route| route.source).collect(),
@@ -157,19 +155,19 @@ impl OpenSource {
         }
     }
 
-    /// Takes in no more.
+    /// Stops accepting input.
     pub fn stop(&self) {
         self.messages().iter().for_each(|source| source.stop());
         self.polled().iter().for_each(|table| table.polled.close());
     }
 
-    /// Ends it at once.
+    /// Closes the source without waiting.
     pub fn close(&self) {
         self.messages().iter().for_each(|source| source.close(Duration::ZERO));
     }
 }
 
-/// Messages of one source, each for the sources of the plan that subscribe to it.
+/// Routes the messages of one source to the plan's sources that subscribe to them.
 pub struct RoutedMessages {
     source: Arc<dyn MessageSource>,
     routes: Vec<SourceRoute>,
@@ -328,13 +326,13 @@ impl RoutedMessages {
         route
     }
 
-    /// The source that a message of this topic belongs to, and how it is read; `None`: nobody subscribes to it.
+    /// Returns the source for a topic and how to decode its messages, or `None` if no subscription matches.
     pub fn way_of(&mut self, topic: &Arc<str>) -> Option<(u32, Arc<TopicReading>)> {
         let TopicRoute { sources, reading, .. } = self.known(topic, false);
         sources.first().map(|source| (*source, reading))
     }
 
-    /// How many messages belonged to no subscription.
+    /// Returns the number of messages that matched no subscription.
     pub fn leftovers(&self) -> u64 {
         self.leftovers
     }

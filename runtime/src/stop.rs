@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 type StopHook = Arc<dyn Fn() + Send + Sync>;
 
-/// Asked to stop?
+/// A stop signal.
 #[derive(Default)]
 pub struct Stop {
     requested: AtomicBool,
@@ -17,12 +17,11 @@ pub struct Stop {
 }
 
 impl Stop {
-    /// Has somebody asked?
     pub fn is_requested(&self) -> bool {
         self.requested.load(Ordering::Acquire)
     }
 
-    /// Asks, and wakes whoever waits for something else.
+    /// Requests the stop and calls the registered callbacks.
     pub fn request(&self) {
         self.requested.store(true, Ordering::Release);
         // Called without the lock: a waker may add another one.
@@ -30,18 +29,18 @@ impl Stop {
         wakers.iter().for_each(|wake| wake());
     }
 
-    /// Asks because nobody reads the results any more: then nothing more is said either.
+    /// Requests the stop because the reader of the results has closed the pipe. No summary is printed then.
     pub fn reader_has_gone(&self) {
         self.reader_gone.store(true, Ordering::Release);
         self.request();
     }
 
-    /// Does nobody read the results any more?
+    /// Returns whether the reader of the results has closed the pipe.
     pub fn reader_is_gone(&self) -> bool {
         self.reader_gone.load(Ordering::Acquire)
     }
 
-    /// Calls this when somebody asks; at once if somebody has.
+    /// Registers a callback for the stop request. It is called immediately if the stop was already requested.
     pub fn on_request(&self, wake: impl Fn() + Send + Sync + 'static) {
         let wake: StopHook = Arc::new(wake);
         self.wakers.lock().push(wake.clone());

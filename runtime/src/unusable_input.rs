@@ -11,13 +11,13 @@ const FIELDS_SHOWN: usize = 20;
 /// A record that could not be used.
 #[derive(Clone, Debug)]
 pub struct UnusableRecord {
-    /// Why, in words.
+    /// The reason.
     pub detail: String,
-    /// Its beginning.
+    /// The start of the record.
     pub text: String,
 }
 
-/// The message. `count`: how many came; `example`: one that shares its reason with most of them.
+/// Formats the error for `count` unusable records. `example` has the most frequent reason.
 pub fn message(plan: &Plan, count: u64, example: &UnusableRecord) -> String {
     let what = if count == 1 { "the event that came".into() } else { format!("any of the {count} events that came") };
     let (detail, text) = (&example.detail, in_one_line(&example.text));

@@ -8,8 +8,8 @@ use std::{env, fs};
 /// Links that are followed at the most, as the system does it.
 const LINKS_LIMIT: usize = 40;
 
-/// The place of a path once all links are followed. What does not exist is where it would be made: the system creates a file behind
-/// a link that leads nowhere.
+/// Resolves all symbolic links in a path. A missing file resolves to where it would be created, also through a dangling
+/// link.
 pub fn resolved(path: &Path) -> io::Result<PathBuf> {
     let parts =
         |path: &Path| -> Vec<OsString> { path.components().rev().map(|part| part.as_os_str().to_owned()).collect() };

@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// Hosts of an entry of the list, and the port to which they are limited.
+/// An entry of `--allow-hosts`: a host pattern and an optional port.
 #[derive(Clone, Debug)]
 pub struct AllowedHost {
     hosts: HostPattern,
@@ -35,7 +35,7 @@ struct AddressRange {
     bits: u32,
 }
 
-/// The addresses that the name of a server may stand for; by default all.
+/// The IP addresses that a host name may resolve to. The default allows all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AddressLimit(Option<Arc<[AddressRange]>>);
 
@@ -57,7 +57,7 @@ impl AddressLimit {
     }
 }
 
-/// What a host may stand for that is called on this port; `None`: it may not be called.
+/// Returns the addresses allowed for a host and port, or `None` if connecting is forbidden.
 pub fn limit_of(allowed: &[AllowedHost], host: &str, port: u16) -> Option<AddressLimit> {
     let of_port = || allowed.iter().filter(|of| of.port.is_none_or(|only| only == port)).map(|of| &of.hosts);
     let range = |hosts: &HostPattern| if let HostPattern::Range(range) = hosts { Some(*range) } else { None };

@@ -27,24 +27,24 @@ const LISTEN: &str = "--allow-listen";
 /// Given alone it allows nothing.
 const NONE: &str = "none";
 
-/// Something that an end of a pipeline uses.
+/// A resource that a source or sink uses.
 #[derive(Debug)]
 pub enum Resource<'r> {
     /// A file that is read or written.
     File(&'r Path),
-    /// A server that is called.
+    /// A server to connect to.
     Server {
-        /// Its name or address.
+        /// The host name or IP address.
         host: &'r str,
         port: u16,
-        /// Where a policy says which addresses the name may stand for.
+        /// Set by [`AccessPolicy::check`] to the addresses that the host may resolve to.
         limit: &'r mut AddressLimit,
     },
-    /// A port that is listened on.
+    /// A port to listen on.
     Port(u16),
 }
 
-/// By default everything is allowed.
+/// The files, servers and ports that programs may use. The default allows everything.
 #[derive(Clone, Debug, Default)]
 pub struct AccessPolicy {
     /// Where files may lie; without links.
@@ -54,7 +54,7 @@ pub struct AccessPolicy {
 }
 
 impl AccessPolicy {
-    /// What the lists of the three options allow; the error names the option.
+    /// Parses the lists of `--allow-files`, `--allow-hosts` and `--allow-listen`.
     pub fn new(files: &[PathBuf], hosts: &[String], listen: &[String]) -> Result<AccessPolicy, PolicyError> {
         let folder = |folder: &PathBuf| {
             let found = folder.canonicalize().and_then(|found| found.read_dir().map(|_| found));
@@ -67,7 +67,7 @@ impl AccessPolicy {
         })
     }
 
-    /// What is not limited, each with the option that would do it.
+    /// Returns the unrestricted kinds of resources, each with the option that restricts it.
     pub fn unlimited(&self) -> Vec<(&'static str, &'static str)> {
         let all = [
             (self.folders.is_none(), ("files", FILES)),
@@ -77,7 +77,7 @@ impl AccessPolicy {
         all.into_iter().filter_map(|(is_unlimited, what)| is_unlimited.then_some(what)).collect()
     }
 
-    /// Says why something may not be used. Whoever asks learns nothing of what is there.
+    /// Checks whether a resource may be used.
     pub fn check(&self, resource: Resource<'_>) -> Result<(), AccessError> {
         match resource {
             Resource::File(path) => {

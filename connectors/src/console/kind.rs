@@ -10,10 +10,10 @@ use crate::file::{FORMAT, LineSink, LineWriter, WRITTEN, lines_destination};
 use crate::settings::ConnectorSettings;
 use std::io;
 
-/// Standard output, under the name that Varpulis has for it.
+/// The `console` kind, Varpulis's name for `stdout`.
 pub struct ConsoleKind;
 
-/// Standard output.
+/// The `stdout` kind.
 pub struct StdoutKind;
 
 const fn declaration(name: &'static str) -> KindDeclaration {

@@ -18,9 +18,7 @@ pub struct ConsoleSink<W: Write = Console> {
 /// One of the two standard streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Console {
-    /// Standard output.
     Stdout,
-    /// Standard error.
     Stderr,
 }
 
@@ -41,12 +39,12 @@ impl Write for Console {
 }
 
 impl<W: Write> ConsoleSink<W> {
-    /// A sink on a standard stream, or on any writer.
+    /// Creates a sink on a standard stream or any other writer.
     pub fn new(console: W) -> Self {
         Self { console, buffer: Vec::new() }
     }
 
-    /// Adds one record and a line end.
+    /// Buffers one record and a newline.
     pub fn write_line(&mut self, record: &[u8]) -> io::Result<()> {
         self.buffer.extend_from_slice(record);
         self.buffer.push(b'\n');
@@ -56,7 +54,7 @@ impl<W: Write> ConsoleSink<W> {
         Ok(())
     }
 
-    /// Writes what was gathered; what cannot be written is dropped with the error.
+    /// Writes the buffer. On error, the unwritten part is discarded.
     pub fn flush(&mut self) -> io::Result<()> {
         let written = self.console.write_all(&self.buffer);
         self.buffer.clear();

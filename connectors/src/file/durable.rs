@@ -5,7 +5,7 @@ use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// Options for a file that, if it is new, only its owner may read.
+/// Returns options that create a file readable only by its owner.
 pub fn private_file() -> OpenOptions {
     let mut options = OpenOptions::new();
     #[cfg(unix)]
@@ -13,7 +13,7 @@ pub fn private_file() -> OpenOptions {
     options
 }
 
-/// Makes a folder for such files, and those above it that are missing, durably.
+/// Durably creates a private directory and its missing parents.
 pub fn create_folder(folder: &Path) -> io::Result<()> {
     let missing: Vec<&Path> =
         folder.ancestors().take_while(|path| !path.as_os_str().is_empty() && !path.exists()).collect();
@@ -24,7 +24,7 @@ pub fn create_folder(folder: &Path) -> io::Result<()> {
     missing.into_iter().try_for_each(sync_name)
 }
 
-/// Brings the name of a file or folder to the disk, where the system can do that.
+/// Syncs the directory entry of a path, if the platform supports it.
 pub fn sync_name(path: &Path) -> io::Result<()> {
     let above = path.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
     // Who may write into a folder may not always read it, and not every kind of file system syncs folders.

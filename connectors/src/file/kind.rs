@@ -35,7 +35,7 @@ pub(crate) const WRITTEN: &[Guarantee] = &[Guarantee {
 /// Leads to whatever the process was given as standard input.
 const STANDARD_INPUT: &str = "/dev/stdin";
 
-/// Files: read from their beginning, or from where a checkpoint stands, and appended to.
+/// The `file` kind: reads from the start or a checkpointed offset, or appends.
 pub struct FileKind;
 
 static FILE: KindDeclaration = KindDeclaration {
@@ -59,7 +59,7 @@ static FILE: KindDeclaration = KindDeclaration {
     sink: WRITTEN,
 };
 
-/// Standard input.
+/// The `stdin` kind.
 pub struct StdinKind;
 
 static STDIN: KindDeclaration = KindDeclaration {

@@ -15,5 +15,5 @@ pub use kind::{FileKind, StdinKind};
 pub use reader::{NextPiece, PieceReader, TextPiece};
 pub use sink::FileSink;
 
-/// Bytes of a piece at the most, but for those that a pipe gives at once.
+/// The maximum size of a piece, except for a single read from a pipe.
 pub const CHUNK_TARGET_BYTES: usize = 256 * 1024;

@@ -21,26 +21,24 @@ const PIPE_READ_BYTES: usize = 64 * 1024;
 /// Reads of a pipe that may wait to be taken.
 const PIPE_QUEUE: usize = 4;
 
-/// A piece of a source.
+/// A block of bytes read from a source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TextPiece {
-    /// Position of the first byte in the source.
+    /// The offset of the first byte in the source.
     pub offset: u64,
     pub bytes: Vec<u8>,
 }
 
-/// What a reader gives next.
+/// The result of [`PieceReader::next`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NextPiece {
-    /// Some bytes.
     Piece(TextPiece),
-    /// Nothing came in the time allowed (pipes only).
+    /// No data arrived before the timeout (pipes only).
     Quiet,
-    /// The source has ended.
     End,
 }
 
-/// A source of pieces.
+/// Reads a file or pipe in pieces.
 #[derive(Debug)]
 pub struct PieceReader {
     input: FileInput,
@@ -58,8 +56,7 @@ enum FileInput {
 }
 
 impl PieceReader {
-    /// Opens a file, or standard input for `-`, and skips to `offset` (pipes cannot skip: an
-    /// error unless it is 0).
+    /// Opens a file, or standard input for `-`, and seeks to `offset`. Fails for a pipe unless `offset` is 0.
     pub fn open(path: &Path, offset: u64) -> io::Result<Self> {
         if path.as_os_str() == "-" {
             return Self::pipe(standard_input()?, offset);
@@ -76,7 +73,7 @@ impl PieceReader {
         Ok(Self::new(FileInput::File(file), offset))
     }
 
-    /// Reads from anything that blocks, on a thread of its own.
+    /// Reads from a blocking reader on a dedicated thread.
     pub fn pipe(input: impl Read + Send + 'static, offset: u64) -> io::Result<Self> {
         if offset != 0 {
             return Err(io::Error::new(io::ErrorKind::Unsupported, "a pipe cannot be read from a position"));
@@ -92,7 +89,7 @@ impl PieceReader {
         Self { input, gathered: Vec::new(), offset, ended: false }
     }
 
-    /// The next piece. Waits up to `wait` for a pipe to give something; `None` waits for ever.
+    /// Returns the next piece. Waits up to `wait` for a pipe, or indefinitely if it is `None`.
     pub fn next(&mut self, wait: Option<Duration>) -> io::Result<NextPiece> {
         let deadline = wait.map(|wait| Instant::now() + wait);
         let bytes = match &mut self.input {

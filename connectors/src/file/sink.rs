@@ -12,14 +12,14 @@ use std::path::Path;
 /// Bytes gathered before they are written.
 const BUFFER_BYTES: usize = 64 * 1024;
 
-/// A file that is appended to.
+/// An append-only output file.
 #[derive(Debug)]
 pub struct FileSink {
     file: BufWriter<File>,
 }
 
 impl FileSink {
-    /// Opens the file for appending; it is made if it does not exist.
+    /// Opens the file for appending, creating it if necessary.
     pub fn open(path: &Path) -> io::Result<Self> {
         let is_new = !path.exists();
         let file = OpenOptions::new().append(true).create(true).open(path)?;
@@ -29,23 +29,23 @@ impl FileSink {
         Ok(Self { file: BufWriter::with_capacity(BUFFER_BYTES, file) })
     }
 
-    /// Appends one record and a line end.
+    /// Appends one record and a newline.
     pub fn write_line(&mut self, record: &[u8]) -> io::Result<()> {
         self.file.write_all(record)?;
         self.file.write_all(b"\n")
     }
 
-    /// Appends bytes as they are.
+    /// Appends raw bytes.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all(bytes)
     }
 
-    /// Hands everything to the operating system.
+    /// Flushes the buffer to the operating system.
     pub fn flush(&mut self) -> io::Result<()> {
         self.file.flush()
     }
 
-    /// Hands everything to the disk.
+    /// Flushes the buffer and syncs the file to disk.
     pub fn sync(&mut self) -> io::Result<()> {
         self.file.flush()?;
         self.file.get_ref().sync_data()

@@ -10,7 +10,7 @@ use crate::file::{NextPiece, TextPiece, WRITTEN};
 use crate::settings::ConnectorSettings;
 use crate::text::{TextSource, TextUnit};
 
-/// Readings out of a seed.
+/// The `generator` kind: deterministic sensor readings.
 pub struct GeneratorKind;
 
 static GENERATOR: KindDeclaration = KindDeclaration {

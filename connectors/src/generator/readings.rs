@@ -20,18 +20,16 @@ const CHUNK_READINGS: u64 = 4096;
 /// Readings made before this much time has passed since they were due come in one chunk.
 const GATHER: Duration = Duration::from_millis(2);
 
-/// What to generate.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GeneratorConfig {
-    /// Readings per second; 0 gives them as fast as they are taken.
+    /// Readings per second; 0 means unlimited.
     pub rate: f64,
-    /// How many in all; `None` goes on for ever.
+    /// The total number of readings; `None` means unlimited.
     pub count: Option<u64>,
-    /// How many different sensors; at least one.
+    /// The number of distinct sensors, at least 1.
     pub keys: u64,
-    /// What the readings depend on.
     pub seed: u64,
-    /// Event time between two readings. It paces them as well if `rate` is 0 and this was given.
+    /// The event time between readings. If set and `rate` is 0, it also sets the pace.
     pub interval: Option<Duration>,
 }
 
@@ -53,19 +51,18 @@ pub struct Generator {
 /// Readings, one JSON line each.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Readings {
-    /// Number of the first.
+    /// The index of the first reading.
     pub first: u64,
-    /// The lines.
     pub bytes: Vec<u8>,
 }
 
 impl Generator {
-    /// A generator that begins with reading number `first`.
+    /// Creates a generator that starts at reading `first`.
     pub fn starting_at(config: GeneratorConfig, first: u64) -> Self {
         Self { config, next: first, began: None }
     }
 
-    /// The next readings; waits until one is due. `None` after the last.
+    /// Returns the next readings, waiting until one is due, or `None` after the last.
     pub fn next_chunk(&mut self) -> Option<Readings> {
         let left = self.config.count.map_or(u64::MAX, |count| count.saturating_sub(self.next));
         if left == 0 {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io::Read;
 
-/// The largest object, as for messages of every other source.
+/// The maximum size of one message, the same as for other sources.
 pub const MESSAGE_LIMIT_BYTES: usize = 1024 * 1024;
 
 /// What some editors and libraries put before a text in UTF-8.

@@ -8,27 +8,26 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// Where requests go, and what each of them carries.
+/// The URL, method and headers of requests.
 #[derive(Clone, PartialEq, Eq)]
 pub struct HttpTarget {
     pub url: Url,
-    /// `POST`, `PUT`, `PATCH`; `GET` where it fetches.
+    /// `POST`, `PUT` or `PATCH`; `GET` for fetches.
     pub method: String,
-    /// Further headers; they replace those that are sent by default.
+    /// Additional headers, which override the default ones.
     pub headers: Vec<(HeaderName, HeaderValue)>,
     /// Sent as `Authorization: Bearer …`.
     pub token: Option<String>,
-    /// How long a request may take, its connection included.
+    /// The request timeout, including the time to connect.
     pub timeout: Duration,
-    /// The addresses that its host may stand for.
+    /// The addresses that the host may resolve to.
     pub limit: AddressLimit,
 }
 
 impl HttpTarget {
-    /// The time that a request may take if nothing else is said.
     pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-    /// Posts to a URL, without further headers.
+    /// Creates a `POST` target without additional headers.
     pub fn new(url: Url) -> HttpTarget {
         HttpTarget {
             url,
@@ -46,7 +45,7 @@ impl HttpTarget {
         vec![Resource::Server { host, port, limit: &mut self.limit }]
     }
 
-    /// Takes a method that carries a body; the error says which do.
+    /// Sets the method, which must be `POST`, `PUT` or `PATCH`.
     pub fn set_method(&mut self, method: &str) -> Result<(), TargetError> {
         let method = method.to_ascii_uppercase();
         match Method::from_str(&method) {
@@ -58,7 +57,7 @@ impl HttpTarget {
         }
     }
 
-    /// Adds a header; the error names what is wrong with it.
+    /// Adds a header. Rejects invalid headers and those that the connection sets.
     pub fn add_header(&mut self, name: &str, value: &str) -> Result<(), TargetError> {
         let name = HeaderName::from_str(name).map_err(|_| TargetError::HeaderName(name.to_owned()))?;
         let value = HeaderValue::from_str(value).map_err(|_| TargetError::HeaderValue(name.to_string()))?;
@@ -69,7 +68,7 @@ impl HttpTarget {
         Ok(())
     }
 
-    /// Takes a token; the error says why it cannot be sent.
+    /// Sets the bearer token.
     pub fn set_token(&mut self, token: &str) -> Result<(), TargetError> {
         HeaderValue::from_str(token).map_err(|_| TargetError::Token)?;
         self.token = Some(token.to_owned());
@@ -106,24 +105,23 @@ pub enum TargetError {
     Token,
 }
 
-/// What a sink needs.
 #[derive(Debug, Clone)]
 pub struct HttpSinkConfig {
     pub target: HttpTarget,
-    /// Requests under way at a time.
+    /// The maximum number of concurrent requests.
     pub lanes: usize,
-    /// Outputs that are not answered before [`super::HttpSink::has_room`] says no.
+    /// The number of unconfirmed outputs at which [`super::HttpSink::has_room`] returns `false`.
     pub unconfirmed_limit: usize,
     pub unconfirmed_limit_bytes: usize,
-    /// How often an output is sent that the server answers with 408, 429 or 5xx, or not at all.
+    /// The maximum number of attempts for an output that gets 408, 429, 5xx or no response.
     pub attempts: u32,
-    /// Whether a server that cannot be reached is waited for, or its lack counts as an attempt.
+    /// Whether to retry an unreachable server indefinitely instead of counting attempts.
     pub wait_for_server: bool,
 }
 
 impl HttpSinkConfig {
-    /// A sink with the defaults: 16 requests under way, 20 000 outputs or 64 MiB unconfirmed, eight attempts over about
-    /// 13 s, a server that cannot be reached is waited for.
+    /// Returns the defaults: 16 concurrent requests, 20,000 outputs or 64 MiB unconfirmed, eight attempts over about 13
+    /// s, and waiting for an unreachable server.
     pub fn new(target: HttpTarget) -> HttpSinkConfig {
         HttpSinkConfig {
             target,

@@ -29,7 +29,7 @@ const DEFAULT_HOST: &str = "127.0.0.1";
 /// The path of a `.from` that names none.
 const DEFAULT_PATH: &str = "/";
 
-/// Web servers, and rarog as one.
+/// The `http` kind, as client and as server.
 pub struct HttpKind;
 
 const fn text(name: &'static str, default: &'static str, description: &'static str) -> Parameter {
@@ -149,7 +149,8 @@ impl ConnectorKind for HttpKind {
     }
 }
 
-/// A sink for alerts: one that nobody takes is a dead letter, and does not hold the pipeline for ever.
+/// Plans the sink of an `.alert`. An alert for an unreachable server becomes a dead letter instead of blocking the
+/// pipeline.
 pub fn webhook(url: &str) -> Result<Box<dyn SinkSetup>, ConfigError> {
     let url = Url::parse(url).map_err(ConfigError::WebhookUrl)?;
     Ok(Box::new(HttpRequests(HttpSinkConfig { wait_for_server: false, ..HttpSinkConfig::new(HttpTarget::new(url)) })))

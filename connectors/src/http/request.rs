@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The largest body of a request.
+/// The maximum size of a request body.
 pub const BODY_LIMIT_BYTES: usize = 16 * 1024 * 1024;
 /// How long a request may take to come in, and the rest of one that is refused.
 pub(super) const INTAKE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -35,20 +35,20 @@ const OUTPUT_OVERHEAD_BYTES: usize = 256;
 /// Called with confirmed and failed outputs, one after the other.
 type HttpOutcomeHook = Box<dyn FnMut(&[Outcome]) + Send>;
 
-/// What a sink has counted since its start.
+/// The counters of a sink since it was started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HttpSinkCounters {
-    /// Outputs taken.
+    /// Outputs accepted.
     pub taken: u64,
     /// Outputs that the server has answered with 2xx.
     pub confirmed: u64,
     /// Outputs reported as failed.
     pub failed: u64,
-    /// Requests beyond the first of an output.
+    /// Retries.
     pub repeated: u64,
 }
 
-/// A running HTTP sink. Dropping it abandons what is under way.
+/// A running HTTP sink. Dropping it cancels the requests in flight.
 pub struct HttpSink {
     shared: Arc<SharedRequests>,
     /// None once closed.
@@ -63,8 +63,8 @@ struct PendingOutput {
 }
 
 impl HttpSink {
-    /// Starts the sink; it connects when there is something to send. `on_outcomes` must not block, for it holds up other
-    /// connections, unless an output has failed: that may be written to a file.
+    /// Starts the sink, which connects on demand. `on_outcomes` runs on a shared I/O thread and may block only for
+    /// failed outputs.
     pub fn start(
         config: HttpSinkConfig,
         on_outcomes: impl FnMut(&[Outcome]) + Send + 'static,
@@ -87,8 +87,8 @@ impl HttpSink {
         Ok(HttpSink { shared, queue: Mutex::new(Some(queue)), task })
     }
 
-    /// Takes outputs, also over the limit: callers take in nothing more themselves until [`HttpSink::has_room`] says so.
-    /// What a closed sink is given stays unconfirmed.
+    /// Queues outputs, even beyond the limit; the caller applies backpressure through [`HttpSink::has_room`]. Outputs
+    /// sent to a closed sink remain unconfirmed.
     pub fn send_over(&self, outputs: &[Output]) {
         let queue = self.queue.lock();
         let Some(queue) = &*queue else { return };
@@ -103,19 +103,18 @@ impl HttpSink {
         }
     }
 
-    /// Is the list of unconfirmed outputs below its limits?
+    /// Returns whether the unconfirmed outputs are below their limits.
     pub fn has_room(&self) -> bool {
         let (open, config) = (self.shared.open.lock(), &self.shared.config);
         open.count < config.unconfirmed_limit && open.bytes < config.unconfirmed_limit_bytes
     }
 
-    /// What was counted so far.
     pub fn counters(&self) -> HttpSinkCounters {
         self.shared.open.lock().counters
     }
 
-    /// Waits until every output taken so far is confirmed or failed; false at the deadline, in a callback, or if the sink has
-    /// ended.
+    /// Waits until all queued outputs are confirmed or have failed. Returns `false` on timeout, if the sink has ended,
+    /// or if it would have to wait within a callback.
     pub fn flush(&self, timeout: Duration) -> bool {
         let deadline = latest(Instant::now() + timeout);
         let mut open = self.shared.open.lock();
@@ -129,8 +128,8 @@ impl HttpSink {
         true
     }
 
-    /// Takes no more, waits for answers until the deadline, but not in a callback, and ends: how many outputs are neither
-    /// confirmed nor failed.
+    /// Closes the sink after waiting up to `timeout` for responses (not within a callback). Returns the number of
+    /// outputs that are neither confirmed nor failed.
     pub fn close(&self, timeout: Duration) -> usize {
         self.queue.lock().take();
         self.flush(timeout);

@@ -41,25 +41,24 @@ const FAREWELL: Duration = Duration::from_millis(200);
 /// How long nothing is accepted after that has failed, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// What a source needs.
 #[derive(Clone)]
 pub struct HttpSourceConfig {
-    /// Name or address to listen on.
+    /// The host name or address to listen on.
     pub host: String,
-    /// Port; 0 takes a free one.
+    /// The port; 0 selects a free one.
     pub port: u16,
     /// Paths that are served.
     pub paths: Vec<String>,
-    /// Those at which a body is one message as it is, and not objects of JSON.
+    /// The paths at which the raw body is one message, instead of being split into JSON objects.
     pub whole_paths: Vec<String>,
-    /// What requests have to carry as `Authorization: Bearer …`.
+    /// The bearer token that requests must carry.
     pub token: Option<String>,
-    /// Bytes of received objects that may wait for [`HttpSource::receive`].
+    /// The maximum size of the messages buffered for [`HttpSource::receive`].
     pub inbox_limit_bytes: usize,
 }
 
 impl HttpSourceConfig {
-    /// A source with the defaults: no token, 64 MiB inbox.
+    /// Returns the defaults: no token and a 64 MiB buffer.
     pub fn new(host: impl Into<String>, port: u16, paths: impl IntoIterator<Item = String>) -> HttpSourceConfig {
         let paths = paths.into_iter().collect();
         HttpSourceConfig {
@@ -85,16 +84,16 @@ impl std::fmt::Debug for HttpSourceConfig {
     }
 }
 
-/// What a source has counted since its start.
+/// The counters of a source since it was started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HttpSourceCounters {
-    /// Objects taken in.
+    /// Messages accepted.
     pub received: u64,
     /// Requests answered with 200.
     pub answered: u64,
-    /// Requests refused with 4xx.
+    /// Requests rejected with 4xx.
     pub refused: u64,
-    /// Requests turned away with 503: no room, stopping, or not safe in time.
+    /// Requests rejected with 503: the buffer was full, the source was stopping, or processing timed out.
     pub turned_away: u64,
 }
 
@@ -106,7 +105,8 @@ pub struct HttpSource {
 }
 
 impl HttpSource {
-    /// Listens. `wake` is called when objects arrive in an empty inbox; it must not block, for it holds up other connections.
+    /// Starts listening. `wake` is called when messages arrive in an empty buffer; it runs on a shared I/O thread and
+    /// must not block.
     pub fn start(config: HttpSourceConfig, wake: impl Fn() + Send + Sync + 'static) -> Result<HttpSource, OpenError> {
         let place = format!("{}:{}", config.host, config.port);
         let failed = |error: std::io::Error| OpenError::Listen { address: place.clone(), error };
@@ -124,12 +124,12 @@ impl HttpSource {
         Ok(HttpSource { shared, address, task })
     }
 
-    /// Where it listens.
+    /// Returns the listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Takes up to `limit` objects of those that have come; does not wait.
+    /// Takes up to `limit` buffered messages without blocking.
     pub fn receive(&self, limit: usize) -> Vec<Message> {
         let mut inner = self.shared.inner.lock();
         let count = limit.min(inner.inbox.len());
@@ -138,7 +138,7 @@ impl HttpSource {
         messages
     }
 
-    /// The effects of these objects are safe.
+    /// Acknowledges messages whose effects are durable.
     pub fn acknowledge(&self, receipts: impl IntoIterator<Item = Receipt>) {
         let mut inner = self.shared.inner.lock();
         for receipt in receipts {
@@ -146,12 +146,12 @@ impl HttpSource {
         }
     }
 
-    /// Are there requests that are not answered?
+    /// Returns whether any request is waiting for its response.
     pub fn is_waited_for(&self) -> bool {
         !self.shared.inner.lock().waiting.is_empty()
     }
 
-    /// Takes no more objects in: requests are answered with 503, also those whose objects nobody has received so far.
+    /// Stops accepting messages. New requests, and those whose messages are still buffered, get 503.
     pub fn stop_intake(&self) {
         let mut inner = self.shared.inner.lock();
         inner.intake = false;
@@ -161,13 +161,12 @@ impl HttpSource {
         inner.inbox_bytes = 0;
     }
 
-    /// What was counted so far.
     pub fn counters(&self) -> HttpSourceCounters {
         self.shared.inner.lock().counters
     }
 
-    /// Takes no more in, waits until the deadline for the effects of what was received, answers the requests that are left
-    /// with 503, and ends. In a callback it waits for nothing.
+    /// Stops accepting messages, waits up to `timeout` for acknowledgements (not within a callback), and answers the
+    /// remaining requests with 503.
     pub fn close(&self, timeout: Duration) {
         self.stop_intake();
         self.shared.closing.send_replace(true);

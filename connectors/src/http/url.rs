@@ -10,7 +10,7 @@ use std::fmt;
 const PLAIN_PORT: u16 = 80;
 const SECURE_PORT: u16 = 443;
 
-/// Where a sink posts to.
+/// An `http` or `https` URL whose host, path and query are kept verbatim.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Url {
     secure: bool,
@@ -50,7 +50,7 @@ impl Url {
         Ok(Url { secure, host: host.to_owned(), port, target })
     }
 
-    /// The URL with a path behind its own; a query stays at the end.
+    /// Appends a path, keeping the query at the end.
     pub fn join(&self, path: &str) -> Result<Url, UrlError> {
         let (own, query) = self.target.split_at(self.target.find('?').unwrap_or(self.target.len()));
         let target = format!("{}/{}{query}", own.trim_end_matches('/'), path.trim_start_matches('/'));
@@ -60,7 +60,7 @@ impl Url {
         Ok(Url { target, ..self.clone() })
     }
 
-    /// Host and port, as the Host header has them.
+    /// Returns the value of the `Host` header.
     pub fn authority(&self) -> String {
         let host = UrlHost(&self.host);
         if self.port == default_port(self.secure) { host.to_string() } else { format!("{host}:{}", self.port) }
@@ -71,12 +71,12 @@ impl Url {
         format!("{}://{}", if self.secure { "https" } else { "http" }, self.authority())
     }
 
-    /// Path and query.
+    /// Returns the path and query.
     pub fn target(&self) -> &str {
         &self.target
     }
 
-    /// Is TLS spoken?
+    /// Returns whether the scheme is `https`.
     pub fn is_secure(&self) -> bool {
         self.secure
     }
@@ -96,7 +96,7 @@ fn default_port(secure: bool) -> u16 {
     if secure { SECURE_PORT } else { PLAIN_PORT }
 }
 
-/// A URL that cannot be used.
+/// An invalid URL.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` cannot be used: {why}")]
 pub struct UrlError {

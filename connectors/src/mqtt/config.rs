@@ -26,16 +26,15 @@ const SECURE_PORT: u16 = 8883;
 pub struct Address {
     /// Name or IP address, IPv6 without brackets.
     pub host: String,
-    /// TCP port.
     pub port: u16,
-    /// Whether TLS is spoken there.
+    /// Whether to use TLS.
     pub secure: bool,
-    /// The IP addresses that its name may stand for.
+    /// The IP addresses that the host may resolve to.
     pub limit: AddressLimit,
 }
 
 impl Address {
-    /// An address without TLS, from its parts.
+    /// Creates an address without TLS.
     pub fn new(host: impl Into<String>, port: u16) -> Self {
         Self { host: host.into(), port, secure: false, limit: AddressLimit::default() }
     }
@@ -55,8 +54,10 @@ impl Address {
         Ok(addresses)
     }
 
-    /// Parses `host`, `host:port`, `[v6]:port`, each with an optional `mqtt://`, `tcp://`, `mqtts://` or `ssl://`. An address
-    /// is secure if it says so or if `secure` does. One without a port has the one given here, else 1883, or 8883 with TLS.
+    /// Parses `host`, `host:port` or `[v6]:port`, with an optional `mqtt://`, `tcp://`, `mqtts://` or `ssl://`.
+    ///
+    /// TLS is used if the scheme or `secure` asks for it. The port defaults to `port`, or else to 1883, or 8883 with
+    /// TLS.
     pub fn parse(text: &str, port: Option<u16>, secure: bool) -> Result<Address, AddressError> {
         let fail = |why: &'static str| Err(AddressError::new(text, why));
         let (secure, rest) = match text.split_once("://") {
@@ -98,7 +99,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// A broker address that cannot be used.
+/// An invalid broker address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("broker address `{text}`: {why}")]
 pub struct AddressError {
@@ -112,45 +113,41 @@ impl AddressError {
     }
 }
 
-/// The version of the protocol.
+/// The MQTT version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Protocol {
-    /// 3.1.1: outputs have no id, the broker alone decides how long it keeps sessions and how much it sends at a time.
+    /// MQTT 3.1.1: outputs carry no id, and the broker alone sets the session expiry and the in-flight window.
     V311,
-    /// 5.
+    /// MQTT 5.
     #[default]
     V5,
 }
 
-/// What both ends need.
+/// The connection settings common to sources and sinks.
 #[derive(Clone)]
 pub struct MqttConfig {
     /// Brokers that share one set of sessions; tried in turn. Must not be empty.
     pub addresses: Vec<Address>,
-    /// The version of the protocol that they speak.
     pub protocol: Protocol,
-    /// Whom to trust at addresses where TLS is spoken, and who we are there.
+    /// The trusted authorities and the client certificate for TLS.
     pub tls: Arc<TlsFiles>,
     /// Client id, unique at the broker (see [`crate::client_id`]).
     pub client_id: String,
-    /// User name, if the broker asks for one.
     pub username: Option<String>,
-    /// Password that goes with the user name.
     pub password: Option<String>,
     /// Time between pings; at least 5 s.
     pub keep_alive: Duration,
-    /// How long the first connection may take; `None` tries for ever.
+    /// The timeout for the first connection; `None` retries indefinitely.
     pub connect_timeout: Option<Duration>,
-    /// Asked before each connection is made, and before it is used; `None`: the client id is nobody else's.
+    /// Consulted before each connection is made and before it is used. `None` if the client id is not shared.
     pub permit: Option<Arc<dyn Permit>>,
-    /// Asked when a broker closes the connection, if there is no permit.
+    /// Consulted when the broker closes the connection, if there is no permit.
     pub successor: Option<SuccessorCheck>,
-    /// Told what the broker does not do although it was asked to.
     pub notice: Option<NoticeHook>,
 }
 
 impl MqttConfig {
-    /// A configuration with the defaults: protocol 5, keep-alive 30 s, first connection tried for ever.
+    /// Returns the defaults: MQTT 5, a keep-alive of 30 s and no connect timeout.
     pub fn new(address: Address, client_id: impl Into<String>) -> Self {
         Self {
             addresses: vec![address],
@@ -189,41 +186,41 @@ impl fmt::Debug for MqttConfig {
     }
 }
 
-/// What a source needs.
 #[derive(Debug, Clone)]
 pub struct SourceConfig {
-    /// The connection.
     pub mqtt: MqttConfig,
-    /// Topic filters to subscribe, with the quality of service asked for.
+    /// The topic filters to subscribe to, with the requested QoS.
     pub topics: Vec<(String, Qos)>,
-    /// Those of them that feed tables: they are subscribed first, and get retained messages even if the session had them.
+    /// The filters that feed tables. They are subscribed first and request retained messages even if the session has
+    /// them already.
     pub table_filters: BTreeSet<String>,
-    /// Topic filters that the session may have from an earlier connection and is to lose.
+    /// Topic filters of earlier connections to unsubscribe from.
     pub unwanted: Vec<String>,
-    /// How long the broker keeps the session while nobody is connected; with protocol 3.1.1 it decides that itself.
+    /// How long the broker keeps the session without a connection. Ignored with MQTT 3.1.1.
     pub session_expiry: Duration,
-    /// Each connection begins with an empty session. With protocol 3.1.1 that also ends with it.
+    /// Whether each connection starts a new session. With MQTT 3.1.1 the session also ends with the connection.
     pub clean_start: bool,
-    /// How many un-acknowledged messages the broker may send; with protocol 3.1.1 it decides that itself.
+    /// The maximum number of unacknowledged messages in flight. Ignored with MQTT 3.1.1.
     pub receive_maximum: u16,
-    /// Bytes of received messages that may wait for [`super::MqttSource::receive`]; when they are
-    /// reached the connection is read no further than pings need.
+    /// The maximum size of the messages buffered for [`super::MqttSource::receive`]. At the limit, the connection is
+    /// read only as far as keep-alive requires.
     pub inbox_limit_bytes: usize,
-    /// Messages that an earlier process has taken in ([`super::MqttSource::seen`]): when the session sends them again they
-    /// are acknowledged and not received.
+    /// The messages that an earlier process consumed ([`super::MqttSource::seen`]). Their redeliveries are acknowledged
+    /// and dropped.
     pub seen: Vec<(u16, u64)>,
-    /// Topics of markers.
+    /// The marker topics to subscribe to.
     pub markers: Vec<String>,
-    /// Can the source do without these if the broker refuses them?
+    /// Whether the source continues if the broker refuses the marker subscriptions.
     pub are_markers_optional: bool,
-    /// The topic of the marker behind which a new session is: of what came before it the broker has lost all.
+    /// The topic of the start marker. A new session counts as being after it, because the broker has lost everything
+    /// earlier.
     pub begins_behind: Option<String>,
-    /// What it publishes when the subscriptions are made, while it waits for other replicas or for a marker.
+    /// The marker to publish after subscribing, while waiting for other replicas or for a marker.
     pub marks: Option<Marking>,
 }
 
 impl SourceConfig {
-    /// A source with the defaults: QoS 1, session expiry 1 h, receive maximum 65 535, 64 MiB inbox.
+    /// Returns the defaults: QoS 1, a session expiry of 1 h, a receive maximum of 65,535 and a 64 MiB buffer.
     pub fn new(mqtt: MqttConfig, topics: impl IntoIterator<Item = String>) -> Self {
         Self {
             mqtt,
@@ -243,37 +240,35 @@ impl SourceConfig {
     }
 }
 
-/// What a sink needs.
 #[derive(Debug, Clone)]
 pub struct SinkConfig {
-    /// The connection.
     pub mqtt: MqttConfig,
     /// How many outputs may be unconfirmed before [`super::MqttSink::send`] blocks.
     pub unconfirmed_limit: usize,
     /// Bytes of unconfirmed outputs before [`super::MqttSink::send`] blocks.
     pub unconfirmed_limit_bytes: usize,
-    /// How often an output that the broker refuses is published before it counts as failed.
+    /// The maximum number of attempts for an output that the broker rejects.
     pub attempts: u32,
-    /// How it learns after a break which outputs the broker has; `None`: it sends again what is not confirmed.
+    /// Enables exactly-once delivery. `None`: unconfirmed outputs are sent again after a reconnect.
     pub echo: Option<EchoConfig>,
-    /// Outputs of an earlier process, and whether it may have sent them; they go first.
+    /// The pending outputs of an earlier process, each with whether it may have been sent. They are sent first.
     pub taken_over: Vec<(Output, bool)>,
 }
 
-/// What a second client needs that subscribes to the outputs of a sink.
+/// The settings of the second client that subscribes to a sink's outputs to learn which ones the broker has.
 #[derive(Debug, Clone)]
 pub struct EchoConfig {
     pub client_id: String,
     /// Topic filters that match all outputs.
     pub filters: Vec<String>,
-    /// Topic filters that the session may have from an earlier connection and is to lose.
+    /// Topic filters of earlier connections to unsubscribe from.
     pub unwanted: Vec<String>,
-    /// How long the broker keeps the session while nobody is connected.
+    /// How long the broker keeps the session without a connection.
     pub session_expiry: Duration,
 }
 
 impl SinkConfig {
-    /// A sink with the defaults: 20 000 outputs or 64 MiB unconfirmed, three attempts.
+    /// Returns the defaults: 20,000 outputs or 64 MiB unconfirmed, and three attempts.
     pub fn new(mqtt: MqttConfig) -> Self {
         Self {
             mqtt,

@@ -18,7 +18,8 @@ use crate::backoff::Backoff;
 use crate::io_threads;
 use crate::random::SplitMix64;
 
-/// Removes the session of `config.client_id`, trying again until `timeout`. Blocks; not for callbacks.
+/// Removes the session of `config.client_id`, retrying until `timeout`. Blocks, so it must not be called from a
+/// callback.
 pub fn forget(config: &MqttConfig, timeout: Duration) -> Result<(), MqttError> {
     if config.addresses.is_empty() {
         return Err(MqttError::Config("no broker address; give host or url".into()));

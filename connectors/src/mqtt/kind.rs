@@ -25,7 +25,7 @@ use crate::tls::TlsFiles;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-/// Brokers.
+/// The `mqtt` kind.
 pub struct MqttKind;
 
 /// The topic of a `.from` that names none.

@@ -20,7 +20,7 @@ use tokio::time::sleep;
 /// Time between two markers.
 const MARKED_AGAIN: Duration = Duration::from_secs(5);
 
-/// What one connection of a pipeline that waits for others publishes when all of them have subscribed.
+/// The marker that a connection of a standby pipeline publishes once all its connections have subscribed.
 #[derive(Debug, Clone)]
 pub struct Marking {
     /// The topic of the marker.
@@ -52,14 +52,14 @@ impl MarkingState {
 }
 
 impl Marking {
-    /// For so many connections. `marks`: is it the replica that publishes the first one?
+    /// Creates the markings of `all` connections. `marks` is true for the replica that publishes the start marker.
     pub fn of_connections(topic: &str, all: usize, marks: bool) -> impl Iterator<Item = Marking> {
         let state = MarkingState { marks, ..MarkingState::default() };
         let (topic, state) = (topic.to_owned(), Arc::new(watch::Sender::new(state)));
         (0..all).map(move |connection| Marking { topic: topic.clone(), connection, all, state: state.clone() })
     }
 
-    /// Of the one connection of a replica that has begun, for the case that its session lacks the marker.
+    /// Creates the marking of a started replica's single connection, used if its session lacks the marker.
     pub fn of_begun(topic: &str) -> Marking {
         let state = MarkingState { marks: true, is_own: true, ..MarkingState::default() };
         Marking { topic: topic.to_owned(), connection: 0, all: 1, state: Arc::new(watch::Sender::new(state)) }

@@ -59,8 +59,8 @@ pub use window::SendError;
 /// The user property that carries an output's id.
 pub const ID_PROPERTY: &str = "rarog-id";
 
-/// The user property by which a sink recognises outputs of its own that come back: its client id and the output's number.
+/// The user property by which a sink recognises the echo of its own output: its client id and the output's number.
 pub const ECHO_PROPERTY: &str = "rarog-echo";
 
-/// The largest MQTT packet taken or sent, in bytes.
+/// The maximum size of a received or sent MQTT packet.
 pub const MAX_PACKET_BYTES: u32 = 16 * 1024 * 1024;

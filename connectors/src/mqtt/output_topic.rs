@@ -36,12 +36,12 @@ pub struct OutputTopic {
 }
 
 impl OutputTopic {
-    /// Appends text of the program.
+    /// Appends literal text.
     pub fn push_text(&mut self, text: &str) {
         self.text.push_str(text);
     }
 
-    /// Appends a value; the error says what is wrong with it. Only one that `takes_rest` may have several levels.
+    /// Appends a field value, which may contain `/` only if `takes_rest` is set.
     pub fn push_value(&mut self, value: &str, takes_rest: bool) -> Result<(), TopicError> {
         if let Some(char) = value.chars().find(|char| matches!(char, '+' | '#') || !is_text(*char)) {
             return Err(TopicError::Character(char));
@@ -54,7 +54,7 @@ impl OutputTopic {
         Ok(())
     }
 
-    /// The topic; the error says why nothing can be published to it.
+    /// Validates and returns the topic.
     pub fn finish(self) -> Result<Arc<str>, TopicError> {
         let levels = self.text.split('/').count();
         match self.text.len() {

@@ -17,27 +17,26 @@ use std::time::Duration;
 /// How long one answer may take, ms. The connection is not read meanwhile: much less than the shortest keep-alive.
 const ASK_LIMIT_MS: u64 = 1500;
 
-/// What is said of a connection that waits for an answer.
+/// The reason reported for a connection that is waiting for its permit.
 pub const WAITING_FOR_OWNER: &str = "waiting for owner confirmation";
 
-/// What a permit says.
+/// The answer of a [`Permit`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Permission {
-    /// Go on.
     Granted,
-    /// Somebody else has the right now, for good.
+    /// Another process owns the client id, permanently.
     Denied,
-    /// Nobody can tell at the moment: ask again.
+    /// Ownership cannot be determined now; the request is retried.
     Unknown,
 }
 
-/// An answer on its way.
+/// A pending [`Permission`].
 pub type PermissionRequest = Pin<Box<dyn Future<Output = Permission> + Send>>;
 
-/// Says whether a client id may be used.
+/// Decides whether this process may use a client id.
 pub trait Permit: Send + Sync {
-    /// Asks whoever decides. Called within a tokio runtime that other connections share: neither this nor the answer may block.
-    /// An answer that takes longer than 1.5 s counts as [`Permission::Unknown`].
+    /// Requests permission. Runs on a shared tokio runtime, so neither the call nor the future may block. An answer
+    /// that takes longer than 1.5 s is treated as [`Permission::Unknown`].
     fn ask(&self) -> PermissionRequest;
 }
 

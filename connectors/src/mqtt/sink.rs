@@ -47,7 +47,7 @@ const MARK_BYTES: u32 = 128;
 /// Called with confirmed and failed outputs.
 type MqttOutcomeHook = Box<dyn FnMut(&[Outcome]) + Send>;
 
-/// What a closed sink leaves.
+/// The result of closing a sink.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CloseReport {
     /// How the connection ended.
@@ -56,7 +56,7 @@ pub struct CloseReport {
     pub unconfirmed: Vec<Ticket>,
 }
 
-/// A running MQTT sink. Dropping it cuts the connection; unconfirmed outputs are gone.
+/// A running MQTT sink. Dropping it closes the connection and discards unconfirmed outputs.
 pub struct MqttSink {
     shared: Arc<SharedOutputQueue>,
     link: Link,
@@ -64,8 +64,8 @@ pub struct MqttSink {
 }
 
 impl MqttSink {
-    /// Starts to connect. `on_outcomes` is called in the order of the broker's answers; it must not call the sink. It must not
-    /// block, for it holds up other connections, unless an output has failed: that may be written to a file.
+    /// Starts connecting. `on_outcomes` is called in the order of the broker's responses and must not call the sink. It
+    /// runs on a shared I/O thread and may block only for failed outputs.
     pub fn start(
         config: SinkConfig,
         on_outcomes: impl FnMut(&[Outcome]) + Send + 'static,
@@ -101,7 +101,7 @@ impl MqttSink {
         self.link.status.wait_connected(timeout, &self.broker)
     }
 
-    /// Takes an output, waiting while the list of unconfirmed ones is full. A callback does not wait: it is told so.
+    /// Queues an output, waiting while the queue is full. Within a callback it returns [`SendError::Full`] instead.
     pub fn send(&self, output: &Output) -> Result<Ticket, SendError> {
         let mut inner = self.shared.inner.lock();
         loop {
@@ -118,8 +118,8 @@ impl MqttSink {
         }
     }
 
-    /// Takes outputs also over the limit: for callers who must not wait, and who take in nothing more themselves until
-    /// [`MqttSink::has_room`] says so. Gives the outputs that cannot be published, with the reason.
+    /// Queues outputs, even beyond the limit; the caller applies backpressure through [`MqttSink::has_room`]. Returns
+    /// the outputs that cannot be published, each with the reason.
     pub fn send_over<'o>(&self, outputs: &'o [Output]) -> Vec<(&'o Output, SendError)> {
         let mut inner = self.shared.inner.lock();
         if let Err(error) = self.usable(&inner) {
@@ -138,7 +138,7 @@ impl MqttSink {
         refused
     }
 
-    /// Is the list of unconfirmed outputs below its limits?
+    /// Returns whether the unconfirmed outputs are below their limits.
     pub fn has_room(&self) -> bool {
         self.shared.inner.lock().window.has_room()
     }
@@ -161,8 +161,8 @@ impl MqttSink {
         }
     }
 
-    /// Waits until every output taken so far is confirmed or failed; false at the deadline, in a callback, or if
-    /// the sink has ended before.
+    /// Waits until all queued outputs are confirmed or have failed. Returns `false` on timeout, if the sink has ended,
+    /// or if it would have to wait within a callback.
     pub fn flush(&self, timeout: Duration) -> bool {
         let deadline = latest(Instant::now() + timeout);
         let mut inner = self.shared.inner.lock();
@@ -176,18 +176,16 @@ impl MqttSink {
         true
     }
 
-    /// No later process will be given the outputs with these tags: it need not be known any more that the broker has them.
+    /// Releases the deduplication state for these tags, which no later process will send again.
     pub fn forget(&self, tags: &[u64]) {
         self.shared.inner.lock().echoes.iter_mut().for_each(|echoes| echoes.forget(tags));
         self.shared.echoes_settled.notify_one();
     }
 
-    /// The state of the connection.
     pub fn state(&self) -> LinkState {
         self.link.status.get()
     }
 
-    /// What was counted so far.
     pub fn counters(&self) -> SinkCounters {
         let inner = self.shared.inner.lock();
         let counters = inner.counters;
@@ -198,8 +196,8 @@ impl MqttSink {
         }
     }
 
-    /// Takes no more, waits for the confirmation of what was taken, and disconnects; cuts the
-    /// connection at the deadline, and at once in a callback.
+    /// Stops accepting outputs, waits for confirmations and disconnects. Aborts the connection on timeout, or
+    /// immediately within a callback.
     pub fn close(&self, timeout: Duration) -> CloseReport {
         let deadline = Instant::now() + timeout;
         self.shared.inner.lock().closing = true;

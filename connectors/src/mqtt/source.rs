@@ -53,12 +53,12 @@ const MARKER_LOSSES: u32 = 3;
 /// What a waiting message costs beside its payload, for the bound in bytes.
 const MESSAGE_OVERHEAD_BYTES: usize = 128;
 
-/// Does a broker take this as the topics of a subscription?
+/// Returns whether the text is a valid topic filter.
 pub fn is_filter(text: &str) -> bool {
     valid_filter(text) && !text.contains('\0') && text.len() <= usize::from(u16::MAX)
 }
 
-/// A running MQTT source. Dropping it cuts the connection; un-acknowledged messages come back.
+/// A running MQTT source. Dropping it closes the connection, and the broker redelivers unacknowledged messages.
 pub struct MqttSource {
     shared: Arc<SharedInbox>,
     link: Link,
@@ -66,8 +66,8 @@ pub struct MqttSource {
 }
 
 impl MqttSource {
-    /// Starts to connect and subscribe. `wake` is called when messages arrive in an empty inbox and when the source ends; it
-    /// must not block, for it holds up other connections.
+    /// Starts connecting and subscribing. `wake` is called when messages arrive in an empty buffer and when the source
+    /// ends; it runs on a shared I/O thread and must not block.
     pub fn start(
         mut config: SourceConfig,
         wake: impl Fn() + Send + Sync + 'static,
@@ -109,8 +109,8 @@ impl MqttSource {
         Ok(Self { shared, link, broker })
     }
 
-    /// Calls this, not too often, when messages of QoS 0 were lost for lack of room, with their number so far. It may block.
-    /// Set once.
+    /// Sets the rate-limited callback for QoS 0 messages dropped because the buffer was full. It receives the total so
+    /// far and may block. Only the first call has an effect.
     pub fn on_loss(&self, hook: impl Fn(u64) + Send + Sync + 'static) {
         // A second hook has no meaning: the first goes on.
         _ = self.shared.on_loss.set(Box::new(hook));
@@ -121,8 +121,8 @@ impl MqttSource {
         self.link.status.wait_connected(timeout, &self.broker)
     }
 
-    /// Takes up to `limit` messages, waiting up to `timeout` for the first, but not in a callback. An empty answer means
-    /// that none came; an error that none will come any more.
+    /// Takes up to `limit` messages, waiting up to `timeout` for the first (not within a callback). An error means that
+    /// no more messages will arrive.
     pub fn receive(&self, limit: usize, timeout: Duration) -> Result<Vec<Message>, MqttError> {
         let deadline = latest(Instant::now() + timeout);
         let mut inner = self.shared.inner.lock();
@@ -151,8 +151,7 @@ impl MqttSource {
         Ok(messages)
     }
 
-    /// The effects of these messages are safe: acknowledges them, in the order in which they came
-    /// however they are named here. Receipts that mean nothing any more are discarded.
+    /// Acknowledges messages whose effects are durable. PUBACKs are sent in arrival order; stale receipts are ignored.
     pub fn acknowledge(&self, receipts: impl IntoIterator<Item = Receipt>) {
         let mut inner = self.shared.inner.lock();
         inner.look_at_window();
@@ -166,7 +165,7 @@ impl MqttSource {
         }
     }
 
-    /// Does the broker seem to wait for acknowledgements before it sends more, or is it about to?
+    /// Returns whether the broker appears to be waiting for acknowledgements before it sends more, or is about to.
     pub fn is_waited_for(&self) -> bool {
         let inner = self.shared.inner.lock();
         let open = inner.ledger.open();
@@ -176,24 +175,21 @@ impl MqttSource {
         }
     }
 
-    /// The messages received up to this one whose acknowledgements the broker may not have got, as a later process
-    /// recognises them: packet id and fingerprint.
+    /// Returns the packet id and fingerprint of each message up to `until` that the broker may redeliver.
     pub fn seen(&self, until: Receipt) -> Vec<(u16, u64)> {
         self.shared.inner.lock().ledger.seen(until)
     }
 
-    /// Takes no more messages in; what came before can still be received and acknowledged.
+    /// Stops accepting messages. Buffered messages can still be received and acknowledged.
     pub fn stop_intake(&self) {
         self.shared.inner.lock().intake = false;
         self.shared.room.notify_one();
     }
 
-    /// The state of the connection.
     pub fn state(&self) -> LinkState {
         self.link.status.get()
     }
 
-    /// What was counted so far.
     pub fn counters(&self) -> SourceCounters {
         let inner = self.shared.inner.lock();
         SourceCounters {
@@ -205,8 +201,8 @@ impl MqttSource {
         }
     }
 
-    /// Sends the acknowledgements that are due and disconnects; cuts the connection at the
-    /// deadline, and at once in a callback. The session stays at the broker.
+    /// Sends the pending acknowledgements and disconnects, keeping the session. Aborts the connection on timeout, or
+    /// immediately within a callback.
     pub fn close(&self, timeout: Duration) -> LinkState {
         let connected = matches!(self.state(), LinkState::Connected { .. });
         {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use super::takeover::TakeoverEvidence;
 use crate::io_threads::{latest, may_block};
 
-/// Why a connection has ended for good, or never began.
+/// A permanent failure of an MQTT connection.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MqttError {
@@ -24,31 +24,27 @@ pub enum MqttError {
             TakeoverEvidence::Seen(process) => format!(" (process {process} on this machine)"),
         }
     )]
-    TakenOver {
-        client_id: String,
-        /// What says so.
-        evidence: TakeoverEvidence,
-    },
-    /// The permit for the client id was denied: another has it now.
+    TakenOver { client_id: String, evidence: TakeoverEvidence },
+    /// The permit was denied because the client id has a newer owner.
     #[error("client id `{client_id}` belongs to a newer owner now")]
     Superseded { client_id: String },
-    /// The first connection took longer than allowed.
+    /// The first connection timed out.
     #[error("no connection to {broker} within {} ms: {reason}", after.as_millis())]
     ConnectTimeout {
         /// The brokers tried.
         broker: String,
         /// The time allowed.
         after: Duration,
-        /// How the last attempt failed.
+        /// The reason for the last failed attempt.
         reason: String,
     },
-    /// The configuration cannot work.
+    /// The configuration is invalid.
     #[error("invalid MQTT configuration: {0}")]
     Config(String),
-    /// The connection's thread could not be started or did not end well.
+    /// The connection's thread could not be started, or failed.
     #[error("the connection's thread failed: {0}")]
     Thread(String),
-    /// It was closed before.
+    /// The connection was already closed.
     #[error("the connection is closed")]
     Closed,
 }
@@ -56,18 +52,18 @@ pub enum MqttError {
 /// The state of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LinkState {
-    /// The first attempt is under way.
+    /// The first attempt is in progress.
     Connecting,
     /// Connected, and subscribed if it is a source.
     Connected {
         /// Whether the broker had kept the session.
         session_present: bool,
     },
-    /// Not connected; it will be tried again.
+    /// Disconnected, and retrying.
     Disconnected { reason: String },
-    /// Closed as asked.
+    /// Closed on request.
     Closed,
-    /// Ended for good.
+    /// Failed permanently.
     Failed(MqttError),
 }
 
@@ -78,28 +74,28 @@ impl LinkState {
     }
 }
 
-/// Called with every new state, one after the other. It may block, as a line for a terminal does, and holds up this connection
-/// alone; a connection that it closes ends when it has returned.
+/// Called with each new state, never concurrently. May block, which delays only this connection. If it closes the
+/// connection, that takes effect after it returns.
 pub type StatusHook = Box<dyn Fn(&LinkState) + Send + Sync>;
 
-/// What a source has counted since its start.
+/// The counters of a source since it was started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SourceCounters {
     /// Connections made.
     pub connections: u64,
-    /// Messages delivered or waiting to be.
+    /// Messages delivered or buffered.
     pub received: u64,
     /// Their payload bytes.
     pub received_bytes: u64,
-    /// Redelivered messages that were here already and not delivered again.
+    /// Redelivered messages that were dropped as duplicates.
     pub recognised: u64,
-    /// Messages of QoS 1 that were left with the broker for lack of room, each time that it sent them.
+    /// Deliveries of QoS 1 messages that were left at the broker because the buffer was full.
     pub passed_over: u64,
-    /// Messages of QoS 0 that were lost for lack of room.
+    /// QoS 0 messages dropped because the buffer was full.
     pub lost: u64,
     /// Acknowledgements sent.
     pub acknowledged: u64,
-    /// Messages that the caller has acknowledged and the present connection has not sent so far.
+    /// Acknowledgements that the current connection has not yet sent.
     pub due: u64,
     /// Messages delivered and not acknowledged by the caller.
     pub open: u64,
@@ -107,12 +103,12 @@ pub struct SourceCounters {
     pub waiting: u64,
 }
 
-/// What a sink has counted since its start.
+/// The counters of a sink since it was started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SinkCounters {
     /// Connections made.
     pub connections: u64,
-    /// Outputs taken.
+    /// Outputs accepted.
     pub taken: u64,
     /// Outputs confirmed.
     pub confirmed: u64,
@@ -120,7 +116,7 @@ pub struct SinkCounters {
     pub failed: u64,
     /// Outputs neither confirmed nor failed.
     pub unconfirmed: u64,
-    /// Outputs that were to arrive once and may have arrived again: the broker had lost what it knew of them.
+    /// Exactly-once outputs that may have been duplicated because the broker lost its session state.
     pub maybe_repeated: u64,
 }
 

@@ -21,12 +21,12 @@ const SILENT_LIMIT: usize = 4;
 /// The pause after those, and the longest one.
 const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(16)];
 
-/// What says that a client id was taken over.
+/// The evidence that a client id was taken over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TakeoverEvidence {
-    /// The broker said so (DISCONNECT 0x8E).
+    /// The broker sent DISCONNECT with reason 0x8E.
     Told,
-    /// This process of the same machine uses it, and the broker closed the connection.
+    /// The broker closed the connection, and the local process with this id uses the client id.
     Seen(u32),
 }
 

@@ -6,8 +6,10 @@
 /// What shared subscriptions begin with: `$share/GROUP/FILTER`.
 pub(super) const SHARED: &str = "$share/";
 
-/// Does a topic match a filter? `+` stands for one level, `#` for the rest, its parent included; wildcards at the front do
-/// not reach topics that begin with `$`; of a shared subscription the filter behind the group counts.
+/// Returns whether a topic matches a filter.
+///
+/// `+` matches one level; `#` matches the remaining levels and their parent. A leading wildcard does not match topics
+/// that start with `$`. The `$share/GROUP/` prefix of a filter is ignored.
 pub fn matches(filter: &str, topic: &str) -> bool {
     let filter = plain(filter);
     if topic.starts_with('$') && filter.starts_with(['+', '#']) {
@@ -50,7 +52,7 @@ pub(super) fn covers(wide: &str, narrow: &str) -> bool {
     }
 }
 
-/// Is there a topic that both filters match? The tree of filters goes by this rule.
+/// Returns whether any topic matches both filters. The filter tree implements the same rule.
 pub fn overlap(a: &str, b: &str) -> bool {
     let (a, b) = (plain(a), plain(b));
     let reaches = |wild: &str, other: &str| !(other.starts_with('$') && wild.starts_with(['+', '#']));

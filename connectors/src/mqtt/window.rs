@@ -49,7 +49,7 @@ impl Output {
     }
 }
 
-/// Why an output was not taken.
+/// Why a sink did not accept an output.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
@@ -59,7 +59,7 @@ pub enum SendError {
     /// The topic cannot be published to.
     #[error("topic `{0}` cannot be published to: it must be non-empty, without `+`, `#`, NUL")]
     InvalidTopic(String),
-    /// Over the packet limit.
+    /// The output exceeds the maximum packet size.
     #[error("message of {bytes} bytes is over the packet limit of {MAX_PACKET_BYTES} bytes")]
     TooLarge {
         /// Size of the payload.
@@ -68,7 +68,7 @@ pub enum SendError {
     /// The sink was closed.
     #[error("the sink is closed")]
     Closed,
-    /// The sink has ended for good.
+    /// The sink has failed permanently.
     #[error("the sink has ended: {0}")]
     Ended(#[from] super::MqttError),
 }

@@ -14,10 +14,9 @@ use crate::server_url::parameters_of_url;
 use crate::settings::{ConnectorSettings, NamedSettings};
 use postgres_protocol::escape::escape_identifier;
 
-/// PostgreSQL under one of its names.
+/// The `postgres` kind, or its alias `database`.
 pub struct PostgresKind(pub &'static KindDeclaration);
 
-/// Under its own name.
 pub static POSTGRES: KindDeclaration = KindDeclaration {
     name: "postgres",
     summary: "Asks PostgreSQL for the row of a key, or for all rows of a table, also over TLS.",
@@ -56,7 +55,7 @@ pub static POSTGRES: KindDeclaration = KindDeclaration {
     sink: &[],
 };
 
-/// Under the name that Varpulis has for it.
+/// Varpulis's name for `postgres`.
 pub static DATABASE: KindDeclaration = KindDeclaration { name: "database", ..POSTGRES };
 
 impl ConnectorKind for PostgresKind {

@@ -18,7 +18,7 @@ use std::time::Duration;
 /// Where rarog listens unless it is told: nobody else's machine can reach it.
 const DEFAULT_HOST: &str = "127.0.0.1";
 
-/// JSON lines over TCP.
+/// The `tcp` kind: JSON lines over TCP.
 pub struct TcpKind;
 
 static DECLARATION: KindDeclaration = KindDeclaration {

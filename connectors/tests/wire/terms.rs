@@ -2,8 +2,7 @@
 
 use crate::wire::broker::*;
 use rarog_connectors::message::{Outcome, Output};
-use rarog_connectors::mqtt::{LinkState, MqttConfig, MqttSource, SourceConfig};
-use rarog_connectors::mqtt::{PublishOptions, Qos};
+use rarog_connectors::mqtt::{LinkState, MqttConfig, MqttSource, PublishOptions, Qos, SourceConfig};
 use std::io::{ErrorKind, Read};
 use std::net::TcpListener;
 use std::sync::Arc;

@@ -46,8 +46,10 @@ enum FormCutter {
 }
 
 impl ChunkCutter {
-    /// For a text that is read from a place on, where a record begins. `form`: what it is if it is not lines in UTF-8, unless it is
-    /// read from its beginning, which shows it. `rows`: so many records per chunk, instead of chunks by size.
+    /// Creates a cutter for a text read from `offset`, which must be a record boundary.
+    ///
+    /// `form` is required when resuming a text that is not UTF-8 lines; at offset 0 it is detected. `rows` cuts by
+    /// record count instead of by size.
     pub fn new(format: Option<TextFormat>, rows: Option<usize>, offset: u64, form: Option<TextForm>) -> ChunkCutter {
         let cutter = match &form {
             _ if offset == 0 => FormCutter::Unknown(Vec::new(), 0),
@@ -66,27 +68,27 @@ impl ChunkCutter {
         }
     }
 
-    /// For a program that needs these columns of a table.
+    /// Sets the CSV columns that the program needs.
     pub fn with_columns(self, columns: &WantedColumns) -> ChunkCutter {
         ChunkCutter { columns: columns.clone(), ..self }
     }
 
-    /// The next chunks have so many records at the most; `None`: as many as they have.
+    /// Limits the number of records in the following chunks; `None` removes the limit.
     pub fn limit(&mut self, records: Option<usize>) {
         self.most = records.unwrap_or(usize::MAX);
     }
 
-    /// What the text is, if it is not lines in UTF-8: whoever goes on from here has to know.
+    /// Returns the detected form if the text is not UTF-8 lines. It is needed to resume from the current position.
     pub fn form(&self) -> Option<&TextForm> {
         self.form.as_ref()
     }
 
-    /// What the text was taken for, once, if somebody may want to know.
+    /// Takes the note on the detected format, if it is worth reporting.
     pub fn taken(&mut self) -> Option<String> {
         self.taken.take()
     }
 
-    /// Reads once; gives the number of bytes, which is 0 at the end.
+    /// Reads once and returns the number of bytes, which is 0 at the end of the input.
     pub fn read_from(&mut self, input: &mut impl Read) -> io::Result<usize> {
         let count = match &mut self.cutter {
             FormCutter::Lines(blocks, _) => {
@@ -115,7 +117,7 @@ impl ChunkCutter {
         }
     }
 
-    /// Nothing follows.
+    /// Marks the end of the input.
     pub fn end(&mut self) {
         self.ended = true;
         match &mut self.cutter {
@@ -125,7 +127,7 @@ impl ChunkCutter {
         }
     }
 
-    /// Nothing is left, and nothing follows.
+    /// Returns whether the input has ended and all of it has been cut.
     pub fn is_empty(&self) -> bool {
         match &self.cutter {
             FormCutter::Unknown(..) => false,
@@ -134,7 +136,7 @@ impl ChunkCutter {
         }
     }
 
-    /// Where the next chunk begins in the text.
+    /// Returns the offset of the next chunk.
     pub fn position(&self) -> u64 {
         match &self.cutter {
             FormCutter::Unknown(..) => 0,
@@ -143,8 +145,8 @@ impl ChunkCutter {
         }
     }
 
-    /// The next chunk, if there is enough for one; the last one may be empty. `quiet`: what is there is enough, as far as records
-    /// are whole. `spare` may have a buffer to go on with. The error says why the text cannot be read.
+    /// Cuts the next chunk if enough input is buffered; the last chunk may be empty. With `quiet`, any complete records
+    /// are enough. `spare` may supply a buffer for reuse.
     pub fn cut(
         &mut self,
         quiet: bool,
@@ -207,7 +209,7 @@ impl ChunkCutter {
     }
 }
 
-/// What a text is said to be, for those who read it.
+/// Converts a connector's declared format to the decoder's.
 pub fn text_format(format: LineFormat) -> TextFormat {
     match format {
         LineFormat::Evt => TextFormat::Evt,

@@ -14,7 +14,7 @@
 
 use std::collections::VecDeque;
 
-/// Names a message between the sending and the confirmation of an output.
+/// Identifies the message that caused an output, until the output is confirmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OutputTag(u64);
 
@@ -24,12 +24,10 @@ const INDEX_BITS: u32 = 24;
 const NOBODY: u64 = (1 << INDEX_BITS) - 1;
 
 impl OutputTag {
-    /// As a number.
     pub fn number(self) -> u64 {
         self.0
     }
 
-    /// From [`OutputTag::number`].
     pub fn from_number(number: u64) -> OutputTag {
         OutputTag(number)
     }
@@ -62,7 +60,7 @@ impl<R: Copy> PendingChunk<R> {
     }
 }
 
-/// The chunks under way.
+/// Tracks the chunks in flight to determine when their messages can be acknowledged.
 #[derive(Debug)]
 pub struct PendingAcknowledgements<R> {
     chunks: VecDeque<PendingChunk<R>>,
@@ -79,17 +77,17 @@ impl<R> Default for PendingAcknowledgements<R> {
 }
 
 impl<R: Copy> PendingAcknowledgements<R> {
-    /// Nothing is under way; the first chunk has this number.
+    /// Creates an empty tracker whose first chunk is `first`.
     pub fn starting_at(first: u64) -> PendingAcknowledgements<R> {
         PendingAcknowledgements { first, ..PendingAcknowledgements::default() }
     }
 
-    /// Are all chunks up to this one through, and all their outputs confirmed?
+    /// Returns whether all chunks up to `seq` are complete and their outputs confirmed.
     pub fn is_done_up_to(&self, seq: u64) -> bool {
         self.first > seq
     }
 
-    /// The next chunk is under way, with these messages.
+    /// Registers the next chunk with the receipts of its messages.
     pub fn open(&mut self, seq: u64, receipts: Vec<R>) {
         debug_assert_eq!(seq, self.first + self.chunks.len() as u64, "chunks are numbered without gaps");
         let left = receipts.len();
@@ -103,14 +101,15 @@ impl<R: Copy> PendingAcknowledgements<R> {
         });
     }
 
-    /// The records of a chunk are of these messages (indices, rising); unless it is told, each message is one record.
+    /// Sets the message index of each record of a chunk, in ascending order. By default each message is one record.
     pub fn records(&mut self, seq: u64, messages: Vec<u32>) {
         if let Some(chunk) = self.chunk(seq) {
             chunk.records = Some(messages);
         }
     }
 
-    /// Index of the message that this record of the chunk is of; behind the last record, one behind the last message.
+    /// Returns the index of the message that contains a record, or the message count for an index after the last
+    /// record.
     pub fn message(&self, seq: u64, record: u64) -> u64 {
         let chunk = seq.checked_sub(self.first).and_then(|index| self.chunks.get(index as usize));
         let Some((chunk, records)) = chunk.and_then(|chunk| Some((chunk, chunk.records.as_ref()?))) else {
@@ -119,7 +118,7 @@ impl<R: Copy> PendingAcknowledgements<R> {
         records.get(record as usize).map_or(chunk.receipts.len() as u64, |message| u64::from(*message))
     }
 
-    /// A message of the chunk caused an output.
+    /// Registers an output caused by a message.
     pub fn caused(&mut self, seq: u64, message: u64) -> OutputTag {
         self.unconfirmed += 1;
         if let Some(chunk) = self.chunk(seq) {
@@ -136,7 +135,8 @@ impl<R: Copy> PendingAcknowledgements<R> {
         }
     }
 
-    /// The chunk is through, and all outputs that it caused are counted: gives back what is done.
+    /// Marks a chunk as complete, with all its outputs registered, and appends the receipts that can be acknowledged to
+    /// `done`.
     pub fn complete(&mut self, seq: u64, done: &mut Vec<R>) {
         let Some(chunk) = self.chunk(seq) else { return };
         chunk.through = true;
@@ -152,7 +152,7 @@ impl<R: Copy> PendingAcknowledgements<R> {
         self.forget();
     }
 
-    /// An output is confirmed, or written off with its dead letter.
+    /// Marks an output as confirmed or dead-lettered.
     pub fn confirm(&mut self, tag: OutputTag) -> Option<R> {
         self.unconfirmed = self.unconfirmed.saturating_sub(1);
         let (seq, message) = (tag.0 >> INDEX_BITS, (tag.0 & NOBODY) as usize);
@@ -163,7 +163,7 @@ impl<R: Copy> PendingAcknowledgements<R> {
         receipt
     }
 
-    /// Outputs that are not confirmed.
+    /// Returns the number of unconfirmed outputs.
     pub fn unconfirmed(&self) -> u64 {
         self.unconfirmed
     }

@@ -16,7 +16,6 @@ use rarog_lang::value::Value;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Does a plan have a timer?
 pub fn has_timer(plan: &Plan) -> bool {
     plan.nodes.iter().any(|node| matches!(node.op, Op::Timer { .. }))
 }
@@ -24,10 +23,10 @@ pub fn has_timer(plan: &Plan) -> bool {
 /// What fires the rows of an output node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FiringKind {
-    /// One window or session operator on the only way to it, and the column of its revision, if it corrects.
+    /// A single window or session operator on the only path to the node.
     Window {
         operator: NodeId,
-        /// Column `_revision`.
+        /// The index of the `_revision` column, if the window emits corrections.
         revision: Option<usize>,
     },
     Other,
@@ -61,7 +60,7 @@ impl FiringKind {
     }
 }
 
-/// Gives ids to the rows of one output node and chunk, in order.
+/// Assigns ids to the rows of one output node in one chunk.
 pub struct OutputIds<'c> {
     identity: ProducerIdentity,
     node: NodeId,
@@ -88,7 +87,6 @@ enum CauseKey {
 static ONCE: AtomicU64 = AtomicU64::new(0);
 
 impl<'c> OutputIds<'c> {
-    /// Ids for rows of `node`.
     pub fn new(
         identity: ProducerIdentity,
         (node, firing): (NodeId, FiringKind),
@@ -98,7 +96,7 @@ impl<'c> OutputIds<'c> {
         OutputIds { identity, node, firing, origin, causes, source, last: None, counts: HashMap::new() }
     }
 
-    /// The id of row `row` with this content; rows are asked for in order.
+    /// Returns the id of a row. Rows must be requested in order.
     pub fn next(&mut self, rows: &Rows, row: usize, content: &[u8]) -> OutputId {
         let mark = self.mark(rows, row, content);
         let (cause, index) = match (mark, self.last) {

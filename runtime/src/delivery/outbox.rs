@@ -29,7 +29,7 @@ const SENT_LIMIT: usize = 20_000;
 const OF_OUTBOX: u64 = 1 << 63;
 
 pub struct Outbox {
-    /// Are outputs held until a checkpoint has them?
+    /// Whether outputs are held until a stored checkpoint contains them.
     pub holds: bool,
     state: Mutex<OutboxState>,
     /// Held by whoever sends, so that outputs go out in order.
@@ -56,7 +56,7 @@ struct OutboxState {
     is_handed_over: bool,
 }
 
-/// Was an output with this tag in an outbox?
+/// Returns whether a tag was assigned by an outbox.
 pub fn is_of_outbox(tag: u64) -> bool {
     tag & OF_OUTBOX != 0
 }
@@ -67,7 +67,7 @@ fn cost(output: &Output) -> usize {
 }
 
 impl Outbox {
-    /// Of a sink that has taken over what an earlier run has left: this.
+    /// Creates an outbox with the pending outputs that the sink took over from an earlier run.
     pub fn new(holds: bool, left: SinkOutputs, checkpoints: Arc<Checkpoints>) -> Outbox {
         let SinkOutputs { sink, outputs } = left;
         // Also after a checkpoint that is not the newest: the server may still know outputs with the numbers that follow it.
@@ -86,7 +86,7 @@ impl Outbox {
         Outbox { holds, state: Mutex::new(state), turn: Mutex::default(), checkpoints }
     }
 
-    /// Takes the outputs of a chunk, in order.
+    /// Holds the outputs of a chunk, in order.
     pub fn hold(&self, chunk: u64, outputs: Vec<Output>) {
         let mut state = self.state.lock();
         for output in outputs {
@@ -97,7 +97,8 @@ impl Outbox {
         }
     }
 
-    /// What a checkpoint behind this chunk has, whose outputs are all held; `None`: nothing.
+    /// Returns the outputs to store in a checkpoint after `chunk`, if any. All outputs of that chunk must be held
+    /// already.
     pub fn checkpoint(&self, chunk: u64) -> Option<SinkOutputs> {
         let mut state = self.state.lock();
         let confirmed = std::mem::take(&mut state.confirmed);
@@ -106,7 +107,7 @@ impl Outbox {
         (self.holds || !outputs.is_empty()).then(|| SinkOutputs { sink: state.sink.clone(), outputs })
     }
 
-    /// What the last stored checkpoint has and the server has not confirmed; `None`: nothing is to be known of it.
+    /// Returns the unconfirmed outputs of the last stored checkpoint, or `None` if there is nothing to pass on.
     pub fn left(&self) -> Option<SinkOutputs> {
         let state = self.state.lock();
         let left = state.pending.values().filter(|(chunk, _)| *chunk <= state.stored);
@@ -114,7 +115,7 @@ impl Outbox {
         (self.holds || !outputs.is_empty()).then(|| SinkOutputs { sink: state.sink.clone(), outputs })
     }
 
-    /// A checkpoint behind this chunk is stored.
+    /// Releases outputs to the sink once the checkpoint after `chunk` is stored.
     pub fn stored(&self, chunk: u64, sink: &dyn Sink) -> io::Result<()> {
         let forgotten: Vec<u64> = {
             let mut state = self.state.lock();
@@ -130,14 +131,16 @@ impl Outbox {
         self.send(sink, SENT_LIMIT)
     }
 
-    /// The run has ended: sends all that a stored checkpoint has, for no other one follows.
+    /// Sends all outputs of the stored checkpoint at the end of a run, when no further checkpoint follows.
     pub fn send_rest(&self, sink: &dyn Sink) -> io::Result<()> {
         self.send(sink, usize::MAX)
     }
 
-    /// Other replicas go on with its outputs; `last`: the last chunk that had input. They give results of the same keys at once, so all
-    /// outputs up to that chunk are to arrive first; from then on it sends none. False as long as the server has not confirmed all that
-    /// were sent: only this one's connection finds out what becomes of them.
+    /// Hands the outputs over to other replicas. `last` is the last chunk with input.
+    ///
+    /// The successors emit results for the same keys immediately, so all outputs up to that chunk must arrive first;
+    /// after that, nothing more is sent. Returns `false` while any sent output is unconfirmed, because only this
+    /// connection can learn its outcome.
     pub fn hand_over(&self, last: u64) -> bool {
         let _turn = self.turn.lock();
         let mut state = self.state.lock();
@@ -163,7 +166,7 @@ impl Outbox {
         if outputs.is_empty() { Ok(()) } else { sink.send(&outputs) }
     }
 
-    /// The server has these outputs, or they are on record as dead letters.
+    /// Removes outputs that are confirmed or dead-lettered.
     pub fn confirmed(&self, tags: Vec<u64>) {
         let is_awaited = {
             let mut state = self.state.lock();
@@ -177,13 +180,14 @@ impl Outbox {
         self.checkpoints.outputs_changed(is_awaited);
     }
 
-    /// Is there room for the outputs of another chunk? One that hands over has only what was taken in before that still to take.
+    /// Returns whether the outbox can accept the outputs of another chunk. During a handover only input that was
+    /// already consumed remains.
     pub fn has_room(&self) -> bool {
         let state = self.state.lock();
         state.is_handed_over || state.pending.len() < PENDING_LIMIT && state.bytes < PENDING_LIMIT_BYTES
     }
 
-    /// Outputs that are not confirmed.
+    /// Returns the number of unconfirmed outputs.
     pub fn pending(&self) -> usize {
         self.state.lock().pending.len()
     }

@@ -11,12 +11,12 @@ use rarog_lang::plan::NodeId;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::OnceLock;
 
-/// 128 bits.
+/// The 128-bit deduplication id of an output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct OutputId(pub u64, pub u64);
 
 impl OutputId {
-    /// 32 hexadecimal digits.
+    /// Formats the id as 32 hexadecimal digits.
     pub fn text(self) -> String {
         format!("{:016x}{:016x}", self.0, self.1)
     }
@@ -27,7 +27,7 @@ impl OutputId {
 #[derive(Debug, Clone, Copy)]
 pub struct ProducerIdentity(OutputId);
 
-/// What an output comes from.
+/// The cause of an output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OutputCause<'m> {
     /// A message. Two messages with the same topic, id and payload are indistinguishable.
@@ -35,7 +35,6 @@ pub enum OutputCause<'m> {
         topic: &'m str,
         /// The [id](rarog_connectors::message::MessagePosition::id) of its position.
         id: u64,
-        /// Its bytes.
         payload: &'m [u8],
     },
     /// A record of a source with positions.
@@ -52,21 +51,20 @@ pub enum OutputCause<'m> {
         key: u64,
         /// Its end, ns.
         end: i64,
-        /// How often it has been corrected.
+        /// The number of corrections so far.
         revision: i64,
     },
-    /// Nothing that comes again: a number unique in this process.
+    /// A cause that is never redelivered, numbered uniquely within this process.
     Once(u64),
 }
 
 impl ProducerIdentity {
-    /// The identity of a run.
     pub fn new(name: &str, incarnation: u64) -> ProducerIdentity {
         let pipeline = hash(name.as_bytes());
         ProducerIdentity(mix(&[pipeline.0, pipeline.1, incarnation]))
     }
 
-    /// The identity of a cause, to be taken once for all its outputs.
+    /// Hashes a cause. The result is shared by all its outputs.
     pub fn cause(self, cause: OutputCause<'_>) -> OutputId {
         let own = |kind: u64, a: u64, b: u64| mix(&[self.0.0, self.0.1, kind, a, b]);
         match cause {
@@ -83,7 +81,7 @@ impl ProducerIdentity {
         }
     }
 
-    /// The identity of what is known by its time and content alone.
+    /// Hashes a row that is identified only by its time and content.
     pub fn content(self, time: i64, content: &[u8]) -> OutputId {
         let content = hash(content);
         mix(&[self.0.0, self.0.1, 5, time.cast_unsigned(), content.0, content.1])

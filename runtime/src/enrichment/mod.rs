@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-/// Of all `.enrich` of a pipeline.
+/// The clients and caches of all `.enrich` operators of a pipeline.
 #[derive(Default)]
 pub struct Enrichment {
     servers: BTreeMap<NodeId, (Box<dyn RequestClient>, Arc<Enricher>)>,
@@ -69,7 +69,7 @@ impl Drop for OpenRequest {
 const NO_KEY: &str = "the key is null";
 
 impl Enrichment {
-    /// Opens clients; does not wait for their servers.
+    /// Opens the clients without waiting for their servers.
     pub fn open(
         plan: &Plan,
         ends: Vec<RequestEndpoint>,
@@ -112,17 +112,17 @@ impl Enrichment {
         Ok(enrichment)
     }
 
-    /// The same with answers for those that have no client.
+    /// Adds recorded answers for the operators that have no client.
     pub fn with_recorded(self, answers: BTreeMap<NodeId, RecordedAnswers>) -> Enrichment {
         Enrichment { recorded: Mutex::new(answers), ..self }
     }
 
-    /// How the servers are that it asks.
+    /// Returns the status of each server.
     pub fn servers(&self) -> Vec<EndpointStatus> {
         self.servers.values().map(|(_, enricher)| enricher.status.lock().clone()).collect()
     }
 
-    /// Finds the answers for a chunk.
+    /// Looks up the keys of a chunk.
     pub fn answer(&self, request: EnrichRequest) {
         if let Some((client, enricher)) = self.servers.get(&request.node) {
             return enricher.ask(&**client, request);

@@ -63,22 +63,22 @@ impl SourceClock {
     }
 }
 
-/// Where a source stands.
+/// The event-time status of a source.
 #[derive(Clone, Copy, Debug)]
 pub struct ClockStatus {
-    /// Largest event time so far.
+    /// The largest event time so far.
     pub clock: Option<i64>,
-    /// Does it count for watermarks?
+    /// Whether the source is idle, and so excluded from watermarks.
     pub mark: IdleClock,
-    /// For how long no later event time has come.
+    /// The time since event time last advanced.
     pub still: Duration,
-    /// For how long nothing has come.
+    /// The time since the last record.
     pub silent: Duration,
-    /// Silence after which it does not count.
+    /// The idle timeout.
     pub idle_after: Duration,
 }
 
-/// What time alone does to a pipeline.
+/// Tracks idle sources and timers, which advance a pipeline without input.
 #[derive(Debug)]
 pub struct SourceClocks {
     sources: Vec<SourceClock>,
@@ -96,7 +96,7 @@ pub struct SourceClocks {
 }
 
 impl SourceClocks {
-    /// Clocks of a plan whose sources have these idle times.
+    /// Creates the clocks of a plan, given each source's idle timeout.
     pub fn new(plan: &Plan, idle: &[Duration], now: Instant) -> SourceClocks {
         let source = |idle: &Duration| SourceClock {
             idle_after: *idle,
@@ -124,12 +124,11 @@ impl SourceClocks {
         }
     }
 
-    /// Wall clock that timers count from, and the largest event time of each source.
+    /// Returns the wall-clock origin of timers and the largest event time of each source.
     pub fn positions(&self) -> (Option<i64>, Vec<Option<i64>>) {
         (self.origin, self.sources.iter().map(|source| source.clock).collect())
     }
 
-    /// Where each source stands.
     pub fn clock_statuses(&self, now: Instant) -> Vec<ClockStatus> {
         let standing = |source: &SourceClock| ClockStatus {
             clock: source.clock,
@@ -141,39 +140,40 @@ impl SourceClocks {
         self.sources.iter().map(standing).collect()
     }
 
-    /// Goes on from there.
+    /// Restores the values that [`Self::positions`] returned.
     pub fn resume(&mut self, origin: Option<i64>, clocks: impl IntoIterator<Item = Option<i64>>) {
         self.origin = origin;
         self.sources.iter_mut().zip(clocks).for_each(|(source, clock)| source.clock = clock);
     }
 
-    /// Does anything happen by the wall clock alone?
+    /// Returns whether anything is triggered by the wall clock alone.
     pub fn has_timers(&self) -> bool {
         !self.timers.is_empty()
     }
 
-    /// Records came from a source.
+    /// Records that a source has delivered records.
     pub fn spoke(&mut self, source: u32, now: Instant) {
         if let Some(source) = self.sources.get_mut(source as usize) {
             source.last = now;
         }
     }
 
-    /// A source is connected, or no longer.
+    /// Records that a source has connected or disconnected.
     pub fn connected(&mut self, source: u32, is_connected: bool, now: Instant) {
         if let Some(source) = self.sources.get_mut(source as usize) {
             source.heard_since = is_connected.then(|| source.heard_since.unwrap_or(now));
         }
     }
 
-    /// Nobody takes what the sources have, or somebody does again.
+    /// Records that consumption of the sources is paused or resumed.
     pub fn hold(&mut self, is_held: bool) {
         if std::mem::replace(&mut self.is_held, is_held) && !is_held {
             self.sources.iter_mut().for_each(|source| source.is_asked = false);
         }
     }
 
-    /// Nothing waits at these sources, so their silence is one. Is that known of all of them now?
+    /// Records that these sources have no buffered input, so their silence is real. Returns whether that is now known
+    /// of all sources.
     pub fn found_empty(&mut self, sources: &[u32]) -> bool {
         sources.iter().for_each(|source| {
             if let Some(source) = self.sources.get_mut(*source as usize) {
@@ -183,7 +183,7 @@ impl SourceClocks {
         self.sources.iter().all(|source| source.is_asked || source.ended)
     }
 
-    /// Does time alone move all clocks, whether or not anything is taken in? `None`: nothing has come so far.
+    /// Returns whether all clocks follow arrival time, and so advance without input. `None` before the first record.
     pub fn are_by_arrival(&self) -> Option<bool> {
         if self.sources.iter().all(|source| source.ended) {
             return Some(true);
@@ -196,7 +196,7 @@ impl SourceClocks {
             .reduce(|a, b| a && b)
     }
 
-    /// The largest event time among a source's records, which came at this wall clock.
+    /// Records the largest event time of a source's records and their wall-clock arrival time.
     pub fn reached(&mut self, source: u32, clock: i64, arrival: Option<i64>) {
         let Some(source) = self.sources.get_mut(source as usize) else { return };
         source.is_by_arrival = Some(source.is_by_arrival != Some(false) && arrival == Some(clock));
@@ -205,34 +205,34 @@ impl SourceClocks {
         }
     }
 
-    /// A source has ended.
+    /// Records that a source has ended.
     pub fn ended(&mut self, source: u32) {
         if let Some(source) = self.sources.get_mut(source as usize) {
             source.ended = true;
         }
     }
 
-    /// Have all sources ended, and is nothing left that could still speak, but for these?
+    /// Returns whether all sources except the `passive` ones have ended and nothing else can produce records.
     pub fn all_ended(&self, passive: &[u32]) -> bool {
         !self.sources.is_empty()
             && (0..).zip(&self.sources).all(|(number, source)| source.ended || passive.contains(&number))
     }
 
-    /// A chunk is cut at this wall clock (ns).
+    /// Records that a chunk was cut at this wall-clock time, in ns.
     pub fn cut(&mut self, wall: i64, now: Instant) {
         self.origin.get_or_insert(wall);
         self.last = wall;
         self.last_chunk = now;
     }
 
-    /// Marks for a chunk; `None` while all sources are active.
+    /// Returns the idle marks for a chunk, or `None` while all sources are active.
     pub fn marks(&self, now: Instant) -> Option<Arc<Vec<IdleClock>>> {
         let marks: Vec<IdleClock> = self.sources.iter().map(|source| source.mark(now, self.is_held)).collect();
         marks.iter().any(|mark| *mark != IdleClock::Active).then(|| Arc::new(marks))
     }
 
-    /// The source that an empty chunk counts for: an active one, which it does not move, else the one that has run on
-    /// farthest.
+    /// Returns the source to attribute an empty chunk to: an active source, whose clock it does not move, or else the
+    /// most advanced one.
     pub fn active_source(&self, now: Instant) -> u32 {
         let rank = |source: &SourceClock| match source.mark(now, self.is_held) {
             IdleClock::Active => (2, 0),
@@ -243,7 +243,7 @@ impl SourceClocks {
         best.map_or(0, |(index, _)| index as u32)
     }
 
-    /// In how long the next empty chunk is due; zero if it is due now.
+    /// Returns the time until the next empty chunk is due.
     pub fn next_tick(&self, wall: i64, now: Instant) -> Option<Duration> {
         let timers = self.timers.iter().map(|timer| self.next_timer(*timer, wall));
         let silences = self.sources.iter().filter(|source| self.by_event_time && !source.ended);

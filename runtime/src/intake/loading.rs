@@ -9,31 +9,31 @@ use std::time::{Duration, Instant};
 /// The snapshot is complete after this long without a snapshot message.
 const QUIET: Duration = Duration::from_millis(200);
 
-/// A source whose first rows are waited for.
+/// A source whose initial table rows are awaited.
 #[derive(Clone, Debug)]
 pub struct LoadingSource {
-    /// Its number in the plan.
+    /// The source's index in the plan.
     pub source: u32,
-    /// The inlet that it comes by.
+    /// The index of its endpoint.
     pub inlet: usize,
-    /// Do only tables read that?
+    /// Whether only tables read that endpoint.
     pub is_for_tables: bool,
     /// A table that reads it.
     pub table: Arc<str>,
-    /// How long at the most.
+    /// The load timeout.
     pub limit: Duration,
 }
 
-/// What an inlet was like when it was asked.
+/// The load state of an endpoint when it was polled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoadSign {
     /// More rows are to come.
     Waiting,
-    /// All rows are here, and are being read: that is not cut short.
+    /// All rows have arrived and are being decoded. The timeout does not interrupt this.
     Reading,
     /// The broker has sent no snapshot message, although it could have.
     Quiet,
-    /// All rows are through.
+    /// All rows are loaded.
     Done,
 }
 
@@ -44,24 +44,24 @@ pub struct TableLoad {
 }
 
 impl TableLoad {
-    /// Of these sources.
     pub fn new(sources: Vec<LoadingSource>) -> TableLoad {
         TableLoad { waiting: sources.into_iter().map(|source| (source, None, None)).collect() }
     }
 
-    /// Is something waited for?
+    /// Returns whether any source is still loading.
     pub fn is_under_way(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Is an inlet to be asked?
+    /// Returns whether an endpoint may be polled now.
     pub fn admits(&self, inlet: usize) -> bool {
         let has_first = self.waiting.iter().any(|(of, ..)| of.is_for_tables);
         self.waiting.is_empty()
             || self.waiting.iter().any(|(of, ..)| of.inlet == inlet && (of.is_for_tables || !has_first))
     }
 
-    /// An inlet was asked: its sources that are not waited for any more, and whether each is loaded or its time is up.
+    /// Records a poll of an endpoint. Returns its sources that are no longer awaited, each with `true` if loaded and
+    /// `false` if timed out.
     pub fn asked(&mut self, inlet: usize, sign: LoadSign, now: Instant) -> Vec<(LoadingSource, bool)> {
         let mut over = Vec::new();
         self.waiting.retain_mut(|(source, began, quiet)| {

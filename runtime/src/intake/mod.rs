@@ -38,7 +38,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::mpsc::Receiver;
 
-/// Messages of one chunk at the most, unless the run says otherwise.
+/// The default maximum number of messages per chunk.
 pub const CHUNK_ROWS: usize = 8192;
 /// About so many a line of a text has.
 const LINE_BYTES: usize = 64;
@@ -50,12 +50,11 @@ const LOAD_TICK: Duration = Duration::from_millis(25);
 /// Injected chunks that may wait.
 const INJECTED_LIMIT: usize = 1024;
 
-/// Wakes the peers that were told that there is nothing.
+/// Wakes the dataflow workers that are waiting for input.
 #[derive(Default)]
 pub struct Wakers(Mutex<Vec<Box<dyn Fn() + Send + Sync>>>);
 
 impl Wakers {
-    /// Wakes them.
     pub fn wake(&self) {
         self.0.lock().iter().for_each(|wake| wake());
     }
@@ -65,32 +64,30 @@ impl Wakers {
     }
 }
 
-/// Is there room for the outputs of another chunk?
+/// Returns whether the sinks can accept the outputs of another chunk.
 pub type OutputRoom = Box<dyn Fn() -> bool + Send + Sync>;
 
-/// What an intake works with.
+/// The dependencies of a [`LiveIntake`].
 pub struct IntakeParts {
-    /// What is under way.
+    /// Tracks the chunks in flight.
     pub progress: Arc<DeliveryProgress>,
-    /// Those who pull.
     pub wakers: Arc<Wakers>,
-    /// Room for outputs.
+    /// Backpressure from the sinks.
     pub gate: OutputRoom,
-    /// Messages of one chunk at the most, such as [`CHUNK_ROWS`].
+    /// The maximum number of messages per chunk, such as [`CHUNK_ROWS`].
     pub chunk_rows: usize,
-    /// How fast they come in where functions emit many records.
+    /// Limits the input rate when functions emit many records.
     pub pace: Arc<EmissionPace>,
-    /// Asked for barriers, and told where they stand.
+    /// Decides when to insert barriers, and receives their positions.
     pub checkpoints: Option<Arc<Checkpoints>>,
-    /// Does it take nothing in, and wait until other replicas have ended?
+    /// Whether to consume nothing and wait for other replicas to end.
     pub stands_by: bool,
-    /// Told when all that follows is for other replicas.
+    /// Called when the end marker is reached.
     pub notice: Option<ChangeHook>,
-    /// Those who look on.
     pub observers: Arc<IntakeObservers>,
-    /// The sources whose first rows are waited for.
+    /// The sources whose initial table rows are awaited.
     pub loading: Vec<loading::LoadingSource>,
-    /// Takes lines for people.
+    /// The log callback.
     pub say: Box<dyn Fn(&str) + Send + Sync>,
 }
 
@@ -159,8 +156,8 @@ impl Drop for ClockPromise {
 }
 
 impl LiveIntake {
-    /// An intake that has nothing to give before it is attached to inlets. `idle`: for each source, how long it may be silent
-    /// and still count. `chunk` is the number of the first chunk, `from` where the sources of the plan stand, in order.
+    /// Creates an intake, which yields nothing until it is [attached](Self::attach). `idle` holds each source's idle
+    /// timeout, `chunk` is the number of the first chunk, and `from` holds the start positions of the plan's sources.
     pub fn new(parts: IntakeParts, plan: &Plan, idle: &[Duration], chunk: u64, from: LivePosition) -> LiveIntake {
         let mut clocks = SourceClocks::new(plan, idle, Instant::now());
         clocks.resume(from.timers, from.sources.iter().map(|source| source.clock));
@@ -195,12 +192,12 @@ impl LiveIntake {
         }
     }
 
-    /// Those that are acknowledged to, by inlet.
+    /// Returns the message source of each endpoint, if it has one.
     pub fn sources(&self) -> Vec<Option<Arc<dyn MessageSource>>> {
         self.state.lock().sources.iter().map(OpenSource::messages).collect()
     }
 
-    /// Attaches it to inlets, once. When it has been stopped before, nobody would ever ask them: they are closed.
+    /// Attaches the open sources; call it once. If the intake is already stopped, they are closed.
     pub fn attach(&self, sources: Vec<OpenSource>) {
         {
             let mut state = self.state.lock();
@@ -216,8 +213,8 @@ impl LiveIntake {
         self.parts.wakers.wake();
     }
 
-    /// Takes something in beside what the inlets have, as if it had come by one of them or by none; false if it takes in no more,
-    /// or so much waits already.
+    /// Injects input, optionally attributed to an endpoint. Returns `false` if the intake has stopped or its injection
+    /// queue is full.
     pub fn inject(&self, bodies: Vec<(Option<u32>, ChunkBody)>) -> bool {
         {
             let mut state = self.state.lock();
@@ -232,25 +229,24 @@ impl LiveIntake {
         true
     }
 
-    /// What makes records of messages and lines.
     pub fn decoder(&self) -> &Arc<Decoder> {
         &self.decoder
     }
 
-    /// What comes in from now on, as it comes; as far as the reader keeps up.
+    /// Subscribes to the input from now on. A slow receiver misses records.
     pub fn look_on(&self) -> Receiver<ObservedChunk> {
         // No chunk is cut meanwhile.
         let state = self.state.lock();
         self.parts.observers.add(state.seq)
     }
 
-    /// Sources are connected, or no longer.
+    /// Records that sources have connected or disconnected.
     pub fn connected(&self, sources: &[u32], is_connected: bool) {
         let (mut clocks, now) = (self.clocks.lock(), Instant::now());
         sources.iter().for_each(|source| clocks.connected(*source, is_connected, now));
     }
 
-    /// Takes nothing in for a while, or goes on. Time passes meanwhile.
+    /// Pauses or resumes consumption. Time keeps passing during a pause.
     pub fn rest(&self, rests: bool) {
         {
             let mut state = self.state.lock();
@@ -277,12 +273,12 @@ impl LiveIntake {
         state.is_reopened = !is_held && has_sources;
     }
 
-    /// Does time move all its clocks, though nothing is taken in? `None`: nothing has come so far.
+    /// Returns whether all clocks follow arrival time, and so advance without input. `None` before the first record.
     pub fn is_by_arrival(&self) -> Option<bool> {
         self.clocks.lock().are_by_arrival()
     }
 
-    /// Takes in no more; what was taken in is given, then the end.
+    /// Stops consuming. Input that was already consumed is still yielded before the end.
     pub fn stop(&self) {
         {
             let mut state = self.state.lock();
@@ -292,7 +288,7 @@ impl LiveIntake {
         self.parts.wakers.wake();
     }
 
-    /// Wakes the peers if an empty chunk is due; in how long the next one is, if there will be one.
+    /// Wakes the workers if an empty chunk is due, and returns the time until the next one, if any.
     pub fn next_tick(&self) -> Option<Duration> {
         let due = {
             let state = self.state.lock();
@@ -344,41 +340,40 @@ impl LiveIntake {
         })
     }
 
-    /// Where each source stands in event time.
+    /// Returns the event-time status of each source.
     pub fn clock_statuses(&self) -> Vec<ClockStatus> {
         self.clocks.lock().clock_statuses(Instant::now())
     }
 
-    /// The number of the chunk that it cuts next.
+    /// Returns the number of the next chunk.
     pub fn next_chunk(&self) -> u64 {
         self.state.lock().seq
     }
 
-    /// By client id, topics of markers that have not come.
+    /// Returns the topics of the markers that have not yet arrived, by client id.
     pub fn markers(&self) -> BTreeMap<String, String> {
         self.state.lock().position.markers.clone()
     }
 
-    /// Has it given its end?
+    /// Returns whether the intake has yielded its end.
     pub fn is_over(&self) -> bool {
         self.state.lock().ended
     }
 
-    /// The last chunk that had input, if all that follows is for other replicas, whatever it comes by. What has no sources has none that
-    /// could say so.
+    /// Returns the last chunk with input once every source has reached its end marker. Always `None` without sources.
     pub fn last_before_markers(&self) -> Option<u64> {
         let state = self.state.lock();
         let is_taken_in = state.is_attached && state.ready.is_empty();
         (is_taken_in && state.sources.iter().all(OpenSource::is_at_marker)).then_some(state.last_input)
     }
 
-    /// Somebody waits for a checkpoint of what has come so far.
+    /// Requests an early checkpoint of the input so far.
     pub fn hurry(&self) {
         self.parts.checkpoints.iter().for_each(|checkpoints| checkpoints.hurry());
         self.parts.wakers.wake();
     }
 
-    /// Messages that belonged to no subscription of this run.
+    /// Returns the number of messages that matched no subscription of this run.
     pub fn leftovers(&self) -> u64 {
         let of_source = |source: &OpenSource| match source {
             OpenSource::Messages(messages) => messages.leftovers(),

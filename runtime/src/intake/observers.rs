@@ -19,27 +19,27 @@ const BEHIND_LIMIT: usize = 32;
 /// The same for who reads all rows of tables first.
 const BEHIND_TABLES_LIMIT: usize = 256;
 
-/// What a chunk is made of.
+/// The raw input of a chunk.
 #[derive(Debug)]
 pub struct ObservedChunk {
-    /// Records that came before it and found no room.
+    /// The number of earlier records that were dropped because the observer was too slow.
     pub missed: u64,
-    /// When it was cut, ns since 1970: the event time of records that tell none.
+    /// When the chunk was cut, in ns since the Unix epoch. This is the event time of records without a timestamp.
     pub now: i64,
     pub records: ObservedRecords,
 }
 
-/// Records as they came.
+/// Records before decoding.
 #[derive(Debug)]
 pub enum ObservedRecords {
     Messages(Arc<Vec<Message>>),
-    /// Lines of JSON, of a file or a generator.
+    /// JSON lines from a file or a generator.
     JsonLines(Vec<u8>),
     /// Lines of `.evt`.
     EvtLines(Vec<u8>),
-    /// Lines of JSON that are rows for a table.
+    /// JSON lines that are rows of a table.
     Rows(TableRoute, Vec<u8>),
-    /// What tables had before all other records, by their names.
+    /// The contents of the tables before all other records, by table name.
     Tables(Vec<(Arc<str>, TableExport)>),
 }
 
@@ -64,7 +64,7 @@ impl IntakeObserver {
     }
 }
 
-/// Those who look on.
+/// The observers of a pipeline's input.
 #[derive(Debug, Default)]
 pub struct IntakeObservers {
     is_any: AtomicBool,
@@ -74,7 +74,6 @@ pub struct IntakeObservers {
 }
 
 impl IntakeObservers {
-    /// None, for a run of this plan.
     pub fn new(plan: &Arc<Plan>, tables: &Arc<Tables>) -> IntakeObservers {
         IntakeObservers {
             depends_on: recording::has_notes(plan).then(|| (plan.clone(), tables.clone())),
@@ -82,7 +81,7 @@ impl IntakeObservers {
         }
     }
 
-    /// One more, who sees what comes from a chunk on that is still to be cut.
+    /// Adds an observer that starts at chunk `from`, which must not be cut yet.
     pub fn add(&self, from: u64) -> Receiver<ObservedChunk> {
         let (arrivals, receiver) = channel(if self.depends_on.is_some() { BEHIND_TABLES_LIMIT } else { BEHIND_LIMIT });
         let tables = self.depends_on.as_ref().map(|(plan, tables)| {
@@ -95,7 +94,7 @@ impl IntakeObservers {
         receiver
     }
 
-    /// So many records come in with a chunk.
+    /// Passes the records of a chunk to the observers.
     pub fn show(&self, chunk: u64, count: impl Fn() -> u64, now: i64, records: impl Fn() -> ObservedRecords) {
         let observed = || ObservedChunk { missed: 0, now, records: records() };
         self.each(chunk, |observer| match self.depends_on {
@@ -104,13 +103,13 @@ impl IntakeObservers {
         });
     }
 
-    /// So many answers have come for a chunk, which these lines of a recording have.
+    /// Passes the `.enrich` answers of a chunk to the observers, as lines of a recording.
     pub fn answered(&self, chunk: u64, count: usize, lines: impl Fn() -> String) {
         let observed = || ObservedChunk { missed: 0, now: 0, records: ObservedRecords::EvtLines(lines().into_bytes()) };
         self.each(chunk, |observer| observer.held.entry(chunk).or_default().push_front((count as u64, observed())));
     }
 
-    /// A chunk is through.
+    /// Records that a chunk is complete.
     pub fn completed(&self, chunk: u64) {
         self.each(chunk, |observer| {
             if let Some(tables) = observer.tables.take() {

@@ -6,29 +6,28 @@ use rarog_connectors::message::Message;
 use rarog_dataflow::decode::TopicReading;
 use std::sync::Arc;
 
-/// A message that came before, or one that comes by no inlet.
+/// A message to inject, either replayed or new.
 pub struct ReinjectedMessage {
-    /// The inlet, if there still is one like that.
+    /// The index of the original endpoint, if it still exists.
     pub inlet: Option<u32>,
     /// The topic, or the path.
     pub topic: Arc<str>,
     pub payload: Vec<u8>,
-    /// The source that it belongs to if the inlet does not say.
+    /// The source to use if the endpoint does not determine one.
     pub source: u32,
 }
 
-/// Messages that take the same way.
+/// Consecutive messages for the same endpoint and source.
 pub struct InjectionTarget {
     pub inlet: Option<u32>,
-    /// The source that they belong to.
     pub source: u32,
     pub messages: Vec<Message>,
-    /// How each is read.
+    /// How to decode each message.
     pub readings: Vec<Arc<TopicReading>>,
 }
 
 impl LiveIntake {
-    /// The ways of messages, neighbours together.
+    /// Routes messages, grouping consecutive ones with the same target.
     pub fn ways(&self, messages: Vec<ReinjectedMessage>) -> Vec<InjectionTarget> {
         let mut state = self.state.lock();
         let mut ways: Vec<InjectionTarget> = Vec::new();

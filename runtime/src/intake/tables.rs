@@ -11,12 +11,12 @@ use rarog_dataflow::rt::PullResult;
 use std::time::Instant;
 
 impl LiveIntake {
-    /// Are the first rows of a table waited for?
+    /// Returns whether any table is waiting for its initial rows.
     pub fn is_loading(&self) -> bool {
         self.state.lock().load.is_under_way()
     }
 
-    /// The state of an inlet, if it is polled.
+    /// Returns the connection state of an endpoint if it is polled.
     pub fn polled_state(&self, inlet: usize) -> Option<ConnectionState> {
         Some(self.state.lock().sources.get(inlet)?.polled()?.polled.state())
     }

@@ -30,7 +30,7 @@ static TICKER: Ticker = Ticker {
     changed: Condvar::new(),
 };
 
-/// Wakes a pipeline from now on whenever time has something for it, until it has ended.
+/// Registers an intake to be woken for timers and idle timeouts until it ends.
 pub fn look_after(intake: &Arc<LiveIntake>) {
     // One that has no beat never will.
     let Some(due) = intake.next_tick() else { return };

@@ -46,11 +46,11 @@ const LOOK: Duration = Duration::from_millis(50);
 /// How long an end may take to say goodbye when nothing is left to do.
 const GOODBYE: Duration = Duration::from_secs(1);
 
-/// A pipeline whose ends are open or being opened.
+/// A pipeline whose sources and sinks are open or opening.
 pub struct LivePipeline {
     name: String,
     plan: Arc<Plan>,
-    /// Asked to stop?
+    /// The stop signal of this pipeline.
     pub stop: Arc<Stop>,
     intake: Arc<LiveIntake>,
     host: Arc<LiveHost>,
@@ -70,7 +70,7 @@ pub struct LivePipeline {
 }
 
 impl LivePipeline {
-    /// Opens the sinks and, behind them, the sources; does not wait for brokers.
+    /// Opens the sinks and then the sources, without waiting for brokers.
     pub fn open(
         name: &str,
         mut wiring: Wiring,
@@ -304,22 +304,22 @@ impl LivePipeline {
         })
     }
 
-    /// Shows what it puts out to an observer; before its dataflow starts.
+    /// Registers an observer of the outputs. Must be called before the dataflow starts.
     pub fn observe(&self, observer: Arc<dyn OutputObserver>) {
         self.host.observe(observer);
     }
 
-    /// Gives its dead letters to a store, beside where they go anyway; before its dataflow starts.
+    /// Additionally writes dead letters to `store`. Must be called before the dataflow starts.
     pub fn copy_dead_letters(&self, store: Arc<dyn DeadLetterStore>) {
         self.report.copy_dead_letters(store);
     }
 
-    /// The plan that runs.
     pub fn plan(&self) -> &Arc<Plan> {
         &self.plan
     }
 
-    /// The ends without which it cannot work: a table that is loaded can do without its file or server.
+    /// Returns the endpoints that the pipeline needs in order to work. The source of a loaded polled table is not among
+    /// them.
     pub fn needed_ends(&self) -> Vec<EndpointStatus> {
         let is_needed = |inlet| self.intake.is_loading() || self.intake.polled_state(inlet).is_none();
         let ends = self.ends().into_iter().enumerate();
@@ -328,22 +328,22 @@ impl LivePipeline {
             .collect()
     }
 
-    /// The rows of its tables and views.
+    /// Returns the contents of the tables and views.
     pub fn tables(&self) -> &Tables {
         &self.counters.tables
     }
 
-    /// Records that lookups have left out, and those for which `.enrich` has got no answer.
+    /// Returns the number of records dropped by lookups, and the number for which `.enrich` got no answer.
     pub fn misses(&self) -> [u64; 2] {
         [&self.counters.no_row, &self.counters.no_answer].map(|count| count.load(Ordering::Relaxed))
     }
 
-    /// What its operators do.
+    /// Returns the operator metrics.
     pub fn gauges(&self) -> &Gauges {
         &self.counters.gauges
     }
 
-    /// What one of its operators does, if that has been at work on one part of the input for longer than `limit`.
+    /// Returns a warning if an operator has been processing one batch for longer than `limit`.
     pub fn long_turn(&self, limit: Duration) -> Option<String> {
         let (node, _) = self.gauges().turn().filter(|(_, age)| *age > limit)?;
         let stream = self.plan.streams.get(self.plan.nodes.get(node as usize)?.stream as usize)?;
@@ -354,7 +354,7 @@ impl LivePipeline {
         ))
     }
 
-    /// Why what it has taken in is not acknowledged, if no checkpoint could be stored for longer than `limit`.
+    /// Returns a warning if no checkpoint could be stored for longer than `limit`, so that input stays unacknowledged.
     pub fn overdue_checkpoint(&self, limit: Duration) -> Option<String> {
         let checkpoints = self.checkpoints.as_ref().filter(|checkpoints| checkpoints.overdue() > limit)?;
         Some(format!(
@@ -364,29 +364,29 @@ impl LivePipeline {
         ))
     }
 
-    /// Where its chunks come from.
     pub fn intake(&self) -> Arc<LiveIntake> {
         self.intake.clone()
     }
 
-    /// The index of the source of a connector.
+    /// Returns the index of a connector's source.
     pub fn source_of(&self, connector: &str) -> Option<u32> {
         let place = self.source_names.iter().position(|name| *name.connector == *connector)?;
         u32::try_from(place).ok()
     }
 
-    /// Why it has failed, if it has.
+    /// Returns the error that stopped the pipeline, if any.
     pub fn failure(&self) -> Option<PipelineError> {
         let failure = self.trouble.take().map(|error| error.labelled(&self.label));
         failure.or_else(|| self.report.failure().map(PipelineError::Unusable))
     }
 
-    /// Stops waiting for its brokers.
+    /// Stops waiting for brokers.
     pub fn give_up(&self) {
         self.trouble.give_up();
     }
 
-    /// Is all that follows for other replicas, which are to go on with its state, and with the outputs that were not sent by then?
+    /// Returns whether all sources have reached their end markers and the outboxes are handed over, so that other
+    /// replicas can continue from this state.
     pub fn is_at_markers(&self) -> bool {
         let Some(last) = self.intake.last_before_markers() else { return false };
         let outboxes = self.sinks.iter().flat_map(|open| &open.outbox);
@@ -397,7 +397,7 @@ impl LivePipeline {
         are_over
     }
 
-    /// Its ends, sinks first.
+    /// Returns the status of all endpoints, sinks first.
     pub fn ends(&self) -> Vec<EndpointStatus> {
         let open = self.intake.sources();
         let sources = self.source_names.iter().enumerate().map(|(index, name)| match open.get(index) {
@@ -411,22 +411,22 @@ impl LivePipeline {
         ends.map(|end| end.without(&self.context.secrets)).collect()
     }
 
-    /// The servers that `.enrich` asks. They are none of its ends: it goes on without them.
+    /// Returns the status of the `.enrich` servers. They are not endpoints: the pipeline continues without them.
     pub fn asked_servers(&self) -> Vec<EndpointStatus> {
         self.host.asked_servers()
     }
 
-    /// Outputs that are neither confirmed nor written off.
+    /// Returns the number of outputs that are neither confirmed nor dead-lettered.
     pub fn unconfirmed(&self) -> u64 {
         self.progress.unconfirmed()
     }
 
-    /// Outputs that its last stored checkpoint has and that are not delivered: their input does not come again.
+    /// Returns the undelivered outputs of the last stored checkpoint, whose input will not be redelivered.
     pub fn left_outputs(&self) -> Vec<SinkOutputs> {
         self.sinks.iter().filter_map(|open| open.outbox.as_ref()?.left()).collect()
     }
 
-    /// Asks for a checkpoint although nothing has come in.
+    /// Requests a checkpoint even if no input has arrived.
     pub fn store_state(&self) {
         if let Some(checkpoints) = &self.checkpoints {
             checkpoints.miss();
@@ -434,17 +434,17 @@ impl LivePipeline {
         }
     }
 
-    /// Is there a stored checkpoint of this run, or will there be none?
+    /// Returns whether this run has stored a checkpoint, or stores none while running.
     pub fn is_state_stored(&self) -> bool {
         self.checkpoints.as_ref().is_none_or(|checkpoints| checkpoints.is_at_end() || checkpoints.has_stored())
     }
 
-    /// Records that could not be used.
+    /// Returns the number of dead letters.
     pub fn dead_letters(&self) -> u64 {
         self.report.dead_letters()
     }
 
-    /// What was wrong with a typical one of them.
+    /// Returns the reason for a typical dead letter.
     pub fn dead_letter_example(&self) -> Option<String> {
         self.report.dead_letter_example()
     }
@@ -453,55 +453,55 @@ impl LivePipeline {
         &self.name
     }
 
-    /// Records taken in.
+    /// Returns the number of input records.
     pub fn records(&self) -> u64 {
         self.counters.records.load(Ordering::Relaxed)
     }
 
-    /// Results, printed or not.
+    /// Returns the number of results, printed or not.
     pub fn outputs(&self) -> u64 {
         self.report.outputs()
     }
 
-    /// Does a kill lose what its operators hold?
+    /// Returns whether a crash would lose operator state.
     pub fn is_at_risk(&self) -> bool {
         self.checkpoints.is_none() && self.plan.remembers_records()
     }
 
-    /// Asks for its state behind the last chunk, once it is told to stop.
+    /// Requests a final checkpoint after the last chunk, taken when the pipeline stops.
     pub fn keep_state(&self) {
         if let Some(checkpoints) = &self.checkpoints {
             checkpoints.request_final();
         }
     }
 
-    /// The state that was asked for, once it has ended and everything that it put out is confirmed.
+    /// Returns the final checkpoint once the pipeline has ended and all its outputs are confirmed.
     pub fn state(&self) -> Option<FinalCheckpoint> {
         self.checkpoints.as_ref().and_then(|checkpoints| checkpoints.last())
     }
 
-    /// Bytes that its next placement has to read.
+    /// Returns the number of bytes that the next placement has to read.
     pub fn checkpoint_bytes(&self) -> u64 {
         self.checkpoints.as_ref().map_or(0, |checkpoints| checkpoints.bytes())
     }
 
-    /// When it has last stored a checkpoint, and the size of that.
+    /// Returns the time and size of the last stored checkpoint.
     pub fn last_checkpoint(&self) -> Option<(SystemTime, u64)> {
         self.checkpoints.as_ref()?.last_stored()
     }
 
-    /// For how long it has stood still for its checkpoints.
+    /// Returns how long processing has paused for checkpoints.
     pub fn checkpoint_pauses(&self) -> PauseSummary {
         self.checkpoints.as_ref().map(|checkpoints| checkpoints.pauses()).unwrap_or_default()
     }
 
-    /// Is a checkpoint being stored?
+    /// Returns whether a checkpoint is being stored.
     pub fn is_storing(&self) -> bool {
         self.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.is_storing())
     }
 
-    /// Its state behind one of the next records, once the outputs up to there are confirmed; it goes on. `None`: nothing comes in any
-    /// more.
+    /// Requests a snapshot of the running pipeline, delivered once all earlier outputs are confirmed. Returns `None` if
+    /// the intake has ended or there are no checkpoints.
     pub fn snapshot(&self) -> Option<oneshot::Receiver<Arc<[u8]>>> {
         let checkpoints = self.checkpoints.as_ref().filter(|_| !self.intake.is_over())?;
         let snapshot = checkpoints.request();
@@ -509,7 +509,7 @@ impl LivePipeline {
         Some(snapshot)
     }
 
-    /// Cuts its connections: nothing goes out any more and nothing is acknowledged.
+    /// Aborts all connections. Nothing more is sent or acknowledged.
     pub fn cut(&self) {
         self.give_up();
         self.stop.request();
@@ -525,8 +525,8 @@ impl LivePipeline {
         _ = thread.map(JoinHandle::join);
     }
 
-    /// Its dataflow has ended: waits for the brokers' confirmations, up to a `deadline` if there is one, acknowledges, and
-    /// closes its ends.
+    /// Shuts down after the dataflow has ended: waits for confirmations until the optional `deadline`, acknowledges,
+    /// and closes the endpoints.
     pub fn close(&self, deadline: Option<Instant>) {
         // It may have failed before its inlets were attached.
         self.intake.stop();
@@ -560,13 +560,13 @@ impl LivePipeline {
         checkpoints.set_delivered().map_err(PipelineError::Failed)
     }
 
-    /// If records came and not one of them could be used: what came, and what was expected. Before a checkpoint there may have been
-    /// others.
+    /// Describes the actual and expected input if records arrived but none was usable. Always `None` after resuming
+    /// from a checkpoint.
     pub fn unusable_input(&self) -> Option<String> {
         if self.is_resumed { None } else { self.report.unusable_input(&self.counters) }
     }
 
-    /// Says what came in and what became of it.
+    /// Reports the input and output totals.
     pub fn summary(&self, elapsed: Duration) {
         self.report.summary(&self.counters, elapsed);
         let say = |line: String| self.context.reporter.report(&format!("{}  {line}", self.label));

@@ -11,22 +11,20 @@ pub type ChangeHook = Arc<dyn Fn() + Send + Sync>;
 
 #[derive(Clone, Default)]
 pub struct PipelineOptions {
-    /// Are there several?
+    /// Whether the run has several pipelines.
     pub several: bool,
-    /// Remove what brokers hold for their names first.
+    /// Whether to remove existing broker sessions first.
     pub forget: bool,
-    /// How long the first connection of each end may take.
+    /// The timeout for the first connection of each endpoint.
     pub connect_timeout: Option<Duration>,
-    /// Messages of one chunk at the most.
+    /// The maximum number of messages per chunk.
     pub chunk_rows: Option<usize>,
-    /// Checkpoints, if there are to be any.
     pub checkpoints: Option<CheckpointSettings>,
-    /// Who puts out, if that is not told by the pipeline's name.
+    /// The identity from which output ids are derived. Defaults to one based on the pipeline's name.
     pub identity: Option<ProducerIdentity>,
-    /// Who wants to know of changes.
     pub notice: Option<ChangeHook>,
-    /// Does it make its sessions and wait until other replicas have ended?
+    /// Whether to create the sessions and then wait for other replicas to end.
     pub stands_by: bool,
-    /// Tells who has taken the client ids.
+    /// Detects a takeover of the client ids.
     pub successor: Option<SuccessorCheck>,
 }

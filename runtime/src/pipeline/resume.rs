@@ -20,29 +20,28 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Where a live pipeline begins.
+/// The initial state of a live pipeline.
 #[derive(Default)]
 pub struct LiveStart {
-    /// Its checkpoints, if it has some.
     pub checkpoints: Option<Arc<Checkpoints>>,
-    /// For the engine.
+    /// The first chunk and the operator states, for the dataflow.
     pub start: StartPoint,
-    /// Where the sources of the plan stand, in order.
+    /// The positions of the plan's sources, in order.
     pub position: LivePosition,
-    /// Standard output, if checkpoints tell how long it is.
+    /// Standard output, if checkpoints record its length.
     pub standard: Option<Arc<StandardOutput>>,
-    /// What became of the states that it goes on with, if the program has changed since.
+    /// A summary of what happened to the restored states, if the program has changed.
     pub changes: Option<String>,
-    /// What an earlier run has left to deliver.
+    /// The undelivered outputs of an earlier run.
     pub outputs: Vec<SinkOutputs>,
-    /// For each client of the position what an earlier run had taken in.
+    /// The resume state of each client in `position`.
     pub seen: Vec<SeenMessages>,
-    /// Nothing else is to be done: all inputs have ended before.
+    /// Whether all inputs had already ended, so that only `outputs` remain to be delivered.
     pub only_delivers: bool,
 }
 
 impl LiveStart {
-    /// At the beginning, without checkpoints.
+    /// Starts from the beginning, without checkpoints.
     pub fn fresh(wiring: &Wiring) -> LiveStart {
         let fresh = |name: String| SourcePosition { name, ..SourcePosition::default() };
         let sources = wiring.position_names().into_iter().map(fresh).collect();
@@ -77,7 +76,8 @@ impl LiveStart {
     }
 }
 
-/// Opens the checkpoints of a pipeline and goes back to the last one. `several`: others write to standard output, too.
+/// Opens a pipeline's checkpoints and resumes from the latest. `several` is true if other pipelines share standard
+/// output.
 pub fn begin(
     settings: Option<&CheckpointSettings>,
     name: &str,
@@ -110,8 +110,8 @@ pub fn begin(
     take_over(resumed, name, wiring, LiveStart { checkpoints, position, standard, ..LiveStart::default() }, reporter)
 }
 
-/// Continues from the state that another placement of a pipeline has left, or starts without one. The pipeline stores its
-/// checkpoints with `shared`, one every so often, or keeps its state in memory.
+/// Resumes from the state of an earlier placement, or starts empty. With `shared`, checkpoints are stored there at the
+/// given interval; otherwise state stays in memory.
 pub fn go_on(
     state: Option<InitialState>,
     (name, incarnation): (&str, u64),
@@ -129,15 +129,16 @@ pub fn go_on(
     Ok(start)
 }
 
-/// Takes over a state for a pipeline that is to begin soon, with a later one. `None`: it has to be taken over when that begins.
+/// Preloads a state for a pipeline that will soon start from a later one. Returns `None` if the state can only be
+/// loaded at the start.
 pub fn prepare(content: SharedContent, wiring: &Wiring) -> Result<Option<PreparedState>, String> {
     let clock_mode = ClockMode { sources: wiring.idle.len(), replay: false };
     let names = wiring.position_names();
     PreparedState::new(&wiring.plan, content, clock_mode, |saved| numbers(&places(&names, saved)))
 }
 
-/// Divides the states that replicas have left anew among others: what the one of this number begins with. `field_before`: by what records
-/// were divided so far. `marker`: the topic of the message behind which it begins.
+/// Builds the initial state of one new replica from the states of the old replicas. `field_before` is the previous
+/// partition key, and `marker` the topic of the marker after which the replica starts.
 pub fn redistribute(
     old: BTreeMap<usize, SharedContent>,
     wiring: &Wiring,
@@ -150,9 +151,11 @@ pub fn redistribute(
     checkpoint::redistribute(old, &wiring.plan, &NewReplica { replica, division, field_before, sources, markers })
 }
 
-/// Prepares a copy of a state for `rarog restore`, and refuses one that does not fit the plan. The pipeline has run on
-/// since the copy was made: brokers do not send again what was acknowledged meanwhile, and output files are not cut
-/// back. Also says for which operators it has a state.
+/// Prepares a saved state for `rarog restore`, rejecting one that does not fit the plan, and reports which operators it
+/// covers.
+///
+/// The pipeline has run on since the state was saved: brokers do not redeliver what was acknowledged meanwhile, and
+/// output files are not truncated.
 pub fn put_back(state: &[u8], plan: &Plan) -> Result<(Arc<[u8]>, StateFit), String> {
     let mut checkpoint = Checkpoint::read(state)?;
     let InputPosition::Live(position) = &mut checkpoint.manifest.input else {
@@ -174,8 +177,8 @@ pub fn put_back(state: &[u8], plan: &Plan) -> Result<(Arc<[u8]>, StateFit), Stri
     Ok((state, fit))
 }
 
-/// A copy that was [put back](put_back) as if it had been made where this intake has ended, with outputs that are still to be delivered. What
-/// follows is then newer than all that the pipeline has stored since the copy was made.
+/// Rebases a state from [`put_back`] onto the end of this intake and adds the undelivered outputs, so that later
+/// checkpoints are newer than all that the pipeline has stored.
 pub fn go_on_behind(state: &[u8], intake: &LiveIntake, outputs: Vec<SinkOutputs>) -> Result<Arc<[u8]>, String> {
     let mut checkpoint = Checkpoint::read(state)?;
     checkpoint.manifest.chunk = checkpoint.manifest.chunk.max(intake.next_chunk());

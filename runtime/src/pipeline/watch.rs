@@ -12,7 +12,7 @@ use rarog_connectors::failure_log::{TroubleHook, TroubleReport};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// What has gone wrong with a pipeline.
+/// Records the first fatal error of a pipeline and stops it.
 pub struct PipelineFailure {
     failure: Mutex<Option<PipelineError>>,
     /// Its brokers are not waited for any more.
@@ -20,7 +20,7 @@ pub struct PipelineFailure {
     stop: Arc<Stop>,
     /// Of the whole run.
     run: Arc<Stop>,
-    /// Of the intake.
+    /// The intake's wakers.
     pub wakers: Arc<Wakers>,
     /// Reports the failure at once, because other pipelines keep running.
     announce: Option<Reporter>,
@@ -30,7 +30,7 @@ pub struct PipelineFailure {
 }
 
 impl PipelineFailure {
-    /// None so far. `stop` is the pipeline's, `run` the whole run's.
+    /// `stop` is the pipeline's stop signal, `run` that of the whole run.
     pub fn new(
         (stop, run): (Arc<Stop>, Arc<Stop>),
         wakers: Arc<Wakers>,
@@ -50,7 +50,7 @@ impl PipelineFailure {
         }
     }
 
-    /// The pipeline cannot go on.
+    /// Stops the pipeline with an error. [`PipelineError::Unreachable`] also stops the whole run.
     pub fn fail(&self, error: PipelineError) {
         let error = self.secrets.redact(error);
         let mut failure = self.failure.lock();
@@ -67,7 +67,7 @@ impl PipelineFailure {
         }
     }
 
-    /// What it was, to be asked for once.
+    /// Takes the recorded error.
     pub fn take(&self) -> Option<PipelineError> {
         self.failure.lock().take()
     }
@@ -78,43 +78,40 @@ impl PipelineFailure {
         self.wakers.wake();
     }
 
-    /// Are brokers not waited for any more?
+    /// Returns whether the pipeline has stopped waiting for brokers.
     pub fn has_given_up(&self) -> bool {
         self.given_up.load(Ordering::Acquire)
     }
 }
 
-/// Watches the connections of a pipeline.
+/// Creates the connector callbacks of a pipeline.
 pub struct ConnectionWatch {
-    /// Stands before every line.
+    /// The prefix of every log line.
     pub label: String,
-    /// Where lines go.
     pub reporter: Reporter,
-    /// What ends the pipeline.
     pub trouble: Arc<PipelineFailure>,
-    /// Who wants to know of changes.
     pub notice: Option<ChangeHook>,
 }
 
 impl ConnectionWatch {
-    /// Says a line.
+    /// Logs a line.
     pub fn say(&self, line: &str) {
         self.reporter.report(&format!("{}{line}", self.label));
     }
 
-    /// Says lines for a source.
+    /// Returns a log callback.
     pub fn speaker(&self) -> Box<dyn Fn(&str) + Send + Sync> {
         let (label, reporter) = (self.label.clone(), self.reporter.clone());
         Box::new(move |line| reporter.report(&format!("{label}{line}")))
     }
 
-    /// Says what a server does not do.
+    /// Returns a callback that logs features that a server does not provide.
     pub fn notice_hook(&self, what: String) -> NoticeHook {
         let (label, reporter) = (self.label.clone(), self.reporter.clone());
         Arc::new(move |notice| reporter.report(&format!("{label}{what}: {notice}")))
     }
 
-    /// Says that messages are lost for lack of room.
+    /// Returns a callback that logs dropped messages.
     pub fn losses(&self, what: &str) -> Box<dyn Fn(LostMessages) + Send + Sync> {
         let (label, reporter, what) = (self.label.clone(), self.reporter.clone(), what.to_owned());
         Box::new(move |lost| {
@@ -122,7 +119,7 @@ impl ConnectionWatch {
         })
     }
 
-    /// Says when requests to a server fail, and when they pass again.
+    /// Returns a callback that logs when requests fail and when they recover.
     pub fn trouble_hook(&self, what: String) -> TroubleHook {
         let (label, reporter, notice) = (self.label.clone(), self.reporter.clone(), self.notice.clone());
         let say = move |report: TroubleReport| match report {
@@ -142,7 +139,7 @@ impl ConnectionWatch {
         })
     }
 
-    /// Says when a connection comes and goes, and ends the pipeline when it has ended for good.
+    /// Returns a callback that logs connection changes and stops the pipeline on a permanent failure.
     pub fn state_hook(&self, what: String) -> StateHook {
         let (label, reporter, trouble) = (self.label.clone(), self.reporter.clone(), self.trouble.clone());
         let up = AtomicBool::new(false);

@@ -39,7 +39,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A file or standard input as an intake.
+/// An intake that reads a file or standard input.
 pub struct Replay {
     inner: Arc<ReplayShared>,
 }
@@ -80,22 +80,22 @@ struct ReplayState {
     read: bool,
 }
 
-/// Where a replay begins.
+/// The initial state of a [`Replay`].
 #[derive(Default)]
 pub struct ReplayStart {
-    /// Number of its first chunk.
+    /// The number of the first chunk.
     pub chunk: u64,
-    /// Where that begins.
+    /// The position of the first chunk.
     pub position: FilePosition,
-    /// Asked for barriers, and told where they stand.
+    /// Decides when to insert barriers, and receives their positions.
     pub checkpoints: Option<Arc<Checkpoints>>,
-    /// Told what the input was taken for.
+    /// Receives the note on the detected format.
     pub reporter: Option<Reporter>,
-    /// Shown every record.
+    /// Receives every raw record.
     pub shown_to: Option<Reporter>,
-    /// How fast records come in where functions emit many.
+    /// Limits the input rate when functions emit many records.
     pub pace: Arc<EmissionPace>,
-    /// What is read before it.
+    /// The table files, which are read before the input.
     pub tables: TableFiles,
 }
 
@@ -123,7 +123,8 @@ fn open(input: &Path) -> Result<(ReplayInput, Option<u64>), InputError> {
 }
 
 impl Replay {
-    /// Opens a file, or standard input for `-`. `format`: what it is said to be. `batch_rows`: so many records per chunk.
+    /// Opens a file, or standard input for `-`. `format` is the declared format, and `batch_rows` the number of records
+    /// per chunk.
     pub fn open(
         input: &Path,
         format: Option<TextFormat>,
@@ -186,12 +187,12 @@ impl Replay {
         Ok(Replay { inner: Arc::new(inner) })
     }
 
-    /// Why the input ended early, if it did.
+    /// Returns the error that ended the input early, if any.
     pub fn failure(&self) -> Option<String> {
         self.inner.failure.lock().clone()
     }
 
-    /// Bytes read so far, and of how many if that is known.
+    /// Returns the bytes read so far and, if known, the total.
     pub fn progress(&self) -> (u64, Option<u64>) {
         (self.inner.read.load(Ordering::Relaxed), self.inner.total)
     }
@@ -353,7 +354,7 @@ fn nothing(state: &ReplayState) -> TextChunk {
 }
 
 impl Replay {
-    /// The run is asked to stop: if there are checkpoints, what has been read, and a last chunk with a barrier.
+    /// Called on a stop request. With checkpoints, yields the input already read and then a final chunk with a barrier.
     pub fn last(&self) -> Option<PullResult> {
         let mut state = self.inner.state.lock();
         self.inner.checkpoints.as_ref().filter(|_| !state.ended && state.tables.is_empty())?;

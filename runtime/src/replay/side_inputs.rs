@@ -26,22 +26,21 @@ use std::io::Cursor;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Where a run on a file finds them.
+/// The sources of table rows and `.enrich` answers for a run on a file.
 pub struct SideInputs<'s> {
     pub plan: &'s Plan,
-    /// The input, if it is a file of `.evt`.
+    /// The input, if it is an `.evt` file.
     pub recording: Option<&'s Path>,
-    /// Files by the names of tables.
+    /// The files given with `--table`, by table name.
     pub given: &'s [(String, PathBuf)],
-    /// Where a table's own file is looked for if it is not where its path leads.
+    /// The fallback directory for a table's relative path.
     pub program_folder: &'s Path,
-    /// Tables that have a state there are not read again.
+    /// Tables that have a state here are not read again.
     pub start: &'s StartPoint,
-    /// Secrets, and lines for people.
     pub context: &'s RunContext,
 }
 
-/// The texts of tables that are still to be read.
+/// The table files that are still to be read.
 #[derive(Default)]
 pub struct TableFiles(VecDeque<TableFile>);
 
@@ -52,7 +51,7 @@ struct TableFile {
 }
 
 impl SideInputs<'_> {
-    /// Opens files and clients.
+    /// Opens the table files and the `.enrich` clients.
     pub fn open(&self) -> Result<(TableFiles, Enrichment), PipelineError> {
         if !has_notes(self.plan) {
             return Ok(Default::default());

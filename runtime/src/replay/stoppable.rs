@@ -12,11 +12,11 @@ pub struct StoppableIntake {
     last: FinalPull,
 }
 
-/// What is pulled when the run is asked to stop: the rest of what has been begun, and a last chunk.
+/// Yields the remaining input and a final chunk after a stop request.
 pub type FinalPull = Box<dyn Fn() -> Option<PullResult> + Send + Sync>;
 
 impl StoppableIntake {
-    /// The intake, until it is asked to stop, and what it gives last.
+    /// Wraps an intake, which is read until `stop` is requested; after that `last` is read.
     pub fn new(intake: Arc<dyn Intake>, stop: Arc<Stop>, last: FinalPull) -> StoppableIntake {
         StoppableIntake { intake, stop, last }
     }

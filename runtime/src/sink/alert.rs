@@ -34,7 +34,7 @@ impl AlertText {
         AlertText { stream, parts: Mutex::new(message.iter().map(part).collect()) }
     }
 
-    /// The body of a request for each row.
+    /// Returns the request body for each row.
     pub fn bodies(&self, rows: &Rows) -> Vec<Vec<u8>> {
         let mut parts = self.parts.lock();
         let mut texts = vec![String::new(); rows.len()];

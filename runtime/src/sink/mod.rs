@@ -15,40 +15,39 @@ use std::sync::Arc;
 pub struct OpenSink {
     pub name: EndpointName,
     pub sink: Box<dyn Sink>,
-    /// Its outputs, if they are to arrive once.
+    /// The outbox, for exactly-once delivery.
     pub outbox: Option<Arc<Outbox>>,
 }
 
 impl OpenSink {
-    /// The outbox that holds its outputs until a checkpoint has them.
+    /// Returns the outbox if it holds outputs until a checkpoint contains them.
     pub fn holding(&self) -> Option<&Outbox> {
         self.outbox.as_deref().filter(|outbox| outbox.holds)
     }
 
-    /// Is there room for the outputs of another chunk?
+    /// Returns whether the sink can accept the outputs of another chunk.
     pub fn has_room(&self) -> bool {
         self.sink.has_room() && self.outbox.as_ref().is_none_or(|outbox| outbox.has_room())
     }
 }
 
-/// Takes an output that cannot be delivered, with the reason; true once that is on record.
+/// Dead-letters an output with a reason. Returns `true` once the dead letter is written.
 pub type UndeliverableHook = Arc<dyn Fn(&Output, &str) -> bool + Send + Sync>;
 
-/// What sinks report to.
+/// The receivers of a sink's outcomes.
 #[derive(Clone)]
 pub struct SinkReports {
-    /// Confirmed outputs.
+    /// Receives confirmations.
     pub progress: Arc<DeliveryProgress>,
-    /// Outputs that have failed.
     pub undeliverable: UndeliverableHook,
-    /// Called when there may be room again.
+    /// Called when the sink may have room again.
     pub wake: Arc<dyn Fn() + Send + Sync>,
-    /// Where outputs are that no message waits for.
+    /// Tracks the outputs for which no message awaits acknowledgement.
     pub outbox: Option<Arc<Outbox>>,
 }
 
 impl SinkReports {
-    /// Takes what has become of outputs.
+    /// Dispatches the outcomes of outputs.
     pub fn outcomes(&self, outcomes: &[Outcome]) {
         let done = outcomes.iter().filter_map(|outcome| match outcome {
             Outcome::Confirmed { tag, .. } => Some(*tag),

@@ -28,7 +28,7 @@ pub enum RecordTopicError {
     Topic(#[from] TopicError),
 }
 
-/// The topic of one `.to`.
+/// The topic template of one `.to`.
 pub struct RecordTopic {
     /// Evaluated by one thread at a time: the one that completes chunks.
     parts: Mutex<Vec<CompiledPart>>,
@@ -61,7 +61,7 @@ impl RecordTopic {
         RecordTopic { parts: Mutex::new(topic.iter().map(part).collect()) }
     }
 
-    /// The topic of each row, or why it has none.
+    /// Evaluates the topic for each row.
     pub fn topics(&self, rows: &Rows) -> Vec<Result<Arc<str>, RecordTopicError>> {
         let mut parts = self.parts.lock();
         let evaluated = parts.iter_mut().map(|part| match part {

@@ -2,32 +2,32 @@
 
 use rarog_lang::topic::MARKER_TOPICS;
 
-/// The markers that a pipeline goes by.
+/// The markers that delimit a pipeline's part of a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SessionMarkers {
-    /// The topic of the one behind which it begins; `None`: it has come, or there is none.
+    /// The topic of the start marker; `None` if it has arrived or there is none.
     pub begins_behind: Option<String>,
-    /// The topic of the one at which it ends.
+    /// The topic of the end marker.
     pub ends_at: Option<String>,
-    /// Does it end where it would begin?
+    /// Whether the pipeline stops at its start marker.
     pub stands_by: bool,
 }
 
-/// What is to be done with a message.
+/// How to handle a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageUse {
-    /// It is for this pipeline.
+    /// Process it.
     Taken,
-    /// Others have it: it is acknowledged.
+    /// Acknowledge and drop it; other replicas process it.
     Skipped,
-    /// It says that the next ones are for this pipeline, and is acknowledged with them.
+    /// The start marker, which is acknowledged together with the following messages.
     Marker,
-    /// It and all that follow are for others.
+    /// This and all following messages belong to other replicas.
     End,
 }
 
 impl SessionMarkers {
-    /// What is to be done with the next message, which is of this topic.
+    /// Classifies the next message by its topic.
     pub fn pass(&mut self, topic: &str) -> MessageUse {
         let is_it = |marker: &Option<String>| marker.as_deref() == Some(topic);
         match topic.starts_with(MARKER_TOPICS) {

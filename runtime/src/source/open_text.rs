@@ -8,26 +8,26 @@ use rarog_dataflow::decode::csv::WantedColumns;
 use rarog_dataflow::text::{TextChunk, TextForm, TextSyntax};
 use std::sync::Arc;
 
-/// Some records of a text.
+/// A batch of records from a text.
 pub struct TextRecords {
-    /// The records. Their places are in bytes, or of a generator in readings.
+    /// Positions are in bytes, or in readings for a generator.
     pub part: TextChunk,
-    /// What the text is, if it is not lines in UTF-8.
+    /// The form of the text, unless it is UTF-8 lines.
     pub form: Option<TextForm>,
-    /// How they are read.
+    /// How to decode the records.
     pub reading: Arc<TopicReading>,
-    /// The source that they belong to.
+    /// The index of the plan's source.
     pub source: u32,
 }
 
-/// Where a source is read on, and who is told of a text.
+/// The start position and the callbacks of a text source.
 pub struct TextStart {
     pub position: u64,
-    /// What the text is, if that is known and it is not lines in UTF-8.
+    /// The form of the text, if it is known and not UTF-8 lines.
     pub form: Option<TextForm>,
-    /// Told what it was taken for.
+    /// Receives the note on the detected format.
     pub say: Box<dyn Fn(&str) + Send + Sync>,
-    /// Told why it cannot be read.
+    /// Called when the text cannot be read.
     pub failed: Box<dyn Fn(InputError) + Send + Sync>,
 }
 
@@ -67,22 +67,22 @@ impl OpenText {
         OpenText { text, cutter, what, start, source, reading, is_over: false, has_failed: false }
     }
 
-    /// The source of the plan that it belongs to.
+    /// Returns the index of the plan's source.
     pub fn source(&self) -> u32 {
         self.source
     }
 
-    /// How its records are read.
+    /// Returns how to decode the records.
     pub fn reading(&self) -> &Arc<TopicReading> {
         &self.reading
     }
 
-    /// Has it given all there is?
+    /// Returns whether all records have been taken.
     pub fn has_ended(&self) -> bool {
         self.is_over
     }
 
-    /// The next records, if some have come, `most` at the most; `None`: as many as there are.
+    /// Takes the available records without blocking, at most `most` if given.
     pub fn take(&mut self, most: Option<usize>) -> Option<TextRecords> {
         let (source, reading) = (self.source, self.reading.clone());
         let records = |part, form| TextRecords { part, form, reading: reading.clone(), source };

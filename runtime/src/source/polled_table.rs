@@ -20,21 +20,19 @@ use serde_json::json;
 use std::io::Cursor;
 use std::sync::Arc;
 
-/// What a chunk of a refresh is made of.
+/// A part of a table refresh.
 pub enum RefreshPart {
-    /// Its beginning or its end, as a line of `.evt`.
+    /// The begin or end command, as an `.evt` line.
     Command(String),
-    /// Some rows.
     Rows(TextChunk),
 }
 
 pub struct PolledTable {
-    /// Where texts come from.
     pub polled: Box<dyn PolledSource>,
     pub table: TableRoute,
-    /// The source of the plan that it is.
+    /// The index of the plan's source.
     pub source: u32,
-    /// How rows are read.
+    /// How to decode the rows.
     pub reading: Arc<TopicReading>,
     decoder: Arc<Decoder>,
     say: Box<dyn Fn(&str) + Send + Sync>,
@@ -70,22 +68,22 @@ impl PolledTable {
         }
     }
 
-    /// Is a text being read?
+    /// Returns whether a refresh is in progress.
     pub fn is_reading(&self) -> bool {
         self.text.is_some()
     }
 
-    /// Has a text come, and is none being read?
+    /// Returns whether a text has arrived and no refresh is in progress.
     pub fn is_through(&self) -> bool {
         self.known.is_some() && self.text.is_none()
     }
 
-    /// When the last text came, ns.
+    /// Returns the arrival time of the last text, in ns.
     pub fn came(&self) -> i64 {
         self.came
     }
 
-    /// The next part, when the one before is decoded. `now`: the wall clock, ns.
+    /// Takes the next part; the previous one must be decoded first. `now` is the wall-clock time in ns.
     pub fn take(&mut self, now: i64) -> Option<RefreshPart> {
         let Some(text) = &mut self.text else {
             let text = self.polled.take()?;
@@ -131,7 +129,7 @@ impl PolledTable {
         self.table.is_only_source.then(|| RefreshPart::Command(format!("@{} {event}\n", self.came / 1_000_000)))
     }
 
-    /// Makes a chunk of the part that was taken last.
+    /// Decodes the part that was taken last.
     pub fn decode(&mut self, chunk: Chunk, part: &RefreshPart) -> DecodedChunk {
         let mut decoded = match part {
             RefreshPart::Rows(rows) => self.text.as_mut().expect("rows are of a text").decode(chunk, rows),

@@ -11,11 +11,11 @@ use rarog_dataflow::rt::{self, PipelineJob, RunError, RunHandle, RunOutcome, Wor
 use std::sync::Arc;
 use std::thread;
 
-/// A pipeline whose ends are open.
+/// A pipeline that is ready to run.
 pub struct OpenedPipeline {
     /// What to run, with its host and intake.
     pub job: PipelineJob,
-    /// Ends the intake.
+    /// Stops the intake.
     pub stop: Arc<Stop>,
 }
 
@@ -31,7 +31,7 @@ struct SharedThread {
     load: Arc<()>,
 }
 
-/// A pipeline that runs or has run.
+/// A handle to a running or finished pipeline.
 pub struct PipelineRun(ThreadUse);
 
 enum ThreadUse {
@@ -46,12 +46,12 @@ impl Default for WorkerPool {
 }
 
 impl WorkerPool {
-    /// No threads so far, and one for each processor at the most.
+    /// Creates an empty pool that grows to at most one thread per processor.
     pub fn new() -> WorkerPool {
         WorkerPool { limit: thread::available_parallelism().map_or(1, usize::from), shared: Mutex::default() }
     }
 
-    /// Starts a pipeline, with `width` threads of its own if that is more than one.
+    /// Starts a pipeline, on `width` dedicated threads if `width` is greater than 1.
     pub fn start(&self, mut opened: OpenedPipeline, width: u16) -> Result<PipelineRun, RunError> {
         if width <= 1 {
             opened.job.prepare();
@@ -96,7 +96,7 @@ fn start_wide(opened: OpenedPipeline, width: usize) -> Result<PipelineRun, RunEr
 }
 
 impl PipelineRun {
-    /// How it ends, or has.
+    /// Returns the shared outcome of the run.
     pub fn end(&self) -> &Arc<RunOutcome> {
         match &self.0 {
             ThreadUse::Narrow { running, .. } => running.end(),
@@ -104,27 +104,27 @@ impl PipelineRun {
         }
     }
 
-    /// Waits until the pipeline has ended; how it did.
+    /// Waits for the pipeline to end and returns its result.
     pub fn wait(&self) -> Result<(), RunError> {
         self.end().wait()
     }
 
-    /// How it has ended, if it has.
+    /// Returns the result if the pipeline has ended.
     pub fn ended(&self) -> Option<Result<(), RunError>> {
         self.end().get()
     }
 
-    /// Calls this when it has ended, at once if it has.
+    /// Registers a callback for the end of the pipeline. It is called immediately if the pipeline has ended.
     pub fn on_end(&self, waker: impl FnOnce() + Send + 'static) {
         self.end().on_end(waker);
     }
 
-    /// Lets what is under way end, whatever it evaluates: nothing of it counts.
+    /// Aborts the evaluation in progress and discards its results.
     pub fn give_up(&self) {
         self.end().give_up();
     }
 
-    /// Drops it with its state and all that is under way; returns when it is gone.
+    /// Drops the pipeline with its state and the chunks in flight, and waits until it is gone.
     pub fn drop_now(&self) {
         match &self.0 {
             ThreadUse::Narrow { running, .. } => running.drop_now(),

@@ -5,8 +5,8 @@ use crate::error::PolicyViolations;
 use rarog_connectors::access::AccessPolicy;
 
 impl Wiring {
-    /// Fails if an end uses more than this allows, and names each that does, with what it wants. Names that may stand for some
-    /// addresses alone lead to no others from here on.
+    /// Checks all endpoints against the policy and reports every violation. Also restricts host names to the addresses
+    /// that the policy allows.
     pub fn restrict(&mut self, policy: &AccessPolicy) -> Result<(), PolicyViolations> {
         let sources = self.sources.iter_mut().map(|end| (&end.name.connector, end.setup.resources()));
         let sinks = self.sinks.iter_mut().map(|end| (&end.name.connector, end.setup.resources()));

@@ -19,7 +19,7 @@ const CODE: &str = "E0600";
 /// The same where a program is only checked, for kinds of connectors that this build cannot open yet.
 const CODE_OF_CHECK: &str = "W0600";
 
-/// Says why a connector can neither give records nor take them, on a worker.
+/// Checks that a worker can use a connector in at least one way.
 pub fn check_connector(connector: &Connector) -> Result<(), PipelineError> {
     let secrets = Secrets::of_check(true);
     check_filled_in(&filled_in::connector(&secrets, connector)?).map_err(|error| secrets.redact(error))
@@ -42,7 +42,8 @@ fn check_filled_in(connector: &Connector) -> Result<(), WiringError> {
     Ok(())
 }
 
-/// Everything that keeps a run from opening the ends of a plan. What no run could open yet is a warning: the program runs on files.
+/// Returns the problems that prevent a run from opening a plan's endpoints. Unimplemented kinds are only warnings,
+/// because the program can run on files.
 pub fn problems(plan: &Plan) -> Vec<Diagnostic> {
     let mut problems = problems_of(&Secrets::of_check(false), plan);
     let unopened = unopened(plan);
@@ -52,7 +53,7 @@ pub fn problems(plan: &Plan) -> Vec<Diagnostic> {
     problems
 }
 
-/// The ends of a plan that are of kinds which this build cannot open yet.
+/// Returns a diagnostic for each endpoint of a kind that this build cannot open.
 pub fn unopened(plan: &Plan) -> Vec<Diagnostic> {
     let connector = |end: &Plan| {
         let of_node = end.nodes.iter().find_map(|node| match node.op {
@@ -71,7 +72,7 @@ pub fn unopened(plan: &Plan) -> Vec<Diagnostic> {
     ends(plan).filter(|(end, _)| is_unopened(end)).filter_map(problem).collect()
 }
 
-/// Everything that keeps workers from opening the ends of a plan.
+/// Returns the problems that prevent workers from opening a plan's endpoints.
 pub fn problems_on_workers(plan: &Plan) -> Vec<Diagnostic> {
     problems_of(&Secrets::of_check(true), plan)
 }

@@ -10,7 +10,7 @@ use rarog_lang::value::Value;
 use rarog_lang::variables::outside;
 use std::sync::Arc;
 
-/// The error says which connector lacks what.
+/// Returns a copy of the plan with the variables and secret files of its endpoints resolved.
 pub fn filled_in(secrets: &Secrets, plan: &Plan) -> Result<Plan, WiringError> {
     let mut filled = plan.clone();
     let of_subscriptions = plan.subscriptions.iter().map(|subscription| subscription.connector);
@@ -53,7 +53,8 @@ pub fn filled_in(secrets: &Secrets, plan: &Plan) -> Result<Plan, WiringError> {
     Ok(filled)
 }
 
-/// Warns of what was perhaps meant to be a variable. Passwords may have such texts, so they stay what they are.
+/// Warns about text that looks like a malformed variable. It is kept literally, because passwords may contain such
+/// text.
 pub fn warn_of_misspelt_variables(plan: &Plan, warnings: &mut Warnings) {
     for Connector { name, params, .. } in &plan.connectors {
         let is_odd = |value: &Value| matches!(value, Value::Str(text) if outside(text).contains("${"));
@@ -64,7 +65,7 @@ pub fn warn_of_misspelt_variables(plan: &Plan, warnings: &mut Warnings) {
     }
 }
 
-/// A connector with what stands for its variables and files.
+/// Returns a copy of the connector with its variables and secret files resolved.
 pub fn connector(secrets: &Secrets, connector: &Connector) -> Result<Connector, WiringError> {
     let params = secrets.params(&connector.kind, &connector.params);
     let params = params.map_err(in_connector(&connector.name))?;

@@ -27,91 +27,86 @@ use tables::{RequestEndpoint, TableRoute};
 
 /// What sinks of `.alert` are called, which have no connector.
 const ALERT: &str = "alert";
-/// A source that says nothing for this long does not count.
+/// The default idle timeout, after which a silent source no longer holds back watermarks.
 pub const DEFAULT_IDLE: Duration = Duration::from_secs(10);
 
-/// Names one end of a pipeline.
+/// Identifies a source or sink of a pipeline.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EndpointName {
     pub connector: Arc<str>,
     pub kind: &'static str,
-    /// Do records come in by it?
+    /// Whether it is a source.
     pub comes_in: bool,
 }
 
-/// Where records come in.
+/// A planned source.
 #[derive(Debug)]
 pub struct SourceEndpoint {
     pub name: EndpointName,
     pub setup: Box<dyn SourceSetup>,
-    /// Which of its records belong to which source of the plan; at least one.
+    /// Maps its records to the plan's sources; never empty.
     pub routes: Vec<SourceRoute>,
-    /// The messages that are taken, if not all are: other replicas take the others.
+    /// Selects this replica's messages, if replicas divide them by key.
     pub payloads: Option<PayloadFilter>,
-    /// What separates its messages from those of the replicas before or after it.
     pub markers: SessionMarkers,
 }
 
-/// A part of what comes in by one end.
+/// A part of a source endpoint with its own position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceRoute {
     /// Topic filter or path.
     pub filter: String,
-    /// The source of the plan that its records belong to.
+    /// The index of the plan's source.
     pub source: u32,
-    /// The subscriptions of the plan that read them.
+    /// The plan's subscriptions that read the route.
     pub subscriptions: Vec<u32>,
-    /// By what a later run finds its position again.
+    /// The name under which checkpoints store its position.
     pub position_name: String,
-    /// The tables among those that read them.
+    /// The tables among those subscriptions.
     pub tables: Vec<TableRoute>,
 }
 
 impl SourceRoute {
-    /// Do only tables read it?
+    /// Returns whether only tables read the route.
     pub fn is_for_tables(&self) -> bool {
         self.tables.len() == self.subscriptions.len()
     }
 }
 
-/// Where records go out.
+/// A planned sink.
 #[derive(Debug)]
 pub struct SinkEndpoint {
     pub name: EndpointName,
     pub setup: Box<dyn SinkSetup>,
 }
 
-/// Where the records of a node go.
+/// The sink and destination of an output node.
 #[derive(Debug, Clone)]
 pub struct NodeOutput {
     /// Index of the sink.
     pub sink: usize,
-    /// Where in it.
     pub destination: Destination,
-    /// The parts of the topic, if records have topics of their own.
+    /// The topic template; empty if the topic is fixed.
     pub topic: Vec<TopicPart>,
 }
 
-/// The ends of a program.
+/// The planned sources, sinks and `.enrich` clients of a program.
 #[derive(Debug)]
 pub struct Wiring {
-    /// The plan with one number for subscriptions that see the same records.
+    /// The plan, renumbered so that subscriptions that read the same records share a source.
     pub plan: Arc<Plan>,
-    /// Where records come in.
     pub sources: Vec<SourceEndpoint>,
-    /// Where records go out.
     pub sinks: Vec<SinkEndpoint>,
-    /// Whom `.enrich` asks.
+    /// The `.enrich` clients.
     pub requests: Vec<RequestEndpoint>,
-    /// How each node sends, by node.
+    /// The output of each node, indexed by node.
     pub sending: Vec<Option<NodeOutput>>,
-    /// For each source of the plan: how long it may be silent and still count.
+    /// The idle timeout of each source of the plan.
     pub idle: Vec<Duration>,
-    /// What the user should know.
     pub warnings: Vec<String>,
 }
 
-/// Finds out what a program opens.
+/// Plans the endpoints of a program without opening them. Secrets are redacted from errors and warnings.
 pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<Wiring, PipelineError> {
     let mut warnings = Warnings::default();
     let redact = |error: WiringError| secrets.redact(error);
@@ -318,7 +313,7 @@ fn alerts(plan: &Plan) -> Result<Vec<SharedSink>, WiringError> {
 }
 
 impl Wiring {
-    /// By source of the plan, what it reads: the names by which a later run finds its position again.
+    /// Returns the name under which checkpoints store each source's position.
     pub fn position_names(&self) -> Vec<String> {
         let mut names = vec![String::new(); self.idle.len()];
         for route in self.sources.iter().flat_map(|end| &end.routes) {
@@ -327,7 +322,7 @@ impl Wiring {
         names
     }
 
-    /// By end that records come in by, its client id; empty: it has no session at a broker.
+    /// Returns the client id of each source endpoint; empty if it has no broker session.
     pub fn client_ids(&self) -> Vec<String> {
         let client_id = |end: &SourceEndpoint| end.setup.session().map(|session| session.client_id).unwrap_or_default();
         self.sources.iter().map(client_id).collect()

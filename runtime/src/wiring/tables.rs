@@ -20,25 +20,24 @@ pub struct TableRoute {
     pub node: NodeId,
     /// The event type of its rows.
     pub event: Arc<str>,
-    /// The number of its `.from`.
+    /// The index of its `.from`.
     pub subscription: u32,
-    /// How long its first rows are waited for; `None`: such a source has none.
+    /// How long to wait for the initial rows; `None` if the source has no snapshot.
     pub load: Option<Duration>,
-    /// A hash of what the program says of its rows.
+    /// A hash of the table's definition.
     pub definition: u64,
-    /// Has it no other `.from`?
+    /// Whether this is the table's only `.from`.
     pub is_only_source: bool,
-    /// Do its rows expire?
+    /// Whether rows expire.
     pub has_ttl: bool,
-    /// Is it a file that nobody has asked to be watched? A run of such files alone ends.
+    /// Whether the source is a file without `refresh`. A run with only such sources ends by itself.
     pub is_plain_file: bool,
 }
 
-/// Whom an `.enrich` asks.
+/// The planned client of an `.enrich`.
 #[derive(Debug)]
 pub struct RequestEndpoint {
     pub name: EndpointName,
-    /// The `.enrich`.
     pub node: NodeId,
     pub setup: Box<dyn RequestSetup>,
 }
@@ -47,7 +46,7 @@ fn duration(ns: i64) -> Duration {
     Duration::from_nanos(ns.unsigned_abs())
 }
 
-/// How a `.from` fetches all rows of its table, if it does.
+/// Returns the setup of a `.from` that polls its table, or `None` for other sources.
 pub fn poll_setup(plan: &Plan, of: &Subscription) -> Result<Option<Box<dyn PollSetup>>, WiringError> {
     let Some(table) = &of.table else { return Ok(None) };
     let (kind, settings) = settings::of_use(&plan.connectors[of.connector as usize], &of.params)?;
@@ -94,7 +93,7 @@ pub(super) fn route(plan: &Plan, subscription: u32, has_session: bool) -> Option
     })
 }
 
-/// Whom a node asks, if it is an `.enrich`.
+/// Plans the client of a node, or returns `None` if it is not an `.enrich`.
 pub fn request_endpoint(plan: &Plan, node: NodeId) -> Option<Result<RequestEndpoint, WiringError>> {
     let Op::Enrich(enrich) = &plan.nodes[node as usize].op else { return None };
     Some(settings::of_use(&plan.connectors[enrich.connector as usize], &[]).and_then(|(kind, settings)| {
@@ -105,7 +104,7 @@ pub fn request_endpoint(plan: &Plan, node: NodeId) -> Option<Result<RequestEndpo
 }
 
 impl Wiring {
-    /// Why its tables keep several replicas from running it, and the way out.
+    /// Explains why the tables prevent running several replicas, with a remedy, if they do.
     pub fn why_tables_need_one_replica(&self) -> Option<String> {
         let mut of_ends = self.sources.iter().flat_map(|end| end.routes.iter().map(move |route| (end, route)));
         let shared = of_ends.find_map(|(end, route)| {
