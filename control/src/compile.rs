@@ -8,6 +8,7 @@
 //! front of the program, so lines and columns are the user's. Invariant: no plan holds a secret of a connector of the cluster;
 //! an order carries them beside the plan.
 
+use crate::api::types::{DiagnosticSeverity, DiagnosticView};
 use crate::model::ids::PipelineKey;
 use crate::model::names::{marker_topic, replica_of};
 use crate::model::redaction::without_passwords;
@@ -22,7 +23,6 @@ use rarog_lang::connector_kind::ConnectorKindInfo;
 use rarog_lang::diagnostic::{Diagnostic, Severity};
 use rarog_lang::plan::{self, Plan};
 use rarog_lang::render::{Position, SourceText};
-use serde::Serialize;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -45,23 +45,6 @@ pub struct CompiledProgram {
     pub connectors: BTreeMap<String, ConnectorSpec>,
     /// What is to be said of it all the same.
     pub warnings: Vec<DiagnosticView>,
-}
-
-/// Something that is to be said of a program.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct DiagnosticView {
-    /// `error` or `warning`.
-    pub severity: &'static str,
-    /// From 1.
-    pub line: usize,
-    /// From 1, in characters.
-    pub column: usize,
-    /// `E0206`, …
-    pub code: &'static str,
-    pub message: String,
-    /// How to mend it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub hint: Option<String>,
 }
 
 /// What this process is told of connectors; it cannot open one.
@@ -174,7 +157,7 @@ impl ProgramCompiler {
         let spec = group.spec.pipelines.iter().find(|spec| spec.name == key.name).ok_or_else(unknown)?;
         let placement = pipeline.placement.as_ref().ok_or_else(|| format!("{key} has no placement"))?;
         let program = self.compile(&spec.source, &state.connectors).map_err(|problems| {
-            let first = problems.iter().find(|problem| problem.severity == "error");
+            let first = problems.iter().find(|problem| problem.is_error());
             let why = first.map_or_else(String::new, |e| format!(": {} in line {}: {}", e.code, e.line, e.message));
             format!("{key} does not compile any more{why}")
         })?;
@@ -294,10 +277,15 @@ fn problems(diagnostics: &[Diagnostic], sources: &[SourceText]) -> Vec<Diagnosti
         let source = sources.get(usize::from(diagnostic.span.file));
         let place = source.map_or(start, |source| source.position(diagnostic.span.start));
         DiagnosticView {
-            severity: if diagnostic.severity == Severity::Error { "error" } else { "warning" },
+            pipeline: None,
+            severity: if diagnostic.severity == Severity::Error {
+                DiagnosticSeverity::Error
+            } else {
+                DiagnosticSeverity::Warning
+            },
             line: place.line,
             column: place.column,
-            code: diagnostic.code,
+            code: diagnostic.code.into(),
             message: without_passwords(&diagnostic.message),
             hint: diagnostic.help.clone(),
         }
@@ -424,7 +412,7 @@ mod tests {
     fn diagnostics_have_the_lines_of_the_text() {
         let text = PROGRAM.replace("temperature > 50.0", "temprature > 50.0").replace(".to(mqtt_1", ".to(mqtt_9");
         let problems = ProgramCompiler::default().compile(&text.into(), &broker()).expect_err("it is wrong");
-        let places: Vec<_> = problems.iter().map(|problem| (problem.line, problem.column, problem.code)).collect();
+        let places: Vec<_> = problems.iter().map(|problem| (problem.line, problem.column, &*problem.code)).collect();
         assert_eq!(places, [(7, 12, "E0206"), (9, 9, "E0204")]);
         assert!(problems.iter().all(|problem| problem.hint.is_some()), "{problems:?}");
     }

@@ -23,6 +23,7 @@ use crate::model::secret::Secret;
 use crate::model::spec::ConnectorSpec;
 use crate::model::state::{Capacity, CheckpointId, ClientSession, Phase, Tombstone};
 use rarog_lang::plan::Plan;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -251,26 +252,21 @@ pub struct RestoredState {
     pub took_ms: u64,
 }
 
-/// The state of one connection of a pipeline.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+/// The state of one connector of a pipeline.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ConnectorHealth {
-    /// Name of the connector.
     pub connector_name: String,
-    /// Its kind.
     pub connector_type: String,
-    /// Is it connected?
     pub connected: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,
-    /// Messages that came in over it.
     pub messages_received: u64,
-    /// Messages that went out over it and were confirmed.
+    /// Counts confirmed messages only.
     #[serde(default)]
     pub messages_sent: u64,
-    /// Of those that were to arrive once, how many may have arrived again.
+    /// Exactly-once messages that may have been delivered twice.
     #[serde(default)]
     pub messages_maybe_repeated: u64,
-    /// Since the last of them, s.
     pub seconds_since_last_message: u64,
 }
 

@@ -3,7 +3,6 @@
 //! Everything is compiled before anything is sent; then each group changes as a whole, or stays as it is. Nothing is sent if an
 //! operator of any of the groups would lose what it holds and may not, by `--keep-state` or by the settings of its pipeline.
 
-use super::answers::{ConnectorAnswer, Group, LocalPipeline};
 use super::call::{CONNECTORS, ClusterClient, GROUPS, PIPELINES, segment};
 use super::connectors;
 use super::diff::{ConnectorDiff, GroupDiff, lost_by_reload};
@@ -13,6 +12,7 @@ use crate::args::ApplyArgs;
 use crate::failure::Failure;
 use crate::stdout;
 use axum::http::Method;
+use rarog_control::api::types::{ConnectorView, DeployRequest, GroupView, ProgramText};
 use rarog_control::model::group_request::{GroupRequest, PipelineRequest};
 use rarog_control::model::settings::StateSetting;
 use rarog_control::model::spec::ConnectorSpec;
@@ -28,7 +28,7 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
     if client.is_of_worker() {
         return on_worker(&client, &projects, args.keep_state);
     }
-    let of_cluster: Vec<ConnectorAnswer> = client.all(CONNECTORS, "connectors")?;
+    let of_cluster = client.connectors()?;
     let (mut losses, mut changed_connectors) = (Vec::new(), Vec::new());
     for project in &projects {
         let plans = project.compile(&of_cluster)?;
@@ -44,10 +44,10 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
         for connector in connectors {
             register(&client, &of_cluster, connector)?;
         }
-        let before: Option<Group> = client.find(&format!("{GROUPS}/{}", segment(&group.name)))?;
+        let before: Option<GroupView> = client.find(&format!("{GROUPS}/{}", segment(&group.name)))?;
         // What is to run is known also while nobody can run it.
         let path = format!("{GROUPS}?replace=true&wait_for_workers=true");
-        let now: Group = client
+        let now: GroupView = client
             .ensure(Method::POST, &path, Some(&json!(group)))
             .map_err(|failure| after_connectors(failure, &changed_connectors))?;
         check_settings(group, &now)?;
@@ -60,7 +60,7 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
         ids.push(now.id);
     }
     if args.changing.wait {
-        for id in &ids {
+        for id in ids {
             until_running(&client, cluster, id)?;
         }
     }
@@ -77,7 +77,7 @@ fn after_connectors(Failure { code, mut message }: Failure, connectors: &[Connec
 }
 
 /// Has the cluster taken the settings? Earlier versions leave out what they do not know.
-fn check_settings(request: &GroupRequest, group: &Group) -> Result<(), Failure> {
+fn check_settings(request: &GroupRequest, group: &GroupView) -> Result<(), Failure> {
     for PipelineRequest { spec, settings } in &request.pipelines {
         let Some(now) = group.pipelines.iter().find(|it| *it.name == *spec.name) else { continue };
         let (asked, now) = (settings.settings(), now.settings());
@@ -118,7 +118,7 @@ fn refuse(losses: &[String], keep_state: bool) -> Result<(), Failure> {
     Err(Failure::failed(message))
 }
 
-fn register(client: &ClusterClient, of_cluster: &[ConnectorAnswer], spec: &ConnectorSpec) -> Result<(), Failure> {
+fn register(client: &ClusterClient, of_cluster: &[ConnectorView], spec: &ConnectorSpec) -> Result<(), Failure> {
     let is_known = of_cluster.iter().any(|known| known.name == spec.name);
     let (method, path) =
         if is_known { (Method::PUT, connectors::path(&spec.name)) } else { (Method::POST, CONNECTORS.into()) };
@@ -127,7 +127,7 @@ fn register(client: &ClusterClient, of_cluster: &[ConnectorAnswer], spec: &Conne
 
 /// A worker alone has no groups and no connectors: each program is a pipeline, and keeps its id when it changes.
 fn on_worker(client: &ClusterClient, projects: &[DeployGroup], keep_state: bool) -> Result<(), Failure> {
-    let there: Vec<LocalPipeline> = client.all(PIPELINES, "pipelines")?;
+    let there = client.pipelines()?;
     let own = |name: &str| there.iter().find(|it| it.name == name && !it.read_only);
     let mut losses = Vec::new();
     for project in projects {
@@ -156,11 +156,15 @@ fn on_worker(client: &ClusterClient, projects: &[DeployGroup], keep_state: bool)
             Some(old) if old.source == source => "unchanged",
             Some(old) => {
                 let path = format!("{PIPELINES}/{}/reload", old.id);
-                client.ensure::<Value>(Method::POST, &path, Some(&json!({"source": source})))?;
+                client.ensure::<Value>(Method::POST, &path, Some(&json!(ProgramText { source: source.into() })))?;
                 "changed"
             }
             None => {
-                client.change::<Value>(Method::POST, PIPELINES, Some(&json!({"name": name, "source": source})))?;
+                client.change::<Value>(
+                    Method::POST,
+                    PIPELINES,
+                    Some(&json!(DeployRequest { name: name.into(), source: source.into() })),
+                )?;
                 "new"
             }
         };

@@ -9,6 +9,10 @@ use crate::cluster::tls;
 use crate::exit;
 use crate::failure::Failure;
 use axum::http::{Method, StatusCode};
+use rarog_control::api::types::{
+    ConnectorView, DiagnosticView, ErrorBody, GroupList, GroupView, LocalPipeline, LocalPipelineList, Pagination,
+    RegisteredConnectors, WorkerList, WorkerView,
+};
 use rarog_control::http_client::{HttpClient, HttpError, HttpResponse, StreamedResponse};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -78,13 +82,34 @@ impl ClusterClient {
         if answer.status == StatusCode::NOT_FOUND { Ok(None) } else { parse(read(&server, &answer)?).map(Some) }
     }
 
-    /// A whole list, page by page; `name` is what it is called in the answers.
-    pub fn all<T: DeserializeOwned>(&self, path: &str, name: &str) -> Result<Vec<T>, Failure> {
+    pub fn groups(&self) -> Result<Vec<GroupView>, Failure> {
+        self.all(GROUPS, |page: GroupList| (page.pipeline_groups, page.pagination))
+    }
+
+    pub fn workers(&self) -> Result<Vec<WorkerView>, Failure> {
+        self.all(WORKERS, |page: WorkerList| (page.workers, page.pagination))
+    }
+
+    pub fn connectors(&self) -> Result<Vec<ConnectorView>, Failure> {
+        self.all(CONNECTORS, |page: RegisteredConnectors| (page.connectors, page.pagination))
+    }
+
+    /// The pipelines of the worker that `--server` names.
+    pub fn pipelines(&self) -> Result<Vec<LocalPipeline>, Failure> {
+        self.all(PIPELINES, |page: LocalPipelineList| (page.pipelines, page.pagination))
+    }
+
+    /// The number of broker sessions of deleted pipelines that have not been removed yet.
+    pub fn sessions_to_remove(&self) -> Result<usize, Failure> {
+        Ok(self.get::<GroupList>(&format!("{GROUPS}?limit=1"))?.sessions_to_remove)
+    }
+
+    /// Fetches all pages of a list.
+    fn all<L: DeserializeOwned, T>(&self, path: &str, split: fn(L) -> (Vec<T>, Pagination)) -> Result<Vec<T>, Failure> {
         let mut all = Vec::new();
         loop {
-            let mut page: Value = self.get(&format!("{path}?limit={PAGE}&offset={}", all.len()))?;
-            let entries: Vec<T> = parse(page[name].take())?;
-            let is_last = entries.is_empty() || page["pagination"]["has_more"] != true;
+            let (entries, pagination) = split(self.get(&format!("{path}?limit={PAGE}&offset={}", all.len()))?);
+            let is_last = entries.is_empty() || !pagination.has_more;
             all.extend(entries);
             if is_last {
                 return Ok(all);
@@ -215,18 +240,21 @@ fn read(server: &str, answer: &HttpResponse) -> Result<Value, Failure> {
 
 /// An answer that refuses, with the reason that it gives.
 fn refusal(server: &str, answer: &HttpResponse) -> Failure {
-    let body: Value = serde_json::from_slice(&answer.body).unwrap_or(Value::Null);
-    let reason = match body["error"].as_str() {
-        Some(reason) => reason.to_owned(),
-        None => format!("{server} answered {}", answer.status),
-    };
+    // A proxy may respond with any body.
+    let body = serde_json::from_slice(&answer.body).unwrap_or_else(|_| ErrorBody {
+        error: format!("{server} answered {}", answer.status),
+        code: String::new(),
+        retry_after_seconds: None,
+        diagnostics: None,
+    });
     let hint = match answer.status.as_u16() {
         401 => "; give a key with --api-key, RAROG_API_KEY or `rarog context set`",
         403 => "; the key's role does not allow it",
         _ => "",
     };
-    let code = code(answer.status.as_u16(), body["code"].as_str().unwrap_or_default());
-    Failure { code, message: format!("{reason}{hint}{}", diagnostics(&body)) }
+    let code = code(answer.status.as_u16(), &body.code);
+    let diagnostics: String = body.diagnostics.iter().flatten().map(diagnostic).collect();
+    Failure { code, message: format!("{}{hint}{diagnostics}", body.error) }
 }
 
 /// The exit code for an answer that is none of success.
@@ -240,16 +268,10 @@ fn code(status: u16, code: &str) -> u8 {
     }
 }
 
-/// The diagnostics of programs that do not compile, a line each.
-fn diagnostics(body: &Value) -> String {
-    let list = body["diagnostics"].as_array().cloned().unwrap_or_default();
-    let line = |of: &Value| {
-        let text = |name: &str| of[name].as_str().unwrap_or_default().to_owned();
-        let place = format!("{}:{}:{}", text("pipeline"), of["line"], of["column"]);
-        let hint = of["hint"].as_str().map(|hint| format!("\n    help: {hint}")).unwrap_or_default();
-        format!("\n  {place}: {}[{}]: {}{hint}", text("severity"), text("code"), text("message"))
-    };
-    list.iter().map(line).collect()
+fn diagnostic(DiagnosticView { pipeline, severity, line, column, code, message, hint }: &DiagnosticView) -> String {
+    let pipeline = pipeline.as_deref().unwrap_or_default();
+    let hint = hint.as_ref().map(|hint| format!("\n    help: {hint}")).unwrap_or_default();
+    format!("\n  {pipeline}:{line}:{column}: {severity}[{code}]: {message}{hint}")
 }
 
 #[cfg(test)]

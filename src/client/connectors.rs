@@ -55,7 +55,7 @@ fn spec(args: &AddConnectorArgs) -> Result<ConnectorSpec, Failure> {
 fn remove(name: &str, cluster: &Cluster) -> Result<(), Failure> {
     let client = ClusterClient::of(cluster)?;
     if client.find::<Value>(&path(name))?.is_none() {
-        let all: Vec<super::answers::ConnectorAnswer> = client.all(CONNECTORS, "connectors")?;
+        let all = client.connectors()?;
         return Err(names::unknown("connector", name, all.iter().map(|it| it.name.as_str())));
     }
     client.ensure::<Value>(Method::DELETE, &path(name), None)?;

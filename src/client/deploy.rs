@@ -1,6 +1,5 @@
 //! Puts programs on a cluster, or on one worker, and takes them away.
 
-use super::answers::{Group, LocalPipeline};
 use super::call::{ClusterClient, GROUPS, PIPELINES, segment};
 use super::wait::{PollResult, until, until_running};
 use super::{names, project};
@@ -8,9 +7,9 @@ use crate::args::{DeleteArgs, DeployArgs};
 use crate::failure::Failure;
 use crate::{files, stdout};
 use axum::http::Method;
+use rarog_control::api::types::{DeployRequest, GroupView, LocalPipeline, PipelineDeployed};
 use rarog_control::model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
 use rarog_control::model::spec::PipelineSpec;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -23,7 +22,7 @@ pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
         return on_worker(args, &client, &names, sources);
     }
     let group = args.group.clone().unwrap_or_else(|| names[0].clone());
-    let before: Option<Group> = client.find(&format!("{GROUPS}/{}", segment(&group)))?;
+    let before: Option<GroupView> = client.find(&format!("{GROUPS}/{}", segment(&group)))?;
     let running = before.map(|group| group.pipelines).unwrap_or_default();
     let pipeline = |(name, source): (&String, String)| PipelineRequest {
         spec: PipelineSpec {
@@ -42,9 +41,9 @@ pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
     let pipelines = names.iter().zip(sources).map(pipeline).collect();
     let spec = json!(GroupRequest { name: group, pipelines, routes: Vec::new() });
     let path = if args.replace { format!("{GROUPS}?replace=true") } else { GROUPS.to_owned() };
-    let mut group: Group = client.change(Method::POST, &path, Some(&spec))?;
+    let mut group: GroupView = client.change(Method::POST, &path, Some(&spec))?;
     if args.changing.wait {
-        group = until_running(&client, &args.changing.cluster, &group.id)?;
+        group = until_running(&client, &args.changing.cluster, group.id)?;
     }
     stdout::print(&described(&group));
     Ok(())
@@ -54,8 +53,9 @@ pub fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     let (cluster, name) = (&args.changing.cluster, &args.group);
     let client = ClusterClient::of(cluster)?;
     if cluster.server.is_some() {
-        let all: Vec<LocalPipeline> = client.all(PIPELINES, "pipelines")?;
-        let mut meant: Vec<&LocalPipeline> = all.iter().filter(|it| it.name == *name || it.id == *name).collect();
+        let all = client.pipelines()?;
+        let mut meant: Vec<&LocalPipeline> =
+            all.iter().filter(|it| it.name == *name || it.id.to_string() == *name).collect();
         if meant.is_empty() {
             return Err(names::unknown("pipeline", name, all.iter().map(|it| it.name.as_str())));
         }
@@ -73,8 +73,7 @@ pub fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     client.change::<Value>(Method::DELETE, &format!("{GROUPS}/{}", group.id), None)?;
     if args.changing.wait {
         until(cluster, || {
-            let list: Value = client.get(&format!("{GROUPS}?limit=1"))?;
-            let left = list["sessions_to_remove"].as_u64().unwrap_or(0);
+            let left = client.sessions_to_remove()?;
             let why = || format!("{left} sessions of deleted pipelines are still to be removed at their brokers");
             Ok(if left == 0 { PollResult::Done(()) } else { PollResult::NotYet(why()) })
         })?;
@@ -84,16 +83,10 @@ pub fn delete(args: &DeleteArgs) -> Result<(), Failure> {
 }
 
 fn on_worker(args: &DeployArgs, client: &ClusterClient, names: &[String], sources: Vec<String>) -> Result<(), Failure> {
-    #[derive(Deserialize)]
-    struct DeployedPipeline {
-        id: String,
-        name: String,
-        status: String,
-    }
     for (name, source) in names.iter().zip(sources) {
         let name = args.name.as_ref().unwrap_or(name);
-        let body = json!({"name": name, "source": source});
-        let DeployedPipeline { id, name, status } = client.change(Method::POST, PIPELINES, Some(&body))?;
+        let body = json!(DeployRequest { name: name.clone(), source });
+        let PipelineDeployed { id, name, status } = client.change(Method::POST, PIPELINES, Some(&body))?;
         stdout::print(&format!("{id} {name} {status}\n"));
     }
     Ok(())
@@ -108,10 +101,10 @@ pub fn name_of(path: &Path) -> String {
 }
 
 /// A line for the group and one for each pipeline.
-fn described(group: &Group) -> String {
+fn described(group: &GroupView) -> String {
     let mut lines = format!("{}  {}  {}\n", group.name, group.status, group.id);
     for placement in &group.placements {
-        let worker = super::answers::shown(&placement.worker_id);
+        let worker = super::wording::shown(&placement.worker_id);
         lines += &format!("  {} on {worker}: {}\n", placement.pipeline_name, placement.status);
     }
     lines

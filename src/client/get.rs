@@ -1,17 +1,18 @@
 //! `rarog get`: everything about one thing.
 
-use super::answers::{
-    ConnectorAnswer, FlowAnswer, Group, PlacementAnswer, RestoreAnswer, WantedPipeline, WorkerAnswer, because, shown,
-};
 use super::call::{CONNECTORS, ClusterClient, segment};
 use super::names;
 use super::show::{Document, show};
 use super::style::Style;
 use super::table::table;
+use super::wording::{because, shown};
 use crate::args::{GetArgs, ResourceKind};
 use crate::failure::Failure;
+use rarog_control::api::types::{
+    ClusterMetrics, ConnectorView, GroupView, PipelineSpecView, PlacementView, ReplicaMetrics, RestoreTime, WorkerView,
+};
 use rarog_control::model::settings::StateSetting;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 /// Shows it.
 pub fn get(args: &GetArgs) -> Result<bool, Failure> {
@@ -31,24 +32,25 @@ fn facts<const N: usize>(facts: [(&str, String); N]) -> String {
     lines.map(|(name, value)| format!("{name:width$}  {value}\n")).collect()
 }
 
-fn replicas(placements: &[PlacementAnswer], style: Style) -> String {
-    let row = |it: &PlacementAnswer| {
-        let (since, reason) = (it.since.as_deref().unwrap_or_default(), it.reason.as_deref().unwrap_or_default());
+fn replicas(placements: &[PlacementView], style: Style) -> String {
+    let row = |it: &PlacementView| {
+        let (since, reason) =
+            (it.since.map(|since| since.to_string()).unwrap_or_default(), it.reason.as_deref().unwrap_or_default());
         let (name, worker) = (it.pipeline_name.clone(), shown(&it.worker_id));
-        [name, worker, style.status(&it.status), shown(since), shown(reason)]
+        [name, worker, style.status(it.status), shown(&since), shown(reason)]
     };
     table(["PIPELINE", "WORKER", "STATUS", "SINCE", "REASON"], &placements.iter().map(row).collect::<Vec<_>>())
 }
 
-impl Document for Group {
+impl Document for GroupView {
     const SCHEMA: &'static str = "rarog.group/1";
 
     fn text(&self, style: Style) -> String {
         let head = facts([
             ("group", style.strong(&self.name)),
-            ("status", style.status(&self.status)),
+            ("status", style.status(self.status)),
             ("revision", self.revision.to_string()),
-            ("id", self.id.clone()),
+            ("id", self.id.to_string()),
         ]);
         format!("{head}\n{}", replicas(&self.placements, style))
     }
@@ -58,23 +60,19 @@ impl Document for Group {
 struct PipelineRow {
     group: String,
     #[serde(flatten)]
-    wanted: WantedPipeline,
-    placements: Vec<PlacementAnswer>,
+    wanted: PipelineSpecView,
+    placements: Vec<PlacementView>,
     events_in: u64,
     events_out: u64,
     source: String,
 }
 
 fn pipeline(client: &ClusterClient, name: &str) -> Result<PipelineRow, Failure> {
-    #[derive(Deserialize)]
-    struct Flows {
-        pipelines: Vec<FlowAnswer>,
-    }
     let names::PipelineName { mut group, name, placements } = names::pipeline(client, name)?;
     let wanted = group.pipelines.iter().position(|wanted| wanted.name == name);
     let wanted = wanted.ok_or_else(|| names::unknown("pipeline", &name, None))?;
-    let Flows { pipelines } = client.get("/api/v1/cluster/metrics")?;
-    let is_meant = |flow: &&FlowAnswer| {
+    let ClusterMetrics { pipelines } = client.get("/api/v1/cluster/metrics")?;
+    let is_meant = |flow: &&ReplicaMetrics| {
         flow.group_name == group.name && placements.iter().any(|it| it.pipeline_name == flow.pipeline_name)
     };
     let (events_in, events_out) =
@@ -90,7 +88,7 @@ fn pipeline(client: &ClusterClient, name: &str) -> Result<PipelineRow, Failure> 
 }
 
 /// Does it keep state, and where?
-fn state(wanted: &WantedPipeline) -> String {
+fn state(wanted: &PipelineSpecView) -> String {
     if !wanted.stateful {
         return "no".into();
     }
@@ -105,10 +103,10 @@ fn state(wanted: &WantedPipeline) -> String {
 }
 
 /// How long it takes to go on with the state if a worker dies: the longest of all replicas.
-fn restore(placements: &[PlacementAnswer]) -> String {
+fn restore(placements: &[PlacementView]) -> String {
     let restores = placements.iter().filter_map(|placement| placement.checkpoint.as_ref()?.restore);
     let longest = restores.max_by(|a, b| a.seconds.total_cmp(&b.seconds));
-    longest.map_or_else(String::new, |RestoreAnswer { seconds, is_estimate }| {
+    longest.map_or_else(String::new, |RestoreTime { seconds, is_estimate }| {
         let source = if is_estimate { "estimated from its size" } else { "as the last time" };
         format!("{seconds:.1} s until it goes on with its state if its worker dies, {source}")
     })
@@ -118,7 +116,7 @@ impl Document for PipelineRow {
     const SCHEMA: &'static str = "rarog.pipeline/1";
 
     fn text(&self, style: Style) -> String {
-        let WantedPipeline { name, replicas: count, partition_key, worker_affinity, connectors, .. } = &self.wanted;
+        let PipelineSpecView { name, replicas: count, partition_key, worker_affinity, connectors, .. } = &self.wanted;
         let key = partition_key.as_ref().map(|key| format!(", divided by {key}")).unwrap_or_default();
         let head = facts([
             ("pipeline", style.strong(&format!("{}/{name}", self.group))),
@@ -133,17 +131,16 @@ impl Document for PipelineRow {
     }
 }
 
-impl Document for WorkerAnswer {
+impl Document for WorkerView {
     const SCHEMA: &'static str = "rarog.worker/1";
 
     fn text(&self, style: Style) -> String {
-        let since = self.since.as_ref().map(|since| format!(" since {since}")).unwrap_or_default();
         let reason = because(self.reason.as_deref());
         let carries =
             format!("{} of {} pipelines, {} processors", self.pipelines_running, self.max_pipelines, self.cpu_cores);
         facts([
             ("worker", style.strong(&self.id)),
-            ("status", format!("{}{since}{reason}", style.status(&self.status))),
+            ("status", format!("{} since {}{reason}", style.status(self.status), self.since)),
             ("address", self.address.clone()),
             ("carries", carries),
             ("pipelines", shown(&self.assigned_pipelines.join(", "))),
@@ -152,15 +149,15 @@ impl Document for WorkerAnswer {
     }
 }
 
-fn connector(client: &ClusterClient, name: &str) -> Result<ConnectorAnswer, Failure> {
+fn connector(client: &ClusterClient, name: &str) -> Result<ConnectorView, Failure> {
     if let Some(connector) = client.find(&format!("{CONNECTORS}/{}", segment(name)))? {
         return Ok(connector);
     }
-    let all: Vec<ConnectorAnswer> = client.all(CONNECTORS, "connectors")?;
+    let all = client.connectors()?;
     Err(names::unknown("connector", name, all.iter().map(|connector| connector.name.as_str())))
 }
 
-impl Document for ConnectorAnswer {
+impl Document for ConnectorView {
     const SCHEMA: &'static str = "rarog.connector/1";
 
     fn text(&self, style: Style) -> String {

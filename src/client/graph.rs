@@ -1,19 +1,19 @@
 //! `rarog graph --live`: the operators of a pipeline that runs, and what each of them does at the moment.
 
-use super::answers::shown;
 use super::call::ClusterClient;
 use super::names::{self, PipelineUrl};
 use super::rates::{RateSampler, growth};
 use super::show::{Document, print, watch};
 use super::style::Style;
 use super::table::table;
+use super::wording::shown;
 use crate::args::{GraphArgs, GraphFormat};
 use crate::failure::Failure;
 use crate::stdout;
+use rarog_control::api::types::{GraphOperator, OperatorFlow, PipelineGraph, PipelineStatus, StreamClock};
 use rarog_control::units::{percent, short, size, span};
 use rarog_lang::graph::Drawing;
 use serde::Serialize;
-use serde_json::Value;
 
 /// Characters of an operator that are shown.
 const WIDTH: usize = 64;
@@ -22,17 +22,17 @@ const WIDTH: usize = 64;
 struct LiveGraph {
     pipeline: String,
     worker: Option<String>,
-    status: String,
-    operators: Vec<GraphOperator>,
-    event_times: Value,
+    status: PipelineStatus,
+    operators: Vec<LiveOperator>,
+    event_times: Option<Vec<StreamClock>>,
 }
 
 #[derive(Serialize)]
-struct GraphOperator {
-    id: u64,
+struct LiveOperator {
+    id: usize,
     stream: Option<String>,
     operation: String,
-    inputs: Vec<u64>,
+    inputs: Vec<usize>,
     events_in_per_second: f64,
     events_out_per_second: f64,
     /// Of what came in, what went on.
@@ -62,44 +62,46 @@ pub fn graph(args: &GraphArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn read(client: &ClusterClient, name: &str, looks: &RateSampler) -> Result<LiveGraph, Failure> {
+fn read(client: &ClusterClient, name: &str, looks: &RateSampler<PipelineGraph>) -> Result<LiveGraph, Failure> {
     let PipelineUrl { path, pipeline, worker, status, .. } = names::place(client, name)?;
     let (before, now) = looks.next(|| client.get(&format!("{path}/topology")))?;
-    if now["at_ns"].is_null() {
+    let Some(at_ns) = now.at_ns else {
         return Err(Failure::failed(format!("{pipeline} does not run at the moment: it is {status}")));
-    }
-    let passed_ns = growth(&before, &now, "at_ns").max(1.0);
-    let operators = now["operators"].as_array().into_iter().flatten();
-    let operators = operators.enumerate().map(|(index, of)| operator(&before["operators"][index], of, &now, passed_ns));
-    let operators = operators.collect();
-    Ok(LiveGraph { pipeline, worker, status, operators, event_times: now["event_times"].clone() })
+    };
+    let passed_ns = growth(before.at_ns.unwrap_or(0), at_ns).max(1.0);
+    let earlier = |index: usize| before.operators.get(index).and_then(|it| it.metrics).unwrap_or_default();
+    let operators =
+        now.operators.iter().enumerate().map(|(index, of)| operator(earlier(index), of, &now, passed_ns)).collect();
+    Ok(LiveGraph { pipeline, worker, status, operators, event_times: now.event_times })
 }
 
-fn operator(before: &Value, now: &Value, graph: &Value, passed_ns: f64) -> GraphOperator {
-    let grown = |counter: &str| growth(&before["metrics"], &now["metrics"], counter);
-    let (taken, given, batches) = (grown("events_received"), grown("events_emitted"), grown("batches"));
+fn operator(before: OperatorFlow, now: &GraphOperator, graph: &PipelineGraph, passed_ns: f64) -> LiveOperator {
+    let metrics = now.metrics.unwrap_or_default();
+    let grown = |counter: fn(OperatorFlow) -> u64| growth(counter(before), counter(metrics));
+    let (taken, given, batches) =
+        (grown(|it| it.events_received), grown(|it| it.events_emitted), grown(|it| it.batches));
     let per_second = |count: f64| count / passed_ns * 1e9;
-    let is_source = now["stream"].is_null();
-    let times = graph["event_times"].as_array().into_iter().flatten();
-    let lag = times.filter(|time| time["stream"] == now["stream"]).find_map(|time| time["lag_ms"].as_i64());
-    GraphOperator {
-        id: now["id"].as_u64().unwrap_or(0),
-        stream: now["stream"].as_str().map(String::from),
-        operation: now["operation"].as_str().unwrap_or_default().into(),
-        inputs: now["inputs"].as_array().into_iter().flatten().filter_map(Value::as_u64).collect(),
+    let is_source = now.stream.is_none();
+    let times = graph.event_times.iter().flatten();
+    let lag = times.filter(|time| Some(&time.stream) == now.stream.as_ref()).find_map(|time| time.lag_ms);
+    LiveOperator {
+        id: now.id,
+        stream: now.stream.clone(),
+        operation: now.operation.clone(),
+        inputs: now.inputs.clone(),
         events_in_per_second: per_second(taken),
         events_out_per_second: per_second(given),
         selectivity: (taken > 0.0 && !is_source).then(|| given / taken),
-        queue_age_ms: (batches > 0.0 && !is_source).then(|| grown("queue_time_ns") / batches / 1e6),
-        busy: grown("processing_time_ns") / passed_ns,
-        state_bytes: now["metrics"]["state_bytes"].as_u64(),
+        queue_age_ms: (batches > 0.0 && !is_source).then(|| grown(|it| it.queue_time_ns) / batches / 1e6),
+        busy: grown(|it| it.processing_time_ns) / passed_ns,
+        state_bytes: metrics.state_bytes,
         watermark_lag_ms: lag,
     }
 }
 
 impl LiveGraph {
     /// Operators below what they read first, each with the branch that leads to it.
-    fn tree(&self) -> Vec<(String, &GraphOperator)> {
+    fn tree(&self) -> Vec<(String, &LiveOperator)> {
         let mut lines = Vec::new();
         for root in self.operators.iter().filter(|it| it.inputs.is_empty()) {
             lines.push((root.operation.clone(), root));
@@ -110,8 +112,8 @@ impl LiveGraph {
 
     /// Operators with their load, and how much flows between them.
     fn drawing(&self) -> Drawing {
-        let place = |id: u64| self.operators.iter().position(|it| it.id == id);
-        let lines = |it: &GraphOperator| {
+        let place = |id: usize| self.operators.iter().position(|it| it.id == id);
+        let lines = |it: &LiveOperator| {
             let state = it.state_bytes.map(|bytes| format!(", keeps {}", size(Some(bytes)))).unwrap_or_default();
             vec![it.label(), format!("busy {}{state}", percent(it.busy))]
         };
@@ -123,8 +125,8 @@ impl LiveGraph {
         Drawing { boxes: self.operators.iter().map(lines).collect(), arrows: inputs.filter_map(arrow).collect() }
     }
 
-    fn branches<'o>(&'o self, id: u64, indent: &str, lines: &mut Vec<(String, &'o GraphOperator)>) {
-        let readers: Vec<&GraphOperator> = self.operators.iter().filter(|it| it.inputs.first() == Some(&id)).collect();
+    fn branches<'o>(&'o self, id: usize, indent: &str, lines: &mut Vec<(String, &'o LiveOperator)>) {
+        let readers: Vec<&LiveOperator> = self.operators.iter().filter(|it| it.inputs.first() == Some(&id)).collect();
         for (index, reader) in readers.iter().enumerate() {
             let is_last = index + 1 == readers.len();
             let (branch, below) = if is_last { ("└─ ", "   ") } else { ("├─ ", "│  ") };
@@ -134,7 +136,7 @@ impl LiveGraph {
     }
 }
 
-impl GraphOperator {
+impl LiveOperator {
     fn label(&self) -> String {
         let stream = self.stream.as_deref().map(|stream| format!("{stream} ")).unwrap_or_default();
         format!("{stream}{}", self.operation)
@@ -145,7 +147,7 @@ impl Document for LiveGraph {
     const SCHEMA: &'static str = "rarog.graph-live/1";
 
     fn text(&self, style: Style) -> String {
-        let row = |(name, it): (String, &GraphOperator)| {
+        let row = |(name, it): (String, &LiveOperator)| {
             let name = match name.char_indices().nth(WIDTH) {
                 Some((end, _)) => format!("{}…", &name[..end]),
                 None => name,
@@ -157,7 +159,7 @@ impl Document for LiveGraph {
         };
         let rows: Vec<_> = self.tree().into_iter().map(row).collect();
         let worker = self.worker.as_deref().map(|worker| format!(" on {}", shown(worker))).unwrap_or_default();
-        let head = format!("{}{worker}  {}", style.strong(&self.pipeline), style.status(&self.status));
+        let head = format!("{}{worker}  {}", style.strong(&self.pipeline), style.status(self.status));
         let columns = ["OPERATOR", "IN/s", "OUT/s", "PASSES", "QUEUE", "BUSY", "STATE", "BEHIND"];
         format!("{head}\n\n{}", table(columns, &rows))
     }

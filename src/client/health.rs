@@ -1,10 +1,10 @@
 //! `rarog health`: one question to one server, for health checks of containers and for scripts.
 
-use super::answers::shown;
 use super::call::ClusterClient;
 use super::show::{Document, print};
 use super::style::Style;
 use super::target::Target;
+use super::wording::shown;
 use crate::args::HealthArgs;
 use crate::failure::Failure;
 use serde::Serialize;

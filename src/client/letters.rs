@@ -1,58 +1,27 @@
 //! `rarog dlq`: the dead letters of a pipeline, on whichever workers they are.
 
-use super::answers::shown;
 use super::call::ClusterClient;
 use super::names::{self, PipelineUrl};
 use super::show::{Document, print};
 use super::style::Style;
 use super::table::table;
+use super::wording::shown;
 use crate::args::{DlqAction, LettersTarget};
 use crate::exit;
 use crate::failure::Failure;
 use crate::stdout;
 use axum::http::Method;
+use rarog_control::api::types::{
+    Letter, LetterList, LettersCleared, ReasonCount, ReplayRequest, Replayed, Selection, SilentWorker,
+};
 use rarog_control::units::counted;
-use rarog_control::worker::letters::{Letter, ReasonCount, Replayed, Selection, can_come_again};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use rarog_control::worker::letters::can_come_again;
+use serde::Serialize;
+use serde_json::json;
 use std::io::{self, BufRead, IsTerminal};
 
-/// What a worker or a cluster answers.
-#[derive(Debug, Deserialize)]
-struct LettersAnswer {
-    total: u64,
-    reasons: Vec<ReasonCount>,
-    dropped: Vec<ReasonCount>,
-    entries: Vec<Letter>,
-    has_more: bool,
-    /// Of a worker alone.
-    #[serde(default)]
-    last_id: u64,
-    /// Of a cluster: who keeps how many.
-    #[serde(default)]
-    workers: Vec<LetterHolder>,
-    #[serde(default)]
-    silent_workers: Vec<SilentWorker>,
-}
-
-/// A worker that keeps some.
-#[derive(Clone, Debug, Deserialize)]
-struct LetterHolder {
-    worker_id: Option<String>,
-    last_id: u64,
-}
-
-/// A worker whose letters are not known.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-struct SilentWorker {
-    worker_id: String,
-    reason: String,
-}
-
-impl SilentWorker {
-    fn text(&self, style: Style) -> String {
-        format!("what worker {} keeps is missing here: {}\n", style.bad(&self.worker_id), self.reason)
-    }
+fn missing(worker: &SilentWorker, style: Style) -> String {
+    format!("what worker {} keeps is missing here: {}\n", style.bad(&worker.worker_id), worker.reason)
 }
 
 /// Where the dead letters of a pipeline are.
@@ -69,7 +38,7 @@ impl LetterFolder {
         Ok(LetterFolder { client, pipeline, path: format!("{path}/dlq") })
     }
 
-    fn find(&self, selection: &Selection) -> Result<LettersAnswer, Failure> {
+    fn find(&self, selection: &Selection) -> Result<LetterList, Failure> {
         self.client.get(&format!("{}?{}", self.path, selection.query()))
     }
 }
@@ -101,7 +70,8 @@ struct LetterCounts {
 
 fn count(folder: &LetterFolder, as_json: bool) -> Result<(), Failure> {
     let found = folder.find(&Selection { limit: Some(0), ..Selection::default() })?;
-    let LettersAnswer { total, reasons, dropped, silent_workers, .. } = found;
+    let LetterList { total, reasons, dropped, silent_workers, .. } = found;
+    let silent_workers = silent_workers.unwrap_or_default();
     print(&LetterCounts { pipeline: folder.pipeline.clone(), total, reasons, dropped, silent_workers }, as_json);
     Ok(())
 }
@@ -119,7 +89,7 @@ impl Document for LetterCounts {
             let count = style.uneasy(&count.to_string());
             text += &format!("{count} older ones ({reason}, until {last}) made room and are gone\n");
         }
-        text.extend(self.silent_workers.iter().map(|silent| silent.text(style)));
+        text.extend(self.silent_workers.iter().map(|silent| missing(silent, style)));
         text
     }
 }
@@ -133,7 +103,8 @@ struct ShownLetter {
 }
 
 fn show(folder: &LetterFolder, selection: &Selection, as_json: bool) -> Result<(), Failure> {
-    let LettersAnswer { entries, has_more, reasons, silent_workers, .. } = folder.find(selection)?;
+    let LetterList { entries, has_more, reasons, silent_workers, .. } = folder.find(selection)?;
+    let silent_workers = silent_workers.unwrap_or_default();
     if let (Some(reason), true) = (&selection.reason, entries.is_empty()) {
         known(reason, &reasons)?;
     }
@@ -173,7 +144,7 @@ impl Document for ShownLetter {
         if self.has_more {
             text += "there are older ones: --limit shows more, rarog dlq ls counts them\n";
         }
-        text.extend(self.silent_workers.iter().map(|silent| silent.text(style)));
+        text.extend(self.silent_workers.iter().map(|silent| missing(silent, style)));
         text
     }
 }
@@ -200,18 +171,24 @@ fn replay(folder: &LetterFolder, reason: Option<&str>, limit: Option<u64>, as_js
     }
     let is_meant = |sum: &ReasonCount| reason.is_none_or(|reason| reason == sum.reason);
     let left = found.reasons.iter().filter(|sum| is_meant(sum) && !can_come_again(&sum.reason)).cloned().collect();
-    let silent_workers = found.silent_workers.clone();
+    let silent_workers = found.silent_workers.clone().unwrap_or_default();
     let mut sent =
         ResentLetters { pipeline: folder.pipeline.clone(), left, silent_workers, ..ResentLetters::default() };
-    let alone = || vec![LetterHolder { worker_id: None, last_id: found.last_id }];
-    let holders = if folder.client.is_of_worker() { alone() } else { found.workers };
-    for LetterHolder { worker_id, last_id } in holders {
+    let holders = match found.workers {
+        Some(workers) => workers.into_iter().map(|it| (Some(it.worker_id), it.last_id)).collect(),
+        None => vec![(None, found.last_id.unwrap_or_default())],
+    };
+    for (worker_id, last_id) in holders {
         // What dies again is written behind the last of now, so that it is not sent for ever.
         let (mut after, mut has_more) = (0, true);
         while has_more && limit.is_none_or(|limit| sent.replayed < limit) {
-            let body = json!({
-                "worker_id": worker_id, "reason": reason, "after": after, "until": last_id,
-                "limit": limit.map(|limit| limit - sent.replayed),
+            let body = json!(ReplayRequest {
+                worker_id: worker_id.clone(),
+                entries: None,
+                reason: reason.map(String::from),
+                after: Some(after),
+                until: Some(last_id),
+                limit: limit.and_then(|limit| usize::try_from(limit - sent.replayed).ok())
             });
             let path = format!("{}/replay", folder.path);
             let some: Replayed = folder.client.change(Method::POST, &path, Some(&body))?;
@@ -239,7 +216,7 @@ impl Document for ResentLetters {
         for ReasonCount { reason, count, .. } in &self.left {
             text += &format!("{count} with the reason {reason} are not sent again and stay\n");
         }
-        text.extend(self.silent_workers.iter().map(|silent| silent.text(style)));
+        text.extend(self.silent_workers.iter().map(|silent| missing(silent, style)));
         text
     }
 }
@@ -251,7 +228,7 @@ fn purge(folder: &LetterFolder, reason: Option<String>, yes: bool) -> Result<(),
     }
     let is_meant = |sum: &&ReasonCount| reason.as_ref().is_none_or(|reason| *reason == sum.reason);
     let count: u64 = found.reasons.iter().filter(is_meant).map(|sum| sum.count).sum();
-    if count == 0 && found.silent_workers.is_empty() {
+    if count == 0 && found.silent_workers.as_ref().is_none_or(Vec::is_empty) {
         let like = reason.map(|reason| format!(" with the reason {reason}")).unwrap_or_default();
         stdout::print(&format!("{} has no dead letters{like}\n", folder.pipeline));
         return Ok(());
@@ -267,10 +244,9 @@ fn purge(folder: &LetterFolder, reason: Option<String>, yes: bool) -> Result<(),
         return Ok(());
     }
     let query = Selection { reason, ..Selection::default() }.query();
-    let answer: Value = folder.client.ensure(Method::DELETE, &format!("{}?{query}", folder.path), None)?;
-    stdout::print(&format!("deleted {} dead letters of {}\n", answer["cleared"], folder.pipeline));
-    let silent: Vec<SilentWorker> = serde_json::from_value(answer["silent_workers"].clone()).unwrap_or_default();
-    silent.iter().for_each(|silent| say!("rarog dlq: {}", silent.text(Style::default())));
+    let answer: LettersCleared = folder.client.ensure(Method::DELETE, &format!("{}?{query}", folder.path), None)?;
+    stdout::print(&format!("deleted {} dead letters of {}\n", answer.cleared, folder.pipeline));
+    answer.silent_workers.iter().flatten().for_each(|silent| say!("rarog dlq: {}", missing(silent, Style::default())));
     Ok(())
 }
 

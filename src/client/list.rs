@@ -1,32 +1,32 @@
 //! What runs where: `ls`, `topology`, `workers`, `members`, `connectors`.
 
-use super::answers::{
-    ConnectorAnswer, CoordinatorAnswer, Group, LocalPipeline, PlacementAnswer, RaftAnswer, WorkerAnswer, shown,
-};
-use super::call::{CONNECTORS, ClusterClient, GROUPS, PIPELINES, WORKERS};
+use super::call::ClusterClient;
 use super::show::{Document, show};
 use super::style::Style;
 use super::table::table;
+use super::wording::shown;
 use crate::args::ReadArgs;
 use crate::failure::Failure;
+use rarog_control::api::types::{
+    ClusterTopology, ConnectorView, CoordinatorView, GroupView, LocalPipeline, PlacementView, RaftView, WorkerView,
+};
 use serde::Serialize;
-use serde_json::Value;
 
 #[derive(Serialize)]
-struct GroupList {
-    pipeline_groups: Vec<Group>,
+struct ListedGroups {
+    pipeline_groups: Vec<GroupView>,
     total: usize,
-    sessions_to_remove: u64,
+    sessions_to_remove: usize,
 }
 
-impl Document for GroupList {
+impl Document for ListedGroups {
     const SCHEMA: &'static str = "rarog.ls/1";
 
     fn text(&self, style: Style) -> String {
-        let row = |group: &Group, placement: &PlacementAnswer| {
+        let row = |group: &GroupView, placement: &PlacementView| {
             let reason = placement.reason.as_deref().unwrap_or_default();
             let (name, worker) = (placement.pipeline_name.clone(), shown(&placement.worker_id));
-            [group.name.clone(), name, worker, style.status(&placement.status), shown(reason)]
+            [group.name.clone(), name, worker, style.status(placement.status), shown(reason)]
         };
         let rows = self.pipeline_groups.iter().flat_map(|group| group.placements.iter().map(|it| row(group, it)));
         let mut text = table(["GROUP", "PIPELINE", "WORKER", "STATUS", "REASON"], &rows.collect::<Vec<_>>());
@@ -42,13 +42,12 @@ impl Document for GroupList {
 /// Pipelines by group, or those of one worker.
 pub fn groups(args: &ReadArgs) -> Result<bool, Failure> {
     if args.cluster.server.is_some() {
-        return show(args, |client| Ok(WorkerPipelines { pipelines: client.all(PIPELINES, "pipelines")? }));
+        return show(args, |client| Ok(WorkerPipelines { pipelines: client.pipelines()? }));
     }
     show(args, |client| {
-        let first: Value = client.get(&format!("{GROUPS}?limit=1"))?;
-        let pipeline_groups: Vec<Group> = client.all(GROUPS, "pipeline_groups")?;
-        let sessions_to_remove = first["sessions_to_remove"].as_u64().unwrap_or(0);
-        Ok(GroupList { total: pipeline_groups.len(), pipeline_groups, sessions_to_remove })
+        let sessions_to_remove = client.sessions_to_remove()?;
+        let pipeline_groups = client.groups()?;
+        Ok(ListedGroups { total: pipeline_groups.len(), pipeline_groups, sessions_to_remove })
     })
 }
 
@@ -64,31 +63,23 @@ impl Document for WorkerPipelines {
         let row = |it: &LocalPipeline| {
             let by = if it.read_only { "the cluster" } else { "this worker" };
             let reason = it.reason.as_deref().unwrap_or_default();
-            [it.name.clone(), style.status(&it.status), by.into(), it.id.clone(), shown(reason)]
+            [it.name.clone(), style.status(it.status), by.into(), it.id.to_string(), shown(reason)]
         };
         table(["PIPELINE", "STATUS", "KEPT BY", "ID", "REASON"], &self.pipelines.iter().map(row).collect::<Vec<_>>())
     }
 }
 
-#[derive(Serialize)]
-struct Topology(Value);
-
-impl Document for Topology {
+impl Document for ClusterTopology {
     const SCHEMA: &'static str = "rarog.topology/1";
 
     fn text(&self, style: Style) -> String {
-        let groups: Vec<&Value> = self.0["groups"].as_array().into_iter().flatten().collect();
-        let text = |of: &Value, field: &str| shown(of[field].as_str().unwrap_or_default());
         let mut lines = String::new();
-        for worker in self.0["workers"].as_array().into_iter().flatten() {
-            let status = style.status(&text(worker, "status"));
-            lines += &format!("{}  {status}  {}\n", text(worker, "id"), text(worker, "address"));
-            for group in &groups {
-                for pipeline in group["pipelines"].as_array().into_iter().flatten() {
-                    if pipeline["worker_id"] == worker["id"] {
-                        let status = style.status(&text(pipeline, "status"));
-                        lines += &format!("  {}/{}  {status}\n", text(group, "group_name"), text(pipeline, "name"));
-                    }
+        for worker in &self.workers {
+            lines += &format!("{}  {}  {}\n", shown(&worker.id), style.status(worker.status), shown(&worker.address));
+            for group in &self.groups {
+                for pipeline in group.pipelines.iter().filter(|pipeline| pipeline.worker_id == worker.id) {
+                    let status = style.status(pipeline.status);
+                    lines += &format!("  {}/{}  {status}\n", shown(&group.group_name), shown(&pipeline.name));
                 }
             }
         }
@@ -98,22 +89,22 @@ impl Document for Topology {
 
 /// Workers, and what each runs.
 pub fn topology(args: &ReadArgs) -> Result<bool, Failure> {
-    show(args, |client| client.get("/api/v1/cluster/topology").map(Topology))
+    show(args, |client| client.get::<ClusterTopology>("/api/v1/cluster/topology"))
 }
 
 #[derive(Serialize)]
-struct WorkerList {
-    workers: Vec<WorkerAnswer>,
+struct ListedWorkers {
+    workers: Vec<WorkerView>,
     total: usize,
 }
 
-impl Document for WorkerList {
+impl Document for ListedWorkers {
     const SCHEMA: &'static str = "rarog.workers/1";
 
     fn text(&self, style: Style) -> String {
-        let row = |it: &WorkerAnswer| {
+        let row = |it: &WorkerView| {
             let (pipelines, events) = (it.pipelines_running.to_string(), it.events_processed.to_string());
-            [it.id.clone(), style.status(&it.status), it.address.clone(), pipelines, events]
+            [it.id.clone(), style.status(it.status), it.address.clone(), pipelines, events]
         };
         let rows: Vec<_> = self.workers.iter().map(row).collect();
         table(["WORKER", "STATUS", "ADDRESS", "PIPELINES", "EVENTS"], &rows)
@@ -122,20 +113,20 @@ impl Document for WorkerList {
 
 pub fn workers(args: &ReadArgs) -> Result<bool, Failure> {
     show(args, |client| {
-        let workers: Vec<WorkerAnswer> = client.all(WORKERS, "workers")?;
-        Ok(WorkerList { total: workers.len(), workers })
+        let workers = client.workers()?;
+        Ok(ListedWorkers { total: workers.len(), workers })
     })
 }
 
-impl Document for RaftAnswer {
+impl Document for RaftView {
     const SCHEMA: &'static str = "rarog.members/1";
 
     fn text(&self, style: Style) -> String {
-        let row = |node: &CoordinatorAnswer| {
+        let row = |node: &CoordinatorView| {
             let role = match (node.answers, node.votes) {
                 (Some(false), _) => style.bad("away"),
                 (_, false) => style.uneasy("catching up"),
-                _ => node.role.clone(),
+                _ => node.role.to_string(),
             };
             [node.id.to_string(), node.address.clone(), role]
         };
@@ -144,7 +135,7 @@ impl Document for RaftAnswer {
 }
 
 /// The coordinators, each of which was asked whether it is there.
-pub fn raft(client: &ClusterClient) -> Result<RaftAnswer, Failure> {
+pub fn raft(client: &ClusterClient) -> Result<RaftView, Failure> {
     client.get("/api/v1/cluster/raft?probe=true")
 }
 
@@ -154,16 +145,16 @@ pub fn members(args: &ReadArgs) -> Result<bool, Failure> {
 }
 
 #[derive(Serialize)]
-struct ConnectorList {
-    connectors: Vec<ConnectorAnswer>,
+struct ListedConnectors {
+    connectors: Vec<ConnectorView>,
     total: usize,
 }
 
-impl Document for ConnectorList {
+impl Document for ListedConnectors {
     const SCHEMA: &'static str = "rarog.connectors/1";
 
     fn text(&self, _: Style) -> String {
-        let row = |it: &ConnectorAnswer| {
+        let row = |it: &ConnectorView| {
             let params: Vec<String> = it.params.iter().map(|(name, value)| format!("{name}={value}")).collect();
             [it.name.clone(), it.connector_type.clone(), shown(&params.join(" "))]
         };
@@ -173,7 +164,7 @@ impl Document for ConnectorList {
 
 pub fn connectors(args: &ReadArgs) -> Result<bool, Failure> {
     show(args, |client| {
-        let connectors: Vec<ConnectorAnswer> = client.all(CONNECTORS, "connectors")?;
-        Ok(ConnectorList { total: connectors.len(), connectors })
+        let connectors = client.connectors()?;
+        Ok(ListedConnectors { total: connectors.len(), connectors })
     })
 }

@@ -3,10 +3,10 @@
 //! The pipeline may move meanwhile, or the connection break: then it is looked for again. What goes by until it is found is not shown,
 //! which is said.
 
-use super::answers::shown;
 use super::call::{ClusterClient, segment};
 use super::names;
 use super::show::end_by_signals;
+use super::wording::shown;
 use crate::args::{Cluster, LogsArgs, TapArgs};
 use crate::exit;
 use crate::failure::Failure;

@@ -6,6 +6,7 @@ use crate::args::{MembersAction, MembersArgs, WorkersAction, WorkersArgs};
 use crate::failure::Failure;
 use crate::{cluster, stdout};
 use axum::http::Method;
+use rarog_control::api::types::RecoverRequest;
 use serde_json::{Value, json};
 
 /// Lists coordinators, or recovers the cluster.
@@ -21,7 +22,7 @@ pub fn members(args: &MembersArgs) -> Result<bool, Failure> {
     let [server] = client.servers() else {
         return Err(Failure::usage("name the one coordinator that the cluster goes on from with --coordinator"));
     };
-    client.change::<Value>(Method::POST, "/raft/recover", Some(&json!({"force": true})))?;
+    client.change::<Value>(Method::POST, "/raft/recover", Some(&json!(RecoverRequest { force: true })))?;
     stdout::print(&format!("{server} is a cluster of one now; start the others with empty data folders\n"));
     Ok(true)
 }

@@ -1,12 +1,11 @@
 //! Commands that talk to a running cluster over its REST interface, or to one worker.
 //!
 //! ```text
-//!   arguments ──> Target ──> Client ──> answers ──┬──> Document ──> a text or JSON     commands that read
+//!   arguments ──> Target ──> Client ──> bodies ───┬──> Document ──> a text or JSON     commands that read
 //!                (contexts)                       └──> wait                             commands that change something
 //! ```
 //! One file for each command, or a few that belong together.
 
-mod answers;
 mod apply;
 mod call;
 mod connectors;
@@ -38,6 +37,7 @@ mod table;
 mod target;
 mod top;
 mod wait;
+mod wording;
 
 pub use apply::apply;
 pub use connectors::connectors;

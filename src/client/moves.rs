@@ -1,22 +1,23 @@
 //! Changes where pipelines run: `migrate`, `rescale`, `rebalance`, `drain`.
 
-use super::answers::{Group, MigrationAnswer, WorkerAnswer, because};
 use super::call::{ClusterClient, GROUPS, WORKERS, segment};
 use super::names;
 use super::wait::{PollResult, until, until_running};
+use super::wording::because;
 use crate::args::{Cluster, DrainArgs, MigrateArgs, RebalanceArgs, RescaleArgs};
 use crate::failure::Failure;
 use crate::stdout;
 use axum::http::Method;
-use serde::Deserialize;
+use rarog_control::api::types::{
+    DrainRequest, GroupView, MigrateRequest, MigrationProgress, MigrationStarted, MigrationView, Rebalanced,
+    RescaleRequest, WorkerView,
+};
+use rarog_control::model::ids::Uuid;
+use rarog_control::model::state::WorkerStatus;
 use serde_json::{Value, json};
 
 /// Moves a pipeline.
 pub fn migrate(args: &MigrateArgs) -> Result<(), Failure> {
-    #[derive(Deserialize)]
-    struct StartedMove {
-        migration_id: String,
-    }
     let client = ClusterClient::of(&args.changing.cluster)?;
     let named = names::pipeline(&client, &args.pipeline)?;
     let placement = named.only()?;
@@ -27,10 +28,10 @@ pub fn migrate(args: &MigrateArgs) -> Result<(), Failure> {
         return Ok(());
     }
     let path = format!("/api/v1/cluster/pipelines/{}/{}/migrate", group.id, segment(name));
-    let StartedMove { migration_id } =
-        client.change(Method::POST, &path, Some(&json!({"target_worker_id": target})))?;
+    let MigrationStarted { migration_id, .. } =
+        client.change(Method::POST, &path, Some(&json!(MigrateRequest { target_worker_id: target.clone() })))?;
     let verb = if args.changing.wait {
-        until_moved(&client, &args.changing.cluster, &migration_id)?;
+        until_moved(&client, &args.changing.cluster, migration_id)?;
         "runs on"
     } else {
         "moves to"
@@ -39,13 +40,13 @@ pub fn migrate(args: &MigrateArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn until_moved(client: &ClusterClient, cluster: &Cluster, migration: &str) -> Result<MigrationAnswer, Failure> {
+fn until_moved(client: &ClusterClient, cluster: &Cluster, migration: Uuid) -> Result<MigrationView, Failure> {
     until(cluster, || {
-        let it: MigrationAnswer = client.get(&format!("/api/v1/cluster/migrations/{migration}"))?;
+        let it: MigrationView = client.get(&format!("/api/v1/cluster/migrations/{migration}"))?;
         let (name, target) = (&it.pipeline_name, &it.target_worker);
-        match it.status.as_str() {
-            "completed" => Ok(PollResult::Done(it)),
-            "failed" => {
+        match it.status {
+            MigrationProgress::Completed => Ok(PollResult::Done(it)),
+            MigrationProgress::Failed => {
                 let why = because(it.error.as_deref().or(Some("nobody said why")));
                 Err(Failure::failed(format!("{name} has not moved to {target}{why}")))
             }
@@ -60,10 +61,10 @@ pub fn rescale(args: &RescaleArgs) -> Result<(), Failure> {
     let client = ClusterClient::of(cluster)?;
     let named = names::pipeline(&client, &args.pipeline)?;
     let path = format!("/api/v1/cluster/pipelines/{}/{}/replicas", named.group.id, segment(&named.name));
-    let body = json!({"replicas": args.replicas, "partition_key": args.partition_key});
-    let mut group: Group = client.ensure(Method::PUT, &path, Some(&body))?;
+    let body = json!(RescaleRequest { replicas: args.replicas, partition_key: args.partition_key.clone() });
+    let mut group: GroupView = client.ensure(Method::PUT, &path, Some(&body))?;
     if args.changing.wait {
-        group = until_running(&client, cluster, &group.id)?;
+        group = until_running(&client, cluster, group.id)?;
     }
     let of_pipeline = group.placements.iter().filter(|it| names::base(&it.pipeline_name) == named.name);
     let lines =
@@ -74,23 +75,20 @@ pub fn rescale(args: &RescaleArgs) -> Result<(), Failure> {
 
 /// Spreads pipelines over the workers.
 pub fn rebalance(args: &RebalanceArgs) -> Result<(), Failure> {
-    #[derive(Deserialize)]
-    struct StartedMoves {
-        migration_ids: Vec<String>,
-    }
     let cluster = &args.changing.cluster;
     let client = ClusterClient::of(cluster)?;
-    let StartedMoves { migration_ids } = client.change(Method::POST, "/api/v1/cluster/rebalance", Some(&json!({})))?;
+    let Rebalanced { migration_ids, .. } =
+        client.change(Method::POST, "/api/v1/cluster/rebalance", Some(&json!({})))?;
     if migration_ids.is_empty() {
         stdout::print("nothing to move: the pipelines are spread already\n");
         return Ok(());
     }
-    for id in &migration_ids {
+    for id in migration_ids {
         let it = match args.changing.wait {
             true => until_moved(&client, cluster, id)?,
             false => client.get(&format!("/api/v1/cluster/migrations/{id}"))?,
         };
-        let group: Group = client.get(&format!("{GROUPS}/{}", it.group_id))?;
+        let group: GroupView = client.get(&format!("{GROUPS}/{}", it.group_id))?;
         stdout::print(&format!("{}/{} to {}: {}\n", group.name, it.pipeline_name, it.target_worker, it.status));
     }
     Ok(())
@@ -103,7 +101,11 @@ pub fn drain(args: &DrainArgs) -> Result<(), Failure> {
     let worker = names::worker(&client, &args.worker)?;
     let path = format!("{WORKERS}/{}", segment(&worker.id));
     // It is watched from here: an answer that takes a minute says nothing meanwhile.
-    client.ensure::<Value>(Method::POST, &format!("{path}/drain"), Some(&json!({"timeout_secs": 0})))?;
+    client.ensure::<Value>(
+        Method::POST,
+        &format!("{path}/drain"),
+        Some(&json!(DrainRequest { timeout_secs: Some(0) })),
+    )?;
     if !args.changing.wait {
         let count = worker.assigned_pipelines.len();
         stdout::print(&format!(
@@ -112,12 +114,14 @@ pub fn drain(args: &DrainArgs) -> Result<(), Failure> {
         ));
         return Ok(());
     }
-    let workers: Vec<WorkerAnswer> = client.all(WORKERS, "workers")?;
-    if !worker.assigned_pipelines.is_empty() && !workers.iter().any(|it| it.id != worker.id && it.status == "ready") {
+    let workers = client.workers()?;
+    if !worker.assigned_pipelines.is_empty()
+        && !workers.iter().any(|it| it.id != worker.id && it.status == WorkerStatus::Ready)
+    {
         say_line!("rarog: no other worker is ready to take its pipelines: start one (rarog server --coordinator …)");
     }
     until(cluster, || {
-        let Some(now) = client.find::<WorkerAnswer>(&path)? else { return Ok(PollResult::Done(())) };
+        let Some(now) = client.find::<WorkerView>(&path)? else { return Ok(PollResult::Done(())) };
         Ok(PollResult::NotYet(format!("{} still has {}", now.id, now.assigned_pipelines.join(", "))))
     })?;
     stdout::print(&format!("{} is drained: its process can be stopped\n", worker.id));

@@ -1,8 +1,8 @@
 //! Names that people type: what they mean, and what was probably meant if there is no such thing.
 
-use super::answers::{Group, LocalPipeline, PlacementAnswer};
 use super::call::{ClusterClient, GROUPS, PIPELINES, WORKERS, segment};
 use crate::failure::Failure;
+use rarog_control::api::types::{GroupView, PipelineStatus, PlacementView, WorkerView};
 use rarog_lang::check::suggestion::nearest;
 
 /// So many names are told when none is near.
@@ -22,35 +22,35 @@ pub fn unknown<'a>(kind: &str, name: &str, known: impl IntoIterator<Item = &'a s
 }
 
 /// The group of this name or id.
-pub fn group(client: &ClusterClient, name: &str) -> Result<Group, Failure> {
+pub fn group(client: &ClusterClient, name: &str) -> Result<GroupView, Failure> {
     if let Some(group) = client.find(&format!("{GROUPS}/{}", segment(name)))? {
         return Ok(group);
     }
-    let groups: Vec<Group> = client.all(GROUPS, "pipeline_groups")?;
+    let groups = client.groups()?;
     Err(unknown("group", name, groups.iter().map(|group| group.name.as_str())))
 }
 
 /// Checks that there is a worker of this name.
-pub fn worker(client: &ClusterClient, name: &str) -> Result<super::answers::WorkerAnswer, Failure> {
+pub fn worker(client: &ClusterClient, name: &str) -> Result<WorkerView, Failure> {
     if let Some(worker) = client.find(&format!("{WORKERS}/{}", segment(name)))? {
         return Ok(worker);
     }
-    let workers: Vec<super::answers::WorkerAnswer> = client.all(WORKERS, "workers")?;
+    let workers = client.workers()?;
     Err(unknown("worker", name, workers.iter().map(|worker| worker.id.as_str())))
 }
 
 /// A pipeline, or one of its replicas.
 pub struct PipelineName {
-    pub group: Group,
+    pub group: GroupView,
     /// What it is called there, without the number of a replica.
     pub name: String,
     /// The replicas that are meant.
-    pub placements: Vec<PlacementAnswer>,
+    pub placements: Vec<PlacementView>,
 }
 
 impl PipelineName {
     /// The one that is meant, if it is one.
-    pub fn only(&self) -> Result<&PlacementAnswer, Failure> {
+    pub fn only(&self) -> Result<&PlacementView, Failure> {
         match self.placements.as_slice() {
             [placement] => Ok(placement),
             all => {
@@ -68,7 +68,7 @@ pub struct PipelineUrl {
     pub pipeline: String,
     /// Who runs it, if a cluster says so.
     pub worker: Option<String>,
-    pub status: String,
+    pub status: PipelineStatus,
     pub reason: Option<String>,
     /// Its program.
     pub source: String,
@@ -77,20 +77,20 @@ pub struct PipelineUrl {
 /// The one pipeline, or replica, that a name means.
 pub fn place(client: &ClusterClient, name: &str) -> Result<PipelineUrl, Failure> {
     if client.is_of_worker() {
-        let all: Vec<LocalPipeline> = client.all(PIPELINES, "pipelines")?;
-        let meant = all.iter().find(|it| it.name == name || it.id == name);
+        let all = client.pipelines()?;
+        let meant = all.iter().find(|it| it.name == name || it.id.to_string() == name);
         let meant = meant.ok_or_else(|| unknown("pipeline", name, all.iter().map(|it| it.name.as_str())))?;
         return Ok(PipelineUrl {
             path: format!("{PIPELINES}/{}", meant.id),
             pipeline: meant.name.clone(),
             worker: None,
-            status: meant.status.clone(),
+            status: meant.status,
             reason: meant.reason.clone(),
             source: meant.source.clone(),
         });
     }
     let named = pipeline(client, name)?;
-    let PlacementAnswer { pipeline_name, worker_id, status, reason, .. } = named.only()?.clone();
+    let PlacementView { pipeline_name, worker_id, status, reason, .. } = named.only()?.clone();
     Ok(PipelineUrl {
         path: format!("/api/v1/cluster/pipelines/{}/{}", named.group.id, segment(&pipeline_name)),
         pipeline: format!("{}/{pipeline_name}", named.group.name),
@@ -105,13 +105,13 @@ pub fn place(client: &ClusterClient, name: &str) -> Result<PipelineUrl, Failure>
 pub fn pipeline(client: &ClusterClient, text: &str) -> Result<PipelineName, Failure> {
     let (groups, name) = match text.split_once('/') {
         Some((of, name)) => (vec![group(client, of)?], name),
-        None => (client.all::<Group>(GROUPS, "pipeline_groups")?, text),
+        None => (client.groups()?, text),
     };
     let is_meant =
-        |placement: &&PlacementAnswer| placement.pipeline_name == name || base(&placement.pipeline_name) == name;
+        |placement: &&PlacementView| placement.pipeline_name == name || base(&placement.pipeline_name) == name;
     let mut found = Vec::new();
     for group in &groups {
-        let placements: Vec<PlacementAnswer> = group.placements.iter().filter(is_meant).cloned().collect();
+        let placements: Vec<PlacementView> = group.placements.iter().filter(is_meant).cloned().collect();
         if !placements.is_empty() {
             found.push(PipelineName { group: group.clone(), name: base(name).to_owned(), placements });
         }

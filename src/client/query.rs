@@ -1,7 +1,6 @@
 //! `rarog query`: which tables and views there are, and their rows.
 
-use super::answers::{Group, LocalPipeline};
-use super::call::{ClusterClient, GROUPS, PIPELINES, segment};
+use super::call::{ClusterClient, PIPELINES, segment};
 use super::names;
 use super::show::{Document, print};
 use super::style::Style;
@@ -9,14 +8,15 @@ use super::table::{aligned, table};
 use crate::args::QueryArgs;
 use crate::failure::Failure;
 use crate::look::printable::printable;
-use serde::{Deserialize, Serialize};
+use rarog_control::api::types::{DeclaredTables, GroupView, LocalPipeline, RowPage, TableView};
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// A table or a view.
-#[derive(Deserialize, Serialize)]
-struct TableAnswer {
-    #[serde(default)]
+#[derive(Serialize)]
+struct ListedTable {
     group: String,
     table: String,
     kind: String,
@@ -28,19 +28,34 @@ struct TableAnswer {
     path: String,
 }
 
-#[derive(Deserialize, Serialize)]
-struct TableList {
-    tables: Vec<TableAnswer>,
+impl ListedTable {
+    fn new(view: TableView, group: String, path: String) -> ListedTable {
+        let names = |names: &[Arc<str>]| names.iter().map(ToString::to_string).collect();
+        ListedTable {
+            group,
+            table: view.table.to_string(),
+            kind: view.kind.to_string(),
+            key: names(&view.key),
+            fields: names(&view.fields),
+            pipeline: view.pipeline.as_deref().map(String::from),
+            path,
+        }
+    }
 }
 
-impl Document for TableList {
+#[derive(Serialize)]
+struct ListedTables {
+    tables: Vec<ListedTable>,
+}
+
+impl Document for ListedTables {
     const SCHEMA: &'static str = "rarog.tables/1";
 
     fn text(&self, _: Style) -> String {
         if self.tables.is_empty() {
             return "No tables or views. A program declares one: table Devices = DeviceInfo.key(device_id)\n".into();
         }
-        let row = |of: &TableAnswer| {
+        let row = |of: &ListedTable| {
             [&of.group, &of.table, &of.kind, &of.key.join(", "), of.pipeline.as_ref().unwrap_or(&of.group)]
                 .map(|cell| printable(cell).into_owned())
         };
@@ -48,16 +63,16 @@ impl Document for TableList {
     }
 }
 
-#[derive(Deserialize, Serialize)]
-struct RowsAnswer {
+#[derive(Serialize)]
+struct ListedRows {
     #[serde(flatten)]
-    of: TableAnswer,
+    of: ListedTable,
     loading: bool,
     total: usize,
     rows: Vec<Map<String, Value>>,
 }
 
-impl Document for RowsAnswer {
+impl Document for ListedRows {
     const SCHEMA: &'static str = "rarog.query/1";
 
     fn text(&self, _: Style) -> String {
@@ -87,10 +102,10 @@ impl Document for RowsAnswer {
 pub fn query(args: &QueryArgs) -> Result<bool, Failure> {
     let client = ClusterClient::of(&args.cluster)?;
     if args.table.is_empty() {
-        print(&TableList { tables: tables(&client, None)? }, args.json);
+        print(&ListedTables { tables: tables(&client, None)? }, args.json);
         return Ok(true);
     }
-    let TableAnswer { group, path, .. } = meant(&client, &args.table.join("/"))?;
+    let ListedTable { group, path, .. } = meant(&client, &args.table.join("/"))?;
     let key = match args.key.as_slice() {
         [] => None,
         [only] => Some(only.clone()),
@@ -104,14 +119,14 @@ pub fn query(args: &QueryArgs) -> Result<bool, Failure> {
     ];
     let params: Vec<_> =
         params.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", segment(&value?)))).collect();
-    let mut answer: RowsAnswer = client.get(&format!("{path}?{}", params.join("&")))?;
-    answer.of.group = group;
+    let RowPage { table, loading, total, rows } = client.get(&format!("{path}?{}", params.join("&")))?;
+    let answer = ListedRows { of: ListedTable::new(table, group, path), loading, total, rows };
     print(&answer, args.json);
     Ok(args.key.is_empty() || answer.total > 0)
 }
 
 /// The table that `NAME` or `GROUP/NAME` means.
-fn meant(client: &ClusterClient, text: &str) -> Result<TableAnswer, Failure> {
+fn meant(client: &ClusterClient, text: &str) -> Result<ListedTable, Failure> {
     let (group, name) = text.rsplit_once('/').map_or((None, text), |(group, name)| (Some(group), name));
     let (mut found, others): (Vec<_>, Vec<_>) = tables(client, group)?.into_iter().partition(|of| of.table == name);
     found.dedup_by(|a, b| a.path == b.path);
@@ -125,22 +140,21 @@ fn meant(client: &ClusterClient, text: &str) -> Result<TableAnswer, Failure> {
 }
 
 /// Those of a group, or of all.
-fn tables(client: &ClusterClient, group: Option<&str>) -> Result<Vec<TableAnswer>, Failure> {
-    let of_group = |group: Group| (group.name, format!("/api/v1/groups/{}", group.id));
+fn tables(client: &ClusterClient, group: Option<&str>) -> Result<Vec<ListedTable>, Failure> {
+    let of_group = |group: GroupView| (group.name, format!("/api/v1/groups/{}", group.id));
     let of_pipeline = |of: LocalPipeline| (of.name, format!("{PIPELINES}/{}", of.id));
     let owners: Vec<(String, String)> = match (group, client.is_of_worker()) {
         (Some(name), true) => vec![(name.into(), names::place(client, name)?.path)],
         (Some(name), false) => vec![of_group(names::group(client, name)?)],
-        (None, true) => client.all(PIPELINES, "pipelines")?.into_iter().map(of_pipeline).collect(),
-        (None, false) => client.all(GROUPS, "pipeline_groups")?.into_iter().map(of_group).collect(),
+        (None, true) => client.pipelines()?.into_iter().map(of_pipeline).collect(),
+        (None, false) => client.groups()?.into_iter().map(of_group).collect(),
     };
     let mut tables = Vec::new();
     for (group, path) in owners {
-        let listed = client.find::<TableList>(&format!("{path}/tables"))?.into_iter().flat_map(|list| list.tables);
-        tables.extend(listed.map(|of| TableAnswer {
-            group: group.clone(),
-            path: format!("{path}/tables/{}", segment(&of.table)),
-            ..of
+        let listed = client.find::<DeclaredTables>(&format!("{path}/tables"))?.into_iter().flat_map(|list| list.tables);
+        tables.extend(listed.map(|view| {
+            let path = format!("{path}/tables/{}", segment(&view.table));
+            ListedTable::new(view, group.clone(), path)
         }));
     }
     Ok(tables)

@@ -6,22 +6,17 @@ use crate::args::{CheckpointArgs, RestoreArgs};
 use crate::failure::Failure;
 use crate::{files, stdout};
 use axum::http::Method;
+use rarog_control::api::types::{CheckpointTaken, RestoreReport, RestoreRequest, RestoredOperators, StateDocument};
 use rarog_control::seams::private;
 use rarog_control::units::size;
-use rarog_control::worker::{RestoredOperators, StateDocument};
-use serde::Deserialize;
 use serde_json::json;
 use std::fs;
 use std::path::PathBuf;
 
 pub fn checkpoint(args: &CheckpointArgs) -> Result<(), Failure> {
-    #[derive(Deserialize)]
-    struct TakenCheckpoint {
-        checkpoint: StateDocument,
-    }
     let client = ClusterClient::of(&args.cluster)?;
     let PipelineUrl { path, pipeline, .. } = names::place(&client, &args.pipeline)?;
-    let TakenCheckpoint { checkpoint } =
+    let CheckpointTaken { checkpoint, .. } =
         client.ensure(Method::POST, &format!("{path}/checkpoint"), Some(&json!({})))?;
     let state = checkpoint.state().map_err(Failure::failed)?;
     let name = pipeline.rsplit('/').next().unwrap_or_default();
@@ -40,9 +35,9 @@ pub fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let client = ClusterClient::of(&args.cluster)?;
     let state = fs::read(&args.file).map_err(|error| Failure::usage(files::cannot_read(&args.file, &error)))?;
     let PipelineUrl { path, pipeline, .. } = names::place(&client, &args.pipeline)?;
-    let body = json!({"checkpoint": StateDocument::of(&state), "force": args.force});
-    let restored = client.ensure(Method::POST, &format!("{path}/restore"), Some(&body))?;
-    stdout::print(&format!("{pipeline} goes on from {}\n{}", args.file.display(), operators(&restored)));
+    let body = json!(RestoreRequest { checkpoint: StateDocument::of(&state), force: args.force });
+    let restored: RestoreReport = client.ensure(Method::POST, &format!("{path}/restore"), Some(&body))?;
+    stdout::print(&format!("{pipeline} goes on from {}\n{}", args.file.display(), operators(&restored.operators)));
     Ok(())
 }
 

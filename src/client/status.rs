@@ -1,16 +1,21 @@
 //! `rarog status`: is everything all right, and if not: what, since when, and what to do.
 
-use super::answers::{Group, HealthAnswer, LocalPipeline, RaftAnswer, WorkerAnswer, because};
-use super::call::{ClusterClient, GROUPS, PIPELINES, WORKERS};
+use super::call::ClusterClient;
 use super::list::raft;
 use super::show::{Document, print, show};
 use super::style::Style;
 use super::wait::{PollResult, until};
+use super::wording::because;
 use crate::args::StatusArgs;
 use crate::failure::Failure;
+use rarog_control::api::types::{
+    CoordinatorHealth, GroupView, LocalPipeline, PipelineStatus, RaftView, RegistrationPolicy, WorkerHealthReport,
+    WorkerView,
+};
+use rarog_control::model::state::WorkerStatus;
 use rarog_control::overview::{Moment, Problem};
 use rarog_control::units::{counted, size};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// Shows it, or waits until all is well.
 pub fn status(args: &StatusArgs) -> Result<bool, Failure> {
@@ -55,7 +60,7 @@ struct StoredState {
 }
 
 impl StoredState {
-    fn of(groups: &[Group]) -> StoredState {
+    fn of(groups: &[GroupView]) -> StoredState {
         let placements = groups.iter().flat_map(|group| &group.placements);
         placements.filter_map(|placement| placement.checkpoint.as_ref()).fold(StoredState::default(), |all, one| {
             let seconds = one.restore.map(|restore| restore.seconds);
@@ -79,22 +84,41 @@ impl StoredState {
     }
 }
 
+/// The response to `/health` of either kind of server.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum ServerHealth {
+    Coordinator(Box<CoordinatorHealth>),
+    Worker(WorkerHealthReport),
+}
+
+impl ServerHealth {
+    /// Whether the server is known to require no API key. Workers of 0.1.0 do not report it.
+    fn is_open(&self) -> bool {
+        match self {
+            ServerHealth::Coordinator(health) => health.registration == RegistrationPolicy::Open,
+            ServerHealth::Worker(health) => health.has_key == Some(false),
+        }
+    }
+}
+
 fn look(client: &ClusterClient) -> Result<ClusterStatus, Failure> {
-    let health: HealthAnswer = client.get("/health")?;
+    let is_open = client.get::<ServerHealth>("/health")?.is_open();
     if client.is_of_worker() {
-        return client.all(PIPELINES, "pipelines").map(|pipelines| judge_alone(&health, &pipelines));
+        return client.pipelines().map(|pipelines| judge_alone(is_open, &pipelines));
     }
     let raft = raft(client)?;
-    let workers: Vec<WorkerAnswer> = client.all(WORKERS, "workers")?;
-    let groups: Vec<Group> = client.all(GROUPS, "pipeline_groups")?;
-    Ok(judge(&health, &raft, &workers, &groups))
+    let workers = client.workers()?;
+    let groups = client.groups()?;
+    Ok(judge(is_open, &raft, &workers, &groups))
 }
 
 /// One worker without its cluster.
-fn judge_alone(health: &HealthAnswer, pipelines: &[LocalPipeline]) -> ClusterStatus {
-    let troubled = pipelines.iter().filter(|it| !["running", "deploying", "moving"].contains(&it.status.as_str()));
-    let problems: Vec<Problem> = troubled.map(|it| of_pipeline(&it.name, &it.status, &it.reason, None)).collect();
-    let under_way = pipelines.iter().filter(|it| ["deploying", "moving"].contains(&it.status.as_str()));
+fn judge_alone(is_open: bool, pipelines: &[LocalPipeline]) -> ClusterStatus {
+    let is_under_way = |it: &&LocalPipeline| matches!(it.status, PipelineStatus::Deploying | PipelineStatus::Moving);
+    let troubled = pipelines.iter().filter(|it| it.status.is_problem());
+    let problems: Vec<Problem> = troubled.map(|it| of_pipeline(&it.name, it.status, &it.reason, None)).collect();
+    let under_way = pipelines.iter().filter(is_under_way);
     ClusterStatus {
         ok: problems.is_empty(),
         coordinators: 0,
@@ -104,30 +128,32 @@ fn judge_alone(health: &HealthAnswer, pipelines: &[LocalPipeline]) -> ClusterSta
         stored_state: StoredState::default(),
         problems,
         under_way: under_way.map(|it| format!("pipeline {} is {}", it.name, it.status)).collect(),
-        without_key: (health.has_key == Some(false)).then(|| "this worker".into()).into_iter().collect(),
+        without_key: is_open.then(|| "this worker".into()).into_iter().collect(),
     }
 }
 
-fn judge(health: &HealthAnswer, raft: &RaftAnswer, workers: &[WorkerAnswer], groups: &[Group]) -> ClusterStatus {
+fn judge(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups: &[GroupView]) -> ClusterStatus {
     let mut problems = of_coordinators(raft);
     problems.extend(workers.iter().filter_map(of_worker));
-    if !workers.iter().any(|worker| worker.status == "ready") {
+    if !workers.iter().any(|worker| worker.status == WorkerStatus::Ready) {
         problems.push(Problem::no_worker());
     }
     let mut under_way = Vec::new();
-    let draining = workers.iter().filter(|worker| ["draining", "registering"].contains(&worker.status.as_str()));
+    let draining =
+        workers.iter().filter(|worker| matches!(worker.status, WorkerStatus::Draining | WorkerStatus::Registering));
     under_way.extend(draining.map(|worker| format!("worker {} is {}", worker.id, worker.status)));
     for group in groups {
         for placement in &group.placements {
             let name = format!("{}/{}", group.name, placement.pipeline_name);
-            match placement.status.as_str() {
-                "running" => {}
-                "moving" | "deploying" => under_way.push(format!("pipeline {name} is {}", placement.status)),
-                status => problems.push(of_pipeline(&name, status, &placement.reason, placement.since.as_deref())),
+            match placement.status {
+                PipelineStatus::Running => {}
+                PipelineStatus::Moving | PipelineStatus::Deploying => {
+                    under_way.push(format!("pipeline {name} is {}", placement.status))
+                }
+                status => problems.push(of_pipeline(&name, status, &placement.reason, placement.since)),
             }
         }
     }
-    let is_open = health.registration.as_deref() == Some("open");
     let open = workers.iter().filter(|worker| worker.has_key == Some(false)).map(|worker| worker.id.clone());
     ClusterStatus {
         ok: problems.is_empty(),
@@ -142,7 +168,7 @@ fn judge(health: &HealthAnswer, raft: &RaftAnswer, workers: &[WorkerAnswer], gro
     }
 }
 
-fn of_coordinators(raft: &RaftAnswer) -> Vec<Problem> {
+fn of_coordinators(raft: &RaftView) -> Vec<Problem> {
     let mut problems = Vec::from_iter(raft.leader_id.is_none().then(Problem::no_leader));
     problems.extend(raft.problem.as_deref().map(Problem::of_consensus));
     let away = raft.nodes.iter().filter(|node| node.answers == Some(false));
@@ -150,13 +176,13 @@ fn of_coordinators(raft: &RaftAnswer) -> Vec<Problem> {
     problems
 }
 
-fn of_worker(worker: &WorkerAnswer) -> Option<Problem> {
+fn of_worker(worker: &WorkerView) -> Option<Problem> {
     let problem = || Problem::worker_unhealthy(&worker.id, &because(worker.reason.as_deref()));
-    (worker.status == "unhealthy").then(|| problem().since(worker.since.as_deref().and_then(Moment::parse)))
+    (worker.status == WorkerStatus::Unhealthy).then(|| problem().since(Some(worker.since)))
 }
 
-fn of_pipeline(name: &str, status: &str, reason: &Option<String>, since: Option<&str>) -> Problem {
-    Problem::of_pipeline(name, status, &because(reason.as_deref())).since(since.and_then(Moment::parse))
+fn of_pipeline(name: &str, status: PipelineStatus, reason: &Option<String>, since: Option<Moment>) -> Problem {
+    Problem::of_pipeline(name, status.name(), &because(reason.as_deref())).since(since)
 }
 
 impl Document for ClusterStatus {
@@ -199,38 +225,44 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
+    const ID: &str = "00000000-0000-0000-0000-000000000001";
+
     fn judged(raft: Value, workers: Value, placements: Value) -> ClusterStatus {
-        let groups = json!([{"id": "1", "name": "g", "status": "running", "placements": placements}]);
+        let groups = json!([{
+            "id": ID, "name": "g", "status": "running", "placements": placements,
+            "pipeline_count": 1, "pipelines": [], "routes": [], "sources": {}, "revision": 1,
+        }]);
         let parsed = "the shapes are right";
-        let raft: RaftAnswer = serde_json::from_value(raft).expect(parsed);
-        let workers: Vec<WorkerAnswer> = serde_json::from_value(workers).expect(parsed);
-        judge(&HealthAnswer::default(), &raft, &workers, &serde_json::from_value::<Vec<Group>>(groups).expect(parsed))
+        let raft: RaftView = serde_json::from_value(raft).expect(parsed);
+        let workers: Vec<WorkerView> = serde_json::from_value(workers).expect(parsed);
+        judge(false, &raft, &workers, &serde_json::from_value::<Vec<GroupView>>(groups).expect(parsed))
     }
 
     fn raft(leader: Option<u64>, answers: bool) -> Value {
-        let node =
-            |id, answers| json!({"id": id, "address": "http://c", "role": "x", "votes": true, "answers": answers});
-        json!({"leader_id": leader, "nodes": [node(1, true), node(2, answers)], "problem": null})
+        let node = |id, answers| json!({"id": id, "address": "http://c", "role": "unknown", "is_current": false, "votes": true, "answers": answers});
+        json!({"enabled": true, "this_node_id": 1, "term": 1, "leader_id": leader, "nodes": [node(1, true), node(2, answers)], "problem": null})
     }
 
     fn worker(status: &str) -> Value {
         json!({
             "id": "w", "address": "http://w", "status": status, "reason": "its socket closed", "since": "2026-01-01T00:00:00Z",
             "pipelines_running": 0, "max_pipelines": 9, "cpu_cores": 1, "assigned_pipelines": [], "events_processed": 0,
+            "instance": ID,
         })
     }
 
     fn pipeline(status: &str) -> Value {
-        json!({"pipeline_name": "p", "worker_id": "w", "status": status, "since": null})
+        json!({"pipeline_name": "p", "worker_id": "w", "worker_address": "", "pipeline_id": ID, "epoch": 1, "status": status})
     }
 
     #[test]
     fn what_is_stored_is_said() {
         let stored = |seconds: f64| {
             let restore = json!({"seconds": seconds, "is_estimate": false});
-            let checkpoint =
-                json!({"at": "2026-01-01T00:00:00Z", "bytes": 5_200_000, "copies": [], "restore": restore});
-            json!({"pipeline_name": "p", "worker_id": "w", "status": "running", "since": null, "checkpoint": checkpoint})
+            let checkpoint = json!({"at": "2026-01-01T00:00:00Z", "age_ms": 1, "bytes": 5_200_000, "copies": [], "restore": restore});
+            let mut placement = pipeline("running");
+            placement["checkpoint"] = checkpoint;
+            placement
         };
         let placements = json!([stored(0.2), stored(1.26), pipeline("running")]);
         let text = judged(raft(Some(1), true), json!([worker("ready")]), placements).text(Style::default());
@@ -262,23 +294,37 @@ mod tests {
 
     #[test]
     fn servers_without_a_key_are_named_and_are_no_problem() {
-        let open = HealthAnswer { registration: Some("open".into()), has_key: Some(false) };
+        let is_open = |health| serde_json::from_value::<ServerHealth>(health).expect("the shape is right").is_open();
+        let worker_health = |has_key: Option<bool>| {
+            is_open(json!({
+                "status": "healthy", "role": "worker", "worker_id": "w", "version": "", "uptime_seconds": 1,
+                "relay": {"connected": true}, "has_key": has_key,
+            }))
+        };
+        let coordinator_health = |registration: &str| {
+            is_open(json!({
+                "status": "healthy", "role": "coordinator", "version": "", "ws_connections": 0, "pipeline_groups": 0,
+                "workers": {"total": 0, "healthy": 0, "unhealthy": 0, "draining": 0}, "active_migrations": 0,
+                "total_events_processed": 0, "worker_list": [], "worker_count": 0, "pipeline_count": 0, "node_id": 1,
+                "registration": registration,
+            }))
+        };
         let named = |status: ClusterStatus| {
             assert!(status.is_well() && status.text(Style::default()).starts_with("all is well: "));
             status.without_key
         };
-        assert_eq!(named(judge_alone(&open, &[])), ["this worker"]);
-        assert_eq!(named(judge_alone(&HealthAnswer::default(), &[])), [""; 0]);
+        assert_eq!(named(judge_alone(worker_health(Some(false)), &[])), ["this worker"]);
+        assert_eq!(named(judge_alone(worker_health(None), &[])), [""; 0]);
         let mut workers = [("a", false), ("b", true)].map(|(id, has_key)| {
             let mut worker = worker("ready");
             (worker["id"], worker["has_key"]) = (id.into(), has_key.into());
-            serde_json::from_value::<WorkerAnswer>(worker).expect("the shape is right")
+            serde_json::from_value::<WorkerView>(worker).expect("the shape is right")
         });
-        let raft: RaftAnswer = serde_json::from_value(raft(Some(1), true)).expect("the shape is right");
-        assert_eq!(named(judge(&open, &raft, &workers, &[])), ["the coordinators", "a"]);
+        let raft: RaftView = serde_json::from_value(raft(Some(1), true)).expect("the shape is right");
+        assert_eq!(named(judge(coordinator_health("open"), &raft, &workers, &[])), ["the coordinators", "a"]);
         workers[0].has_key = None;
-        let locked = HealthAnswer { registration: Some("key required".into()), has_key: None };
-        assert_eq!(named(judge(&locked, &raft, &workers, &[])), [""; 0], "earlier versions do not say");
+        let locked = coordinator_health("key required");
+        assert_eq!(named(judge(locked, &raft, &workers, &[])), [""; 0], "earlier versions do not say");
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Colours: only on a terminal, and never against `NO_COLOR`.
 
 use similar::TextDiff;
+use std::fmt::Display;
 use std::io::{self, IsTerminal};
 
 /// Lines that are shown around a change.
@@ -47,7 +48,8 @@ impl Style {
     }
 
     /// A status of a worker, a pipeline or a group, in the colour that it deserves.
-    pub fn status(self, status: &str) -> String {
+    pub fn status(self, status: impl Display) -> String {
+        let status = &*status.to_string();
         match status {
             "running" | "ready" | "healthy" => self.good(status),
             "failed" | "unhealthy" | "critical" => self.bad(status),

@@ -1,10 +1,12 @@
 //! Waiting for what was decided to happen: `--wait`.
 
-use super::answers::{Group, PlacementAnswer, because};
 use super::call::{ClusterClient, GROUPS};
+use super::wording::because;
 use crate::args::Cluster;
 use crate::exit;
 use crate::failure::Failure;
+use rarog_control::api::types::{GroupView, PipelineStatus, PlacementView};
+use rarog_control::model::ids::Uuid;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -41,15 +43,17 @@ pub fn until<T>(args: &Cluster, mut look: impl FnMut() -> Result<PollResult<T>, 
 }
 
 /// Waits until every pipeline of a group takes records.
-pub fn until_running(client: &ClusterClient, args: &Cluster, id: &str) -> Result<Group, Failure> {
+pub fn until_running(client: &ClusterClient, args: &Cluster, id: Uuid) -> Result<GroupView, Failure> {
     until(args, || {
-        let group: Group = client.get(&format!("{GROUPS}/{id}"))?;
+        let group: GroupView = client.get(&format!("{GROUPS}/{id}"))?;
         // Others may wait for one that has failed, or that says why it does not run.
-        let tells = |placement: &&PlacementAnswer| (placement.status != "failed", placement.reason.is_none());
-        let away = group.placements.iter().filter(|placement| placement.status != "running").min_by_key(tells);
+        let tells =
+            |placement: &&PlacementView| (placement.status != PipelineStatus::Failed, placement.reason.is_none());
+        let away =
+            group.placements.iter().filter(|placement| placement.status != PipelineStatus::Running).min_by_key(tells);
         let Some(placement) = away else { return Ok(PollResult::Done(group)) };
         let reason = because(placement.reason.as_deref());
         let why = format!("{}/{} is {}{reason}", group.name, placement.pipeline_name, placement.status);
-        if placement.status == "failed" { Err(Failure::failed(why)) } else { Ok(PollResult::NotYet(why)) }
+        if placement.status == PipelineStatus::Failed { Err(Failure::failed(why)) } else { Ok(PollResult::NotYet(why)) }
     })
 }

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
 use rarog_control::api::auth::Role;
-use rarog_control::overview::answers::StatusSummary;
+use rarog_control::api::types::StatusSummary;
 
 /// The parts of the navigation: address and name.
 const SECTIONS: [(&str, &str); 4] = [

@@ -8,10 +8,11 @@ use http_body_util::BodyExt;
 use rarog_control::api::auth::KEY_HEADER;
 use rarog_control::api::error::ApiError;
 use rarog_control::api::server::ClientAddress;
+use rarog_control::api::types::ErrorBody;
 use rarog_control::model::secret::Secret;
 use rarog_control::overview::OVERVIEW_BASE;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::timeout;
 use tower::ServiceExt;
@@ -55,11 +56,6 @@ pub struct RestClient {
     pub peer: Option<ClientAddress>,
 }
 
-#[derive(Deserialize)]
-struct ErrorAnswer {
-    error: String,
-}
-
 impl RestClient {
     /// What the overview says below its base.
     pub async fn overview<T: DeserializeOwned>(&self, below: &str) -> Result<T, PageError> {
@@ -96,7 +92,7 @@ impl RestClient {
         let Ok(response) = self.router.clone().oneshot(request).await;
         match response.status() {
             status if status.is_success() => Ok(response.into_body()),
-            status => Err(PageError::new(status, read::<ErrorAnswer>(response.into_body()).await?.error)),
+            status => Err(PageError::new(status, read::<ErrorBody>(response.into_body()).await?.error)),
         }
     }
 }

@@ -5,12 +5,14 @@
 
 use super::AgentConfig;
 use super::engine::Engine;
+use crate::api::types::{HeartbeatRequest, RegisterRequest, WorkerRegistered};
 use crate::http_client::{HttpClient, HttpResponse};
+use crate::model::state::Capacity;
 use crate::wire::WorkerMetrics;
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -28,12 +30,6 @@ pub struct RestHeartbeats<'a> {
     pub config: &'a AgentConfig,
     pub http: &'a HttpClient,
     pub url: &'a str,
-}
-
-#[derive(Deserialize)]
-struct RestRegistration {
-    #[serde(default)]
-    heartbeat_interval_secs: Option<u64>,
 }
 
 impl RestHeartbeats<'_> {
@@ -57,35 +53,31 @@ impl RestHeartbeats<'_> {
     /// Gives the time between heartbeats.
     async fn register(&self, metrics: &WorkerMetrics) -> Result<Duration, String> {
         let AgentConfig { worker, instance, api_key, address, capacity, .. } = self.config;
-        let body = json!({
-            "worker_id": worker.as_str(),
-            "instance": instance,
-            "address": address,
-            "api_key": api_key.as_ref().map(|key| key.expose()),
-            "capacity": {
-                "cpu_cores": capacity.cpu_cores,
-                "pipelines_running": metrics.pipelines_running,
-                "max_pipelines": capacity.max_pipelines,
-            },
-        });
+        let body = RegisterRequest {
+            worker_id: worker.to_string(),
+            address: address.clone(),
+            api_key: api_key.clone(),
+            capacity: Capacity { pipelines_running: metrics.pipelines_running, ..*capacity },
+            instance: Some(*instance),
+        };
         let answer = self.post("/api/v1/cluster/workers/register", &body).await?;
         accepted(&answer)?;
         tracing::warn!(url = self.url, "registered over REST: without a WebSocket this worker gets no pipelines");
-        let said: Option<RestRegistration> = serde_json::from_slice(&answer.body).ok();
-        let said = said.and_then(|said| said.heartbeat_interval_secs).filter(|seconds| *seconds > 0);
+        let said: Option<WorkerRegistered> = serde_json::from_slice(&answer.body).ok();
+        let said = said.map(|said| said.heartbeat_interval_secs).filter(|seconds| *seconds > 0);
         Ok(said.map_or(PERIOD, Duration::from_secs).min(PERIOD_MAX))
     }
 
-    async fn post(&self, path: &str, body: &Value) -> Result<HttpResponse, String> {
+    async fn post(&self, path: &str, body: &impl Serialize) -> Result<HttpResponse, String> {
         let mut headers = vec![("content-type", "application/json")];
         headers.extend(self.config.api_key.as_ref().map(|key| ("x-api-key", key.expose())));
-        let body = Bytes::from(body.to_string());
+        let body = Bytes::from(serde_json::to_vec(body).map_err(|error| error.to_string())?);
         let answer = self.http.request(self.url, Method::POST, path, &headers, body, PATIENCE).await;
         answer.map_err(|error| error.to_string())
     }
 }
 
-fn heartbeat(metrics: &WorkerMetrics) -> Value {
+fn heartbeat(metrics: &WorkerMetrics) -> HeartbeatRequest {
     let pipelines = metrics.pipelines.iter().map(|it| {
         json!({
             "pipeline_name": &*it.pipeline.name,
@@ -94,11 +86,11 @@ fn heartbeat(metrics: &WorkerMetrics) -> Value {
             "connector_health": it.connectors,
         })
     });
-    json!({
-        "events_processed": metrics.events_processed,
-        "pipelines_running": metrics.pipelines_running,
-        "pipeline_metrics": pipelines.collect::<Vec<_>>(),
-    })
+    HeartbeatRequest {
+        events_processed: metrics.events_processed,
+        pipelines_running: metrics.pipelines_running,
+        pipeline_metrics: pipelines.collect(),
+    }
 }
 
 fn accepted(answer: &HttpResponse) -> Result<(), String> {

@@ -90,11 +90,12 @@ fn object(document: &Value, schema: &Value, members: &Map<String, Value>) -> Res
 #[test]
 fn answers_are_held_to_every_word() {
     use super::auth::Role;
+    use super::types::WorkerView;
     use super::{get, openapi};
     use serde_json::json;
 
     async fn handler() {}
-    let route = get::<_, _, ()>("/things/{id}", Role::Viewer, handler).says("One").gives(200, "Worker");
+    let route = get::<_, _, ()>("/things/{id}", Role::Viewer, handler).says("One").gives::<WorkerView>(200);
     let document = openapi("things", [route.call]);
     let worker = json!({
         "id": "w", "address": "a", "status": "ready", "since": "2026-01-01T00:00:00Z", "pipelines_running": 1,

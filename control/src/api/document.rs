@@ -3,7 +3,8 @@
 use super::auth::{Access, KEY_HEADER};
 use super::route::{CLUSTER_BASE, Operation, ResponseBody};
 use super::route_table::own;
-use super::shape;
+use super::schema::{BodyType, Components};
+use crate::api::types::ErrorBody;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -14,9 +15,9 @@ use std::collections::BTreeSet;
 /// Where a server shows its document.
 pub const PATH: &str = "/openapi.json";
 
-const DESCRIPTION: &str = "Errors have one shape: `error` for people, `code` for programs. Any coordinator answers; what it \
-    answers without a majority has the header `x-rarog-stale`, the age in ms. `x-rarog-role` is the least role that a key has to \
-    have: viewer, operator or admin; a server without keys asks for none.";
+const DESCRIPTION: &str = "Every error has a human-readable `error` and a machine-readable `code`. Any coordinator serves any \
+    request; a response served without a quorum has the header `x-rarog-stale`, its age in ms. `x-rarog-role` is the minimum role \
+    of the API key: viewer, operator or admin. A server without keys requires none.";
 
 /// A document, written.
 #[derive(Clone, Default)]
@@ -37,28 +38,34 @@ impl IntoResponse for OpenApiDocument {
 
 /// These calls, and the one for the document itself, as an OpenAPI document.
 pub fn openapi(title: &str, calls: impl IntoIterator<Item = Operation>) -> Value {
+    let mut components = Components::new();
     let mut paths: Map<String, Value> = Map::new();
     let calls: Vec<Operation> = calls.into_iter().chain([own(OpenApiDocument::default()).call]).collect();
     let all: BTreeSet<&str> = calls.iter().map(|call| &*call.path).collect();
     for call in &calls {
         if let (Some(method), Some(summary)) = (&call.method, call.summary) {
             let of_path = paths.entry(call.path.clone()).or_insert_with(|| json!({}));
-            of_path[method.as_str().to_lowercase()] = operation(call, method, summary, &all);
+            of_path[method.as_str().to_lowercase()] = operation(call, method, summary, &all, &mut components);
         }
     }
-    let paths = Value::Object(paths);
     json!({
         "openapi": "3.0.3",
         "info": {"title": title, "version": env!("CARGO_PKG_VERSION"), "description": DESCRIPTION},
         "components": {
-            "schemas": shape::schemas(&paths),
+            "schemas": components.into_schemas(),
             "securitySchemes": {"key": {"type": "apiKey", "in": "header", "name": KEY_HEADER}},
         },
         "paths": paths,
     })
 }
 
-fn operation(call: &Operation, method: &Method, summary: &str, all: &BTreeSet<&str>) -> Value {
+fn operation(
+    call: &Operation,
+    method: &Method,
+    summary: &str,
+    all: &BTreeSet<&str>,
+    components: &mut Components,
+) -> Value {
     let mut short = [CLUSTER_BASE, "/api/v1"].into_iter().filter_map(|base| call.path.strip_prefix(base));
     let tag = short.clone().next().unwrap_or(&call.path).split('/').nth(1);
     // What is left of a path may be a path of its own, and two calls cannot have one id.
@@ -68,12 +75,12 @@ fn operation(call: &Operation, method: &Method, summary: &str, all: &BTreeSet<&s
         "operationId": format!("{}_{}", method.as_str().to_lowercase(), words.join("_")),
         "summary": summary,
         "tags": [tag],
-        "parameters": parameters(call),
-        "responses": responses(call),
+        "parameters": parameters(call, components),
+        "responses": responses(call, components),
         "security": [],
     });
-    if let Some((shape, is_optional)) = call.body {
-        operation["requestBody"] = json!({"required": !is_optional, "content": json_of(shape)});
+    if let Some((body, is_optional)) = call.body {
+        operation["requestBody"] = json!({"required": !is_optional, "content": json_of(components.request(body))});
     }
     if let Access::Role(role) = call.access {
         operation["security"] = json!([{"key": []}]);
@@ -82,34 +89,32 @@ fn operation(call: &Operation, method: &Method, summary: &str, all: &BTreeSet<&s
     operation
 }
 
-fn json_of(shape: &str) -> Value {
-    json!({"application/json": {"schema": shape::reference(shape)}})
+fn json_of(schema: Value) -> Value {
+    json!({"application/json": {"schema": schema}})
 }
 
-fn parameters(call: &Operation) -> Vec<Value> {
+fn parameters(call: &Operation, components: &mut Components) -> Vec<Value> {
     let in_path = call.path.split('{').skip(1).filter_map(|rest| rest.split('}').next());
     let in_path =
         in_path.map(|name| json!({"name": name, "in": "path", "required": true, "schema": {"type": "string"}}));
-    let in_query = call.query.into_iter().flat_map(shape::members);
-    let in_query = in_query.map(
-        |(name, is_required, schema)| json!({"name": name, "in": "query", "required": is_required, "schema": schema}),
-    );
+    let in_query = call.query.iter().flat_map(|query| components.query_parameters(*query));
     in_path.chain(in_query).collect()
 }
 
-fn responses(call: &Operation) -> Value {
+fn responses(call: &Operation, components: &mut Components) -> Value {
     let mut responses = Map::new();
     let reason = |status: u16| StatusCode::from_u16(status).ok().and_then(|status| status.canonical_reason());
     for (status, content) in &call.answers {
         let content = match content {
-            ResponseBody::Json(shape) => json_of(shape),
+            ResponseBody::Json(body) => json_of(components.response(*body)),
             ResponseBody::Events => json!({"text/event-stream": {"schema": {"type": "string"}}}),
             ResponseBody::Metrics => json!({"text/plain": {"schema": {"type": "string"}}}),
         };
         responses.insert(status.to_string(), json!({"description": reason(*status), "content": content}));
     }
+    let error = json_of(components.response(BodyType::of::<ErrorBody>()));
     for status in errors(call) {
-        responses.insert(status.to_string(), json!({"description": reason(status), "content": json_of("Error")}));
+        responses.insert(status.to_string(), json!({"description": reason(status), "content": error}));
     }
     responses.into()
 }
@@ -119,7 +124,7 @@ fn errors(call: &Operation) -> BTreeSet<u16> {
     // The key's role, or the page that calls, may not do it.
     let may_be_forbidden = matches!(call.access, Access::Role(_)) || call.method != Some(Method::GET);
     let implied = [
-        (call.body.is_some() || call.query.is_some() || call.path.contains('{'), &[400][..]),
+        (call.body.is_some() || !call.query.is_empty() || call.path.contains('{'), &[400][..]),
         (call.body.is_some(), &[408, 413, 415]),
         (matches!(call.access, Access::Role(_)), &[401]),
         (may_be_forbidden, &[403]),
@@ -134,6 +139,7 @@ fn errors(call: &Operation) -> BTreeSet<u16> {
 mod tests {
     use super::*;
     use crate::api::auth::Role;
+    use crate::api::page::Page;
     use crate::api::{get, post};
 
     #[test]
@@ -142,13 +148,13 @@ mod tests {
         let routes = [
             get::<_, _, ()>("/things/{id}", Role::Viewer, handler)
                 .says("One")
-                .asks("Page")
-                .gives(200, "Page")
+                .asks::<Page>()
+                .gives::<Page>(200)
                 .fails(&[404]),
-            post("/things/{id}", Role::Operator, handler).says("Change one").takes("Page").gives(200, "Page"),
+            post("/things/{id}", Role::Operator, handler).says("Change one").takes::<Page>().gives::<Page>(200),
             get("/inside", Access::Servers, handler),
-            get("/api/v1/cluster/counts", Role::Viewer, handler).says("Counts").gives(200, "Page"),
-            get("/counts", Role::Viewer, handler).says("Counts for others").gives(200, "Page"),
+            get("/api/v1/cluster/counts", Role::Viewer, handler).says("Counts").gives::<Page>(200),
+            get("/counts", Role::Viewer, handler).says("Counts for others").gives::<Page>(200),
         ];
         let document = openapi("things", routes.map(|route| route.call));
         let of_path = &document["paths"]["/things/{id}"];

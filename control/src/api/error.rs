@@ -3,47 +3,35 @@
 //! All errors have this one shape, also those for what the framework rejects by itself. What only coordinators answer is in
 //! `coordinator/error.rs`. Invariant: a message never holds a key or a secret parameter.
 
-use crate::compile::DiagnosticView;
+use crate::api::types::{DiagnosticView, ErrorBody};
 use crate::model::redaction::without_passwords;
 use axum::Json;
 use axum::http::header::RETRY_AFTER;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use serde::Serialize;
-use serde_json::{Map, Value, json};
 use std::fmt;
 
 /// Why a request is not done.
 #[derive(Debug)]
 pub struct ApiError {
     status: StatusCode,
-    code: &'static str,
-    message: String,
+    body: ErrorBody,
     retry_after_s: Option<u64>,
-    /// Further fields of the body.
-    more: Map<String, Value>,
-}
-
-/// The body of an error.
-#[derive(Serialize)]
-struct ErrorBody<'e> {
-    error: &'e str,
-    code: &'e str,
-    #[serde(flatten)]
-    more: &'e Map<String, Value>,
 }
 
 impl ApiError {
     /// Any error.
     pub fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> ApiError {
         // Messages repeat what was given, and that may be a URL with a password.
-        let message = without_passwords(&message.into());
-        ApiError { status, code, message, retry_after_s: None, more: Map::new() }
+        let error = without_passwords(&message.into());
+        let body = ErrorBody { error, code: code.into(), retry_after_seconds: None, diagnostics: None };
+        ApiError { status, body, retry_after_s: None }
     }
 
     /// The same under another code.
-    pub fn with_code(self, code: &'static str) -> ApiError {
-        ApiError { code, ..self }
+    pub fn with_code(mut self, code: &'static str) -> ApiError {
+        self.body.code = code.into();
+        self
     }
 
     /// The same, with the time after which it is worth trying again.
@@ -59,19 +47,18 @@ impl ApiError {
 
     /// Programs that do not compile: everything that is wrong with them, each with the pipeline that it belongs to.
     pub fn diagnostics(problems: &[(String, DiagnosticView)]) -> ApiError {
-        let errors = || problems.iter().filter(|(_, problem)| problem.severity == "error");
+        let errors = || problems.iter().filter(|(_, problem)| problem.is_error());
         let first = errors().next().map_or_else(String::new, |(pipeline, it)| {
             format!(": {pipeline}:{}:{}: {}: {}", it.line, it.column, it.code, it.message)
         });
         let count = errors().count();
         let message = format!("{count} {} in the programs{first}", if count == 1 { "error" } else { "errors" });
         let mut error = ApiError::new(StatusCode::BAD_REQUEST, "compile_error", message);
-        let entry = |(pipeline, problem): &(String, DiagnosticView)| {
-            let mut entry = json!(problem);
-            entry["pipeline"] = json!(pipeline);
-            entry
+        let entry = |(pipeline, problem): &(String, DiagnosticView)| DiagnosticView {
+            pipeline: Some(pipeline.clone()),
+            ..problem.clone()
         };
-        error.more.insert("diagnostics".into(), problems.iter().map(entry).collect());
+        error.body.diagnostics = Some(problems.iter().map(entry).collect());
         error
     }
 
@@ -116,7 +103,7 @@ impl ApiError {
     pub fn rate_limited(wait_s: u64) -> ApiError {
         let message = format!("too many changes from this address: try again in {wait_s} s");
         let mut error = ApiError::new(StatusCode::TOO_MANY_REQUESTS, "rate_limited", message).retry_after(wait_s);
-        error.more.insert("retry_after_seconds".into(), json!(wait_s));
+        error.body.retry_after_seconds = Some(wait_s);
         error
     }
 
@@ -128,14 +115,13 @@ impl ApiError {
 
 impl fmt::Display for ApiError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
+        f.write_str(&self.body.error)
     }
 }
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let body = Json(ErrorBody { error: &self.message, code: self.code, more: &self.more });
-        let mut response = (self.status, body).into_response();
+        let mut response = (self.status, Json(self.body)).into_response();
         if let Some(seconds) = self.retry_after_s {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));
         }

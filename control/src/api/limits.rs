@@ -25,6 +25,9 @@ pub const PROGRAM_BYTES: usize = 1 << 20;
 /// Characters of a name.
 pub const NAME_CHARS: usize = 128;
 
+/// The names that [`check_name`] accepts, as a pattern for OpenAPI schemas.
+pub const NAME_PATTERN: &str = "^[A-Za-z0-9_.-]{1,128}$";
+
 /// Entries of a page of a list.
 pub const PAGE_ENTRIES: usize = 1000;
 

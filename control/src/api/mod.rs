@@ -8,7 +8,7 @@
 //! ```
 //! Each call is described once, with its path, who may make it, what it takes and what it answers. Invariant: routers are made of
 //! [`ApiRoute`]s, and there is no route without an [`auth::Access`], so nothing is served to everybody because somebody forgot a rule,
-//! and the document shows what is there. Nothing here knows coordinators, workers or Raft.
+//! and the document shows what is there. Only [`types`] knows coordinators, workers or Raft.
 
 pub mod auth;
 #[cfg(test)]
@@ -22,10 +22,12 @@ pub mod page;
 pub mod read_allowance;
 mod route;
 mod route_table;
+mod schema;
 pub mod server;
-mod shape;
+pub mod types;
 mod write_deadline;
 
 pub use document::{OpenApiDocument, openapi};
 pub use route::{ApiRoute, CLUSTER_BASE, Operation, ResponseBody, below, delete, get, not_offered, post, put};
 pub use route_table::{AccessRules, RouteTable, no_such_method, no_such_path};
+pub use schema::BodyType;

@@ -2,43 +2,47 @@
 
 use super::error::ApiError;
 use super::limits::{PAGE_DEFAULT, PAGE_ENTRIES};
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use crate::api::types::Pagination;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
-/// The part of a list that is asked for.
-#[derive(Debug, Deserialize)]
+/// Query parameters that select a page of a list.
+#[derive(Debug, Deserialize, JsonSchema)]
 pub struct Page {
+    /// Maximum number of entries; 50 by default.
+    #[schemars(range(min = 1, max = PAGE_ENTRIES))]
     limit: Option<usize>,
+    /// Number of entries to skip.
     offset: Option<usize>,
 }
 
 impl Page {
-    /// `{"<name>": [entries of the page], "total", "pagination"}`. Entries outside of the page are not made.
-    pub fn of<T, E: Serialize>(
+    /// Selects the page. `entry` is called only for the entries on it.
+    pub fn of<T, E>(
         &self,
-        name: &str,
         all: impl ExactSizeIterator<Item = T>,
         entry: impl FnMut(T) -> E,
-    ) -> Result<Value, ApiError> {
+    ) -> Result<(Vec<E>, Pagination), ApiError> {
         let (limit, offset) = (self.limit.unwrap_or(PAGE_DEFAULT), self.offset.unwrap_or(0));
         if limit == 0 || limit > PAGE_ENTRIES {
             return Err(ApiError::bad_request(format!("limit is {limit}; it goes from 1 to {PAGE_ENTRIES}")));
         }
         let total = all.len();
-        let entries: Vec<Value> = all.skip(offset).take(limit).map(entry).map(|entry| json!(entry)).collect();
+        let entries: Vec<E> = all.skip(offset).take(limit).map(entry).collect();
         let has_more = offset.saturating_add(entries.len()) < total;
-        let pagination = json!({"total": total, "limit": limit, "offset": offset, "has_more": has_more});
-        let fields = [(name, json!(entries)), ("total", json!(total)), ("pagination", pagination)];
-        Ok(Value::Object(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect::<Map<_, _>>()))
+        Ok((entries, Pagination { total, limit, offset, has_more }))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::Value;
+    use serde_json::json;
 
     fn page(limit: Option<usize>, offset: Option<usize>) -> Result<Value, ApiError> {
-        Page { limit, offset }.of("numbers", (0..5).collect::<Vec<_>>().into_iter(), |number| number * 10)
+        let (numbers, pagination) = Page { limit, offset }.of(0..5, |number| number * 10)?;
+        Ok(json!({"numbers": numbers, "total": pagination.total, "pagination": pagination}))
     }
 
     #[test]

@@ -2,15 +2,17 @@
 
 use super::auth::{Access, Role};
 use super::error::ApiError;
+use super::schema::BodyType;
 use axum::handler::Handler;
 use axum::http::{Method, Uri};
 use axum::routing::{MethodFilter, MethodRouter, any, on};
+use schemars::JsonSchema;
 
 /// Where the calls begin that coordinators answer about their cluster.
 pub const CLUSTER_BASE: &str = "/api/v1/cluster";
 
 /// What is known of a call.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub struct Operation {
     /// `None`: all of them.
     pub method: Option<Method>,
@@ -20,10 +22,10 @@ pub struct Operation {
     pub access: Access,
     /// What it does; without that it is not in the document: servers among themselves, and what is not offered.
     pub summary: Option<&'static str>,
-    /// The shape of its query string.
-    pub query: Option<&'static str>,
-    /// The shape of its body, and whether it may be missing.
-    pub body: Option<(&'static str, bool)>,
+    /// The types whose fields are its query parameters.
+    pub query: Vec<BodyType>,
+    /// The type of its request body, and whether the body is optional.
+    pub body: Option<(BodyType, bool)>,
     /// What is answered when it is done.
     pub answers: Vec<(u16, ResponseBody)>,
     /// Statuses of errors, beside those that every call of its kind can have.
@@ -31,10 +33,9 @@ pub struct Operation {
 }
 
 /// What an answer holds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub enum ResponseBody {
-    /// JSON of a shape.
-    Json(&'static str),
+    Json(BodyType),
     /// Server-sent events, until one side ends it.
     Events,
     /// Text, as Prometheus reads it.
@@ -84,7 +85,7 @@ pub fn below<S>(base: &str, routes: Vec<ApiRoute<S>>) -> Vec<ApiRoute<S>> {
 impl<S: Clone + Send + Sync + 'static> ApiRoute<S> {
     fn new(method: Option<Method>, path: &str, access: Access, handler: MethodRouter<S>) -> ApiRoute<S> {
         let (path, answers, errors) = (path.to_owned(), Vec::new(), Vec::new());
-        let call = Operation { method, path, access, summary: None, query: None, body: None, answers, errors };
+        let call = Operation { method, path, access, summary: None, query: Vec::new(), body: None, answers, errors };
         ApiRoute { call, handler }
     }
 
@@ -94,27 +95,27 @@ impl<S: Clone + Send + Sync + 'static> ApiRoute<S> {
         self
     }
 
-    /// Its query string has this shape.
-    pub fn asks(mut self, shape: &'static str) -> ApiRoute<S> {
-        self.call.query = Some(shape);
+    /// Documents the fields of `T` as query parameters.
+    pub fn asks<T: JsonSchema>(mut self) -> ApiRoute<S> {
+        self.call.query.push(BodyType::inlined::<T>());
         self
     }
 
-    /// Its body has this shape.
-    pub fn takes(mut self, shape: &'static str) -> ApiRoute<S> {
-        self.call.body = Some((shape, false));
+    /// Documents a required request body.
+    pub fn takes<T: JsonSchema>(mut self) -> ApiRoute<S> {
+        self.call.body = Some((BodyType::of::<T>(), false));
         self
     }
 
-    /// Its body has this shape, if it has one.
-    pub fn may_take(mut self, shape: &'static str) -> ApiRoute<S> {
-        self.call.body = Some((shape, true));
+    /// Documents an optional request body.
+    pub fn may_take<T: JsonSchema>(mut self) -> ApiRoute<S> {
+        self.call.body = Some((BodyType::of::<T>(), true));
         self
     }
 
-    /// Answers JSON of this shape.
-    pub fn gives(self, status: u16, shape: &'static str) -> ApiRoute<S> {
-        self.answers(status, ResponseBody::Json(shape))
+    /// Documents a JSON response.
+    pub fn gives<T: JsonSchema>(self, status: u16) -> ApiRoute<S> {
+        self.answers(status, ResponseBody::Json(BodyType::of::<T>()))
     }
 
     /// Answers something.

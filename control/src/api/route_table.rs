@@ -4,6 +4,7 @@ use super::auth::{Access, Role};
 use super::document::{OpenApiDocument, PATH};
 use super::error::ApiError;
 use super::route::{ApiRoute, Operation, get};
+use super::schema::AnyJson;
 use axum::Router;
 use axum::extract::{MatchedPath, Request};
 use axum::http::{Method, Uri};
@@ -76,7 +77,7 @@ pub async fn no_such_method(method: Method, uri: Uri) -> ApiError {
 /// The call for the document itself.
 pub(super) fn own(document: OpenApiDocument) -> ApiRoute<()> {
     let answer = move || async move { document };
-    get(PATH, Access::Open, answer).says("This document").gives(200, "Anything")
+    get(PATH, Access::Open, answer).says("Get this OpenAPI document").gives::<AnyJson>(200)
 }
 
 impl AccessRules {

@@ -9,6 +9,7 @@ use super::gateway::WorkerGateway;
 use super::liveness_report::{ClusterHealth, LivenessReport};
 use super::replicated_state::ReplicatedState;
 use crate::api::auth::{Access, KEY_HEADER};
+use crate::api::error::ApiError;
 use crate::api::extract::{ClusterKeyHolder, RawBody, ServerProof};
 use crate::api::{RouteTable, post};
 use crate::http_client::HttpClient;
@@ -19,7 +20,6 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -169,6 +169,6 @@ async fn take(
     Json(reporter.detector.hear(report, leading.term, Instant::now())).into_response()
 }
 
-fn refusal(status: StatusCode, code: &str, message: &str) -> Response {
-    (status, Json(json!({"error": message, "code": code}))).into_response()
+fn refusal(status: StatusCode, code: &'static str, message: &str) -> Response {
+    ApiError::new(status, code, message).into_response()
 }

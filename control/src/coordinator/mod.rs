@@ -14,7 +14,7 @@ mod failure_detector;
 mod gateway;
 pub(crate) mod http;
 mod leader_loop;
-mod limits;
+pub(crate) mod limits;
 mod liveness_report;
 mod liveness_reporter;
 mod monitors;

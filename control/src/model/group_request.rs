@@ -2,40 +2,47 @@
 
 use super::settings::{ByteSize, CheckpointInterval, GroupSettings, PipelineSettings, StateSetting};
 use super::spec::{GroupSpec, PipelineSpec, RouteSpec};
+use crate::api::limits::NAME_PATTERN;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A group of pipelines to deploy together.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "GroupSpec")]
 pub struct GroupRequest {
-    /// See [`GroupSpec::name`].
+    /// Unique within the cluster.
+    #[schemars(pattern(NAME_PATTERN))]
     pub name: String,
-    /// See [`GroupSpec::pipelines`].
+    /// Placed in this order.
     pub pipelines: Vec<PipelineRequest>,
-    /// See [`GroupSpec::routes`].
+    /// Where injected events go.
     #[serde(default)]
     pub routes: Vec<RouteSpec>,
 }
 
-/// A pipeline, and what is said of it beside its spec.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A pipeline to deploy, with its settings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "PipelineSpec")]
 pub struct PipelineRequest {
     #[serde(flatten)]
     pub spec: PipelineSpec,
-    /// The rest.
     #[serde(flatten)]
     pub settings: RequestedSettings,
 }
 
-/// The settings of a pipeline as far as somebody gave them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The settings that a request specifies explicitly.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RequestedSettings {
-    /// See [`PipelineSettings::state`]. Whoever gives it knows that an earlier `required` may not hold any more.
+    /// `checkpointed` by default. If omitted, a pipeline that is `required` stays so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<StateSetting>,
-    /// See [`PipelineSettings::checkpoint_interval`].
+    /// Time between checkpoints, from `100ms` to `10m`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
     pub checkpoint_interval: Option<CheckpointInterval>,
-    /// See [`PipelineSettings::max_state`].
+    /// State size limit per replica, for example `512MiB`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
     pub max_state: Option<ByteSize>,
 }
 

@@ -5,6 +5,7 @@
 
 use rarog_lang::describe;
 use rarog_lang::eval::time::parse_duration;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,16 +17,16 @@ pub const CHECKPOINT_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The longest. What came since the last one is read again after a crash.
 pub const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(600);
 
-/// What becomes of what the operators of a pipeline hold.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// How the operator state of a pipeline is kept.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum StateSetting {
-    /// It is in checkpoints on the cluster.
+    /// In checkpoints on the cluster.
     #[default]
     Checkpointed,
-    /// It is in the memory of the worker alone, and lost with that. Inputs are acknowledged as soon as outputs are confirmed.
+    /// Only in the worker's memory, and lost if the worker fails. Inputs are acknowledged as soon as outputs are confirmed.
     Memory,
-    /// As [`StateSetting::Checkpointed`], and no deployment may take it from an operator.
+    /// Like `checkpointed`, and a deployment that would discard an operator's state is rejected.
     Required,
 }
 

@@ -3,7 +3,10 @@
 //! Invariant: no field is left out when it is written, because the replicated state is also kept in a format without names.
 
 use super::redaction::without_url_secrets;
+use crate::api::limits::NAME_PATTERN;
+use crate::coordinator::limits::REPLICAS;
 use rarog_lang::variables::is_variable;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,19 +24,21 @@ pub struct GroupSpec {
 }
 
 /// One pipeline of a group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PipelineSpec {
-    /// Name, unique in the group.
+    /// Unique within the group.
+    #[schemars(pattern(NAME_PATTERN))]
     pub name: Arc<str>,
-    /// VPL.
+    /// The VPL program.
     pub source: Arc<str>,
-    /// The worker that it is to run on if that is possible.
+    /// The preferred worker.
     #[serde(default)]
     pub worker_affinity: Option<String>,
-    /// In how many replicas.
+    /// 1 by default.
     #[serde(default = "one")]
+    #[schemars(range(min = 1, max = REPLICAS))]
     pub replicas: u16,
-    /// The field by which records are divided among replicas.
+    /// The field by which records are partitioned among replicas.
     #[serde(default)]
     pub partition_key: Option<String>,
 }
@@ -45,17 +50,16 @@ impl PipelineSpec {
     }
 }
 
-/// Where injected events of some types go.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Routes injected events to a pipeline by their type.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RouteSpec {
-    /// The pipeline that they come from, or `_external`.
+    /// A pipeline name or `_external`.
     pub from_pipeline: String,
-    /// The pipeline that gets them.
     pub to_pipeline: String,
-    /// `*`, `Prefix*` or a whole name, each.
+    /// Each is an event type, `Prefix*` or `*`.
     #[serde(default)]
     pub event_types: Vec<String>,
-    /// Kept for those who set it; pipelines talk through topics.
+    /// Stored and returned, but not used.
     #[serde(default, alias = "nats_subject")]
     pub mqtt_topic: Option<String>,
 }

@@ -8,8 +8,10 @@ use super::ids::{CoordinatorId, EpochNumber, PipelineKey, Uuid, WorkerId};
 use super::secret::Secret;
 use super::settings::GroupSettings;
 use super::spec::{ConnectorSpec, GroupSpec};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 
 /// Everything that all coordinators agree on.
@@ -105,30 +107,36 @@ impl WorkerRecord {
     }
 }
 
-/// What a worker can carry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The capacity of a worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Capacity {
-    /// Processors.
+    #[schemars(range(min = 1))]
     pub cpu_cores: u32,
-    /// Pipelines that run there as it says; what is placed there counts, not this.
+    /// As reported by the worker. Scheduling counts placements instead.
     #[serde(default)]
     pub pipelines_running: u32,
-    /// Pipelines at the most.
+    #[schemars(range(min = 1))]
     pub max_pipelines: u32,
 }
 
-/// Whether a worker is fit for pipelines.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The status of a worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum WorkerStatus {
-    /// It has called and was not heard on a socket so far.
+    /// It has registered, but has not sent a heartbeat over a WebSocket yet.
     Registering,
-    /// It was heard on a socket, and can be given pipelines.
+    /// It is connected and accepts pipelines.
     Ready,
-    /// It is gone, hangs or is cut off.
+    /// It has stopped, hangs or is unreachable.
     Unhealthy,
-    /// Its pipelines are being moved away.
+    /// Its pipelines are being migrated away.
     Draining,
+}
+
+impl fmt::Display for WorkerStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
 }
 
 /// A connector, and how often it was changed.
@@ -286,17 +294,17 @@ pub struct Migration {
     pub ended_ms: Option<u64>,
 }
 
-/// Why a pipeline moves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Why a pipeline migrates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MigrationReason {
-    /// Its worker is gone.
+    /// Its worker has failed.
     Failover,
-    /// To spread the load.
+    /// To even out the load.
     Rebalance,
-    /// Its worker is being emptied.
+    /// Its worker is being drained.
     Drain,
-    /// Somebody asked for it.
+    /// A user requested it.
     Manual,
 }
 

@@ -1,9 +1,9 @@
 //! Connectors over all pipelines that use them: where they lead, how they are, and what to do about their errors.
 
-use super::answers::{ConnectorError, ConnectorState, ConnectorSummary};
 use super::outline::{ConnectorOutline, ProgramOutline};
 use super::tracker::PipelineSnapshot;
 use super::{ObservedPipeline, Problem};
+use crate::api::types::{ConnectorError, ConnectorState, ConnectorSummary};
 use crate::model::redaction::without_url_secrets;
 use crate::model::spec::ConnectorSpec;
 use crate::wire::PipelineMetrics;

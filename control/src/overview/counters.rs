@@ -3,7 +3,7 @@
 //! Counters arrive late and at an uneven pace, so a rate is taken over the clock of who counts. Invariant: no rate spans two
 //! placements.
 
-use super::answers::Activity;
+use crate::api::types::Activity;
 use crate::wire::PipelineMetrics;
 use std::collections::VecDeque;
 

@@ -8,7 +8,6 @@
 //! Invariants: an answer is made from memory, so it waits for no other server and costs them nothing, however many ask. Nothing here
 //! is stored: the history begins with the process. No answer holds a secret, whoever asks.
 
-pub mod answers;
 mod connectors;
 mod counters;
 mod moment;
@@ -23,7 +22,7 @@ mod tracker;
 pub use moment::Moment;
 pub use observation::{Observation, ObservedMove, ObservedPipeline, OverviewSource};
 pub use problem::Problem;
-pub use routes::{OVERVIEW_BASE, PipelineOrder};
+pub use routes::OVERVIEW_BASE;
 
 use crate::api::{Operation, RouteTable};
 use crate::seams::Clock;

@@ -1,7 +1,9 @@
 //! What a server knows at one moment, whatever kind of server it is.
 
-use super::answers::{CheckpointSummary, CoordinatorSummary, PipelineName, PipelineStatus, ServerKind, WorkerSummary};
 use super::{Moment, Problem};
+use crate::api::types::{
+    CheckpointSummary, CoordinatorSummary, PipelineName, PipelineStatus, ServerKind, WorkerSummary,
+};
 use crate::model::ids::{EpochNumber, Uuid};
 use crate::model::spec::ConnectorSpec;
 use crate::wire::PipelineMetrics;

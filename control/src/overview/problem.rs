@@ -2,20 +2,22 @@
 
 use super::Moment;
 use crate::model::ids::Uuid;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Something that does not pass by itself, or not soon.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A condition that needs a user's attention.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Problem {
+    /// A description.
     pub what: String,
-    /// Since when, if that is known.
+    /// When it began, if known.
     pub since: Option<Moment>,
-    /// The way out.
+    /// How to fix it.
     pub to_do: String,
-    /// The pipeline that has it.
+    /// The affected pipeline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pipeline_id: Option<Uuid>,
-    /// Stays the same while it lasts, also if its reason changes.
+    /// Identifies the problem while it lasts, even if its reason changes.
     #[serde(skip)]
     pub(super) subject: String,
 }

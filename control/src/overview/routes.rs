@@ -1,7 +1,5 @@
 //! The calls of the overview, and how each is answered from the last snapshot.
 
-use super::answers::{Activity, History, PipelineDetail, PipelineLetterCount, PipelineStatus, PipelineSummary};
-use super::answers::{ProgramText, ServerKind, StatusSummary, TableSummary, WorkerSummary};
 use super::outline::ProgramOutline;
 use super::tracker::{PipelineSnapshot, Snapshot};
 use super::{Overview, Problem, connectors};
@@ -9,12 +7,14 @@ use crate::api::auth::Role::Viewer;
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
 use crate::api::page::Page;
+use crate::api::types::{
+    Activity, ConnectorList, History, PipelineDetail, PipelineLetterCount, PipelineList, PipelineOrder, PipelineQuery,
+    PipelineStatus, PipelineSummary, ProgramText, ServerKind, StatusSummary, TableList, TableSummary, WorkerSummary,
+};
 use crate::api::{ApiRoute, CLUSTER_BASE, below, get};
 use crate::model::ids::Uuid;
 use axum::Json;
 use axum::extract::State;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,34 +32,35 @@ type OverviewState = State<Arc<Overview>>;
 
 pub(super) fn routes() -> Vec<ApiRoute<Arc<Overview>>> {
     let routes = vec![
-        get("", Viewer, status).says("Is all well, what flows, and which servers there are").gives(200, "Overview"),
+        get("", Viewer, status).says("Get problems, load and servers at a glance").gives::<StatusSummary>(200),
         get("/history", Viewer, history)
-            .says("Rates, lag and dead letters of the last hour, and what has happened in it")
-            .gives(200, "History"),
+            .says("Get the rates, lag, dead letters and timeline of the last hour")
+            .gives::<History>(200),
         get("/pipelines", Viewer, pipelines)
-            .says("Pipelines with their rates; those with a problem come first")
-            .asks("PipelineQuery")
-            .gives(200, "PipelineList"),
+            .says("List pipelines with their rates, those with problems first")
+            .asks::<PipelineQuery>()
+            .asks::<Page>()
+            .gives::<PipelineList>(200),
         get("/pipelines/{id}", Viewer, pipeline)
-            .says("One pipeline, with its checkpoint, connectors and tables")
-            .gives(200, "PipelineDetail")
+            .says("Get a pipeline with its checkpoint, connectors and tables")
+            .gives::<PipelineDetail>(200)
             .fails(&[404]),
         get("/pipelines/{id}/history", Viewer, pipeline_history)
-            .says("The last hour of one pipeline")
-            .gives(200, "History")
+            .says("Get the last hour of a pipeline")
+            .gives::<History>(200)
             .fails(&[404]),
         get("/pipelines/{id}/program", Viewer, program)
-            .says("The program of a pipeline, without its secrets")
-            .gives(200, "Program")
+            .says("Get the program of a pipeline, with secrets redacted")
+            .gives::<ProgramText>(200)
             .fails(&[404]),
         get("/connectors", Viewer, all_connectors)
-            .says("Connectors: state, rates, and the last error with its way out")
-            .asks("Page")
-            .gives(200, "ConnectorList"),
+            .says("List connectors with their state, rates and last error")
+            .asks::<Page>()
+            .gives::<ConnectorList>(200),
         get("/tables", Viewer, all_tables)
-            .says("The tables and views of all pipelines")
-            .asks("Page")
-            .gives(200, "TableList"),
+            .says("List the tables and views of all pipelines")
+            .asks::<Page>()
+            .gives::<TableList>(200),
     ];
     below(OVERVIEW_BASE, routes)
 }
@@ -186,38 +187,11 @@ async fn pipeline_history(
     history.map(Json).ok_or_else(|| ApiError::no_pipeline(&id))
 }
 
-/// By what pipelines are sorted; by numbers the highest come first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum PipelineOrder {
-    /// Events that come in.
-    #[default]
-    In,
-    /// Results.
-    Out,
-    /// Processors.
-    Cpu,
-    /// How far event time is behind.
-    Lag,
-    /// Dead letters of the last hour.
-    Dead,
-    Name,
-}
-
-#[derive(Deserialize)]
-struct PipelineQuery {
-    #[serde(default)]
-    sort: PipelineOrder,
-    #[serde(default)]
-    filter: String,
-    worker: Option<String>,
-}
-
 async fn pipelines(
     State(overview): OverviewState,
     QueryParams(page): QueryParams<Page>,
     QueryParams(PipelineQuery { sort, filter, worker }): QueryParams<PipelineQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<PipelineList>, ApiError> {
     let (snapshot, filter) = (overview.snapshot(), filter.trim().to_lowercase());
     let is_meant = |PipelineSnapshot { observed, .. }: &&PipelineSnapshot| {
         (filter.is_empty() || observed.full_name().to_lowercase().contains(&filter))
@@ -239,7 +213,8 @@ async fn pipelines(
     let mut meant: Vec<&PipelineSnapshot> = snapshot.pipelines.iter().filter(is_meant).collect();
     // The snapshot is in the order of names.
     meant.sort_by_cached_key(|of| (!of.observed.status.is_problem(), rank(of)));
-    page.of("pipelines", meant.into_iter(), |of| overview.summary(snapshot.server.kind, of)).map(Json)
+    let (pipelines, pagination) = page.of(meant.into_iter(), |of| overview.summary(snapshot.server.kind, of))?;
+    Ok(Json(PipelineList { pipelines, total: pagination.total, pagination }))
 }
 
 async fn pipeline(
@@ -272,17 +247,20 @@ async fn program(
 async fn all_connectors(
     State(overview): OverviewState,
     QueryParams(page): QueryParams<Page>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<ConnectorList>, ApiError> {
     let snapshot = overview.snapshot();
     let pipelines = snapshot.pipelines.iter().map(|of| (of, overview.outline(of)));
-    page.of("connectors", connectors::summaries(pipelines, &snapshot.server.registered).into_iter(), |it| it).map(Json)
+    let (connectors, pagination) =
+        page.of(connectors::summaries(pipelines, &snapshot.server.registered).into_iter(), |it| it)?;
+    Ok(Json(ConnectorList { connectors, total: pagination.total, pagination }))
 }
 
 async fn all_tables(
     State(overview): OverviewState,
     QueryParams(page): QueryParams<Page>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<TableList>, ApiError> {
     let snapshot = overview.snapshot();
     let tables: Vec<_> = snapshot.pipelines.iter().flat_map(|of| overview.tables(snapshot.server.kind, of)).collect();
-    page.of("tables", tables.into_iter(), |it| it).map(Json)
+    let (tables, pagination) = page.of(tables.into_iter(), |it| it)?;
+    Ok(Json(TableList { tables, total: pagination.total, pagination }))
 }

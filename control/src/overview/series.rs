@@ -2,8 +2,8 @@
 //!
 //! Invariant: there are never more than [`STEPS`], so memory does not grow with time.
 
-use super::answers::{Activity, History};
 use super::{HISTORY_MS, Moment};
+use crate::api::types::{Activity, History};
 use std::collections::VecDeque;
 
 const SHORTEST_MS: u64 = 2_000;

@@ -1,7 +1,7 @@
 //! The calls of the overview on a server whose observations and clock the test sets. Every answer is held to the document.
 
-use super::answers::{CoordinatorSummary, PipelineStatus, ServerKind, WorkerSummary};
 use super::*;
+use crate::api::types::{CoordinatorSummary, History, PipelineStatus, ServerKind, WorkerSummary};
 use crate::api::{conformance, openapi};
 use crate::model::ids::{PipelineKey, Uuid};
 use crate::model::spec::ConnectorSpec;
@@ -149,7 +149,7 @@ impl Watched {
     }
 
     async fn timeline(&self, below: &str) -> Vec<String> {
-        let history: answers::History =
+        let history: History =
             serde_json::from_value(self.get(&format!("{below}/history")).await).expect("its own type");
         history
             .timeline

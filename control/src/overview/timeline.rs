@@ -2,8 +2,8 @@
 //!
 //! Invariant: what happens to many pipelines at one time is one entry, so a worker that dies does not push everything else out.
 
-use super::answers::{PipelineName, TimelineEntry, TimelineKind};
 use super::{HISTORY_MS, Moment};
+use crate::api::types::{PipelineName, TimelineEntry, TimelineKind};
 use crate::model::ids::Uuid;
 use std::collections::VecDeque;
 

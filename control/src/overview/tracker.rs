@@ -2,12 +2,12 @@
 //!
 //! Pure: time is an argument. Invariant: nothing is kept of a pipeline that is gone but its entries in the timeline.
 
-use super::answers::{Activity, CheckpointSummary, History, PipelineName, PipelineStatus, ServerKind, TimelineKind};
 use super::counters::CounterWindow;
 use super::outline::ProgramOutline;
 use super::series::Series;
 use super::timeline::Timeline;
 use super::{Moment, Observation, ObservedMove, ObservedPipeline, Problem, connectors};
+use crate::api::types::{Activity, CheckpointSummary, History, PipelineName, PipelineStatus, ServerKind, TimelineKind};
 use crate::model::ids::{CoordinatorId, EpochNumber, Uuid};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};

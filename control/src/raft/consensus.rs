@@ -19,6 +19,7 @@ use crate::seams::Seams;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
+use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -113,15 +114,15 @@ pub struct Leadership {
     pub is_self: bool,
 }
 
-/// How Raft is doing, as `GET /raft/metrics` shows it.
-#[derive(Clone, Debug, Serialize)]
+/// The Raft state of one coordinator.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct RaftMetrics {
     /// This node.
     pub id: CoordinatorId,
     /// `Leader`, `Follower`, `Candidate`, `Learner` or `Shutdown`.
     pub state: String,
     pub current_term: u64,
-    /// The leader, if one is known and was heard lately.
+    /// The leader, if one is known and was in contact recently.
     pub current_leader: Option<CoordinatorId>,
     /// Index of the last applied entry.
     pub last_applied: Option<u64>,
@@ -131,21 +132,21 @@ pub struct RaftMetrics {
     pub committed: Option<u64>,
     /// Index of the last entry in the snapshot.
     pub snapshot: Option<u64>,
-    /// All members, as was decided.
     pub membership: Vec<super::ClusterMember>,
-    /// At the leader: how far each other member is.
+    /// On the leader, the replication progress of the other members by node id.
+    #[schemars(with = "BTreeMap<String, PeerLag>")]
     pub peers: BTreeMap<CoordinatorId, PeerLag>,
     pub cluster: Option<Uuid>,
-    /// What stands in the way of taking part, for people.
+    /// What prevents this node from participating.
     pub problem: Option<String>,
 }
 
-/// How far a member is, as its leader knows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+/// The replication progress of a member, as its leader sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct PeerLag {
-    /// Index of the last entry that it has.
+    /// Index of its last replicated entry.
     pub matched: Option<u64>,
-    /// Entries that it lacks.
+    /// Number of entries it is missing.
     pub lag: u64,
 }
 

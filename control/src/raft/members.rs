@@ -10,6 +10,7 @@ use crate::model::ids::CoordinatorId;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
+use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,13 +22,12 @@ pub(super) const CHANGE_MS: u64 = 10_000;
 /// Time between two looks at whether a new node has caught up, ms.
 const LOOK_MS: u64 = 50;
 
-/// A coordinator of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+/// A member of the Raft group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ClusterMember {
-    /// Its number.
     pub node: CoordinatorId,
     pub url: String,
-    /// Does it vote? One that does not is catching up, or is on its way in or out.
+    /// False while it is catching up, joining or leaving.
     pub votes: bool,
 }
 

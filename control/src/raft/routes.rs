@@ -3,6 +3,7 @@
 //! Invariant: a call between members is acted on only if it has the cluster's key, is meant for this node and its cluster,
 //! and the node may take part in what it asks for.
 
+use super::RaftMetrics;
 use super::consensus::{Consensus, RaftNode};
 use super::identity::CallKind;
 use super::message::{
@@ -15,7 +16,11 @@ use super::types::{RaftHandle, RaftSnapshot, TypeConfig};
 use crate::api::auth::Access::{Open, Servers};
 use crate::api::auth::KEY_HEADER;
 use crate::api::auth::Role::Admin;
+use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, RawBody};
+use crate::api::types::{
+    InitRequest, LearnerRequest, MembersChanged, MembershipOutcome, RecoverRequest, RecoveryReport, VotersRequest,
+};
 use crate::api::{self, ApiRoute, RouteTable, get, post};
 use crate::model::ids::CoordinatorId;
 use axum::Json;
@@ -25,10 +30,8 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,23 +75,23 @@ fn of_members() -> Vec<ApiRoute<Arc<RaftNode>>> {
 /// What people ask of it.
 fn of_people() -> Vec<ApiRoute<Arc<RaftNode>>> {
     vec![
-        get("/raft/metrics", Open, metrics).says("How Raft is doing at this coordinator").gives(200, "RaftMetrics"),
+        get("/raft/metrics", Open, metrics).says("Get the Raft state of this coordinator").gives::<RaftMetrics>(200),
         post("/raft/init", Admin, init)
-            .says("Form a cluster; it does that by itself, so this only says whether it has")
-            .takes("Members")
-            .gives(200, "MembersChanged"),
+            .says("Check that the cluster has formed with these members; it forms automatically")
+            .takes::<InitRequest>()
+            .gives::<MembersChanged>(200),
         post("/raft/add-learner", Admin, add_learner)
-            .says("Add a coordinator that does not vote")
-            .takes("Learner")
-            .gives(200, "MembersChanged"),
+            .says("Add a non-voting coordinator")
+            .takes::<LearnerRequest>()
+            .gives::<MembersChanged>(200),
         post("/raft/change-membership", Admin, change_membership)
-            .says("Say which coordinators vote")
-            .takes("Voters")
-            .gives(200, "MembersChanged"),
+            .says("Set the voting coordinators")
+            .takes::<VotersRequest>()
+            .gives::<MembersChanged>(200),
         post("/raft/recover", Admin, recover)
-            .says("Go on with what this coordinator knows, after a majority has lost its disks")
-            .takes("Recover")
-            .gives(200, "Recovered")
+            .says("Recover from this coordinator's state after a majority has lost its data")
+            .takes::<RecoverRequest>()
+            .gives::<RecoveryReport>(200)
             .fails(&[409]),
     ]
 }
@@ -103,8 +106,7 @@ async fn check_key(State(inner): NodeState, headers: HeaderMap, request: Request
         let given = headers.get(KEY_HEADER).map_or(&b""[..], |given| given.as_bytes());
         if !bool::from(given.ct_eq(key.expose().as_bytes())) {
             let text = format!("the calls between coordinators need the cluster's key in {KEY_HEADER}");
-            let body = Json(json!({ "error": text, "code": "401" }));
-            return (StatusCode::UNAUTHORIZED, body).into_response();
+            return ApiError::new(StatusCode::UNAUTHORIZED, "401", text).into_response();
         }
     }
     next.run(request).await
@@ -119,7 +121,7 @@ where
 {
     match message::decode(&body) {
         Ok(message) => message::encode(&act(message).await).into_response(),
-        Err(reason) => (StatusCode::BAD_REQUEST, Json(json!({ "error": reason, "code": "400" }))).into_response(),
+        Err(reason) => ApiError::new(StatusCode::BAD_REQUEST, "400", reason).into_response(),
     }
 }
 
@@ -243,70 +245,45 @@ async fn metrics(State(inner): NodeState) -> Response {
     Json(inner.metrics()).into_response()
 }
 
-/// `POST /raft/init`.
-#[derive(Deserialize)]
-struct InitRequest {
-    members: BTreeMap<CoordinatorId, String>,
-}
-
-async fn init(State(inner): NodeState, JsonBody(init): JsonBody<InitRequest>) -> Json<Value> {
+async fn init(State(inner): NodeState, JsonBody(init): JsonBody<InitRequest>) -> Json<MembersChanged> {
     let known: Vec<CoordinatorId> = inner.metrics().membership.iter().map(|member| member.node).collect();
     if known.iter().eq(init.members.keys()) {
-        return Json(json!({ "status": "ok" }));
+        return Json(MembersChanged { status: MembershipOutcome::Ok, error: None, members: None });
     }
     let text =
         "a cluster forms by itself as soon as its coordinators see each other; to change one, add or remove members";
-    Json(json!({ "status": "error", "error": text, "members": known }))
+    Json(MembersChanged { status: MembershipOutcome::Error, error: Some(text.into()), members: Some(known) })
 }
 
-/// `POST /raft/add-learner`.
-#[derive(Deserialize)]
-struct LearnerRequest {
-    node_id: CoordinatorId,
-    addr: String,
-}
-
-async fn add_learner(State(inner): NodeState, JsonBody(learner): JsonBody<LearnerRequest>) -> Json<Value> {
+async fn add_learner(State(inner): NodeState, JsonBody(learner): JsonBody<LearnerRequest>) -> Json<MembersChanged> {
     changed(&inner, MemberChange::AddLearner { node: learner.node_id, url: learner.addr }).await
 }
 
-/// `POST /raft/change-membership`.
-#[derive(Deserialize)]
-struct VotersRequest {
-    members: Vec<CoordinatorId>,
-}
-
-async fn change_membership(State(inner): NodeState, JsonBody(change): JsonBody<VotersRequest>) -> Json<Value> {
+async fn change_membership(State(inner): NodeState, JsonBody(change): JsonBody<VotersRequest>) -> Json<MembersChanged> {
     changed(&inner, MemberChange::Voters { nodes: change.members }).await
-}
-
-#[derive(Deserialize)]
-struct RecoverRequest {
-    #[serde(default)]
-    force: bool,
 }
 
 /// Makes this node a cluster of one: see [`Consensus::recover_force`].
 async fn recover(State(inner): NodeState, JsonBody(asked): JsonBody<RecoverRequest>) -> Response {
     if !asked.force {
         let text = "this makes one coordinator the whole cluster, with what it knows: say so with {\"force\": true}";
-        return (StatusCode::BAD_REQUEST, Json(json!({ "error": text, "code": "invalid_operation" }))).into_response();
+        return ApiError::new(StatusCode::BAD_REQUEST, "invalid_operation", text).into_response();
     }
     match (Consensus { inner }).recover_force().await {
         Ok(done) => {
-            let body = json!({ "cluster": done.cluster, "last_log_index": done.index, "recoveries": done.recoveries });
+            let body =
+                RecoveryReport { cluster: done.cluster, last_log_index: done.index, recoveries: done.recoveries };
             Json(body).into_response()
         }
-        Err(error) => {
-            let body = json!({ "error": error.to_string(), "code": "recovery_failed" });
-            (StatusCode::CONFLICT, Json(body)).into_response()
-        }
+        Err(error) => ApiError::new(StatusCode::CONFLICT, "recovery_failed", error.to_string()).into_response(),
     }
 }
 
-async fn changed(inner: &RaftNode, change: MemberChange) -> Json<Value> {
+async fn changed(inner: &RaftNode, change: MemberChange) -> Json<MembersChanged> {
     Json(match super::members::change(inner, change).await {
-        Ok(()) => json!({ "status": "ok" }),
-        Err(error) => json!({ "status": "error", "error": error.to_string() }),
+        Ok(()) => MembersChanged { status: MembershipOutcome::Ok, error: None, members: None },
+        Err(error) => {
+            MembersChanged { status: MembershipOutcome::Error, error: Some(error.to_string()), members: None }
+        }
     })
 }

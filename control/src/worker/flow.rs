@@ -6,13 +6,12 @@ use super::inspection::LocalState;
 use super::{CallDurations, FoundRows, OutputWatch, RowRequest, WorkerApi, logs};
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
+use crate::api::types::{FlowCounters, FlowList, OperatorFlow, RecordFilter, StreamClock};
 use crate::model::ids::PipelineKey;
 use axum::Json;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use rarog_lang::plan::Plan;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use std::sync::Arc;
 
 /// For how long a pipeline has stood still while it wrote down what a checkpoint has of its state.
@@ -51,43 +50,6 @@ pub struct PipelineFlow {
     pub enrich_failures: u64,
 }
 
-/// What has passed an operator.
-#[derive(Clone, Copy, Debug, Default, Serialize)]
-pub struct OperatorFlow {
-    /// Records that it took.
-    pub events_received: u64,
-    /// Records that it gave.
-    pub events_emitted: u64,
-    /// Batches in which they came.
-    pub batches: u64,
-    /// Time that it has worked.
-    pub processing_time_ns: u64,
-    /// How old batches were when it took them, added up.
-    pub queue_time_ns: u64,
-    /// What its state takes, if it has one that was measured.
-    pub state_bytes: Option<u64>,
-}
-
-/// How far event time has come for a stream whose windows, joins or sequences wait for it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct StreamClock {
-    pub stream: String,
-    /// Its watermark, RFC 3339; `None`: nothing has come so far.
-    pub watermark: Option<String>,
-    /// How far that is behind the time of day.
-    pub lag_ms: Option<i64>,
-    /// The input that holds it; `None`: all are silent, and it goes on with the time of day.
-    pub held_by: Option<String>,
-    /// Since when no later time has come from that input, RFC 3339.
-    pub since: Option<String>,
-    /// For how long.
-    pub held_ms: u64,
-    /// Silence after which the input does not count any more.
-    pub idle_ms: u64,
-    /// For how long nothing at all has come from it.
-    pub silent_ms: u64,
-}
-
 /// Looks into pipelines that run.
 pub trait FlowObserver: Send + Sync {
     /// What one does; `None`: it does not run here.
@@ -101,25 +63,6 @@ pub trait FlowObserver: Send + Sync {
     fn rows(&self, _pipeline: &PipelineKey, _request: &RowRequest) -> Option<Result<FoundRows, String>> {
         None
     }
-}
-
-/// Which records somebody wants to see.
-#[derive(Clone, Debug, Default, Deserialize)]
-pub struct RecordFilter {
-    /// Those of a stream, or of an event type; `None`: all that come in.
-    pub stream: Option<String>,
-    /// Those that an operator gives, by its id in the graph, in place of those of a stream.
-    pub operator: Option<u32>,
-    /// Only those for which this expression is true.
-    #[serde(rename = "where")]
-    pub condition: Option<String>,
-    /// One of so many.
-    pub sample: Option<u64>,
-    /// So many a second at the most, if that is fewer than anybody gets; the others are counted as missed.
-    pub per_second: Option<u32>,
-    /// All that come in, as they came: lines that bring them in again. Nothing else counts then.
-    #[serde(default)]
-    pub raw: bool,
 }
 
 impl PipelineFlow {
@@ -154,17 +97,24 @@ pub(super) async fn tap(
 }
 
 /// All pipelines that run here, a line each.
-pub(super) async fn flows(State(worker): State<Arc<WorkerApi>>) -> Json<Value> {
+pub(super) async fn flows(State(worker): State<Arc<WorkerApi>>) -> Json<FlowList> {
     let own = worker.standalone.all().into_iter().map(|(id, deployed)| (id, super::standalone::key(id, &deployed)));
     let placed = worker.membership.placed().into_iter().map(|placed| (placed.id, placed.pipeline));
     let flows = own.chain(placed).filter_map(|(id, key)| {
         let flow = worker.insight.flow(&key)?;
-        Some(json!({
-            "pipeline_id": id, "pipeline_name": &*key.name, "at_ns": flow.at_ns,
-            "events_in": flow.events_in, "events_out": flow.events_out, "dead_letters": flow.dead_letters,
-            "processing_time_ns": flow.processing_time_ns(), "state_bytes": flow.state_bytes(),
-            "lag_ms": flow.lag_ms(),
-        }))
+        Some(FlowCounters {
+            pipeline_id: id,
+            pipeline_name: key.name.to_string(),
+            at_ns: flow.at_ns,
+            events_in: flow.events_in,
+            events_out: flow.events_out,
+            dead_letters: flow.dead_letters,
+            processing_time_ns: flow.processing_time_ns(),
+            state_bytes: flow.state_bytes(),
+            lag_ms: flow.lag_ms(),
+            group_name: None,
+            worker_id: None,
+        })
     });
-    Json(json!({"pipelines": flows.collect::<Vec<_>>()}))
+    Json(FlowList { pipelines: flows.collect(), silent_workers: None })
 }

@@ -1,11 +1,15 @@
 //! The graph of a running pipeline, in the shape that tools for inspection read: streams, what each does, and what flows
 //! between them.
 
-use super::flow::{OperatorFlow, PipelineFlow};
+use super::flow::PipelineFlow;
+use crate::api::types::{
+    GraphOperator, OperatorFlow, PipelineGraph, StreamEdge, StreamEdgeType, StreamGraph, StreamMetrics, StreamNode,
+    StreamNodeType,
+};
 use crate::model::redaction;
 use rarog_lang::describe;
 use rarog_lang::plan::{Node, NodeId, Op, OperatorKind, Plan};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A source, a stream, or where a stream is sent.
@@ -16,9 +20,8 @@ enum GraphPlace {
     Sink(u32),
 }
 
-/// `{nodes, edges, sources, sinks}`, and beside them each `operator` alone and how far event time is. Of a pipeline that does not
-/// run counts are null.
-pub fn graph(plan: &Plan, flow: Option<&PipelineFlow>) -> Value {
+/// The graph of a plan, with counters if the pipeline is running.
+pub fn graph(plan: &Plan, flow: Option<&PipelineFlow>) -> PipelineGraph {
     let mut operations: BTreeMap<GraphPlace, Vec<NodeId>> = BTreeMap::new();
     let mut edges: BTreeSet<(GraphPlace, GraphPlace)> = BTreeSet::new();
     for (index, node) in plan.nodes.iter().enumerate() {
@@ -32,26 +35,33 @@ pub fn graph(plan: &Plan, flow: Option<&PipelineFlow>) -> Value {
     let nodes = operations.iter().map(|(place, nodes)| described(plan, *place, numbers[place], nodes, flow));
     let edges = edges.iter().map(|(from, to)| {
         let kind = match (from, kind(plan, *to, &operations[to])) {
-            (GraphPlace::Source(_), _) => "EventType",
-            (_, "Join") => "JoinInput",
-            (_, "Merge") => "MergeInput",
-            _ => "StreamOutput",
+            (GraphPlace::Source(_), _) => StreamEdgeType::EventType,
+            (_, StreamNodeType::Join) => StreamEdgeType::JoinInput,
+            (_, StreamNodeType::Merge) => StreamEdgeType::MergeInput,
+            _ => StreamEdgeType::StreamOutput,
         };
-        json!({"from": numbers[from], "to": numbers[to], "edge_type": kind, "label": name(plan, *from, &operations[from])})
+        StreamEdge {
+            from: numbers[from],
+            to: numbers[to],
+            edge_type: kind,
+            label: name(plan, *from, &operations[from]),
+        }
     });
     let of_kind = |wanted: fn(&GraphPlace) -> bool| -> Vec<usize> {
         numbers.iter().filter(|(place, _)| wanted(place)).map(|(_, number)| *number).collect()
     };
-    json!({
-        "nodes": nodes.collect::<Vec<_>>(),
-        "edges": edges.collect::<Vec<_>>(),
-        "sources": of_kind(|place| matches!(place, GraphPlace::Source(_))),
-        "sinks": of_kind(|place| matches!(place, GraphPlace::Sink(_))),
-        "operators": (0..).zip(&plan.nodes).map(|(id, node)| operator(plan, id, node, flow)).collect::<Vec<_>>(),
-        "event_times": flow.map(|flow| &flow.event_times),
-        "events_in": flow.map(|flow| flow.events_in),
-        "at_ns": flow.map(|flow| flow.at_ns),
-    })
+    PipelineGraph {
+        streams: StreamGraph {
+            nodes: nodes.collect(),
+            edges: edges.collect(),
+            sources: of_kind(|place| matches!(place, GraphPlace::Source(_))),
+            sinks: of_kind(|place| matches!(place, GraphPlace::Sink(_))),
+        },
+        operators: plan.nodes.iter().enumerate().map(|(id, node)| operator(plan, id, node, flow)).collect(),
+        event_times: flow.map(|flow| flow.event_times.clone()),
+        events_in: flow.map(|flow| flow.events_in),
+        at_ns: flow.map(|flow| flow.at_ns),
+    }
 }
 
 fn place(node: &Node, index: u32) -> GraphPlace {
@@ -66,15 +76,15 @@ fn place_of(plan: &Plan, node: u32) -> GraphPlace {
     place(&plan.nodes[node as usize], node)
 }
 
-fn kind(plan: &Plan, place: GraphPlace, nodes: &[NodeId]) -> &'static str {
+fn kind(plan: &Plan, place: GraphPlace, nodes: &[NodeId]) -> StreamNodeType {
     let has = |kind| nodes.iter().any(|node| plan.nodes[*node as usize].op.properties().kind == kind);
     match place {
-        GraphPlace::Source(_) => "Source",
-        GraphPlace::Sink(_) => "Sink",
-        GraphPlace::Stream(_) if has(OperatorKind::Join) => "Join",
-        GraphPlace::Stream(_) if has(OperatorKind::Merge) => "Merge",
-        GraphPlace::Stream(_) if has(OperatorKind::Timer) => "Timer",
-        GraphPlace::Stream(_) => "Stream",
+        GraphPlace::Source(_) => StreamNodeType::Source,
+        GraphPlace::Sink(_) => StreamNodeType::Sink,
+        GraphPlace::Stream(_) if has(OperatorKind::Join) => StreamNodeType::Join,
+        GraphPlace::Stream(_) if has(OperatorKind::Merge) => StreamNodeType::Merge,
+        GraphPlace::Stream(_) if has(OperatorKind::Timer) => StreamNodeType::Timer,
+        GraphPlace::Stream(_) => StreamNodeType::Stream,
     }
 }
 
@@ -89,17 +99,26 @@ fn name(plan: &Plan, place: GraphPlace, nodes: &[NodeId]) -> String {
     }
 }
 
-fn described(plan: &Plan, place: GraphPlace, number: usize, nodes: &[NodeId], flow: Option<&PipelineFlow>) -> Value {
+fn described(
+    plan: &Plan,
+    place: GraphPlace,
+    number: usize,
+    nodes: &[NodeId],
+    flow: Option<&PipelineFlow>,
+) -> StreamNode {
     let summary: Vec<String> = nodes.iter().map(|node| operation(plan, &plan.nodes[*node as usize])).collect();
-    json!({
-        "id": number, "name": name(plan, place, nodes), "node_type": kind(plan, place, nodes),
-        "operation_count": nodes.len(), "operation_summary": summary.join(" "),
-        "metrics": metrics(plan, place, nodes, flow),
-    })
+    StreamNode {
+        id: number,
+        name: name(plan, place, nodes),
+        node_type: kind(plan, place, nodes),
+        operation_count: nodes.len(),
+        operation_summary: summary.join(" "),
+        metrics: metrics(plan, place, nodes, flow),
+    }
 }
 
 /// What came into a place from others, what left it, and what its conditions kept back.
-fn metrics(plan: &Plan, place: GraphPlace, nodes: &[NodeId], flow: Option<&PipelineFlow>) -> Value {
+fn metrics(plan: &Plan, place: GraphPlace, nodes: &[NodeId], flow: Option<&PipelineFlow>) -> StreamMetrics {
     let of = |node: NodeId| flow.and_then(|flow| flow.operators.get(node as usize)).copied().unwrap_or_default();
     let sum = |value: &dyn Fn(NodeId) -> u64| flow.map(|_| nodes.iter().map(|node| value(*node)).sum::<u64>());
     let comes_from_outside = |node: NodeId| {
@@ -119,12 +138,12 @@ fn metrics(plan: &Plan, place: GraphPlace, nodes: &[NodeId], flow: Option<&Pipel
             0
         }
     };
-    json!({
-        "events_received": sum(&|node| if comes_from_outside(node) { of(node).events_received } else { 0 }),
-        "events_emitted": flow.map(|_| of(last).events_emitted),
-        "events_filtered": sum(&keeps_back),
-        "processing_time_ns": sum(&|node| of(node).processing_time_ns),
-    })
+    StreamMetrics {
+        events_received: sum(&|node| if comes_from_outside(node) { of(node).events_received } else { 0 }),
+        events_emitted: flow.map(|_| of(last).events_emitted),
+        events_filtered: sum(&keeps_back),
+        processing_time_ns: sum(&|node| of(node).processing_time_ns),
+    }
 }
 
 /// What an operator does, in one line, without secrets.
@@ -149,21 +168,26 @@ pub(crate) fn redact_earlier(graph: &mut Value) {
     }
 }
 
-fn operator(plan: &Plan, id: NodeId, node: &Node, flow: Option<&PipelineFlow>) -> Value {
+fn operator(plan: &Plan, id: usize, node: &Node, flow: Option<&PipelineFlow>) -> GraphOperator {
     let stream = match node.op {
         Op::Input(_) => None,
-        _ => plan.streams.get(node.stream as usize).map(|stream| &*stream.name),
+        _ => plan.streams.get(node.stream as usize).map(|stream| stream.name.to_string()),
     };
-    json!({
-        "id": id, "stream": stream, "kind": node.op.properties().kind.name(), "operation": operation(plan, node),
-        "waits_for_watermark": node.op.waits_for_watermark(), "inputs": node.inputs,
-        "metrics": flow.and_then(|flow| flow.operators.get(id as usize)),
-    })
+    GraphOperator {
+        id,
+        stream,
+        kind: Some(node.op.properties().kind.name().into()),
+        operation: operation(plan, node),
+        waits_for_watermark: Some(node.op.waits_for_watermark()),
+        inputs: node.inputs.iter().map(|input| *input as usize).collect(),
+        metrics: flow.and_then(|flow| flow.operators.get(id)).copied(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn graphs_of_earlier_workers_lose_their_secrets() {
@@ -187,7 +211,7 @@ mod tests {
             OperatorFlow { events_received, events_emitted: left, processing_time_ns: 5, ..OperatorFlow::default() }
         });
         let flow = PipelineFlow { operators: operators.collect(), ..PipelineFlow::default() };
-        let shown = graph(&plan, Some(&flow));
+        let shown = json!(graph(&plan, Some(&flow)));
         let stream = &shown["nodes"][1];
         let filters = plan.nodes.iter().filter(|node| matches!(node.op, Op::Filter(_))).count() as u64;
         let time = 5 * (plan.nodes.len() as u64 - 1);
@@ -197,6 +221,6 @@ mod tests {
             "{shown}"
         );
         assert!(filters > 0 && shown["operators"][1]["inputs"] == json!([0]), "{shown}");
-        assert_eq!(graph(&plan, None)["nodes"][1]["metrics"]["events_received"], Value::Null);
+        assert_eq!(json!(graph(&plan, None))["nodes"][1]["metrics"]["events_received"], Value::Null);
     }
 }

@@ -8,6 +8,11 @@ use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::limits::{BATCH_BODY_BYTES, PROGRAM_BYTES, check_name};
 use crate::api::page::Page;
+use crate::api::types::{
+    Deleted, DeployRequest, EventAccepted, EventsAccepted, InjectedEvent, InjectedEvents, LocalPipeline,
+    LocalPipelineList, LocalPipelineMetrics, OutputEvent, PipelineDeployed, PipelineReloaded, PipelineScope,
+    PipelineStatus, Probe, ProgramText, RelayStatus, ServerRole, WorkerHealthReport, WorkerQuota, WorkerUsage,
+};
 use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
 use crate::model::redaction;
 use crate::wire::PipelineMetrics;
@@ -16,8 +21,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use rarog_lang::plan::Plan;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -112,11 +116,13 @@ impl FoundPipeline {
     }
 
     /// With the secrets in its program only for those who may deploy one.
-    fn described(&self, worker: &WorkerApi, headers: &HeaderMap) -> Value {
+    fn described(&self, worker: &WorkerApi, headers: &HeaderMap) -> LocalPipeline {
         let (id, name, source, since_ms, scope) = match self {
-            FoundPipeline::Own(id, deployed) => (*id, &deployed.name, &deployed.source, deployed.since_ms, "worker"),
+            FoundPipeline::Own(id, deployed) => {
+                (*id, &deployed.name, &deployed.source, deployed.since_ms, PipelineScope::Worker)
+            }
             FoundPipeline::OfCluster(placed) => {
-                (placed.id, &placed.pipeline.name, &placed.source, placed.since_ms, "cluster")
+                (placed.id, &placed.pipeline.name, &placed.source, placed.since_ms, PipelineScope::Cluster)
             }
         };
         let source = match worker.keys.may_see_secrets(headers) {
@@ -127,10 +133,16 @@ impl FoundPipeline {
             FoundPipeline::Own(..) => observation::status(worker.engine.phase(&self.key()).as_ref()),
             FoundPipeline::OfCluster(placed) => observation::status(Some(&placed.phase)),
         };
-        json!({
-            "id": id, "name": name, "status": status, "reason": reason, "source": source,
-            "uptime_secs": worker.uptime_s(since_ms), "scope_level": scope, "read_only": scope == "cluster",
-        })
+        LocalPipeline {
+            id,
+            name: name.to_string(),
+            status,
+            reason,
+            source,
+            uptime_secs: worker.uptime_s(since_ms),
+            scope_level: scope,
+            read_only: scope == PipelineScope::Cluster,
+        }
     }
 }
 
@@ -138,27 +150,22 @@ pub(super) async fn list(
     State(worker): WorkerState,
     headers: HeaderMap,
     QueryParams(page): QueryParams<Page>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<LocalPipelineList>, ApiError> {
     let own = worker.standalone.all().into_iter().map(|(id, deployed)| FoundPipeline::Own(id, deployed));
     let all: Vec<FoundPipeline> =
         own.chain(worker.membership.placed().into_iter().map(FoundPipeline::OfCluster)).collect();
-    page.of("pipelines", all.iter(), |found| found.described(&worker, &headers)).map(Json)
-}
-
-#[derive(Deserialize)]
-pub(super) struct Deploy {
-    name: String,
-    source: String,
+    let (pipelines, pagination) = page.of(all.iter(), |found| found.described(&worker, &headers))?;
+    Ok(Json(LocalPipelineList { pipelines, total: pagination.total, pagination }))
 }
 
 pub(super) async fn deploy(
     State(worker): WorkerState,
-    JsonBody(body): JsonBody<Deploy>,
+    JsonBody(body): JsonBody<DeployRequest>,
 ) -> Result<impl IntoResponse, ApiError> {
     check_name("the pipeline's name", &body.name).map_err(ApiError::bad_request)?;
     checked_source(&body.source)?;
     let id = worker.standalone.deploy(&body.name, &body.source).map_err(|error| refused(&body.name, error))?;
-    Ok((StatusCode::CREATED, Json(json!({"id": id, "name": body.name, "status": "running"}))))
+    Ok((StatusCode::CREATED, Json(PipelineDeployed { id, name: body.name, status: PipelineStatus::Running })))
 }
 
 fn checked_source(source: &str) -> Result<(), ApiError> {
@@ -187,7 +194,7 @@ pub(super) async fn show(
     State(worker): WorkerState,
     headers: HeaderMap,
     PathParams(id): PathParams<String>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<LocalPipeline>, ApiError> {
     let found = worker.find(&id)?;
     Ok(Json(found.described(&worker, &headers)))
 }
@@ -195,74 +202,56 @@ pub(super) async fn show(
 pub(super) async fn remove(
     State(worker): WorkerState,
     PathParams(id): PathParams<String>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Deleted>, ApiError> {
     let uuid = worker.own(&id)?;
     worker.standalone.delete(uuid).map_err(|error| refused(&id, error))?;
-    Ok(Json(json!({"deleted": true})))
-}
-
-#[derive(Deserialize)]
-pub(super) struct Reload {
-    source: String,
+    Ok(Json(Deleted { deleted: true }))
 }
 
 pub(super) async fn reload(
     State(worker): WorkerState,
     PathParams(id): PathParams<String>,
-    JsonBody(body): JsonBody<Reload>,
-) -> Result<Json<Value>, ApiError> {
+    JsonBody(body): JsonBody<ProgramText>,
+) -> Result<Json<PipelineReloaded>, ApiError> {
     let uuid = worker.own(&id)?;
     checked_source(&body.source)?;
     worker.standalone.reload(uuid, &body.source).map_err(|error| refused(&id, error))?;
-    Ok(Json(json!({"reloaded": true})))
-}
-
-#[derive(Deserialize)]
-pub(super) struct EventRequest {
-    event_type: String,
-    #[serde(default)]
-    fields: Map<String, Value>,
+    Ok(Json(PipelineReloaded { reloaded: true }))
 }
 
 pub(super) async fn event(
     State(worker): WorkerState,
     PathParams(id): PathParams<String>,
-    JsonBody(event): JsonBody<EventRequest>,
-) -> Result<Json<Value>, ApiError> {
+    JsonBody(event): JsonBody<InjectedEvent>,
+) -> Result<Json<EventAccepted>, ApiError> {
     let key = worker.find(&id)?.key();
     let outputs = inject(&worker, &key, vec![event]).await?;
-    let outputs: Vec<Value> =
-        outputs.into_iter().map(|it| json!({"event_type": it.event_type, "fields": it.fields})).collect();
-    Ok(Json(json!({"accepted": true, "output_events": outputs})))
-}
-
-#[derive(Deserialize)]
-pub(super) struct InjectedEvents {
-    events: Vec<EventRequest>,
+    let outputs = outputs.into_iter().map(|it| OutputEvent { event_type: it.event_type, fields: it.fields }).collect();
+    Ok(Json(EventAccepted { accepted: true, output_events: outputs }))
 }
 
 pub(super) async fn events(
     State(worker): WorkerState,
     PathParams(id): PathParams<String>,
     JsonBody(batch): JsonBody<InjectedEvents, BATCH_BODY_BYTES>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<EventsAccepted>, ApiError> {
     let key = worker.find(&id)?.key();
     let (count, began) = (batch.events.len(), Instant::now());
     let outputs = inject(&worker, &key, batch.events).await?;
     let flat = |output: InjectedRecord| {
         let mut fields = Map::from_iter([("event_type".to_owned(), Value::String(output.event_type))]);
         fields.extend(output.fields);
-        Value::Object(fields)
+        fields
     };
-    let outputs: Vec<Value> = outputs.into_iter().map(flat).collect();
+    let outputs = outputs.into_iter().map(flat).collect();
     let micros = began.elapsed().as_micros() as u64;
-    Ok(Json(json!({"accepted": count, "output_events": outputs, "processing_time_us": micros})))
+    Ok(Json(EventsAccepted { accepted: count, output_events: outputs, processing_time_us: micros }))
 }
 
 async fn inject(
     worker: &WorkerApi,
     key: &PipelineKey,
-    events: Vec<EventRequest>,
+    events: Vec<InjectedEvent>,
 ) -> Result<Vec<InjectedRecord>, ApiError> {
     let full = |limit: usize| {
         let message = format!("{limit} injected events wait for the pipeline, which is the limit: try again");
@@ -280,41 +269,51 @@ async fn inject(
 pub(super) async fn pipeline_metrics(
     State(worker): WorkerState,
     PathParams(id): PathParams<String>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<LocalPipelineMetrics>, ApiError> {
     let key = worker.find(&id)?.key();
     let measured = worker.measured();
     let of = measured.get(&key);
-    let connectors = of.map_or_else(|| json!([]), |of| json!(of.connectors));
-    Ok(Json(json!({
-        "pipeline_id": id,
-        "events_processed": of.map_or(0, |of| of.events_in),
-        "output_events_emitted": of.map_or(0, |of| of.events_out),
-        "connector_health": connectors,
-    })))
+    let connectors = of.map(|of| of.connectors.clone()).unwrap_or_default();
+    Ok(Json(LocalPipelineMetrics {
+        pipeline_id: id,
+        events_processed: of.map_or(0, |of| of.events_in),
+        output_events_emitted: of.map_or(0, |of| of.events_out),
+        connector_health: connectors,
+    }))
 }
 
-pub(super) async fn usage(State(worker): WorkerState) -> Json<Value> {
+pub(super) async fn usage(State(worker): WorkerState) -> Json<WorkerUsage> {
     let metrics = worker.engine.metrics();
     let emitted: u64 = metrics.pipelines.iter().map(|of| of.events_out).sum();
-    let quota = json!({"max_pipelines": worker.standalone.limit(), "max_events_per_second": null, "max_streams_per_pipeline": null});
-    Json(json!({
-        "tenant_id": "default", "events_processed": metrics.events_processed, "output_events_emitted": emitted,
-        "active_pipelines": metrics.pipelines.len(), "quota": quota,
-    }))
+    let quota = WorkerQuota {
+        max_pipelines: worker.standalone.limit(),
+        max_events_per_second: None,
+        max_streams_per_pipeline: None,
+    };
+    Json(WorkerUsage {
+        tenant_id: "default",
+        events_processed: metrics.events_processed,
+        output_events_emitted: emitted,
+        active_pipelines: metrics.pipelines.len(),
+        quota,
+    })
 }
 
-pub(super) async fn health(State(worker): WorkerState) -> Json<Value> {
-    Json(json!({
-        "status": "healthy", "role": "worker", "worker_id": worker.name, "version": env!("CARGO_PKG_VERSION"),
-        "uptime_seconds": worker.uptime_s(worker.started_ms),
-        "relay": {"connected": worker.membership.is_connected()},
-        "has_key": !worker.keys.is_open(),
-    }))
+pub(super) async fn health(State(worker): WorkerState) -> Json<WorkerHealthReport> {
+    Json(WorkerHealthReport {
+        status: "healthy".into(),
+        role: ServerRole::Worker,
+        worker_id: worker.name.clone(),
+        version: env!("CARGO_PKG_VERSION").into(),
+        uptime_seconds: worker.uptime_s(worker.started_ms),
+        relay: RelayStatus { connected: worker.membership.is_connected() },
+        has_key: Some(!worker.keys.is_open()),
+    })
 }
 
 pub(super) async fn ready(State(worker): WorkerState) -> Response {
     if worker.membership.is_connected() {
-        return Json(json!({"status": "ready", "role": "worker"})).into_response();
+        return Json(Probe { status: "ready", role: ServerRole::Worker }).into_response();
     }
     let message = "no coordinator is connected; what runs here goes on";
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "no_coordinator", message).into_response()

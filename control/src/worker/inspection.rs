@@ -5,12 +5,15 @@ use super::{FlowObserver, Letters, OutputLogs, flow, graph, letters, logs, table
 use crate::api::auth::Role::{Operator, Viewer};
 use crate::api::error::ApiError;
 use crate::api::extract::PathParams;
+use crate::api::types::{
+    DeclaredTables, LatestResults, LetterList, LettersCleared, PipelineGraph, RecordFilter, ReplayRequest, Replayed,
+    RowPage, RowQuery, Selection,
+};
 use crate::api::{ApiRoute, ResponseBody, below, delete, get, post};
 use crate::model::ids::PipelineKey;
 use axum::Json;
 use axum::extract::State;
 use rarog_lang::plan::Plan;
-use serde_json::Value;
 use std::sync::Arc;
 
 /// The pipelines of this process.
@@ -33,51 +36,54 @@ pub(super) type LocalState = State<Arc<dyn LocalPipelines>>;
 pub(super) fn routes() -> Vec<ApiRoute<Arc<dyn LocalPipelines>>> {
     let routes = vec![
         get("/topology", Viewer, topology)
-            .says("The operators of a pipeline, and what they do")
-            .gives(200, "Graph")
+            .says("Get the operator graph of a pipeline, with counters")
+            .gives::<PipelineGraph>(200)
             .fails(&[404]),
         get("/logs", Viewer, logs::logs)
-            .says("What a pipeline puts out, as it comes")
+            .says("Stream the outputs of a pipeline")
             .answers(200, ResponseBody::Events)
             .fails(&[404]),
         get("/results", Viewer, logs::latest)
-            .says("The latest results of each stream of a pipeline")
-            .gives(200, "LatestResults")
+            .says("Get the latest results of each stream of a pipeline")
+            .gives::<LatestResults>(200)
             .fails(&[404]),
         get("/tap", Viewer, flow::tap)
-            .says("Records as they pass through a pipeline")
-            .asks("Glance")
+            .says("Stream the records that pass through a pipeline")
+            .asks::<RecordFilter>()
             .answers(200, ResponseBody::Events)
             .fails(&[404]),
         get("/tables", Viewer, tables::list)
-            .says("The tables and views of a pipeline")
-            .gives(200, "Tables")
+            .says("List the tables and views of a pipeline")
+            .gives::<DeclaredTables>(200)
             .fails(&[404, 409]),
         get("/tables/{name}", Viewer, tables::rows)
-            .says("Rows of a table or view, as they are at one moment")
-            .asks("RowQuery")
-            .gives(200, "Rows")
+            .says("Query a snapshot of a table or view")
+            .asks::<RowQuery>()
+            .gives::<RowPage>(200)
             .fails(&[404, 409]),
         get("/dlq", Viewer, letters::list)
-            .says("Dead letters: records that could not be used")
-            .asks("Selection")
-            .gives(200, "Letters")
+            .says("List dead letters")
+            .asks::<Selection>()
+            .gives::<LetterList>(200)
             .fails(&[404, 500]),
         delete("/dlq", Operator, letters::clear)
-            .says("Clear dead letters")
-            .asks("Selection")
-            .gives(200, "Cleared")
+            .says("Delete dead letters")
+            .asks::<Selection>()
+            .gives::<LettersCleared>(200)
             .fails(&[404, 500]),
         post("/dlq/replay", Operator, letters::replay)
-            .says("Send dead letters again")
-            .may_take("Again")
-            .gives(200, "Replayed")
+            .says("Replay dead letters")
+            .may_take::<ReplayRequest>()
+            .gives::<Replayed>(200)
             .fails(&[404, 409, 500]),
     ];
     below("/api/v1/pipelines/{id}", routes)
 }
 
-async fn topology(State(local): LocalState, PathParams(id): PathParams<String>) -> Result<Json<Value>, ApiError> {
+async fn topology(
+    State(local): LocalState,
+    PathParams(id): PathParams<String>,
+) -> Result<Json<PipelineGraph>, ApiError> {
     Ok(Json(match local.insight().flow(&local.key(&id)?) {
         Some(flow) => graph::graph(&flow.plan, Some(&flow)),
         None => graph::graph(&*local.plan(&id)?, None),

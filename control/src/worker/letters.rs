@@ -3,12 +3,15 @@
 //! They are asked for by the id of their pipeline, and stay when that moves on. What is sent again is cleared when everything that
 //! it causes at once is put out, so a worker that dies meanwhile repeats it.
 
+pub use crate::api::types::{Letter, ReasonCount, Selection};
+
 use super::LocalPipelines;
 use super::inspection::LocalState;
 use crate::agent::engine::Refused;
 use crate::api::error::ApiError;
 use crate::api::extract::{OptionalJsonBody, PathParams, QueryParams};
 use crate::api::limits::{BATCH_BODY_BYTES, PAGE_DEFAULT, PAGE_ENTRIES};
+use crate::api::types::{LetterList, LettersCleared, ReplayRequest, Replayed};
 use crate::model::ids::{PipelineKey, Uuid};
 use crate::model::redaction::without_url_secrets;
 use crate::seams::Pending;
@@ -16,8 +19,6 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -38,38 +39,6 @@ pub fn can_come_again(reason: &str) -> bool {
     NEVER_CAME_IN.contains(&reason)
 }
 
-/// A record that could not be used.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Letter {
-    /// Rises from letter to letter of a worker.
-    pub id: u64,
-    /// When it was written, RFC 3339.
-    pub timestamp: String,
-    /// `bad_json`, `late`, … (docs/dead-letters.md).
-    pub reason: String,
-    /// What is wrong, in words.
-    pub detail: String,
-    /// Where it came in.
-    pub connector: Option<String>,
-    /// The topic of a message.
-    pub topic: Option<String>,
-    /// Where its line begins in a file, in bytes.
-    pub position: Option<u64>,
-    /// The stream that met it, if it got that far.
-    pub stream: Option<String>,
-    /// Its bytes; what is no UTF-8 in them is replaced.
-    pub raw: String,
-    /// Its bytes, if they are no UTF-8.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub raw_hex: Option<String>,
-    /// How long it was, if this is only its beginning.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub raw_bytes: Option<u64>,
-    /// The worker that keeps it, if a cluster tells of it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub worker_id: Option<String>,
-}
-
 impl Letter {
     /// As people may see it: what it says of a server holds the path of a webhook.
     fn shown(mut self) -> Letter {
@@ -85,26 +54,6 @@ impl Letter {
         let byte = |pair: &[u8]| std::str::from_utf8(pair).ok().and_then(|pair| u8::from_str_radix(pair, 16).ok());
         hex.as_bytes().chunks(2).filter_map(byte).collect()
     }
-}
-
-/// Which letters are meant.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Selection {
-    /// Those with this reason.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// Those behind this id, the oldest of them first; without it the newest are shown.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub after: Option<u64>,
-    /// Those up to this id.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub until: Option<u64>,
-    /// Those that can be sent again.
-    #[serde(default)]
-    pub replayable: bool,
-    /// So many at the most.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub limit: Option<usize>,
 }
 
 impl Selection {
@@ -140,27 +89,24 @@ impl Selection {
         add("limit", self.limit.map(|limit| limit.to_string()));
         query
     }
+}
 
-    /// What one call sends again.
-    pub fn to_send(self) -> Selection {
+impl ReplayRequest {
+    /// The dead letters that this request replays.
+    pub(crate) fn selection(&self) -> Selection {
         let limit = self.limit.unwrap_or(AGAIN_AT_ONCE).min(AGAIN_AT_ONCE);
-        Selection { after: self.after.or(Some(0)), replayable: true, limit: Some(limit), ..self }
+        Selection {
+            reason: self.reason.clone(),
+            after: self.after.or(Some(0)),
+            until: self.until,
+            replayable: true,
+            limit: Some(limit),
+        }
     }
 }
 
-/// Letters with one reason.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReasonCount {
-    pub reason: String,
-    pub count: u64,
-    /// When the first was written, RFC 3339.
-    pub first: String,
-    /// When the last was.
-    pub last: String,
-}
-
-/// What there is.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The result of a query to a dead-letter store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LetterPage {
     /// Letters that are kept.
     pub total: u64,
@@ -190,18 +136,6 @@ pub fn add(sums: &mut Vec<ReasonCount>, more: &ReasonCount) {
     if more.last > sum.last {
         sum.last.clone_from(&more.last);
     }
-}
-
-/// What became of letters that were sent again.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Replayed {
-    pub replayed: u64,
-    /// How many dead letters they have become.
-    pub dead_again: u64,
-    /// The id of the last of them.
-    pub last_id: u64,
-    /// There are more to be sent.
-    pub has_more: bool,
 }
 
 /// Keeps dead letters. What reads or clears them waits for the disk.
@@ -247,47 +181,48 @@ pub(super) async fn list(
     State(local): LocalState,
     PathParams(id): PathParams<String>,
     QueryParams(selection): QueryParams<Selection>,
-) -> Result<Json<LetterPage>, ApiError> {
+) -> Result<Json<LetterList>, ApiError> {
     selection.check()?;
     let (id, limit) = (id_of(&id)?, selection.limit.unwrap_or(PAGE_DEFAULT));
     let selection = Selection { limit: Some(limit), ..selection };
-    let mut found = on_disk(&local, move |letters| letters.find(id, &selection)).await?;
-    found.entries = found.entries.into_iter().map(Letter::shown).collect();
-    Ok(Json(found))
+    let LetterPage { total, last_id, reasons, dropped, entries, has_more } =
+        on_disk(&local, move |letters| letters.find(id, &selection)).await?;
+    let entries = entries.into_iter().map(Letter::shown).collect();
+    Ok(Json(LetterList {
+        total,
+        last_id: Some(last_id),
+        reasons,
+        dropped,
+        entries,
+        has_more,
+        workers: None,
+        silent_workers: None,
+    }))
 }
 
 pub(super) async fn clear(
     State(local): LocalState,
     PathParams(id): PathParams<String>,
     QueryParams(selection): QueryParams<Selection>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<LettersCleared>, ApiError> {
     selection.check()?;
     let id = id_of(&id)?;
     let cleared = on_disk(&local, move |letters| letters.clear(id, &selection)).await?;
-    Ok(Json(json!({"cleared": cleared})))
-}
-
-/// What to send again.
-#[derive(Debug, Default, Deserialize)]
-pub(super) struct ResendRequest {
-    /// Letters that another worker keeps; without them, those of this one are sent and cleared.
-    entries: Option<Vec<Letter>>,
-    #[serde(flatten)]
-    selection: Selection,
+    Ok(Json(LettersCleared { cleared, silent_workers: None }))
 }
 
 pub(super) async fn replay(
     State(local): LocalState,
     PathParams(id): PathParams<String>,
-    OptionalJsonBody(again): OptionalJsonBody<ResendRequest, BATCH_BODY_BYTES>,
+    OptionalJsonBody(again): OptionalJsonBody<ReplayRequest, BATCH_BODY_BYTES>,
 ) -> Result<Json<Replayed>, ApiError> {
-    let (key, ResendRequest { entries, selection }) = (local.key(&id)?, again.unwrap_or_default());
-    if let Some(entries) = entries {
+    let (key, request) = (local.key(&id)?, again.unwrap_or_default());
+    if let Some(entries) = request.entries {
         let (replayed, last_id) = (entries.len() as u64, entries.last().map_or(0, |letter| letter.id));
         let dead_again = send(&*local, &key, entries).await?;
         return Ok(Json(Replayed { replayed, dead_again, last_id, has_more: false }));
     }
-    let (id, selection) = (id_of(&id)?, selection.to_send());
+    let (id, selection) = (id_of(&id)?, request.selection());
     let (wanted, _turn) = (selection.clone(), turn_to_send(id).await);
     let LetterPage { entries, has_more, .. } = on_disk(&local, move |letters| letters.find(id, &wanted)).await?;
     let Some(last_id) = entries.last().map(|letter| letter.id) else { return Ok(Json(Replayed::default())) };

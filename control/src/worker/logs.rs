@@ -5,6 +5,7 @@
 use super::inspection::LocalState;
 use crate::api::error::ApiError;
 use crate::api::extract::PathParams;
+use crate::api::types::LatestResults;
 use crate::model::ids::PipelineKey;
 use crate::seams::Pending;
 use axum::Json;
@@ -12,7 +13,6 @@ use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use futures_util::stream::{Stream, StreamExt, iter, unfold};
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -47,22 +47,6 @@ pub trait OutputLogs: Send + Sync {
     fn latest(&self, _pipeline: &PipelineKey) -> LatestResults {
         LatestResults::default()
     }
-}
-
-/// What a pipeline has put out last, since it began to run where it does.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LatestResults {
-    /// Of all streams that give results.
-    pub streams: Vec<StreamResults>,
-}
-
-/// The same of one stream.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StreamResults {
-    /// Its name.
-    pub stream: String,
-    /// Lines of JSON Lines, the newest last; of very long ones the beginning.
-    pub results: Vec<String>,
 }
 
 pub(super) async fn latest(

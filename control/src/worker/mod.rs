@@ -23,13 +23,16 @@ mod standalone_files;
 mod states;
 pub(crate) mod tables;
 
+pub use crate::api::types::{
+    LatestResults, Letter, OperatorFlow, RecordFilter, RestoredOperators, StreamClock, StreamResults,
+};
 pub use exposition::CallDurations;
-pub use flow::{CheckpointPauses, FlowObserver, OperatorFlow, PipelineFlow, RecordFilter, StreamClock};
+pub use flow::{CheckpointPauses, FlowObserver, PipelineFlow};
 pub use inspection::LocalPipelines;
-pub use letters::{Letter, Letters};
-pub use logs::{LatestResults, LogItem, OutputLogs, OutputWatch, StreamResults};
+pub use letters::Letters;
+pub use logs::{LogItem, OutputLogs, OutputWatch};
 pub use queues::Queues;
-pub use states::{PipelineStates, RestoredOperators, StateDocument};
+pub use states::PipelineStates;
 pub use tables::{FoundRows, RowRequest};
 
 use crate::agent::engine::Engine;

@@ -2,8 +2,8 @@
 
 use super::standalone::key;
 use super::{LocalPipelines, WorkerApi};
+use crate::api::types::{PipelineStatus, ServerKind};
 use crate::model::state::Phase;
-use crate::overview::answers::{PipelineStatus, ServerKind};
 use crate::overview::{Moment, Observation, ObservedPipeline, OverviewSource, Problem};
 use rarog_lang::plan::Plan;
 use std::sync::Arc;

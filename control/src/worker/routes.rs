@@ -9,7 +9,9 @@ use crate::api::auth::Role::{Operator, Viewer};
 use crate::api::cors::{self, PageOrigins};
 use crate::api::error::ApiError;
 use crate::api::limits::RateLimit;
+use crate::api::page::Page;
 use crate::api::server::ClientAddress;
+use crate::api::types;
 use crate::api::{
     AccessRules, ApiRoute, ResponseBody, RouteTable, below, delete, get, no_such_method, no_such_path, post,
 };
@@ -23,56 +25,65 @@ use tokio::time::Instant;
 
 pub fn routes() -> Vec<ApiRoute<Arc<WorkerApi>>> {
     let own = vec![
-        get("/pipelines", Viewer, list).says("All pipelines that are here").asks("Page").gives(200, "OwnPipelines"),
+        get("/pipelines", Viewer, list)
+            .says("List the pipelines on this worker")
+            .asks::<Page>()
+            .gives::<types::LocalPipelineList>(200),
         post("/pipelines", Operator, deploy)
-            .says("Run a program on this worker alone")
-            .takes("Deploy")
-            .gives(201, "Deployed")
+            .says("Deploy a program directly to this worker")
+            .takes::<types::DeployRequest>()
+            .gives::<types::PipelineDeployed>(201)
             .fails(&[500]),
-        get("/pipelines/{id}", Viewer, show).says("One pipeline").gives(200, "OwnPipeline").fails(&[404]),
+        get("/pipelines/{id}", Viewer, show).says("Get a pipeline").gives::<types::LocalPipeline>(200).fails(&[404]),
         delete("/pipelines/{id}", Operator, remove)
-            .says("End a pipeline that was deployed here")
-            .gives(200, "Deleted")
+            .says("Delete a directly deployed pipeline")
+            .gives::<types::Deleted>(200)
             .fails(&[404, 409, 500]),
         post("/pipelines/{id}/events", Operator, event)
-            .says("Put an event into a pipeline")
-            .takes("Event")
-            .gives(200, "EventTaken")
+            .says("Inject an event into a pipeline")
+            .takes::<types::InjectedEvent>()
+            .gives::<types::EventAccepted>(200)
             .fails(&[404, 409]),
         post("/pipelines/{id}/events-batch", Operator, events)
-            .says("Put many events into a pipeline")
-            .takes("Events")
-            .gives(200, "EventsTaken")
+            .says("Inject a batch of events into a pipeline")
+            .takes::<types::InjectedEvents>()
+            .gives::<types::EventsAccepted>(200)
             .fails(&[404, 409]),
         post("/pipelines/{id}/reload", Operator, reload)
-            .says("Run another program in place of one")
-            .takes("Program")
-            .gives(200, "Reloaded")
+            .says("Replace the program of a pipeline")
+            .takes::<types::ProgramText>()
+            .gives::<types::PipelineReloaded>(200)
             .fails(&[404, 409, 500]),
         get("/pipelines/{id}/metrics", Viewer, pipeline_metrics)
-            .says("What a pipeline has done")
-            .gives(200, "PipelineMetrics")
+            .says("Get the counters of a pipeline")
+            .gives::<types::LocalPipelineMetrics>(200)
             .fails(&[404]),
-        get("/flows", Viewer, flow::flows).says("What each pipeline does at the moment").gives(200, "Flows"),
-        get("/usage", Viewer, usage).says("What this worker has done, and what it may").gives(200, "Usage"),
+        get("/flows", Viewer, flow::flows).says("Get the live counters of all pipelines").gives::<types::FlowList>(200),
+        get("/usage", Viewer, usage).says("Get the totals and limits of this worker").gives::<types::WorkerUsage>(200),
         post("/pipelines/{id}/checkpoint", Operator, states::checkpoint)
-            .says("Copy what the operators of a pipeline hold")
-            .gives(200, "CheckpointTaken")
+            .says("Export a checkpoint of a pipeline")
+            .gives::<types::CheckpointTaken>(200)
             .fails(&[404, 409, 413, 504]),
         post("/pipelines/{id}/restore", Operator, states::restore)
-            .says("Put a copy back")
-            .takes("Restore")
-            .gives(200, "Restored")
+            .says("Restore a pipeline from an exported checkpoint")
+            .takes::<types::RestoreRequest>()
+            .gives::<types::RestoreReport>(200)
             .fails(&[404, 409, 504]),
     ];
     let mut routes = below("/api/v1", own);
     routes.extend([
-        get("/health", Open, health).says("How the worker is, from memory").gives(200, "WorkerHealth"),
-        get("/health/live", Open, health).says("Is the process there?").gives(200, "WorkerHealth"),
-        get("/health/started", Open, health).says("Has it started?").gives(200, "WorkerHealth"),
-        get("/health/ready", Open, ready).says("Is a coordinator connected?").gives(200, "Probe").fails(&[503]),
-        get("/ready", Open, ready).says("Is a coordinator connected?").gives(200, "Probe").fails(&[503]),
-        get("/metrics", Open, prometheus).says("Metrics for Prometheus").answers(200, ResponseBody::Metrics),
+        get("/health", Open, health).says("Get worker health").gives::<types::WorkerHealthReport>(200),
+        get("/health/live", Open, health).says("Liveness probe").gives::<types::WorkerHealthReport>(200),
+        get("/health/started", Open, health).says("Startup probe").gives::<types::WorkerHealthReport>(200),
+        get("/health/ready", Open, ready)
+            .says("Readiness probe: succeeds while a coordinator is connected")
+            .gives::<types::Probe>(200)
+            .fails(&[503]),
+        get("/ready", Open, ready)
+            .says("Readiness probe: succeeds while a coordinator is connected")
+            .gives::<types::Probe>(200)
+            .fails(&[503]),
+        get("/metrics", Open, prometheus).says("Get Prometheus metrics").answers(200, ResponseBody::Metrics),
     ]);
     routes
 }

@@ -7,14 +7,14 @@ use crate::agent::engine::Refused;
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::limits::{STATE_BODY_BYTES, STATE_BYTES, STATE_TIMEOUT};
+use crate::api::types::{CheckpointTaken, RestoreReport, RestoreRequest, RestoredOperators, StateDocument};
 use crate::model::ids::{EpochNumber, PipelineKey};
 use crate::seams::Pending;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use data_encoding::BASE64;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde::Deserialize;
 use std::sync::Arc;
 use tokio::time::timeout;
 
@@ -30,27 +30,6 @@ pub trait PipelineStates: Send + Sync {
         state: Arc<[u8]>,
         force: bool,
     ) -> Pending<'static, Result<RestoredOperators, Refused>>;
-}
-
-/// What became of the operators with state when a state was put back, each by what it does.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RestoredOperators {
-    /// They continue with the state that was put back.
-    #[serde(default)]
-    pub kept: Vec<String>,
-    /// It has nothing for them, so they begin anew.
-    #[serde(default)]
-    pub new: Vec<String>,
-    /// The pipeline does not have them, so their state is dropped.
-    #[serde(default)]
-    pub dropped: Vec<String>,
-}
-
-/// A state as JSON has it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StateDocument {
-    /// In base64.
-    state: String,
 }
 
 impl StateDocument {
@@ -87,21 +66,14 @@ async fn in_time<T>(what: Pending<'static, Result<T, Refused>>) -> Result<T, Api
 pub(super) async fn checkpoint(
     State(worker): State<Arc<WorkerApi>>,
     PathParams(id): PathParams<String>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<CheckpointTaken>, ApiError> {
     let key = worker.find(&id)?.key();
     let state = in_time(worker.states.take(&key)).await?;
     if state.len() > STATE_BYTES {
         return Err(ApiError::too_large("the state", STATE_BYTES, "bytes"));
     }
     let processed = worker.engine.metrics().pipelines.iter().find(|of| of.pipeline == key).map_or(0, |of| of.events_in);
-    Ok(Json(json!({"pipeline_id": id, "events_processed": processed, "checkpoint": StateDocument::of(&state)})))
-}
-
-#[derive(Deserialize)]
-pub(super) struct RestoreRequest {
-    checkpoint: StateDocument,
-    #[serde(default)]
-    force: bool,
+    Ok(Json(CheckpointTaken { pipeline_id: id, events_processed: processed, checkpoint: StateDocument::of(&state) }))
 }
 
 /// The placement that is meant. Coordinators name it, who hand on what they were asked for.
@@ -115,10 +87,9 @@ pub(super) async fn restore(
     PathParams(id): PathParams<String>,
     QueryParams(meant): QueryParams<PlacementEpoch>,
     JsonBody(restore): JsonBody<RestoreRequest, STATE_BODY_BYTES>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<RestoreReport>, ApiError> {
     let key = worker.own_or_meant(&id, meant.epoch)?;
     let state = restore.checkpoint.state().map_err(ApiError::bad_request)?;
-    let RestoredOperators { kept, new, dropped } =
-        in_time(worker.states.put(&key, state.into(), restore.force)).await?;
-    Ok(Json(json!({"pipeline_id": id, "restored": true, "kept": kept, "new": new, "dropped": dropped})))
+    let operators = in_time(worker.states.put(&key, state.into(), restore.force)).await?;
+    Ok(Json(RestoreReport { pipeline_id: id, restored: true, operators }))
 }

@@ -4,19 +4,18 @@ use super::LocalPipelines;
 use super::inspection::LocalState;
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
+use crate::api::types::{DeclaredTables, MAX_ROWS, RowPage, RowQuery, TableView, TableViewKind};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use rarog_lang::check::suggestion::did_you_mean;
 use rarog_lang::eval::text::write_json;
 use rarog_lang::plan::{Plan, TableField};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::{Map, Value};
 use std::sync::Arc;
 
-/// Rows of an answer if nothing is said, and at the most.
+/// Rows per response if the query gives no limit.
 const DEFAULT_ROWS: usize = 100;
-const MOST_ROWS: usize = 10_000;
 
 /// Which rows are wanted.
 #[derive(Clone, Debug)]
@@ -42,36 +41,13 @@ pub struct FoundRows {
     pub is_loading: bool,
 }
 
-/// The query string.
-#[derive(Debug, Deserialize)]
-pub struct RowQuery {
-    key: Option<String>,
-    limit: Option<usize>,
-    offset: Option<usize>,
-    /// For coordinators.
-    pub pipeline: Option<String>,
-}
-
-/// What a program says of a table.
-#[derive(Clone, Debug, Serialize)]
-pub struct TableView {
-    /// Its name.
-    pub table: Arc<str>,
-    kind: &'static str,
-    key: Vec<Arc<str>>,
-    fields: Vec<Arc<str>>,
-    /// In a group, the pipeline that declares it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub pipeline: Option<Arc<str>>,
-}
-
 impl TableView {
     /// Those of a plan.
     pub fn all(plan: &Plan, pipeline: Option<&Arc<str>>) -> Vec<TableView> {
         let names = |fields: &[TableField]| fields.iter().map(|field| field.name.clone()).collect();
         let views = plan.tables().map(|(_, name, table)| TableView {
             table: name.clone(),
-            kind: if table.is_view { "view" } else { "table" },
+            kind: if table.is_view { TableViewKind::View } else { TableViewKind::Table },
             key: names(&table.key),
             fields: names(&table.fields),
             pipeline: pipeline.cloned(),
@@ -102,30 +78,29 @@ fn tables(local: &dyn LocalPipelines, id: &str) -> Result<Vec<TableView>, ApiErr
 pub(super) async fn list(
     State(local): LocalState,
     PathParams(id): PathParams<String>,
-) -> Result<Json<Value>, ApiError> {
-    Ok(Json(json!({"tables": tables(&*local, &id)?})))
+) -> Result<Json<DeclaredTables>, ApiError> {
+    Ok(Json(DeclaredTables { tables: tables(&*local, &id)? }))
 }
 
 pub(super) async fn rows(
     State(local): LocalState,
     PathParams((id, name)): PathParams<(String, String)>,
     QueryParams(query): QueryParams<RowQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<RowPage>, ApiError> {
     let (pipeline, known) = (local.key(&id)?, tables(&*local, &id)?);
     let table = known.iter().find(|known| *known.table == name).ok_or_else(|| no_table(&name, &known))?;
     let limit = query.limit.unwrap_or(DEFAULT_ROWS);
-    if !(1..=MOST_ROWS).contains(&limit) {
-        return Err(ApiError::bad_request(format!("limit is {limit}; it goes from 1 to {MOST_ROWS}")));
+    if !(1..=MAX_ROWS).contains(&limit) {
+        return Err(ApiError::bad_request(format!("limit is {limit}; it goes from 1 to {MAX_ROWS}")));
     }
     let key = query.key.map(|key| key_parts(key, table.key.len())).unwrap_or_default();
-    let (request, mut answer) =
-        (RowRequest { table: table.table.clone(), key, offset: query.offset.unwrap_or(0), limit }, json!(table));
+    let request = RowRequest { table: table.table.clone(), key, offset: query.offset.unwrap_or(0), limit };
+    let table = table.clone();
     let look = move || {
         let found = local.insight().rows(&pipeline, &request).ok_or_else(not_running)?;
         let found = found.map_err(|why| ApiError::bad_request(format!("table {name}: {why}")))?;
-        (answer["total"], answer["loading"]) = (found.total.into(), found.is_loading.into());
-        answer["rows"] = found.rows.iter().map(as_json).collect();
-        Ok(Json(answer))
+        let rows = found.rows.iter().map(as_json).collect();
+        Ok(Json(RowPage { table, loading: found.is_loading, total: found.total, rows }))
     };
     tokio::task::spawn_blocking(look).await.map_err(|_| not_running())?
 }
@@ -140,8 +115,8 @@ fn key_parts(key: String, parts: usize) -> Vec<String> {
 }
 
 /// A row as outputs have it.
-fn as_json(row: &rarog_lang::value::Value) -> Value {
+fn as_json(row: &rarog_lang::value::Value) -> Map<String, Value> {
     let mut text = String::new();
     write_json(&mut text, row);
-    serde_json::from_str(&text).unwrap_or_else(|error| json!({"@error": error.to_string()}))
+    serde_json::from_str(&text).unwrap_or_else(|error| Map::from_iter([("@error".into(), error.to_string().into())]))
 }

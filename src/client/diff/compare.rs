@@ -1,10 +1,10 @@
 //! Compares a project with the group that runs.
 
-use crate::client::answers::{ConnectorAnswer, Group, WantedPipeline};
 use crate::client::names::base;
 use crate::client::project::{DeployGroup, known_connectors};
 use crate::client::style::unified;
 use crate::failure::Failure;
+use rarog_control::api::types::{ConnectorView, GroupView, PipelineSpecView};
 use rarog_control::model::group_request::PipelineRequest;
 use rarog_control::model::redaction;
 use rarog_control::model::settings::{ByteSize, CheckpointInterval, StateSetting};
@@ -14,7 +14,6 @@ use rarog_control::units::counted;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Plan;
 use serde::Serialize;
-use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -63,7 +62,7 @@ pub struct PipelineDiff {
 
 /// A pipeline as it runs.
 struct RunningVersion {
-    wanted: WantedPipeline,
+    wanted: PipelineSpecView,
     source: String,
     /// The workers that have it.
     on: String,
@@ -74,15 +73,16 @@ impl GroupDiff {
     pub fn of(
         project: &DeployGroup,
         plans: &BTreeMap<Arc<str>, Plan>,
-        before: Option<Group>,
-        of_cluster: &[ConnectorAnswer],
+        before: Option<GroupView>,
+        of_cluster: &[ConnectorView],
     ) -> Result<GroupDiff, Failure> {
         let known = known_connectors(of_cluster, &[])?;
         let planned = |source: &str| {
             let options = CompileOptions { cluster_connectors: &known, ..CompileOptions::default() };
             compile(source, &options).plan.unwrap_or_default()
         };
-        let (is_new, routes) = (before.is_none(), before.as_ref().map_or(json!([]), |group| json!(group.routes)));
+        let (is_new, routes) =
+            (before.is_none(), before.as_ref().map(|group| group.routes.clone()).unwrap_or_default());
         let mut running = before.map(running).unwrap_or_default();
         let mut pipelines = Vec::new();
         let state = |name: &str| running.iter().find(|old| old.wanted.name == name).map(|old| old.wanted.state);
@@ -98,7 +98,7 @@ impl GroupDiff {
         Ok(GroupDiff {
             group: project.group.name.clone(),
             is_new,
-            other_routes: json!(project.group.routes) != routes,
+            other_routes: project.group.routes != routes,
             connectors: connectors.collect(),
             pipelines,
         })
@@ -117,8 +117,8 @@ impl GroupDiff {
     }
 }
 
-fn running(mut group: Group) -> Vec<RunningVersion> {
-    let of_pipeline = |wanted: WantedPipeline| {
+fn running(mut group: GroupView) -> Vec<RunningVersion> {
+    let of_pipeline = |wanted: PipelineSpecView| {
         let placements = group.placements.iter().filter(|it| base(&it.pipeline_name) == wanted.name);
         let mut workers: Vec<&str> = placements.map(|it| it.worker_id.as_str()).filter(|it| !it.is_empty()).collect();
         workers.dedup();
@@ -135,7 +135,7 @@ impl RunningVersion {
     }
 
     fn spec(&self) -> PipelineSpec {
-        let WantedPipeline { name, replicas, partition_key, worker_affinity, .. } = self.wanted.clone();
+        let PipelineSpecView { name, replicas, partition_key, worker_affinity, .. } = self.wanted.clone();
         PipelineSpec {
             name: name.into(),
             source: self.source.as_str().into(),
@@ -246,7 +246,7 @@ fn of_state(state: StateSetting) -> &'static str {
 }
 
 /// Secrets are not shown by clusters, so two that differ in nothing else count as the same.
-fn of_connector(new: &ConnectorSpec, of_cluster: &[ConnectorAnswer]) -> Option<ConnectorDiff> {
+fn of_connector(new: &ConnectorSpec, of_cluster: &[ConnectorView]) -> Option<ConnectorDiff> {
     let connector = new.name.clone();
     let Some(old) = of_cluster.iter().find(|old| old.name == new.name) else {
         return Some(ConnectorDiff { connector, change: PipelineChange::New });
@@ -264,7 +264,7 @@ mod tests {
     use std::time::Duration;
 
     fn running(replicas: u16, key: Option<&str>) -> RunningVersion {
-        let wanted = WantedPipeline {
+        let wanted = PipelineSpecView {
             name: "p".into(),
             replicas,
             partition_key: key.map(String::from),

@@ -2,8 +2,7 @@
 
 mod compare;
 
-use super::answers::{ConnectorAnswer, Group};
-use super::call::{CONNECTORS, ClusterClient, GROUPS, segment};
+use super::call::{ClusterClient, GROUPS, segment};
 use super::project;
 use super::show::{Document, print};
 use super::style::Style;
@@ -11,6 +10,7 @@ use crate::args::DiffArgs;
 use crate::failure::Failure;
 pub use compare::{ConnectorDiff, GroupDiff};
 use compare::{PipelineChange, PipelineDiff};
+use rarog_control::api::types::GroupView;
 use rarog_control::state_changes::{self, StateChange, StatefulOperator};
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Plan;
@@ -20,10 +20,10 @@ use serde::Serialize;
 pub fn diff(args: &DiffArgs) -> Result<bool, Failure> {
     let projects = project::read(args.files.all())?;
     let client = ClusterClient::of(&args.cluster)?;
-    let of_cluster: Vec<ConnectorAnswer> = client.all(CONNECTORS, "connectors")?;
+    let of_cluster = client.connectors()?;
     let groups = projects.iter().map(|project| {
         let plans = project.compile(&of_cluster)?;
-        let before: Option<Group> = client.find(&format!("{GROUPS}/{}", segment(&project.group.name)))?;
+        let before: Option<GroupView> = client.find(&format!("{GROUPS}/{}", segment(&project.group.name)))?;
         GroupDiff::of(project, &plans, before, &of_cluster)
     });
     let diff = Diff { groups: groups.collect::<Result<Vec<_>, _>>()? };

@@ -13,12 +13,12 @@ mod sources;
 
 pub use sources::source;
 
-use super::answers::ConnectorAnswer;
 use super::deploy::name_of;
 use super::names::unknown;
 use crate::connector_kinds;
 use crate::failure::Failure;
 use crate::{files, program};
+use rarog_control::api::types::ConnectorView;
 use rarog_control::compile::registered;
 use rarog_control::model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
 use rarog_control::model::spec::{ConnectorSpec, PipelineSpec};
@@ -161,7 +161,7 @@ fn of_programs(
 impl DeployGroup {
     /// The plans of its pipelines, with its connectors and those of the cluster. What is wrong with programs is said on stderr,
     /// with their lines.
-    pub fn compile(&self, of_cluster: &[ConnectorAnswer]) -> Result<BTreeMap<Arc<str>, Plan>, Failure> {
+    pub fn compile(&self, of_cluster: &[ConnectorView]) -> Result<BTreeMap<Arc<str>, Plan>, Failure> {
         let known = known_connectors(of_cluster, &self.connectors)?;
         let (mut plans, mut wrong) = (BTreeMap::new(), 0);
         for (name, path) in &self.files {
@@ -181,12 +181,9 @@ impl DeployGroup {
 }
 
 /// The connectors that programs may name: those of the cluster, and in their place those that a project brings along.
-pub fn known_connectors(
-    of_cluster: &[ConnectorAnswer],
-    own: &[ConnectorSpec],
-) -> Result<Vec<plan::Connector>, Failure> {
+pub fn known_connectors(of_cluster: &[ConnectorView], own: &[ConnectorSpec]) -> Result<Vec<plan::Connector>, Failure> {
     let mut known = BTreeMap::new();
-    for ConnectorAnswer { name, connector_type, params, .. } in of_cluster {
+    for ConnectorView { name, connector_type, params, .. } in of_cluster {
         let (name, connector_type, params) = (name.clone(), connector_type.clone(), params.clone());
         let spec = ConnectorSpec { name, connector_type, params, description: None };
         // One that this version does not know is as good as missing: the program that names it says so.

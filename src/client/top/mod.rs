@@ -2,7 +2,6 @@
 
 mod view;
 
-use super::answers::CheckpointAnswer;
 use super::call::ClusterClient;
 use super::keys::KeyInput;
 use super::rates::{RateSampler, growth};
@@ -11,9 +10,9 @@ use super::style::Style;
 use super::table::table;
 use crate::args::{SortOrder, TopArgs};
 use crate::failure::Failure;
+use rarog_control::api::types::{CheckpointView, ClusterTopology, FlowCounters, FlowList, SilentWorker};
 use rarog_control::units::{percent, short, size, span};
 use serde::Serialize;
-use serde_json::Value;
 use std::cell::RefCell;
 use view::View;
 
@@ -27,7 +26,7 @@ struct Top {
     #[serde(skip)]
     keys: String,
     /// Workers that did not answer, and why.
-    silent_workers: Vec<Value>,
+    silent_workers: Vec<SilentWorker>,
 }
 
 #[derive(Clone, Serialize)]
@@ -40,7 +39,7 @@ struct TopRow {
     cpu: f64,
     state_bytes: Option<u64>,
     /// What its next placement begins with.
-    checkpoint: Option<CheckpointAnswer>,
+    checkpoint: Option<CheckpointView>,
     watermark_lag_ms: Option<i64>,
     dead_letters: u64,
 }
@@ -54,12 +53,11 @@ pub fn top(args: &TopArgs) -> Result<(), Failure> {
     let only = args.only.clone().unwrap_or_default();
     let view = RefCell::new(View::new(args.sort, only, !is_once && KeyInput::are_there()));
     let read = || {
-        let (before, now) = looks.next(|| client.get(path))?;
-        let of = |look: &Value| look["pipelines"].as_array().cloned().unwrap_or_default();
-        let before = of(&before);
-        let topology = if client.is_of_worker() { Value::Null } else { client.get("/api/v1/cluster/topology")? };
-        let all = of(&now).iter().map(|now| line(&before, now, checkpoint(&topology, now))).collect();
-        let silent_workers = now["silent_workers"].as_array().cloned().unwrap_or_default();
+        let (before, now) = looks.next(|| client.get::<FlowList>(path))?;
+        let topology =
+            if client.is_of_worker() { ClusterTopology::default() } else { client.get("/api/v1/cluster/topology")? };
+        let all = now.pipelines.iter().map(|now| line(&before.pipelines, now, checkpoint(&topology, now))).collect();
+        let silent_workers = now.silent_workers.unwrap_or_default();
         let mut top = Top { all, silent_workers, pipelines: Vec::new(), keys: String::new() };
         top.choose(&view.borrow());
         Ok(top)
@@ -77,32 +75,28 @@ pub fn top(args: &TopArgs) -> Result<(), Failure> {
 }
 
 /// The last checkpoint of a pipeline, as the cluster knows it.
-fn checkpoint(topology: &Value, pipeline: &Value) -> Option<CheckpointAnswer> {
-    let groups = topology["groups"].as_array()?;
-    let group = groups.iter().find(|group| group["group_name"] == pipeline["group_name"])?;
-    let mut replicas = group["pipelines"].as_array()?.iter();
-    let replica = replicas.find(|it| it["name"] == pipeline["pipeline_name"])?;
-    serde_json::from_value(replica["checkpoint"].clone()).ok()
+fn checkpoint(topology: &ClusterTopology, flow: &FlowCounters) -> Option<CheckpointView> {
+    let group = topology.groups.iter().find(|group| Some(&group.group_name) == flow.group_name.as_ref())?;
+    group.pipelines.iter().find(|it| it.name == flow.pipeline_name)?.checkpoint.clone()
 }
 
-fn line(before: &[Value], now: &Value, checkpoint: Option<CheckpointAnswer>) -> TopRow {
-    // What has moved has begun to count anew.
-    let is_same = |of: &&Value| of["pipeline_id"] == now["pipeline_id"] && of["worker_id"] == now["worker_id"];
+fn line(before: &[FlowCounters], now: &FlowCounters, checkpoint: Option<CheckpointView>) -> TopRow {
+    // A migration resets the counters.
+    let is_same = |of: &&FlowCounters| of.pipeline_id == now.pipeline_id && of.worker_id == now.worker_id;
     let before = before.iter().find(is_same).unwrap_or(now);
-    let passed_ns = growth(before, now, "at_ns").max(1.0);
-    let per_second = |counter: &str| growth(before, now, counter) / passed_ns * 1e9;
-    let text = |name: &str| now[name].as_str().map(String::from);
-    let name = text("pipeline_name").unwrap_or_default();
+    let passed_ns = growth(before.at_ns, now.at_ns).max(1.0);
+    let per_second = |counter: fn(&FlowCounters) -> u64| growth(counter(before), counter(now)) / passed_ns * 1e9;
+    let name = &now.pipeline_name;
     TopRow {
-        pipeline: text("group_name").map_or(name.clone(), |group| format!("{group}/{name}")),
-        worker: text("worker_id"),
-        events_in_per_second: per_second("events_in"),
-        events_out_per_second: per_second("events_out"),
-        cpu: per_second("processing_time_ns") / 1e9,
-        state_bytes: now["state_bytes"].as_u64(),
+        pipeline: now.group_name.as_ref().map_or_else(|| name.clone(), |group| format!("{group}/{name}")),
+        worker: now.worker_id.clone(),
+        events_in_per_second: per_second(|it| it.events_in),
+        events_out_per_second: per_second(|it| it.events_out),
+        cpu: per_second(|it| it.processing_time_ns) / 1e9,
+        state_bytes: now.state_bytes,
         checkpoint,
-        watermark_lag_ms: now["lag_ms"].as_i64(),
-        dead_letters: now["dead_letters"].as_u64().unwrap_or(0),
+        watermark_lag_ms: now.lag_ms,
+        dead_letters: now.dead_letters,
     }
 }
 
@@ -136,16 +130,16 @@ impl Document for Top {
             let worker = it.worker.clone().unwrap_or_else(|| "-".into());
             let (taken, given) = (short(it.events_in_per_second), short(it.events_out_per_second));
             let (state, lag) = (size(it.state_bytes), span(it.watermark_lag_ms));
-            let (saved, restore) = it.checkpoint.as_ref().map_or((None, None), |of| (of.age_ms, of.restore));
+            let (saved, restore) = it.checkpoint.as_ref().map_or((None, None), |of| (Some(of.age_ms), of.restore));
             let saved = span(saved.and_then(|ms| i64::try_from(ms).ok()));
             let restore = span(restore.map(|restore| (restore.seconds * 1e3).round() as i64));
             [it.pipeline.clone(), worker, taken, given, percent(it.cpu), state, saved, restore, lag, dead]
         };
         let rows: Vec<_> = self.pipelines.iter().map(row).collect();
-        let silent = self.silent_workers.iter().map(|it| {
-            let text = |name: &str| it[name].as_str().unwrap_or_default();
-            format!("worker {} does not answer: {}\n", style.bad(text("worker_id")), text("reason"))
-        });
+        let silent = self
+            .silent_workers
+            .iter()
+            .map(|it| format!("worker {} does not answer: {}\n", style.bad(&it.worker_id), it.reason));
         self.keys.clone()
             + &table(
                 ["PIPELINE", "WORKER", "IN/s", "OUT/s", "CPU", "STATE", "SAVED", "RESTORE", "BEHIND", "DEAD"],

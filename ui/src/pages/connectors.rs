@@ -9,7 +9,7 @@ use crate::rest::{PageError, RestClient};
 use crate::urls;
 use axum::response::Response;
 use maud::{Markup, html};
-use rarog_control::overview::answers::{ConnectorList, ConnectorState, ConnectorSummary};
+use rarog_control::api::types::{ConnectorList, ConnectorState, ConnectorSummary};
 use rarog_control::units::short;
 
 pub async fn page(visit: Visit) -> Result<Response, PageError> {

@@ -9,9 +9,9 @@ use crate::rest::RestClient;
 use crate::urls;
 use axum::response::Response;
 use maud::{Markup, html};
+use rarog_control::api::types::{CoordinatorSummary, PipelineList, ServerKind, StatusSummary, WorkerSummary};
 use rarog_control::model::state::WorkerStatus;
 use rarog_control::overview::Problem;
-use rarog_control::overview::answers::{CoordinatorSummary, PipelineList, ServerKind, StatusSummary, WorkerSummary};
 use rarog_control::units::{counted, percent, short};
 
 /// Pipelines that it lists.

@@ -9,8 +9,7 @@ use crate::rest::{PageError, RestClient};
 use crate::urls;
 use axum::response::Response;
 use maud::{Markup, html};
-use rarog_control::overview::PipelineOrder;
-use rarog_control::overview::answers::{Activity, PipelineList, PipelineSummary};
+use rarog_control::api::types::{Activity, PipelineList, PipelineOrder, PipelineSummary};
 use rarog_control::units::{percent, short};
 use serde::{Deserialize, Serialize};
 

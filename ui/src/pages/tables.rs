@@ -15,13 +15,13 @@ use axum::response::Response;
 use futures_util::{StreamExt, stream};
 use indexmap::IndexMap;
 use maud::{Markup, html};
+use rarog_control::api::types::{RowPage, TableList, TableSummary};
 use rarog_control::overview::Moment;
-use rarog_control::overview::answers::{TableList, TableSummary};
 use rarog_control::seams::Clock;
 use rarog_control::seams::real::SystemClock;
 use rarog_control::units::counted;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Map, Value};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -78,15 +78,6 @@ struct RowFilter {
     offset: usize,
 }
 
-#[derive(Deserialize)]
-struct RowsAnswer {
-    key: Vec<String>,
-    fields: Vec<String>,
-    loading: bool,
-    total: usize,
-    rows: Vec<IndexMap<String, Value>>,
-}
-
 pub async fn rows_page(visit: Visit, Path((id, name)): Path<(String, String)>) -> Result<Response, PageError> {
     let (asked, of): (RowFilter, _) = (visit.query()?, PipelineVisit::of(visit, &id).await?);
     let missing =
@@ -124,10 +115,11 @@ pub async fn rows_page(visit: Visit, Path((id, name)): Path<(String, String)>) -
 }
 
 async fn rows(rest: &RestClient, table: &TableSummary, asked: &RowFilter) -> RegionContent {
-    let found: RowsAnswer =
+    let found: RowPage =
         rest.get(&urls::with_query(&urls::with_query(&table.path, asked), [("limit", PAGE_LINES)])).await?;
-    let declared: Vec<&String> = found.key.iter().chain(&found.fields).collect();
-    let record = |mut data: IndexMap<String, Value>| {
+    let declared: Vec<&str> = found.table.key.iter().chain(&found.table.fields).map(|name| &**name).collect();
+    let record = |row: Map<String, Value>| {
+        let mut data: IndexMap<String, Value> = row.into_iter().collect();
         data.sort_by_cached_key(|field, _| declared.iter().position(|known| *known == field).unwrap_or(usize::MAX));
         ShownRecord { timestamp: None, data }
     };

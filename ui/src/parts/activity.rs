@@ -1,7 +1,7 @@
 //! What flows at the moment, as tiles: a large number with what it means.
 
 use maud::{Markup, html};
-use rarog_control::overview::answers::Activity;
+use rarog_control::api::types::Activity;
 use rarog_control::units::{short, span};
 
 /// Stands for a number that is not known, or that there is not.

@@ -3,8 +3,8 @@
 //! The picture takes the width that it gets: lines are stretched with it, and texts and marks, which stand at percentages, are not.
 
 use maud::{Markup, html};
+use rarog_control::api::types::{History, TimelineEntry, TimelineKind};
 use rarog_control::overview::Moment;
-use rarog_control::overview::answers::{History, TimelineEntry, TimelineKind};
 use rarog_control::units::span;
 use std::fmt::Write;
 

@@ -5,8 +5,8 @@ use crate::live::{Region, RegionContent, SLOW};
 use crate::rest::RestClient;
 use crate::{parts, urls};
 use maud::{Markup, html};
+use rarog_control::api::types::{History, TimelineEntry};
 use rarog_control::model::ids::Uuid;
-use rarog_control::overview::answers::{History, TimelineEntry};
 use rarog_control::units::{percent, short, span};
 use std::time::Duration;
 

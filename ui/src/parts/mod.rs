@@ -7,7 +7,7 @@ pub mod records;
 
 use crate::urls;
 use maud::{Markup, html};
-use rarog_control::overview::answers::{PipelineName, PipelineStatus};
+use rarog_control::api::types::{PipelineName, PipelineStatus};
 use rarog_control::overview::{Moment, Problem};
 use rarog_control::units::span;
 

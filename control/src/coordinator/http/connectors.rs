@@ -8,6 +8,7 @@ use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::limits::NAME_CHARS;
 use crate::api::page::Page;
+use crate::api::types::{ConnectorUpdate, ConnectorView, Deleted, RegisteredConnectors};
 use crate::compile::ProgramCompiler;
 use crate::coordinator::limits::{CONNECTOR_PARAMS, CONNECTORS, check_text};
 use crate::model::command::{Change, CommandOutcome};
@@ -17,19 +18,6 @@ use crate::model::state::{ClusterState, StoredConnector};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use serde::{Deserialize, Serialize};
-use serde_json::json;
-use std::collections::BTreeMap;
-
-/// A connector in an answer.
-#[derive(Serialize)]
-struct ConnectorView {
-    name: String,
-    connector_type: String,
-    params: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    description: Option<String>,
-}
 
 impl ConnectorView {
     fn of(spec: &ConnectorSpec) -> ConnectorView {
@@ -38,20 +26,11 @@ impl ConnectorView {
     }
 }
 
-/// What a change of a connector holds; the name is in the path.
-#[derive(Deserialize)]
-pub(super) struct ConnectorUpdate {
-    name: Option<String>,
-    connector_type: String,
-    #[serde(default)]
-    params: BTreeMap<String, String>,
-    description: Option<String>,
-}
-
 pub(super) async fn list(State(rest): RestState, QueryParams(page): QueryParams<Page>) -> Result<Response, ApiError> {
     let reading = rest.read().await;
     let connectors = reading.state.connectors.values();
-    Ok(reading.answer(page.of("connectors", connectors, |connector| ConnectorView::of(&connector.spec))?))
+    let (connectors, pagination) = page.of(connectors, |connector| ConnectorView::of(&connector.spec))?;
+    Ok(reading.answer(RegisteredConnectors { connectors, total: pagination.total, pagination }))
 }
 
 pub(super) async fn show(State(rest): RestState, PathParams(name): PathParams<String>) -> Result<Response, ApiError> {
@@ -62,8 +41,9 @@ pub(super) async fn show(State(rest): RestState, PathParams(name): PathParams<St
 
 pub(super) async fn create(
     State(rest): RestState,
-    JsonBody(spec): JsonBody<ConnectorSpec>,
+    JsonBody(ConnectorView { name, connector_type, params, description }): JsonBody<ConnectorView>,
 ) -> Result<Response, ApiError> {
+    let spec = ConnectorSpec { name, connector_type, params, description };
     check(&spec, &rest.compiler).map_err(ApiError::connector)?;
     if rest.state().connectors.len() >= CONNECTORS {
         return Err(ApiError::connector(format!("the cluster has {CONNECTORS} connectors, which is the limit")));
@@ -95,7 +75,7 @@ pub(super) async fn update(
 
 pub(super) async fn remove(State(rest): RestState, PathParams(name): PathParams<String>) -> Result<Response, ApiError> {
     rest.submit(Change::RemoveConnector { name }).await?;
-    Ok(answer(StatusCode::OK, json!({"deleted": true})))
+    Ok(answer(StatusCode::OK, Deleted { deleted: true }))
 }
 
 /// Whoever sends back what was shown does not know the secrets, and means those that are stored. They go to no other server: they
@@ -134,7 +114,7 @@ fn check_users(compiler: &ProgramCompiler, state: &ClusterState, spec: &Connecto
         for pipeline in group.spec.pipelines.iter().filter(|pipeline| uses(&pipeline.name)) {
             let admit = |connectors| compiler.admit(&pipeline.source, connectors);
             if let (Ok(_), Err(problems)) = (admit(&state.connectors), admit(&changed)) {
-                let why = problems.iter().find(|problem| problem.severity == "error").map(|problem| &*problem.message);
+                let why = problems.iter().find(|problem| problem.is_error()).map(|problem| &*problem.message);
                 let of = format!("pipeline {} of group {}", pipeline.name, group.spec.name);
                 return Err(format!("{of} could not use it any more: {}", why.unwrap_or_default()));
             }

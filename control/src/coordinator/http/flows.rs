@@ -1,17 +1,17 @@
 //! What pipelines do where they run, as their workers count it: the operators and the latest results of one, and all of them, a line each.
 
-use super::views::{PlacementView, label, newest, placement, placements};
-use super::worker_call::WorkerCall;
+use super::views::{label, newest, placement, placements};
+use super::worker_call::{WorkerCall, parse_response};
 use super::{RestContext, RestState, groups};
 use crate::api::error::ApiError;
 use crate::api::extract::PathParams;
+use crate::api::types::{FlowCounters, FlowList, PlacementView, SilentWorker};
 use crate::model::state::ClusterState;
 use crate::worker::graph::redact_earlier;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use futures_util::future::join_all;
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// Where a pipeline, or one of its replicas, is.
@@ -76,22 +76,23 @@ pub(super) async fn flows(State(rest): RestState, headers: HeaderMap) -> Respons
     let answers =
         by_worker.keys().map(|worker| WorkerCall::get("/api/v1/flows", &headers).ask(&rest, &reading.state, worker));
     let answers = join_all(answers).await;
-    let (mut pipelines, mut silent): (Vec<Value>, Vec<Value>) = (Vec::new(), Vec::new());
+    let (mut pipelines, mut silent) = (Vec::new(), Vec::new());
     for ((worker, placed), answer) in by_worker.iter().zip(answers) {
-        match answer {
+        match answer.and_then(|answer| parse_response::<FlowList>(worker, answer)) {
             Ok(answer) => pipelines.extend(placed.iter().filter_map(|(group, it)| named(worker, group, it, &answer))),
-            Err(error) => silent.push(json!({"worker_id": worker, "reason": error.to_string()})),
+            Err(error) => silent.push(SilentWorker { worker_id: worker.clone(), reason: error.to_string() }),
         }
     }
-    reading.answer(json!({"pipelines": pipelines, "silent_workers": silent}))
+    reading.answer(FlowList { pipelines, silent_workers: Some(silent) })
 }
 
 /// What a worker says of a placement, under the names that the cluster has for it.
-fn named(worker: &str, group: &str, placement: &PlacementView, answer: &Value) -> Option<Value> {
-    let is_meant = |flow: &&Value| flow["pipeline_id"] == json!(placement.pipeline_id);
-    let mut flow = answer["pipelines"].as_array()?.iter().find(is_meant)?.clone();
-    flow["pipeline_name"] = placement.pipeline_name.clone().into();
-    flow["group_name"] = group.into();
-    flow["worker_id"] = worker.into();
-    Some(flow)
+fn named(worker: &str, group: &str, placement: &PlacementView, answer: &FlowList) -> Option<FlowCounters> {
+    let flow = answer.pipelines.iter().find(|flow| flow.pipeline_id == placement.pipeline_id)?;
+    Some(FlowCounters {
+        pipeline_name: placement.pipeline_name.clone(),
+        group_name: Some(group.into()),
+        worker_id: Some(worker.into()),
+        ..flow.clone()
+    })
 }

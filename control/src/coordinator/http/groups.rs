@@ -7,12 +7,12 @@
 //! The same group again is the group that is there: a pipeline never runs twice.
 
 use super::restore_times::RestoreTimes;
-use super::views::{GroupView, is_settled};
+use super::views::is_settled;
 use super::{RestContext, RestState, StateRead, answer, settings};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::page::Page;
-use crate::compile::DiagnosticView;
+use crate::api::types::{DeployOptions, DiagnosticView, GroupList, GroupView, TornDown};
 use crate::coordinator::limits::{DEPLOY_TIMEOUT, GROUPS, WRITE_TIMEOUT, check_group};
 use crate::model::command::{Change, CommandOutcome};
 use crate::model::group_request::GroupRequest;
@@ -25,22 +25,9 @@ use crate::wire::RESCALING_PROTOCOL;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
-use serde::Deserialize;
-use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::time::{Instant, timeout};
-
-/// How a group is deployed.
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
-pub(super) struct DeployOptions {
-    /// Change the group of that name.
-    #[serde(default)]
-    pub replace: bool,
-    /// Store it also if nobody can run it now.
-    #[serde(default)]
-    pub wait_for_workers: bool,
-}
 
 /// A group by its id, or by its name.
 pub(super) fn find<'s>(state: &'s ClusterState, id: &str) -> Result<(Uuid, &'s PipelineGroup), ApiError> {
@@ -65,10 +52,9 @@ pub(super) async fn list(
         let view = GroupView::of(*id, group, &reading.state, now_ms).with_restores(group, &times);
         if has_secrets { view } else { view.without_secrets() }
     };
-    let mut list = page.of("pipeline_groups", groups.into_iter(), view)?;
-    // Sessions at brokers of pipelines that are gone: while there are some, a broker is away.
-    list["sessions_to_remove"] = json!(reading.state.tombstones.len());
-    Ok(reading.answer(list))
+    let (pipeline_groups, pagination) = page.of(groups.into_iter(), view)?;
+    let sessions_to_remove = reading.state.tombstones.len();
+    Ok(reading.answer(GroupList { pipeline_groups, total: pagination.total, pagination, sessions_to_remove }))
 }
 
 pub(super) async fn show(
@@ -111,7 +97,7 @@ pub(super) async fn replace(
 pub(super) async fn remove(State(rest): RestState, PathParams(id): PathParams<String>) -> Result<Response, ApiError> {
     let group = find(&rest.read().await.state, &id)?.0;
     rest.submit(Change::Delete { group }).await?;
-    Ok(answer(StatusCode::OK, json!({"torn_down": true})))
+    Ok(answer(StatusCode::OK, TornDown { torn_down: true }))
 }
 
 pub(super) async fn deploy(

@@ -4,29 +4,20 @@
 //! it is the one to which the value of the key belongs, or each in its turn. A row of a table goes to every replica of
 //! every pipeline that has the table.
 
-use super::views::{PlacementView, newest, placement};
+use super::views::{newest, placement};
 use super::worker_call::WorkerCall;
 use super::{RestContext, RestState, answer, groups};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams};
+use crate::api::types::{EventRouted, InjectedEvent, PipelineStatus, PlacementView};
 use crate::model::ids::PipelineKey;
 use crate::model::spec::{GroupSpec, PipelineSpec};
 use crate::model::state::{ClusterState, PipelineGroup, PipelineState};
-use crate::overview::answers::PipelineStatus;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct InjectedEvent {
-    pub event_type: String,
-    #[serde(default)]
-    pub fields: Map<String, Value>,
-}
 
 pub(super) async fn inject(
     State(rest): RestState,
@@ -44,7 +35,7 @@ pub(super) async fn inject(
     }
     let response =
         WorkerCall::post(&path(&target), &headers, body).ask(&rest, &reading.state, &target.worker_id).await?;
-    let body = json!({"routed_to": target.pipeline_name, "worker_id": target.worker_id, "worker_response": response});
+    let body = EventRouted { routed_to: target.pipeline_name, worker_id: target.worker_id, worker_response: response };
     Ok(answer(StatusCode::OK, body))
 }
 
@@ -111,10 +102,10 @@ fn running(placement: PlacementView) -> Result<PlacementView, ApiError> {
     if matches!(placement.status, PipelineStatus::Running | PipelineStatus::Moving) {
         return Ok(placement);
     }
-    let status = json!(placement.status);
+    let status = placement.status;
     let reason = placement.reason.as_deref().map_or_else(String::new, |reason| format!(": {reason}"));
     let name = &placement.pipeline_name;
-    Err(ApiError::routing(format!("pipeline {name} is {}{reason}", status.as_str().unwrap_or_default())))
+    Err(ApiError::routing(format!("pipeline {name} is {status}{reason}")))
 }
 
 /// The replicas of a pipeline that take records: the newest ones, unless these wait for others to end.

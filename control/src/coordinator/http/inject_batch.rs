@@ -4,21 +4,20 @@
 //! not waited for: injected events have the time at which they come in. A line that is no event, and events that a worker did not
 //! take, are counted and do not hold the others back.
 
-use super::inject::{EventRouter, InjectedEvent};
-use super::views::PlacementView;
-use super::worker_call::WorkerCall;
+use super::inject::EventRouter;
+use super::worker_call::{WorkerCall, parse_response};
 use super::{RestContext, RestState, answer, groups};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams};
 use crate::api::limits::BATCH_BODY_BYTES;
+use crate::api::types::{BatchRequest, BatchResult, EventsAccepted, InjectedEvent, PlacementView};
 use crate::coordinator::limits::{BATCH_CALL_BYTES, BATCH_ERRORS, BATCH_EVENTS};
 use crate::model::state::{ClusterState, PipelineGroup};
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use rarog_lang::evt::{LineContent, content, write_event};
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
@@ -28,23 +27,9 @@ const LEVELS: u32 = 64;
 /// Lines after which others are served.
 const LINES_AT_ONCE: usize = 256;
 
-#[derive(Deserialize)]
-pub(super) struct BatchRequest {
-    events_text: String,
-}
-
-/// What became of a batch so far.
-#[derive(Default)]
-struct BatchResult {
-    sent: usize,
-    failed: usize,
-    outputs: Vec<Value>,
-    errors: Vec<String>,
-}
-
 impl BatchResult {
     fn fail(&mut self, events: usize, error: String) {
-        self.failed += events;
+        self.events_failed += events;
         if self.errors.len() < BATCH_ERRORS {
             self.errors.push(error);
         }
@@ -77,19 +62,17 @@ pub(super) async fn inject(
             let copies = is_copy.by_ref().take(call.len()).filter(|is_copy| **is_copy).count();
             let path = format!("/api/v1/pipelines/{}/events-batch", share.placement.pipeline_id);
             let body = format!("{{\"events\":[{}]}}", call.join(","));
-            let asked =
-                WorkerCall::post(&path, &headers, body).ask(&rest, &reading.state, &share.placement.worker_id).await;
-            match asked {
-                Ok(mut said) => {
-                    let accepted = said["accepted"].as_u64().map_or(call.len(), |count| count as usize).min(call.len());
-                    result.sent += accepted.saturating_sub(copies);
+            let worker = &share.placement.worker_id;
+            let asked = WorkerCall::post(&path, &headers, body).ask(&rest, &reading.state, worker).await;
+            match asked.and_then(|response| parse_response::<EventsAccepted>(worker, response)) {
+                Ok(said) => {
+                    let accepted = said.accepted.min(call.len());
+                    result.events_sent += accepted.saturating_sub(copies);
                     if accepted < call.len() {
                         let (count, name) = (call.len() - accepted, &share.placement.pipeline_name);
                         result.fail(count, format!("pipeline {name} did not take {count} events"));
                     }
-                    if let Some(Value::Array(outputs)) = said.get_mut("output_events").map(Value::take) {
-                        result.outputs.extend(outputs);
-                    }
+                    result.output_events.extend(said.output_events);
                 }
                 Err(error) => {
                     result.fail(call.len(), error.to_string());
@@ -98,17 +81,11 @@ pub(super) async fn inject(
             }
         }
     }
-    if let (0, Some(error)) = (result.sent, last_failure) {
+    if let (0, Some(error)) = (result.events_sent, last_failure) {
         return Err(error);
     }
-    let body = json!({
-        "events_sent": result.sent,
-        "events_failed": result.failed,
-        "output_events": result.outputs,
-        "errors": result.errors,
-        "processing_time_us": u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX),
-    });
-    Ok(answer(StatusCode::OK, body))
+    result.processing_time_us = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
+    Ok(answer(StatusCode::OK, result))
 }
 
 /// Reads all lines and finds the pipeline for each event.
@@ -199,6 +176,7 @@ fn calls(events: &[String]) -> Vec<&[String]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn lines_are_read() {

@@ -3,15 +3,18 @@
 //! Workers that cannot be asked are named in every answer: what they keep is missing there.
 
 use super::flows::place;
-use super::views::{PlacementView, label, newest};
-use super::worker_call::WorkerCall;
+use super::views::{label, newest};
+use super::worker_call::{WorkerCall, parse_response};
 use super::{RestContext, RestState, answer, groups};
 use crate::api::CLUSTER_BASE;
 use crate::api::error::ApiError;
 use crate::api::extract::{OptionalJsonBody, PathParams, QueryParams};
 use crate::api::limits::PAGE_DEFAULT;
+use crate::api::types::{
+    Letter, LetterList, LettersCleared, PlacementView, ReplayRequest, Replayed, Selection, SilentWorker, WorkerLetters,
+};
 use crate::model::state::{ClusterState, WorkerStatus};
-use crate::worker::letters::{LetterPage, Replayed, Selection, add, turn_to_send};
+use crate::worker::letters::{add, turn_to_send};
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
@@ -19,7 +22,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::sync::Arc;
 
 /// The pipeline of a path; without a name the group has to have one alone.
@@ -63,12 +66,11 @@ impl LetterQuery {
     ) -> Result<T, ApiError> {
         let request = WorkerCall { method, path, headers: &self.headers, body };
         let answer = request.order(&self.rest, &self.state, worker).await?;
-        let strange = |error| ApiError::routing(format!("worker {worker} answered something else: {error}"));
-        serde_json::from_value(answer).map_err(strange)
+        parse_response(worker, answer)
     }
 
     /// Asks every worker that is there. What each has answered, and why others have not.
-    async fn ask_all<T: DeserializeOwned>(&self, method: Method, path: &str) -> (Vec<(String, T)>, Vec<Value>) {
+    async fn ask_all<T: DeserializeOwned>(&self, method: Method, path: &str) -> (Vec<(String, T)>, Vec<SilentWorker>) {
         let is_there = |status| matches!(status, WorkerStatus::Ready | WorkerStatus::Draining);
         let asked = self.state.workers.iter().map(async |(id, worker)| {
             let answer = match is_there(worker.status) {
@@ -81,7 +83,7 @@ impl LetterQuery {
         for (worker, answer) in join_all(asked).await {
             match answer {
                 Ok(answer) => answers.push((worker, answer)),
-                Err(reason) => silent.push(json!({"worker_id": worker, "reason": reason})),
+                Err(reason) => silent.push(SilentWorker { worker_id: worker, reason }),
             }
         }
         (answers, silent)
@@ -111,18 +113,22 @@ pub(super) async fn list(
     let asked = LetterQuery::about(path, rest, headers).await?;
     let limit = selection.limit.unwrap_or(PAGE_DEFAULT);
     let path = asked.path(&format!("?{}", Selection { limit: Some(limit), ..selection.clone() }.query()));
-    let (answers, silent) = asked.ask_all::<LetterPage>(Method::GET, &path).await;
-    let (mut all, mut workers) = (LetterPage::default(), Vec::new());
+    let (answers, silent) = asked.ask_all::<LetterList>(Method::GET, &path).await;
+    let (mut all, mut workers) = (LetterList::default(), Vec::new());
     for (worker, of_worker) in answers {
         all.total += of_worker.total;
         all.has_more |= of_worker.has_more;
         of_worker.reasons.iter().for_each(|sum| add(&mut all.reasons, sum));
         of_worker.dropped.iter().for_each(|sum| add(&mut all.dropped, sum));
         if of_worker.total > 0 {
-            workers.push(json!({"worker_id": worker, "total": of_worker.total, "last_id": of_worker.last_id}));
+            workers.push(WorkerLetters {
+                worker_id: worker.clone(),
+                total: of_worker.total,
+                last_id: of_worker.last_id.unwrap_or_default(),
+            });
         }
         let entries = of_worker.entries.into_iter();
-        all.entries.extend(entries.map(|letter| crate::worker::Letter { worker_id: Some(worker.clone()), ..letter }));
+        all.entries.extend(entries.map(|letter| Letter { worker_id: Some(worker.clone()), ..letter }));
     }
     all.entries.sort_by(|a, b| a.timestamp.cmp(&b.timestamp));
     let over = all.entries.len().saturating_sub(limit);
@@ -133,18 +139,7 @@ pub(super) async fn list(
     } else {
         _ = all.entries.drain(..over)
     }
-    let mut body = json!(all);
-    // It is a number of one worker.
-    body.as_object_mut().map(|body| body.remove("last_id"));
-    body["workers"] = workers.into();
-    body["silent_workers"] = silent.into();
-    Ok(answer(StatusCode::OK, body))
-}
-
-/// What a worker has cleared.
-#[derive(Deserialize)]
-struct ClearedLetters {
-    cleared: u64,
+    Ok(answer(StatusCode::OK, LetterList { workers: Some(workers), silent_workers: Some(silent), ..all }))
 }
 
 pub(super) async fn clear(
@@ -156,18 +151,9 @@ pub(super) async fn clear(
     selection.check()?;
     let asked = LetterQuery::about(path, rest, headers).await?;
     let path = asked.path(&format!("?{}", selection.query()));
-    let (answers, silent) = asked.ask_all::<ClearedLetters>(Method::DELETE, &path).await;
+    let (answers, silent) = asked.ask_all::<LettersCleared>(Method::DELETE, &path).await;
     let cleared: u64 = answers.iter().map(|(_, answer)| answer.cleared).sum();
-    Ok(answer(StatusCode::OK, json!({"cleared": cleared, "silent_workers": silent})))
-}
-
-/// Which letters are to be sent again.
-#[derive(Debug, Default, Deserialize)]
-pub(super) struct ReplayRequest {
-    /// Those that this worker keeps; by default the one that runs the pipeline.
-    worker_id: Option<String>,
-    #[serde(flatten)]
-    selection: Selection,
+    Ok(answer(StatusCode::OK, LettersCleared { cleared, silent_workers: Some(silent) }))
 }
 
 /// Takes letters from who keeps them to who runs the pipeline, and clears them when everything is through.
@@ -177,19 +163,18 @@ pub(super) async fn replay(
     headers: HeaderMap,
     OptionalJsonBody(again): OptionalJsonBody<ReplayRequest>,
 ) -> Result<Response, ApiError> {
-    let (asked, ReplayRequest { worker_id, selection }) =
-        (LetterQuery::about(path, rest, headers).await?, again.unwrap_or_default());
+    let (asked, request) = (LetterQuery::about(path, rest, headers).await?, again.unwrap_or_default());
     let (runs, _turn) = (&asked.placement.worker_id, turn_to_send(asked.placement.pipeline_id).await);
-    let (keeper, selection) = (worker_id.as_ref().unwrap_or(runs), selection.to_send());
+    let (keeper, selection) = (request.worker_id.as_ref().unwrap_or(runs), request.selection());
     let path = asked.path(&format!("?{}", selection.query()));
-    let found: LetterPage = asked.ask(keeper, Method::GET, &path, Bytes::new()).await?;
+    let found: LetterList = asked.ask(keeper, Method::GET, &path, Bytes::new()).await?;
     let Some(last_id) = found.entries.last().map(|letter| letter.id) else {
         return Ok(answer(StatusCode::OK, Replayed::default()));
     };
-    let body = json!({"entries": found.entries}).to_string().into();
+    let body = json!(ReplayRequest { entries: Some(found.entries), ..ReplayRequest::default() }).to_string().into();
     let sent: Replayed = asked.ask(runs, Method::POST, &asked.path("/replay"), body).await?;
     let sent_ones = Selection { until: Some(last_id), limit: None, ..selection };
     let path = asked.path(&format!("?{}", sent_ones.query()));
-    asked.ask::<Value>(keeper, Method::DELETE, &path, Bytes::new()).await?;
+    asked.ask::<LettersCleared>(keeper, Method::DELETE, &path, Bytes::new()).await?;
     Ok(answer(StatusCode::OK, Replayed { last_id, has_more: found.has_more, ..sent }))
 }

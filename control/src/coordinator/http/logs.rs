@@ -5,6 +5,7 @@ use super::{RestContext, RestState};
 use crate::api::auth::KEY_HEADER;
 use crate::api::error::ApiError;
 use crate::api::extract::PathParams;
+use crate::api::types::ErrorBody;
 use crate::coordinator::limits::WORKER_TIMEOUT;
 use crate::model::ids::WorkerId;
 use axum::body::Body;
@@ -13,7 +14,6 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream::unfold;
-use serde_json::Value;
 
 pub(super) async fn logs(
     State(rest): RestState,
@@ -42,9 +42,9 @@ async fn follow(rest: &RestContext, (group, name): (String, String), what: &str)
     if !following.status.is_success() {
         let status = following.status;
         let answer = following.whole().await?;
-        let said = serde_json::from_slice::<Value>(&answer.body).unwrap_or_default();
-        return Err(match said["error"].as_str() {
-            Some(reason) if status == StatusCode::BAD_REQUEST => ApiError::bad_request(reason),
+        let said = serde_json::from_slice::<ErrorBody>(&answer.body);
+        return Err(match said {
+            Ok(body) if status == StatusCode::BAD_REQUEST => ApiError::bad_request(body.error),
             _ => ApiError::routing(format!("worker {id} answered {}", status.as_u16())),
         });
     }

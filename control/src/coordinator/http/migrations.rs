@@ -5,6 +5,9 @@ use super::{RestState, answer, groups};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::page::Page;
+use crate::api::types::{
+    MigrateRequest, MigrationList, MigrationProgress, MigrationStarted, MigrationView, Rebalanced,
+};
 use crate::model::command::{Change, Relocation};
 use crate::model::ids::{PipelineKey, Uuid, WorkerId};
 use crate::model::reconcile;
@@ -12,38 +15,16 @@ use crate::model::state::{ClusterState, Migration, MigrationReason, MigrationSta
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use serde::{Deserialize, Serialize};
-use serde_json::json;
 use std::collections::BTreeMap;
-
-/// A migration as it is shown.
-#[derive(Serialize)]
-struct MigrationView {
-    id: Uuid,
-    pipeline_name: String,
-    group_id: Uuid,
-    source_worker: String,
-    target_worker: String,
-    status: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
-    reason: MigrationReason,
-    elapsed_ms: u64,
-}
-
-#[derive(Deserialize)]
-pub(super) struct MigrateRequest {
-    target_worker_id: String,
-}
 
 fn view(id: Uuid, migration: &Migration, state: &ClusterState, now_ms: u64) -> MigrationView {
     let key = &migration.pipeline;
     let pipeline = state.groups.get(&key.group).and_then(|group| group.pipelines.get(key));
     let (status, error) = match &migration.status {
-        MigrationStatus::Pending => ("pending", None),
-        MigrationStatus::InProgress => ("in_progress", None),
-        MigrationStatus::Completed => ("completed", None),
-        MigrationStatus::Failed { reason } => ("failed", Some(reason.clone())),
+        MigrationStatus::Pending => (MigrationProgress::Pending, None),
+        MigrationStatus::InProgress => (MigrationProgress::InProgress, None),
+        MigrationStatus::Completed => (MigrationProgress::Completed, None),
+        MigrationStatus::Failed { reason } => (MigrationProgress::Failed, Some(reason.clone())),
     };
     MigrationView {
         id,
@@ -64,7 +45,8 @@ pub(super) async fn list(State(rest): RestState, QueryParams(page): QueryParams<
     let mut migrations: Vec<_> = reading.state.migrations.iter().collect();
     migrations.sort_by_key(|(id, migration)| (migration.started_ms, **id));
     let view = |(id, migration): (&Uuid, &Migration)| view(*id, migration, &reading.state, now_ms);
-    Ok(reading.answer(page.of("migrations", migrations.into_iter(), view)?))
+    let (migrations, pagination) = page.of(migrations.into_iter(), view)?;
+    Ok(reading.answer(MigrationList { migrations, total: pagination.total, pagination }))
 }
 
 pub(super) async fn show(State(rest): RestState, PathParams(id): PathParams<String>) -> Result<Response, ApiError> {
@@ -108,7 +90,8 @@ pub(super) async fn migrate(
         Change::Place { moves }
     };
     rest.submit(change).await?;
-    let body = json!({"migration_id": migration, "pipeline": name, "group_id": key.group, "status": "started"});
+    let body =
+        MigrationStarted { migration_id: migration, pipeline: name, group_id: key.group, status: "started".into() };
     Ok(answer(StatusCode::ACCEPTED, body))
 }
 
@@ -126,5 +109,5 @@ pub(super) async fn rebalance(State(rest): RestState) -> Result<Response, ApiErr
         rest.submit(change).await?;
         started.extend(ids);
     }
-    Ok(answer(StatusCode::OK, json!({"migrations_started": started.len(), "migration_ids": started})))
+    Ok(answer(StatusCode::OK, Rebalanced { migrations_started: started.len(), migration_ids: started }))
 }

@@ -2,11 +2,11 @@
 
 use super::RestContext;
 use super::views::{label, newest, since_ms, standing};
+use crate::api::types::{Activity, CheckpointSummary, CoordinatorSummary, ServerKind, WorkerSummary};
 use crate::coordinator::liveness_report::ClusterHealth;
 use crate::model::ids::{PipelineKey, Uuid, WorkerId};
 use crate::model::redaction::without_passwords;
 use crate::model::state::{ClusterState, Migration, MigrationReason, MigrationStatus, WorkerRecord, WorkerStatus};
-use crate::overview::answers::{Activity, CheckpointSummary, CoordinatorSummary, ServerKind, WorkerSummary};
 use crate::overview::{Moment, Observation, ObservedMove, ObservedPipeline, OverviewSource, Problem};
 use crate::raft::{ClusterMember, RaftMetrics};
 use crate::wire::PipelineMetrics;

@@ -3,6 +3,7 @@
 use super::{RestContext, RestState};
 use crate::api::error::ApiError;
 use crate::api::extract::QueryParams;
+use crate::api::types::{CoordinatorRole, CoordinatorView, ProbeOptions, RaftView};
 use crate::model::ids::CoordinatorId;
 use crate::raft::ClusterMember;
 use axum::Json;
@@ -10,20 +11,11 @@ use axum::extract::State;
 use axum::http::Method;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use serde::Deserialize;
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long another coordinator may take to say that it is there.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-
-#[derive(Deserialize)]
-pub(super) struct ProbeOptions {
-    /// Ask all coordinators whether they are there.
-    #[serde(default)]
-    probe: bool,
-}
 
 /// By node, whether it answers; this one does.
 async fn probed(rest: &RestContext, members: &[ClusterMember], own: CoordinatorId) -> BTreeMap<CoordinatorId, bool> {
@@ -37,29 +29,34 @@ async fn probed(rest: &RestContext, members: &[ClusterMember], own: CoordinatorI
 pub(super) async fn view(
     State(rest): RestState,
     QueryParams(options): QueryParams<ProbeOptions>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<RaftView>, ApiError> {
     let raft = rest.consensus.raft_metrics();
     let answers = if options.probe { probed(&rest, &raft.membership, raft.id).await } else { BTreeMap::new() };
     let role = |member: &ClusterMember| match raft.current_leader {
-        Some(leader) if leader == member.node => "leader",
-        Some(_) => "follower",
-        None => "unknown",
+        Some(leader) if leader == member.node => CoordinatorRole::Leader,
+        Some(_) => CoordinatorRole::Follower,
+        None => CoordinatorRole::Unknown,
     };
     let node = |member: &ClusterMember| {
         let is_current = member.node == raft.id;
         let lag = raft.peers.get(&member.node).map(|peer| peer.lag);
-        json!({
-            "id": member.node, "address": member.url, "role": role(member), "is_current": is_current, "votes": member.votes,
-            "lag": lag, "answers": answers.get(&member.node),
-        })
+        CoordinatorView {
+            id: member.node,
+            address: member.url.clone(),
+            role: role(member),
+            is_current,
+            votes: member.votes,
+            lag,
+            answers: answers.get(&member.node).copied(),
+        }
     };
-    Ok(Json(json!({
-        "enabled": true,
-        "this_node_id": raft.id,
-        "leader_id": raft.current_leader,
-        "term": raft.current_term,
-        "commit_index": raft.committed,
-        "nodes": raft.membership.iter().map(node).collect::<Vec<_>>(),
-        "problem": raft.problem,
-    })))
+    Ok(Json(RaftView {
+        enabled: true,
+        this_node_id: raft.id,
+        leader_id: raft.current_leader,
+        term: raft.current_term,
+        commit_index: raft.committed,
+        nodes: raft.membership.iter().map(node).collect(),
+        problem: raft.problem,
+    }))
 }

@@ -1,20 +1,13 @@
 //! Another number of replicas for one pipeline of a group; the rest of the group stays as it is.
 
 use super::RestState;
-use super::groups::{DeployOptions, deploy, find};
+use super::groups::{deploy, find};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams};
+use crate::api::types::{DeployOptions, RescaleRequest};
 use crate::model::group_request::GroupRequest;
 use axum::extract::State;
 use axum::response::Response;
-use serde::Deserialize;
-
-#[derive(Deserialize)]
-pub(super) struct RescaleRequest {
-    replicas: u16,
-    /// Without it the key stays.
-    partition_key: Option<String>,
-}
 
 pub(super) async fn rescale(
     State(rest): RestState,

@@ -1,11 +1,11 @@
 //! How long it takes until a pipeline goes on with its state when its worker dies: as it was measured, or estimated from its size.
 
-use super::views::{PlacementView, newest};
+use super::views::newest;
+use crate::api::types::{PlacementView, RestoreTime};
 use crate::coordinator::liveness_report::ClusterHealth;
 use crate::model::ids::PipelineKey;
 use crate::model::state::PipelineGroup;
 use crate::wire::RestoredState;
-use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// What is read in a second, as far as an estimate goes.
@@ -16,14 +16,6 @@ const LEAST_S: f64 = 0.1;
 
 /// What was measured counts until the state has so many times the size.
 const GROWTH: u64 = 2;
-
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub struct RestoreTime {
-    /// So many.
-    pub seconds: f64,
-    /// Was it not measured?
-    pub is_estimate: bool,
-}
 
 impl RestoreTime {
     fn of(bytes: u64, restored: Option<RestoredState>) -> RestoreTime {

@@ -7,7 +7,10 @@ use super::{connectors, flows, groups, health, inject, inject_batch, letters, lo
 use super::{raft, rescale, states, summary, tables, topology, workers};
 use crate::api::auth::Access::Open;
 use crate::api::auth::Role::{Admin, Operator, Viewer};
+use crate::api::page::Page;
+use crate::api::types;
 use crate::api::{ApiRoute, CLUSTER_BASE, ResponseBody, below, delete, get, not_offered, post, put};
+use crate::model::group_request::GroupRequest;
 use std::sync::Arc;
 
 type Routes = Vec<ApiRoute<Arc<RestContext>>>;
@@ -33,140 +36,163 @@ pub fn routes() -> Routes {
 
 fn probes() -> Routes {
     vec![
-        get("/health", Open, health::health).says("How the cluster is, from memory").gives(200, "Health").fails(&[503]),
-        get("/health/live", Open, health::live).says("Is the process there?").gives(200, "Probe"),
-        get("/health/started", Open, health::started).says("Has the cluster formed?").gives(200, "Probe").fails(&[503]),
-        get("/health/ready", Open, health::ready).says("Can it serve writes?").gives(200, "Probe").fails(&[503]),
-        get("/ready", Open, health::ready).says("Can it serve writes?").gives(200, "Probe").fails(&[503]),
-        get("/metrics", Open, metrics::exposition).says("Metrics for Prometheus").answers(200, ResponseBody::Metrics),
+        get("/health", Open, health::health)
+            .says("Get cluster health")
+            .gives::<types::CoordinatorHealth>(200)
+            .fails(&[503]),
+        get("/health/live", Open, health::live).says("Liveness probe").gives::<types::Probe>(200),
+        get("/health/started", Open, health::started)
+            .says("Startup probe: succeeds once the cluster has formed")
+            .gives::<types::Probe>(200)
+            .fails(&[503]),
+        get("/health/ready", Open, health::ready)
+            .says("Readiness probe: succeeds while writes can be served")
+            .gives::<types::Probe>(200)
+            .fails(&[503]),
+        get("/ready", Open, health::ready)
+            .says("Readiness probe: succeeds while writes can be served")
+            .gives::<types::Probe>(200)
+            .fails(&[503]),
+        get("/metrics", Open, metrics::exposition).says("Get Prometheus metrics").answers(200, ResponseBody::Metrics),
     ]
 }
 
 fn of_tables() -> Routes {
     vec![
         get("/api/v1/groups/{group}/tables", Viewer, tables::list)
-            .says("The tables and views of a group")
-            .gives(200, "Tables")
+            .says("List the tables and views of a group")
+            .gives::<types::DeclaredTables>(200)
             .fails(&[404]),
         get("/api/v1/groups/{group}/tables/{name}", Viewer, tables::rows)
-            .says("Rows of a table or view, as they are at one moment")
-            .asks("RowQuery")
-            .gives(200, "Rows")
+            .says("Query a snapshot of a table or view")
+            .asks::<types::RowQuery>()
+            .gives::<types::RowPage>(200)
             .fails(&[404, 409, 502]),
     ]
 }
 
 fn of_workers() -> Routes {
     vec![
-        get("/workers", Viewer, workers::list).says("All workers").asks("Page").gives(200, "Workers"),
+        get("/workers", Viewer, workers::list).says("List workers").asks::<Page>().gives::<types::WorkerList>(200),
         post("/workers/register", Operator, workers::register)
-            .says("Register a worker that is only to be watched")
-            .takes("Registration")
-            .gives(201, "Registered")
+            .says("Register a worker for monitoring only")
+            .takes::<types::RegisterRequest>()
+            .gives::<types::WorkerRegistered>(201)
             .fails(&[409, 503]),
-        get("/workers/{id}", Viewer, workers::show).says("One worker").gives(200, "Worker").fails(&[404]),
+        get("/workers/{id}", Viewer, workers::show).says("Get a worker").gives::<types::WorkerView>(200).fails(&[404]),
         delete("/workers/{id}", Admin, workers::remove)
-            .says("Forget a worker that will not come back")
-            .gives(200, "Deleted")
+            .says("Deregister a worker")
+            .gives::<types::Deleted>(200)
             .fails(&[404, 409, 503]),
         post("/workers/{id}/heartbeat", Operator, workers::heartbeat)
-            .says("Say that a worker is there")
-            .takes("Heartbeat")
-            .gives(200, "Acknowledged")
+            .says("Send a worker heartbeat")
+            .takes::<types::HeartbeatRequest>()
+            .gives::<types::HeartbeatAcknowledged>(200)
             .fails(&[404]),
         post("/workers/{id}/drain", Operator, workers::drain)
-            .says("Move everything away from a worker, and let it go")
-            .may_take("Drain")
-            .gives(200, "Drained")
+            .says("Drain a worker, then deregister it")
+            .may_take::<types::DrainRequest>()
+            .gives::<types::DrainReport>(200)
             .fails(&[404, 409, 503]),
     ]
 }
 
 fn of_groups() -> Routes {
     vec![
-        get("/pipeline-groups", Viewer, groups::list).says("All groups of pipelines").asks("Page").gives(200, "Groups"),
+        get("/pipeline-groups", Viewer, groups::list)
+            .says("List pipeline groups")
+            .asks::<Page>()
+            .gives::<types::GroupList>(200),
         post("/pipeline-groups", Operator, groups::create)
-            .says("Deploy a group; the same again changes nothing")
-            .asks("How")
-            .takes("GroupSpec")
-            .gives(201, "Group")
-            .gives(200, "Group")
+            .says("Deploy a group (idempotent)")
+            .asks::<types::DeployOptions>()
+            .takes::<GroupRequest>()
+            .gives::<types::GroupView>(201)
+            .gives::<types::GroupView>(200)
             .fails(&[409, 503]),
         get("/pipeline-groups/{id}", Viewer, groups::show)
-            .says("One group, by its id or name")
-            .gives(200, "Group")
+            .says("Get a group by id or name")
+            .gives::<types::GroupView>(200)
             .fails(&[404]),
         put("/pipeline-groups/{id}", Operator, groups::replace)
-            .says("Change a group; what stays the same goes on")
-            .asks("How")
-            .takes("GroupSpec")
-            .gives(200, "Group")
+            .says("Update a group; unchanged pipelines keep running")
+            .asks::<types::DeployOptions>()
+            .takes::<GroupRequest>()
+            .gives::<types::GroupView>(200)
             .fails(&[404, 409, 503]),
         delete("/pipeline-groups/{id}", Admin, groups::remove)
-            .says("Delete a group, wherever it runs")
-            .gives(200, "TornDown")
+            .says("Delete a group")
+            .gives::<types::TornDown>(200)
             .fails(&[404, 503]),
         post("/pipeline-groups/{id}/inject", Operator, inject::inject)
-            .says("Put an event into a group")
-            .takes("Event")
-            .gives(200, "Injected")
+            .says("Inject an event into a group")
+            .takes::<types::InjectedEvent>()
+            .gives::<types::EventRouted>(200)
             .fails(&[404, 502]),
         post("/pipeline-groups/{id}/inject-batch", Operator, inject_batch::inject)
-            .says("Put many events into a group")
-            .takes("Batch")
-            .gives(200, "BatchTaken")
+            .says("Inject a batch of events into a group")
+            .takes::<types::BatchRequest>()
+            .gives::<types::BatchResult>(200)
             .fails(&[404, 502]),
         get("/pipeline-groups/{id}/topology", Viewer, topology::operators)
-            .says("The operators of the first pipeline of a group that runs")
-            .gives(200, "Graph")
+            .says("Get the operator graph of a group's first running pipeline")
+            .gives::<types::PipelineGraph>(200)
             .fails(&[404, 502]),
     ]
 }
 
 fn of_pipelines() -> Routes {
     vec![
-        get("/flows", Viewer, flows::flows).says("What each pipeline does at the moment").gives(200, "Flows"),
+        get("/flows", Viewer, flows::flows)
+            .says("Get the live counters of all pipelines")
+            .gives::<types::FlowList>(200),
         get("/pipelines/{group}/{pipeline}/topology", Viewer, flows::operators)
-            .says("The operators of a pipeline, and what they do")
-            .gives(200, "Graph")
+            .says("Get the operator graph of a pipeline, with counters")
+            .gives::<types::PipelineGraph>(200)
             .fails(&[404, 502]),
         get("/pipelines/{group}/{pipeline}/logs", Viewer, logs::logs)
-            .says("What a pipeline puts out, as it comes")
+            .says("Stream the outputs of a pipeline")
             .answers(200, ResponseBody::Events)
             .fails(&[404, 502]),
         get("/pipelines/{group}/{pipeline}/results", Viewer, flows::results)
-            .says("The latest results of each stream of a pipeline")
-            .gives(200, "LatestResults")
+            .says("Get the latest results of each stream of a pipeline")
+            .gives::<types::LatestResults>(200)
             .fails(&[404, 502]),
         get("/pipelines/{group}/{pipeline}/tap", Viewer, logs::tap)
-            .says("Records as they pass through a pipeline")
-            .asks("Glance")
+            .says("Stream the records that pass through a pipeline")
+            .asks::<types::RecordFilter>()
             .answers(200, ResponseBody::Events)
             .fails(&[404, 502]),
         post("/pipelines/{group}/{pipeline}/migrate", Operator, migrations::migrate)
-            .says("Move a pipeline to another worker")
-            .takes("Target")
-            .gives(202, "MigrationStarted")
+            .says("Migrate a pipeline to another worker")
+            .takes::<types::MigrateRequest>()
+            .gives::<types::MigrationStarted>(202)
             .fails(&[404, 409, 503]),
         put("/pipelines/{group}/{pipeline}/replicas", Operator, rescale::rescale)
             .says("Change the number of replicas of a pipeline")
-            .takes("Scale")
-            .gives(200, "Group")
+            .takes::<types::RescaleRequest>()
+            .gives::<types::GroupView>(200)
             .fails(&[404, 409, 503]),
         post("/pipelines/{group}/{pipeline}/checkpoint", Operator, states::checkpoint)
-            .says("Copy what the operators of a pipeline hold")
-            .gives(200, "CheckpointTaken")
+            .says("Export a checkpoint of a pipeline")
+            .gives::<types::CheckpointTaken>(200)
             .fails(&[404, 409, 413, 502, 504]),
         post("/pipelines/{group}/{pipeline}/restore", Operator, states::restore)
-            .says("Put a copy back")
-            .takes("Restore")
-            .gives(200, "Restored")
+            .says("Restore a pipeline from an exported checkpoint")
+            .takes::<types::RestoreRequest>()
+            .gives::<types::RestoreReport>(200)
             .fails(&[404, 409, 502, 504]),
-        get("/migrations", Viewer, migrations::list).says("Moves of pipelines").asks("Page").gives(200, "Migrations"),
-        get("/migrations/{id}", Viewer, migrations::show).says("One move").gives(200, "Migration").fails(&[404]),
+        get("/migrations", Viewer, migrations::list)
+            .says("List migrations")
+            .asks::<Page>()
+            .gives::<types::MigrationList>(200),
+        get("/migrations/{id}", Viewer, migrations::show)
+            .says("Get a migration")
+            .gives::<types::MigrationView>(200)
+            .fails(&[404]),
         post("/rebalance", Operator, migrations::rebalance)
-            .says("Spread the pipelines over the workers, with as few moves as possible")
-            .gives(200, "Rebalanced")
+            .says("Rebalance pipelines across workers with as few migrations as possible")
+            .gives::<types::Rebalanced>(200)
             .fails(&[409, 503]),
     ]
 }
@@ -176,19 +202,19 @@ fn of_letters() -> Routes {
     let of = |path: &str| {
         [
             get(path, Viewer, letters::list)
-                .says("Dead letters: records that could not be used")
-                .asks("Selection")
-                .gives(200, "Letters")
+                .says("List dead letters")
+                .asks::<types::Selection>()
+                .gives::<types::LetterList>(200)
                 .fails(&[404, 502]),
             delete(path, Operator, letters::clear)
-                .says("Clear dead letters")
-                .asks("Selection")
-                .gives(200, "Cleared")
+                .says("Delete dead letters")
+                .asks::<types::Selection>()
+                .gives::<types::LettersCleared>(200)
                 .fails(&[404, 502]),
             post(&format!("{path}/replay"), Operator, letters::replay)
-                .says("Send dead letters again")
-                .may_take("Again")
-                .gives(200, "Replayed")
+                .says("Replay dead letters")
+                .may_take::<types::ReplayRequest>()
+                .gives::<types::Replayed>(200)
                 .fails(&[404, 409, 502, 504]),
         ]
     };
@@ -198,27 +224,27 @@ fn of_letters() -> Routes {
 fn of_connectors() -> Routes {
     vec![
         get("/connectors", Viewer, connectors::list)
-            .says("Connectors that programs may name without declaring them")
-            .asks("Page")
-            .gives(200, "Connectors"),
+            .says("List registered connectors")
+            .asks::<Page>()
+            .gives::<types::RegisteredConnectors>(200),
         post("/connectors", Operator, connectors::create)
-            .says("Register a connector; the same again changes nothing")
-            .takes("Connector")
-            .gives(201, "Connector")
-            .gives(200, "Connector")
+            .says("Register a connector (idempotent)")
+            .takes::<types::ConnectorView>()
+            .gives::<types::ConnectorView>(201)
+            .gives::<types::ConnectorView>(200)
             .fails(&[409, 503]),
         get("/connectors/{name}", Viewer, connectors::show)
-            .says("One connector, without its secrets")
-            .gives(200, "Connector")
+            .says("Get a connector, with secrets redacted")
+            .gives::<types::ConnectorView>(200)
             .fails(&[404]),
         put("/connectors/{name}", Operator, connectors::update)
-            .says("Change a connector; groups that use it follow")
-            .takes("ConnectorChange")
-            .gives(200, "Connector")
+            .says("Update a connector and the groups that use it")
+            .takes::<types::ConnectorUpdate>()
+            .gives::<types::ConnectorView>(200)
             .fails(&[404, 409, 503]),
         delete("/connectors/{name}", Admin, connectors::remove)
-            .says("Forget a connector that no group uses")
-            .gives(200, "Deleted")
+            .says("Delete a connector that no group uses")
+            .gives::<types::Deleted>(200)
             .fails(&[404, 409, 503]),
     ]
 }
@@ -226,28 +252,34 @@ fn of_connectors() -> Routes {
 fn of_programs() -> Routes {
     vec![
         post("/validate", Viewer, programs::validate)
-            .says("Check a program: all diagnostics at once")
-            .takes("Program")
-            .gives(200, "Validated"),
+            .says("Check a program and return all diagnostics")
+            .takes::<types::ProgramText>()
+            .gives::<types::Validated>(200),
         post("/pipeline/graph", Viewer, programs::graph)
-            .says("Draw the graph of a program")
-            .takes("Program")
-            .gives(200, "ProgramGraph"),
+            .says("Get the operator graph of a program")
+            .takes::<types::ProgramText>()
+            .gives::<types::ProgramGraph>(200),
     ]
 }
 
 fn of_the_cluster() -> Routes {
     vec![
-        get("/topology", Viewer, topology::topology).says("Which worker runs what").gives(200, "Topology"),
-        get("/summary", Viewer, summary::summary).says("The cluster in numbers").gives(200, "Summary"),
-        get("/metrics", Viewer, summary::metrics).says("What each pipeline has done").gives(200, "ClusterMetrics"),
-        get("/scaling", Viewer, summary::scaling).says("Does the number of workers fit?").gives(200, "Scaling"),
+        get("/topology", Viewer, topology::topology)
+            .says("Get the cluster topology")
+            .gives::<types::ClusterTopology>(200),
+        get("/summary", Viewer, summary::summary).says("Get cluster totals").gives::<types::ClusterSummary>(200),
+        get("/metrics", Viewer, summary::metrics)
+            .says("Get the counters of all replicas")
+            .gives::<types::ClusterMetrics>(200),
+        get("/scaling", Viewer, summary::scaling)
+            .says("Get the recommended number of workers")
+            .gives::<types::ScalingAdvice>(200),
         get("/raft", Viewer, raft::view)
-            .says("The coordinators, and who leads")
-            .asks("Probing")
-            .gives(200, "Coordinators"),
+            .says("List the coordinators and their Raft roles")
+            .asks::<types::ProbeOptions>()
+            .gives::<types::RaftView>(200),
         get("/prometheus", Viewer, metrics::exposition)
-            .says("Metrics for Prometheus")
+            .says("Get Prometheus metrics")
             .answers(200, ResponseBody::Metrics),
     ]
 }

@@ -6,10 +6,10 @@ use super::worker_call::WorkerCall;
 use super::{RestContext, RestState, groups};
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
+use crate::api::types::{DeclaredTables, PipelineStatus, RowQuery, TableView};
 use crate::model::spec::PipelineSpec;
 use crate::model::state::{ClusterState, PipelineGroup};
-use crate::overview::answers::PipelineStatus;
-use crate::worker::tables::{RowQuery, TableView, no_table};
+use crate::worker::tables::no_table;
 use axum::extract::State;
 use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
@@ -26,7 +26,7 @@ fn tables(rest: &RestContext, state: &ClusterState, group: &PipelineGroup) -> Ve
 pub(super) async fn list(State(rest): RestState, PathParams(group): PathParams<String>) -> Result<Response, ApiError> {
     let reading = rest.read().await;
     let (_, group) = groups::find(&reading.state, &group)?;
-    Ok(reading.answer(json!({"tables": tables(&rest, &reading.state, group)})))
+    Ok(reading.answer(DeclaredTables { tables: tables(&rest, &reading.state, group) }))
 }
 
 pub(super) async fn rows(

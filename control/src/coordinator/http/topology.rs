@@ -1,56 +1,21 @@
 //! Where everything runs, and the operators of a running group.
 
 use super::restore_times::RestoreTimes;
-use super::views::{CheckpointView, PlacementView, placements};
+use super::views::placements;
 use super::worker_call::WorkerCall;
 use super::{RestState, groups};
 use crate::api::error::ApiError;
 use crate::api::extract::PathParams;
-use crate::model::ids::Uuid;
-use crate::model::state::{ClusterState, WorkerStatus};
-use crate::overview::answers::PipelineStatus;
+use crate::api::types::{
+    ClusterTopology, PipelineStatus, PlacementView, ReplicaRoute, StreamGraph, TopologyGroup, TopologyPipeline,
+    TopologyRoute, TopologyWorker,
+};
+use crate::model::state::ClusterState;
 use crate::worker::graph::redact_earlier;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
-use serde::Serialize;
-use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-
-#[derive(Serialize)]
-struct ClusterTopology {
-    workers: Vec<WorkerEntry>,
-    routes: Vec<Value>,
-    groups: Vec<GroupEntry>,
-}
-
-#[derive(Serialize)]
-struct WorkerEntry {
-    id: String,
-    address: String,
-    status: WorkerStatus,
-    pipeline_groups: BTreeSet<String>,
-}
-
-#[derive(Serialize)]
-struct GroupEntry {
-    group_id: Uuid,
-    group_name: String,
-    pipelines: Vec<PipelineEntry>,
-    routes: Vec<Value>,
-}
-
-#[derive(Serialize)]
-struct PipelineEntry {
-    name: String,
-    worker_id: String,
-    worker_address: String,
-    status: PipelineStatus,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    checkpoint: Option<CheckpointView>,
-}
 
 pub(super) async fn topology(State(rest): RestState) -> Response {
     let reading = rest.read().await;
@@ -60,7 +25,7 @@ pub(super) async fn topology(State(rest): RestState) -> Response {
 
 fn of(state: &ClusterState, times: &RestoreTimes, now_ms: u64) -> ClusterTopology {
     let mut on_worker: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    let mut topology = ClusterTopology { workers: vec![], routes: vec![], groups: vec![] };
+    let mut topology = ClusterTopology::default();
     let mut groups: Vec<_> = state.groups.iter().collect();
     groups.sort_by_key(|(_, group)| group.number);
     for (id, group) in groups {
@@ -74,14 +39,15 @@ fn of(state: &ClusterState, times: &RestoreTimes, now_ms: u64) -> ClusterTopolog
         for route in routes {
             topology.routes.extend(between(&placements, &route.from_pipeline, &route.to_pipeline));
         }
-        let routes = routes.iter().map(|route| {
-            let (from, to, types) = (&route.from_pipeline, &route.to_pipeline, &route.event_types);
-            json!({"from_pipeline": from, "to_pipeline": to, "event_types": types})
+        let routes = routes.iter().map(|route| TopologyRoute {
+            from_pipeline: route.from_pipeline.clone(),
+            to_pipeline: route.to_pipeline.clone(),
+            event_types: route.event_types.clone(),
         });
         let (routes, pipelines) = (routes.collect(), placements.into_iter().map(entry).collect());
-        topology.groups.push(GroupEntry { group_id: *id, group_name: name.clone(), pipelines, routes });
+        topology.groups.push(TopologyGroup { group_id: *id, group_name: name.clone(), pipelines, routes });
     }
-    let worker = |(id, worker): (&crate::model::ids::WorkerId, &crate::model::state::WorkerRecord)| WorkerEntry {
+    let worker = |(id, worker): (&crate::model::ids::WorkerId, &crate::model::state::WorkerRecord)| TopologyWorker {
         id: id.to_string(),
         address: worker.address.clone(),
         status: worker.status,
@@ -91,13 +57,13 @@ fn of(state: &ClusterState, times: &RestoreTimes, now_ms: u64) -> ClusterTopolog
     topology
 }
 
-fn entry(placement: PlacementView) -> PipelineEntry {
+fn entry(placement: PlacementView) -> TopologyPipeline {
     let PlacementView { pipeline_name: name, worker_id, worker_address, status, reason, checkpoint, .. } = placement;
-    PipelineEntry { name, worker_id, worker_address, status, reason, checkpoint }
+    TopologyPipeline { name, worker_id, worker_address, status, reason, checkpoint }
 }
 
 /// A route, for each pair of replicas.
-fn between(placements: &[PlacementView], from: &str, to: &str) -> Vec<Value> {
+fn between(placements: &[PlacementView], from: &str, to: &str) -> Vec<ReplicaRoute> {
     let named = |name: &str| {
         let is = move |it: &&PlacementView| it.pipeline_name.split('#').next() == Some(name);
         placements.iter().filter(is).collect::<Vec<_>>()
@@ -105,12 +71,12 @@ fn between(placements: &[PlacementView], from: &str, to: &str) -> Vec<Value> {
     let (sources, targets) = (named(from), named(to));
     let pairs = sources.iter().flat_map(|source| targets.iter().map(move |target| (source, target)));
     pairs
-        .map(|(source, target)| {
-            json!({
-                "source_worker": source.worker_id, "source_pipeline": source.pipeline_name,
-                "target_worker": target.worker_id, "target_pipeline": target.pipeline_name,
-                "route_type": "inter-pipeline",
-            })
+        .map(|(source, target)| ReplicaRoute {
+            source_worker: source.worker_id.clone(),
+            source_pipeline: source.pipeline_name.clone(),
+            target_worker: target.worker_id.clone(),
+            target_pipeline: target.pipeline_name.clone(),
+            route_type: "inter-pipeline".into(),
         })
         .collect()
 }
@@ -125,7 +91,7 @@ pub(super) async fn operators(
     let (_, group) = groups::find(&reading.state, &id)?;
     let placements = placements(group, &reading.state, rest.clock.now_ms());
     let Some(running) = placements.iter().find(|it| it.status == PipelineStatus::Running) else {
-        return Ok(reading.answer(json!({"nodes": [], "edges": [], "sources": [], "sinks": []})));
+        return Ok(reading.answer(StreamGraph::default()));
     };
     let path = format!("/api/v1/pipelines/{}/topology", running.pipeline_id);
     let mut graph = WorkerCall::get(&path, &headers).ask(&rest, &reading.state, &running.worker_id).await?;

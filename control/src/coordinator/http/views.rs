@@ -3,19 +3,17 @@
 //! Invariant: every pipeline of a group has exactly one entry per replica, and the entry always names a worker, if there ever was
 //! one. While a pipeline moves the entry names the worker that had it.
 
-use super::restore_times::{RestoreTime, RestoreTimes};
+use super::restore_times::RestoreTimes;
+use crate::api::types::{CheckpointView, GroupView, PipelineSpecView, PipelineStatus, PlacementView, WorkerView};
 use crate::coordinator::liveness_report::ClusterHealth;
 use crate::model::ids::{PipelineKey, Uuid, WorkerId};
 use crate::model::redaction;
-use crate::model::settings::{ByteSize, CheckpointInterval, PipelineSettings, StateSetting};
-use crate::model::spec::{PipelineSpec, RouteSpec};
+use crate::model::settings::{ByteSize, CheckpointInterval, PipelineSettings};
+use crate::model::spec::PipelineSpec;
 use crate::model::state::{
     ClusterState, MigrationStatus, Phase, PipelineGroup, PipelineState, WorkerRecord, WorkerStatus,
 };
 use crate::overview::Moment;
-use crate::overview::answers::PipelineStatus;
-use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// For so long a pipeline that gets a new worker counts as moving; then it is degraded, ms.
 const PATIENCE_MS: u64 = 5_000;
@@ -23,110 +21,9 @@ const PATIENCE_MS: u64 = 5_000;
 /// Replicas that hand their state over for longer than this are probably hindered, ms.
 const TAKEOVER_PATIENCE_MS: u64 = 15_000;
 
-/// A pipeline as it is shown.
-#[derive(Clone, Debug, Serialize)]
-pub struct PlacementView {
-    /// With `#replica` if there are several.
-    pub pipeline_name: String,
-    /// Where it runs, or ran until now; empty: it never ran.
-    pub worker_id: String,
-    /// Where that worker's REST interface is reached.
-    pub worker_address: String,
-    /// Under what the worker knows it.
-    pub pipeline_id: Uuid,
-    /// What it is doing.
-    pub status: PipelineStatus,
-    /// Why, if it does not run.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// Since when; it never ran: `None`.
-    pub since: Option<Moment>,
-    /// What became of the state that was there before, if that is not all of it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub note: Option<String>,
-    /// The generation of its placement.
-    pub epoch: u64,
-    /// What the next placement begins with, if this one dies.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub checkpoint: Option<CheckpointView>,
-}
-
-/// A checkpoint as it is shown.
-#[derive(Clone, Debug, Serialize)]
-pub struct CheckpointView {
-    /// When it was committed.
-    at: Moment,
-    /// How long ago that is.
-    age_ms: u64,
-    /// Its size.
-    bytes: u64,
-    /// The workers that were to store it. A majority of them has.
-    copies: Vec<String>,
-    /// How long the next placement takes to begin with it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub restore: Option<RestoreTime>,
-}
-
-/// What a pipeline was asked to be, beside its program.
-#[derive(Debug, Serialize)]
-struct PipelineSpecView {
-    name: String,
-    replicas: u16,
-    partition_key: Option<String>,
-    worker_affinity: Option<String>,
-    /// Does it keep something of earlier records?
-    stateful: bool,
-    /// Connectors of the cluster that it names.
-    connectors: BTreeSet<String>,
-    /// What becomes of its state.
-    state: StateSetting,
-    /// Time between two checkpoints, if it was given.
-    checkpoint_interval: Option<CheckpointInterval>,
-    /// What the state of a replica may take, if it was given.
-    max_state: Option<ByteSize>,
-}
-
-/// A group as it is shown.
-#[derive(Debug, Serialize)]
-pub struct GroupView {
-    id: Uuid,
-    name: String,
-    status: PipelineStatus,
-    pipeline_count: usize,
-    placements: Vec<PlacementView>,
-    pipelines: Vec<PipelineSpecView>,
-    routes: Vec<RouteSpec>,
-    sources: BTreeMap<String, String>,
-    revision: u64,
-}
-
-/// A worker as it is shown.
-#[derive(Debug, Serialize)]
-pub struct WorkerView {
-    id: String,
-    address: String,
-    status: WorkerStatus,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<String>,
-    /// Since when it has this status.
-    since: Moment,
-    pipelines_running: usize,
-    max_pipelines: u32,
-    cpu_cores: u32,
-    assigned_pipelines: Vec<String>,
-    events_processed: u64,
-    instance: Uuid,
-    /// Does its REST interface ask for a key?
-    has_key: bool,
-    /// The coordinator that holds its socket.
-    home: Option<u64>,
-    /// Since it was heard.
-    seconds_since_heartbeat: Option<f64>,
-}
-
 impl GroupView {
     /// Of a group, at a Unix time.
-    pub fn of(id: Uuid, group: &PipelineGroup, state: &ClusterState, now_ms: u64) -> GroupView {
+    pub(super) fn of(id: Uuid, group: &PipelineGroup, state: &ClusterState, now_ms: u64) -> GroupView {
         let placements = placements(group, state, now_ms);
         let settings = |spec: &PipelineSpec| state.settings_of(id, &spec.name);
         let sources = group.spec.pipelines.iter().map(|it| (it.name.to_string(), it.source.to_string())).collect();
@@ -147,17 +44,15 @@ impl GroupView {
             revision: group.revision,
         }
     }
-}
 
-impl GroupView {
     /// The same with what is known of restores.
-    pub fn with_restores(mut self, group: &PipelineGroup, times: &RestoreTimes) -> GroupView {
+    pub(super) fn with_restores(mut self, group: &PipelineGroup, times: &RestoreTimes) -> GroupView {
         times.add(group, &mut self.placements);
         self
     }
 
     /// Its programs as those may see them who may not deploy.
-    pub fn without_secrets(mut self) -> GroupView {
+    pub(super) fn without_secrets(mut self) -> GroupView {
         self.sources.values_mut().for_each(|source| *source = redaction::program(source));
         self
     }
@@ -182,7 +77,7 @@ impl PipelineSpecView {
 
 impl WorkerView {
     /// Of a worker.
-    pub fn of(id: &WorkerId, worker: &WorkerRecord, state: &ClusterState, health: &ClusterHealth) -> WorkerView {
+    pub(super) fn of(id: &WorkerId, worker: &WorkerRecord, state: &ClusterState, health: &ClusterHealth) -> WorkerView {
         let seen = health.workers.get(id).filter(|seen| seen.instance.is_none_or(|it| it == worker.instance));
         let assigned_pipelines = assigned(state, id);
         let reported = seen.map_or(0, |seen| seen.metrics.pipelines_running as usize);
@@ -198,7 +93,7 @@ impl WorkerView {
             assigned_pipelines,
             events_processed: seen.map_or(0, |seen| seen.metrics.events_processed),
             instance: worker.instance,
-            has_key: worker.api_key.is_some(),
+            has_key: Some(worker.api_key.is_some()),
             home: seen.map(|seen| seen.home),
             seconds_since_heartbeat: seen.map(|seen| seen.age_ms as f64 / 1000.0),
         }

@@ -3,11 +3,13 @@
 use super::RestContext;
 use crate::api::auth::KEY_HEADER;
 use crate::api::error::ApiError;
+use crate::api::types::ErrorBody;
 use crate::coordinator::limits::WORKER_TIMEOUT;
 use crate::model::ids::WorkerId;
 use crate::model::state::ClusterState;
 use axum::http::{HeaderMap, Method, StatusCode};
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// Says to which trace a request belongs.
@@ -77,9 +79,15 @@ impl<'r> WorkerCall<'r> {
             let no_json = |_| ApiError::routing(format!("worker {id} answered something that is no JSON"));
             return parsed.map(Ok).map_err(no_json);
         }
-        let said = parsed.ok().and_then(|body| Some(body.get("error")?.as_str()?.to_owned()));
+        let said = parsed.ok().and_then(|body| serde_json::from_value::<ErrorBody>(body).ok()).map(|body| body.error);
         Ok(Err((response.status, said.unwrap_or_default())))
     }
+}
+
+/// Deserializes a worker's response. Responses that are only relayed stay JSON, so that no field of another version is lost.
+pub fn parse_response<T: DeserializeOwned>(worker: &str, response: Value) -> Result<T, ApiError> {
+    serde_json::from_value(response)
+        .map_err(|error| ApiError::routing(format!("worker {worker} answered something else: {error}")))
 }
 
 fn strange(worker: &str, status: StatusCode, said: &str) -> ApiError {

@@ -3,55 +3,33 @@
 //! Workers that speak our own protocol register over their socket. One that registers here can be watched and gets no
 //! pipelines.
 
-use super::views::WorkerView;
 use super::{RestState, answer};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, OptionalJsonBody, PathParams, QueryParams};
 use crate::api::limits::check_name;
 use crate::api::page::Page;
+use crate::api::types::{
+    Deleted, DrainReport, DrainRequest, DrainStatus, HeartbeatAcknowledged, HeartbeatRequest, RegisterRequest,
+    WorkerList, WorkerRegistered, WorkerView,
+};
 use crate::coordinator::limits::{DRAIN_TIMEOUT, DRAIN_TIMEOUT_MAX_S, check_address, check_text};
 use crate::coordinator::liveness_report::ClusterHealth;
 use crate::model::command::Change;
-use crate::model::ids::{Uuid, WorkerId};
-use crate::model::secret::Secret;
-use crate::model::state::{Capacity, ClusterState, WorkerStatus};
+use crate::model::ids::WorkerId;
+use crate::model::state::{ClusterState, WorkerStatus};
 use crate::wire::WorkerMetrics;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use serde::Deserialize;
-use serde_json::json;
 use std::time::Duration;
-
-#[derive(Deserialize)]
-pub(super) struct RegisterRequest {
-    worker_id: String,
-    address: String,
-    api_key: Option<Secret>,
-    capacity: Capacity,
-    instance: Option<Uuid>,
-}
-
-/// What a worker says of itself. What it says of pipelines is of no use: it has none of ours.
-#[derive(Deserialize)]
-pub(super) struct HeartbeatRequest {
-    #[serde(default)]
-    events_processed: u64,
-    #[serde(default)]
-    pipelines_running: u32,
-}
-
-#[derive(Deserialize)]
-pub(super) struct DrainRequest {
-    timeout_secs: Option<u64>,
-}
 
 pub(super) async fn list(State(rest): RestState, QueryParams(page): QueryParams<Page>) -> Result<Response, ApiError> {
     let reading = rest.read().await;
     let health = rest.monitor.health();
     let workers = reading.state.workers.iter();
     let view = |(id, worker)| WorkerView::of(id, worker, &reading.state, &health);
-    Ok(reading.answer(page.of("workers", workers, view)?))
+    let (workers, pagination) = page.of(workers, view)?;
+    Ok(reading.answer(WorkerList { workers, total: pagination.total, pagination }))
 }
 
 pub(super) async fn show(State(rest): RestState, PathParams(name): PathParams<String>) -> Result<Response, ApiError> {
@@ -80,12 +58,12 @@ pub(super) async fn register(
     rest.submit(change).await?;
     rest.monitor.heartbeat(&worker, WorkerMetrics::default());
     let coordinators: Vec<String> = rest.state().coordinators.values().cloned().collect();
-    let body = json!({
-        "worker_id": it.worker_id,
-        "status": "registered",
-        "heartbeat_interval_secs": rest.heartbeat_interval_s,
-        "coordinators": coordinators,
-    });
+    let body = WorkerRegistered {
+        worker_id: it.worker_id,
+        status: "registered".into(),
+        heartbeat_interval_secs: rest.heartbeat_interval_s,
+        coordinators,
+    };
     Ok(answer(StatusCode::CREATED, body))
 }
 
@@ -111,14 +89,14 @@ pub(super) async fn heartbeat(
     if !rest.state().workers.contains_key(&worker) && !rest.read().await.state.workers.contains_key(&worker) {
         return Err(ApiError::no_worker(&name));
     }
-    let HeartbeatRequest { events_processed, pipelines_running } = it;
+    let HeartbeatRequest { events_processed, pipelines_running, .. } = it;
     rest.monitor.heartbeat(&worker, WorkerMetrics { events_processed, pipelines_running, ..WorkerMetrics::default() });
-    Ok(answer(StatusCode::OK, json!({"acknowledged": true})))
+    Ok(answer(StatusCode::OK, HeartbeatAcknowledged { acknowledged: true }))
 }
 
 pub(super) async fn remove(State(rest): RestState, PathParams(name): PathParams<String>) -> Result<Response, ApiError> {
     rest.submit(Change::Deregister { worker: WorkerId::new(&name) }).await?;
-    Ok(answer(StatusCode::OK, json!({"deleted": true})))
+    Ok(answer(StatusCode::OK, Deleted { deleted: true }))
 }
 
 /// Moves everything away from a worker and lets it go. If that takes longer than the time given, it goes on, and the answer
@@ -140,11 +118,11 @@ pub(super) async fn drain(
     let id = WorkerId::new(&name);
     let reading = rest.read().await;
     let worker = reading.state.workers.get(&id).ok_or_else(|| ApiError::no_worker(&name))?;
-    let answer_with = |status: &str, moved: usize| {
-        answer(StatusCode::OK, json!({"worker_id": name, "pipelines_migrated": moved, "status": status}))
+    let answer_with = |status: DrainStatus, moved: usize| {
+        answer(StatusCode::OK, DrainReport { worker_id: name.clone(), pipelines_migrated: moved, status })
     };
     if worker.status == WorkerStatus::Draining {
-        return Ok(answer_with("draining", 0));
+        return Ok(answer_with(DrainStatus::Draining, 0));
     }
     let before = placed_on(&reading.state, &id);
     let change = Change::WorkerStatus {
@@ -160,9 +138,9 @@ pub(super) async fn drain(
     let gone = states.wait_for(|state| !state.workers.contains_key(&id));
     if tokio::time::timeout(wait, gone).await.is_err() {
         let left = placed_on(&rest.state(), &id);
-        return Ok(answer_with("draining", before.saturating_sub(left)));
+        return Ok(answer_with(DrainStatus::Draining, before.saturating_sub(left)));
     }
-    Ok(answer_with("drained", before))
+    Ok(answer_with(DrainStatus::Drained, before))
 }
 
 /// How many pipelines a worker has, or has to hand over still.

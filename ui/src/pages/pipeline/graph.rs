@@ -1,7 +1,7 @@
 //! The graph of a pipeline as SVG: rates on its edges, load as colour, state and lag on its operators, each of which is a link.
 
 use super::PipelineVisit;
-use super::operators::{GraphReading, OperatorLoad, OperatorReading};
+use super::operators::{GraphReading, OperatorLoad};
 use crate::live::{self, FAST, Region};
 use crate::parts::activity::NOTHING;
 use crate::parts::records::shortened;
@@ -9,6 +9,7 @@ use crate::rest::PageError;
 use crate::{parts, urls};
 use futures_util::{StreamExt, stream};
 use maud::{Markup, html};
+use rarog_control::api::types::{GraphOperator, PipelineGraph};
 use rarog_control::units::{percent, short, size, span};
 use rarog_lang::graph::layout::{EDGE, Rectangle, downwards, folded};
 use std::collections::VecDeque;
@@ -40,7 +41,7 @@ const QUEUED_MS: [f64; 2] = [100.0, 1000.0];
 
 /// The graph, with one operator chosen or none.
 pub fn region(of: &PipelineVisit, chosen: Option<usize>) -> Region {
-    let next = move |(of, mut readings, pause): (PipelineVisit, VecDeque<GraphReading>, Duration)| async move {
+    let next = move |(of, mut readings, pause): (PipelineVisit, VecDeque<PipelineGraph>, Duration)| async move {
         live::pause_for(pause).await;
         let mut content = read(&of, &mut readings).await;
         if pause.is_zero() && content.is_ok() {
@@ -66,8 +67,8 @@ pub fn region(of: &PipelineVisit, chosen: Option<usize>) -> Region {
 }
 
 /// Adds a reading to those of the same placement.
-async fn read(of: &PipelineVisit, readings: &mut VecDeque<GraphReading>) -> Result<(), PageError> {
-    let now: GraphReading = of.visit.rest.get(&of.path("/topology")).await?;
+async fn read(of: &PipelineVisit, readings: &mut VecDeque<PipelineGraph>) -> Result<(), PageError> {
+    let now: PipelineGraph = of.visit.rest.get(&of.path("/topology")).await?;
     if !readings.back().is_some_and(|before| now.follows(before)) {
         readings.clear();
     }
@@ -78,7 +79,7 @@ async fn read(of: &PipelineVisit, readings: &mut VecDeque<GraphReading>) -> Resu
 
 /// An operator as it is drawn.
 struct OperatorBox<'r> {
-    operator: &'r OperatorReading,
+    operator: &'r GraphOperator,
     lines: Vec<String>,
     load: OperatorLoad,
 }
@@ -96,7 +97,7 @@ impl OperatorBox<'_> {
     }
 }
 
-fn picture(now: &GraphReading, before: Option<&GraphReading>, url: &str, chosen: Option<usize>) -> Markup {
+fn picture(now: &PipelineGraph, before: Option<&PipelineGraph>, url: &str, chosen: Option<usize>) -> Markup {
     let drawn = now.operators.iter().take(OPERATORS).enumerate().map(|(id, operator)| {
         let lines = folded(&shortened(&operator.operation, LINES * (LETTERS - 6)), LETTERS);
         OperatorBox { operator, lines, load: now.load(id, before) }
@@ -155,8 +156,8 @@ fn tone(value: Option<f64>, [notice, bad]: [f64; 2]) -> &'static str {
 }
 
 /// What an operator does, in a word or two.
-fn action(operator: &OperatorReading) -> Markup {
-    parts::sentence(match &*operator.kind {
+fn action(operator: &GraphOperator) -> Markup {
+    parts::sentence(match operator.kind.as_deref().unwrap_or_default() {
         "source" => "read events",
         "select" => "compute fields",
         "sink" if operator.operation == ".emit" => "give a result",

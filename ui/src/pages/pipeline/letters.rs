@@ -13,9 +13,10 @@ use axum::response::Response;
 use futures_util::{StreamExt, stream};
 use maud::{Markup, html};
 use rarog_control::api::auth::Role;
+use rarog_control::api::types::{Letter, LetterList, ReasonCount};
 use rarog_control::overview::Moment;
 use rarog_control::units::counted;
-use rarog_control::worker::letters::{Letter, ReasonCount, can_come_again};
+use rarog_control::worker::letters::can_come_again;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -53,31 +54,6 @@ const REASONS: [(&str, &str); 15] = [
     ("bad_line", "The line does not fit the format of its file."),
     ("undeliverable", "The receiver of a result refused it, or never took it."),
 ];
-
-/// Letters as coordinators and workers both tell of them.
-#[derive(Deserialize)]
-pub(super) struct LettersAnswer {
-    total: u64,
-    /// Of a worker.
-    #[serde(default)]
-    pub last_id: u64,
-    reasons: Vec<ReasonCount>,
-    dropped: Vec<ReasonCount>,
-    entries: Vec<Letter>,
-    has_more: bool,
-    /// Of a cluster: those that keep some.
-    pub workers: Option<Vec<LetterKeeper>>,
-    #[serde(default)]
-    pub silent_workers: Vec<LetterKeeper>,
-}
-
-/// A worker that has dead letters, or may have some.
-#[derive(Deserialize)]
-pub(super) struct LetterKeeper {
-    pub worker_id: String,
-    #[serde(default)]
-    pub last_id: u64,
-}
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct ReasonFilter {
@@ -124,10 +100,10 @@ fn region(of: &PipelineVisit, asked: ReasonFilter) -> Region {
     Region::of("letters", stream::unfold((of.clone(), asked, None), next).boxed())
 }
 
-fn list(of: &PipelineVisit, asked: &ReasonFilter, found: &LettersAnswer) -> Markup {
+fn list(of: &PipelineVisit, asked: &ReasonFilter, found: &LetterList) -> Markup {
     let dropped: u64 = found.dropped.iter().map(|sum| sum.count).sum();
     html! {
-        @for worker in &found.silent_workers { p.error { "Worker " (worker.worker_id) " does not answer: what it keeps is missing here." } }
+        @for worker in found.silent_workers.iter().flatten() { p.error { "Worker " (worker.worker_id) " does not answer: what it keeps is missing here." } }
         @if found.total == 0 { (parts::empty("None is kept.")) } @else {
             table #reasons.cards {
                 thead { tr {

@@ -20,10 +20,9 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use maud::{Markup, html};
+use rarog_control::api::types::{ConnectorState, LatestResults, PipelineDetail};
 use rarog_control::model::ids::Uuid;
-use rarog_control::overview::answers::{ConnectorState, PipelineDetail};
 use rarog_control::units::size;
-use rarog_control::worker::LatestResults;
 use std::sync::Arc;
 use tap::TapRequest;
 

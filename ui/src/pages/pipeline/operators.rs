@@ -1,51 +1,9 @@
 //! The operators of a pipeline as its worker counts them, and what each does between two readings.
 
-use serde::Deserialize;
+use rarog_control::api::types::{GraphOperator, OperatorFlow, PipelineGraph};
 
 /// That nothing passes is said only after so long: windows give their results in bursts.
 const QUIET_NS: u64 = 3_000_000_000;
-
-/// One reading.
-#[derive(Clone, Debug, Deserialize)]
-pub struct GraphReading {
-    /// Each behind all that it reads; its place is its id.
-    pub operators: Vec<OperatorReading>,
-    /// `None` while the pipeline does not run.
-    pub at_ns: Option<u64>,
-    events_in: Option<u64>,
-    event_times: Option<Vec<EventTimeReading>>,
-}
-
-#[derive(Clone, Debug, Deserialize)]
-pub struct OperatorReading {
-    /// A source has none.
-    pub stream: Option<String>,
-    /// Workers of earlier versions do not say.
-    #[serde(default)]
-    pub kind: String,
-    /// What it does, in one line.
-    pub operation: String,
-    /// Whom it reads.
-    pub inputs: Vec<usize>,
-    #[serde(default)]
-    waits_for_watermark: bool,
-    metrics: Option<OperatorCounters>,
-}
-
-#[derive(Clone, Copy, Debug, Deserialize)]
-struct OperatorCounters {
-    events_emitted: u64,
-    batches: u64,
-    processing_time_ns: u64,
-    queue_time_ns: u64,
-    state_bytes: Option<u64>,
-}
-
-#[derive(Clone, Debug, Deserialize)]
-struct EventTimeReading {
-    stream: String,
-    lag_ms: Option<i64>,
-}
 
 /// What an operator does at the moment. `None`: it is not known, or does not apply.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -62,11 +20,22 @@ pub struct OperatorLoad {
     pub lag_ms: Option<i64>,
 }
 
-impl GraphReading {
+/// Compares samples of a graph.
+pub trait GraphReading {
     /// Is this a later reading of the same placement?
-    pub fn follows(&self, before: &GraphReading) -> bool {
-        let batches = |of: &OperatorReading| of.metrics.map(|metrics| metrics.batches);
-        let goes_on = |(now, before): (&OperatorReading, &OperatorReading)| {
+    fn follows(&self, before: &PipelineGraph) -> bool;
+
+    /// Have events come in since a reading that this one follows, and no source has given any on?
+    fn has_read_nothing(&self, before: &PipelineGraph) -> bool;
+
+    /// What an operator does; rates need a reading that this one follows.
+    fn load(&self, id: usize, before: Option<&PipelineGraph>) -> OperatorLoad;
+}
+
+impl GraphReading for PipelineGraph {
+    fn follows(&self, before: &PipelineGraph) -> bool {
+        let batches = |of: &GraphOperator| of.metrics.map(|metrics| metrics.batches);
+        let goes_on = |(now, before): (&GraphOperator, &GraphOperator)| {
             now.operation == before.operation && batches(now) >= batches(before)
         };
         self.at_ns > before.at_ns
@@ -75,16 +44,14 @@ impl GraphReading {
             && self.operators.iter().zip(&before.operators).all(goes_on)
     }
 
-    /// Have events come in since a reading that this one follows, and no source has given any on?
-    pub fn has_read_nothing(&self, before: &GraphReading) -> bool {
+    fn has_read_nothing(&self, before: &PipelineGraph) -> bool {
         let mut sources = (0..self.operators.len()).filter(|id| self.operators[*id].stream.is_none());
         self.events_in > before.events_in && sources.all(|id| self.load(id, Some(before)).per_second == Some(0.0))
     }
 
-    /// What an operator does; rates need a reading that this one follows.
-    pub fn load(&self, id: usize, before: Option<&GraphReading>) -> OperatorLoad {
+    fn load(&self, id: usize, before: Option<&PipelineGraph>) -> OperatorLoad {
         let operator = &self.operators[id];
-        let times = self.event_times.iter().flatten().filter(|_| operator.waits_for_watermark);
+        let times = self.event_times.iter().flatten().filter(|_| operator.waits_for_watermark == Some(true));
         let lag_ms = times.filter(|time| Some(&time.stream) == operator.stream.as_ref()).find_map(|time| time.lag_ms);
         let load = OperatorLoad {
             lag_ms,
@@ -94,7 +61,7 @@ impl GraphReading {
         let both = before
             .and_then(|before| Some((self.at_ns? - before.at_ns?, operator.metrics?, before.operators[id].metrics?)));
         let Some((passed_ns, now, before)) = both else { return load };
-        let grown = |counter: fn(OperatorCounters) -> u64| counter(now).saturating_sub(counter(before)) as f64;
+        let grown = |counter: fn(OperatorFlow) -> u64| counter(now).saturating_sub(counter(before)) as f64;
         let batches = grown(|of| of.batches);
         OperatorLoad {
             per_second: Some(grown(|of| of.events_emitted) * 1e9 / passed_ns as f64)
@@ -110,23 +77,31 @@ impl GraphReading {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_control::api::types::StreamClock;
     use serde_json::json;
 
-    fn reading(seconds: u64, batches: u64) -> GraphReading {
+    fn reading(seconds: u64, batches: u64) -> PipelineGraph {
         let metrics = json!({
-            "events_emitted": 50 * batches, "batches": batches, "processing_time_ns": 25_000_000 * batches,
+            "events_received": 0, "events_emitted": 50 * batches, "batches": batches, "processing_time_ns": 25_000_000 * batches,
             "queue_time_ns": 3_000_000 * batches, "state_bytes": 7,
         });
-        let operator = |waits| json!({"stream": "S", "operation": "o", "inputs": [], "waits_for_watermark": waits, "metrics": metrics});
-        let times = json!([{"stream": "Other", "lag_ms": 1}, {"stream": "S", "lag_ms": 900}]);
-        let reading = json!({"operators": [operator(true), operator(false)], "at_ns": seconds * 1_000_000_000, "event_times": times});
+        let operator = |waits| json!({"id": 0, "stream": "S", "operation": "o", "inputs": [], "waits_for_watermark": waits, "metrics": metrics});
+        let clock = |stream: &str, lag_ms| StreamClock {
+            stream: stream.into(),
+            lag_ms: Some(lag_ms),
+            ..StreamClock::default()
+        };
+        let reading = json!({
+            "nodes": [], "edges": [], "sources": [], "sinks": [], "operators": [operator(true), operator(false)],
+            "at_ns": seconds * 1_000_000_000, "event_times": [clock("Other", 1), clock("S", 900)],
+        });
         serde_json::from_value(reading).expect("the shape is right")
     }
 
     #[test]
     fn events_that_no_source_gives_on_are_noticed() {
         let of = |seconds, batches, events_in| {
-            let mut reading = GraphReading { events_in: Some(events_in), ..reading(seconds, batches) };
+            let mut reading = PipelineGraph { events_in: Some(events_in), ..reading(seconds, batches) };
             reading.operators[0].stream = None;
             reading
         };

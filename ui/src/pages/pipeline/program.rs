@@ -8,7 +8,7 @@ use crate::{parts, urls};
 use axum::extract::Path;
 use axum::response::Response;
 use maud::{Markup, html};
-use rarog_control::overview::answers::ProgramText;
+use rarog_control::api::types::ProgramText;
 use rarog_lang::lexer::{OriginMap, TokenKind, lex};
 use std::time::Duration;
 

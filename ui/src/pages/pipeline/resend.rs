@@ -1,7 +1,6 @@
 //! Sends dead letters again: one, or all of a reason.
 
 use super::PipelineVisit;
-use super::letters::LettersAnswer;
 use crate::access::{FORM_BYTES, Visit};
 use crate::rest::PageError;
 use crate::urls;
@@ -10,8 +9,8 @@ use axum::http::HeaderMap;
 use axum::response::Redirect;
 use maud::{Markup, html};
 use rarog_control::api::extract::RawBody;
+use rarog_control::api::types::{LetterList, ReplayRequest, Replayed};
 use rarog_control::units::counted;
-use rarog_control::worker::letters::{Replayed, Selection};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -26,13 +25,6 @@ struct ResendForm {
     /// Who keeps that one, on a cluster.
     worker: Option<String>,
     reason: Option<String>,
-}
-
-#[derive(Serialize)]
-struct ReplayCall {
-    worker_id: Option<String>,
-    #[serde(flatten)]
-    selection: Selection,
 }
 
 /// What has come of a click, as the query of the page behind it has it.
@@ -90,23 +82,26 @@ pub async fn send_again(
 async fn calls(
     of: &PipelineVisit,
     ResendForm { id, worker, reason }: ResendForm,
-) -> Result<(Vec<ReplayCall>, usize), PageError> {
-    let call = |worker_id, after, until| ReplayCall {
+) -> Result<(Vec<ReplayRequest>, usize), PageError> {
+    let call = |worker_id, after, until| ReplayRequest {
         worker_id,
-        selection: Selection { reason: reason.clone(), after: Some(after), until: Some(until), ..Selection::default() },
+        reason: reason.clone(),
+        after: Some(after),
+        until: Some(until),
+        ..ReplayRequest::default()
     };
     if let Some(id) = id {
         return Ok((vec![call(worker, id.saturating_sub(1), id)], 0));
     }
-    let found: LettersAnswer = of.visit.rest.get(&of.path("/dlq?limit=0")).await?;
+    let found: LetterList = of.visit.rest.get(&of.path("/dlq?limit=0")).await?;
     let calls = match found.workers {
         Some(keepers) => keepers.into_iter().map(|keeper| call(Some(keeper.worker_id), 0, keeper.last_id)).collect(),
-        None => vec![call(None, 0, found.last_id)],
+        None => vec![call(None, 0, found.last_id.unwrap_or_default())],
     };
-    Ok((calls, found.silent_workers.len()))
+    Ok((calls, found.silent_workers.map_or(0, |silent| silent.len())))
 }
 
-async fn send(of: &PipelineVisit, calls: Vec<ReplayCall>) -> Result<ResendOutcome, PageError> {
+async fn send(of: &PipelineVisit, calls: Vec<ReplayRequest>) -> Result<ResendOutcome, PageError> {
     let (began, mut sent, mut dead_again) = (Instant::now(), 0, 0);
     for mut call in calls {
         loop {
@@ -122,7 +117,7 @@ async fn send(of: &PipelineVisit, calls: Vec<ReplayCall>) -> Result<ResendOutcom
             if !replayed.has_more {
                 break;
             }
-            call.selection.after = Some(replayed.last_id);
+            call.after = Some(replayed.last_id);
         }
     }
     Ok(ResendOutcome { sent: Some(sent), dead_again, has_more: false, silent: None })

@@ -3,7 +3,6 @@
 //! Invariant: the worker is asked for no more than a person can read, so a page costs the same at any rate of events.
 
 use super::PipelineVisit;
-use super::operators::GraphReading;
 use crate::live::{self, FAST, Region, RegionContent};
 use crate::parts::records::{self, ShownRecord, shortened};
 use crate::rest::PageError;
@@ -13,6 +12,7 @@ use axum::http::StatusCode;
 use futures_util::{StreamExt, stream};
 use http_body_util::BodyExt;
 use maud::{Markup, html};
+use rarog_control::api::types::PipelineGraph;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -121,9 +121,9 @@ impl SeenRecords {
 impl TapReader {
     async fn connect(&mut self) -> Result<Body, PageError> {
         let (rest, path) = (&self.of.visit.rest, self.of.path(&format!("/tap?per_second={SHOWN}")));
-        let graph: GraphReading = rest.get(&self.of.path("/topology")).await?;
+        let graph: PipelineGraph = rest.get(&self.of.path("/topology")).await?;
         let operator = self.asked.operator.and_then(|id| graph.operators.get(id));
-        if operator.is_some_and(|operator| operator.kind.is_empty()) {
+        if operator.is_some_and(|operator| operator.kind.is_none()) {
             let message = "its worker has an earlier version of rarog, which does not show the records of an operator: upgrade it";
             return Err(PageError::new(StatusCode::NOT_IMPLEMENTED, message));
         }

@@ -1,0 +1,73 @@
+//! Live counters and records of running pipelines.
+
+use super::SilentWorker;
+use crate::model::ids::Uuid;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The counters of all running pipelines.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Flows")]
+pub struct FlowList {
+    pub pipelines: Vec<FlowCounters>,
+    /// Coordinators only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub silent_workers: Option<Vec<SilentWorker>>,
+}
+
+/// The counters of a running pipeline. They start at zero with each placement.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Flow")]
+pub struct FlowCounters {
+    pub pipeline_id: Uuid,
+    pub pipeline_name: String,
+    /// Coordinators only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group_name: Option<String>,
+    /// Coordinators only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub worker_id: Option<String>,
+    /// Monotonic time of this sample.
+    pub at_ns: u64,
+    pub events_in: u64,
+    pub events_out: u64,
+    pub dead_letters: u64,
+    pub processing_time_ns: u64,
+    /// Size of its state; null if it is stateless or was not measured.
+    pub state_bytes: Option<u64>,
+    /// How far its slowest watermark is behind the wall clock.
+    pub lag_ms: Option<i64>,
+}
+
+/// Query parameters that select the records of a tap.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+pub struct RecordFilter {
+    /// A stream or an event type. By default, all input records.
+    pub stream: Option<String>,
+    /// Tap the output of the operator with this id instead of a stream.
+    pub operator: Option<u32>,
+    /// A VPL expression that records must satisfy.
+    #[serde(rename = "where")]
+    pub condition: Option<String>,
+    /// Send only every n-th record.
+    pub sample: Option<u64>,
+    /// Maximum number of records per second. The rest are reported as missed.
+    pub per_second: Option<u32>,
+    /// Send all input records as lines that can be replayed. The other parameters are ignored.
+    #[serde(default)]
+    pub raw: bool,
+}
+
+/// The most recent outputs of a pipeline in its current placement.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LatestResults {
+    pub streams: Vec<StreamResults>,
+}
+
+/// The most recent outputs of one stream.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StreamResults {
+    pub stream: String,
+    /// One JSON line per output, newest last. Very long lines are truncated.
+    pub results: Vec<String>,
+}

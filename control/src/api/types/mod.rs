@@ -1,0 +1,48 @@
+//! The request and response bodies of the REST API, shared by the servers, the command line and the web pages.
+//!
+//! The OpenAPI schemas are generated from these types, and their doc comments become the descriptions. Schema names are part of
+//! the API, hence `#[schemars(rename)]`. A few model types that the API exposes unchanged derive `JsonSchema` where they are defined.
+//!
+//! Invariant: responses of older servers still deserialize, so a field added to a response is an `Option` or has a default.
+//! An `Option` with `skip_serializing_if` is absent when `None`; any other is null.
+
+mod checkpoints;
+mod common;
+mod connectors;
+mod events;
+mod flows;
+mod graph;
+mod groups;
+mod health;
+mod letters;
+mod migrations;
+mod overview;
+mod pipelines;
+mod programs;
+mod raft;
+mod summary;
+mod tables;
+mod topology;
+mod workers;
+
+pub use checkpoints::*;
+pub use common::*;
+pub use connectors::*;
+pub use events::*;
+pub use flows::*;
+pub use graph::*;
+pub use groups::*;
+pub use health::*;
+pub use letters::*;
+pub use migrations::*;
+pub use overview::*;
+pub use pipelines::*;
+pub use programs::*;
+pub use raft::*;
+pub use summary::*;
+pub use tables::*;
+pub use topology::*;
+pub use workers::*;
+
+#[cfg(test)]
+mod tests;

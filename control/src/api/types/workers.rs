@@ -1,0 +1,127 @@
+//! Cluster membership of workers: listing, registration, heartbeats and draining.
+
+use super::Pagination;
+use crate::api::limits::NAME_PATTERN;
+use crate::coordinator::limits::DRAIN_TIMEOUT_MAX_S;
+use crate::model::ids::{CoordinatorId, Uuid};
+use crate::model::secret::Secret;
+use crate::model::state::{Capacity, WorkerStatus};
+use crate::overview::Moment;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// A page of workers.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Workers")]
+pub struct WorkerList {
+    pub workers: Vec<WorkerView>,
+    /// Number of entries on all pages.
+    pub total: usize,
+    pub pagination: Pagination,
+}
+
+/// A worker of the cluster.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Worker")]
+pub struct WorkerView {
+    pub id: String,
+    /// Base URL of its REST API.
+    pub address: String,
+    pub status: WorkerStatus,
+    /// Why it has this status.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// When it entered this status.
+    pub since: Moment,
+    pub pipelines_running: usize,
+    pub max_pipelines: u32,
+    pub cpu_cores: u32,
+    pub assigned_pipelines: Vec<String>,
+    pub events_processed: u64,
+    /// Identifies its process; changes on restart.
+    pub instance: Uuid,
+    /// Whether its REST API requires a key. Absent in 0.1.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "bool", !skip_serializing_if)]
+    pub has_key: Option<bool>,
+    /// The coordinator that holds its WebSocket.
+    pub home: Option<CoordinatorId>,
+    pub seconds_since_heartbeat: Option<f64>,
+}
+
+/// Registers a worker for monitoring only. It is not assigned pipelines.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Registration")]
+pub struct RegisterRequest {
+    #[schemars(pattern(NAME_PATTERN))]
+    pub worker_id: String,
+    /// Base URL of its REST API.
+    pub address: String,
+    /// The key that its REST API requires.
+    #[schemars(with = "Option<String>")]
+    pub api_key: Option<Secret>,
+    pub capacity: Capacity,
+    /// Identifies its process. A registration with another id supersedes this one.
+    pub instance: Option<Uuid>,
+}
+
+/// Confirms a registration.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Registered")]
+pub struct WorkerRegistered {
+    pub worker_id: String,
+    /// Always `registered`.
+    pub status: String,
+    /// How often the worker should send heartbeats.
+    pub heartbeat_interval_secs: u64,
+    /// URLs of all coordinators.
+    pub coordinators: Vec<String>,
+}
+
+/// A heartbeat from a worker that registered over REST.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Heartbeat")]
+pub struct HeartbeatRequest {
+    #[serde(default)]
+    pub events_processed: u64,
+    #[serde(default)]
+    pub pipelines_running: u32,
+    /// Accepted and ignored.
+    #[serde(default)]
+    #[schemars(with = "Vec<Value>")]
+    pub pipeline_metrics: Value,
+}
+
+/// Confirms a heartbeat.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+#[schemars(rename = "Acknowledged")]
+pub struct HeartbeatAcknowledged {
+    pub acknowledged: bool,
+}
+
+/// Options for draining a worker.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Drain")]
+pub struct DrainRequest {
+    /// How long to wait for the drain to finish; 60 by default. It continues after the timeout.
+    #[schemars(range(max = DRAIN_TIMEOUT_MAX_S))]
+    pub timeout_secs: Option<u64>,
+}
+
+/// The progress of a drain.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+#[schemars(rename = "Drained")]
+pub struct DrainReport {
+    pub worker_id: String,
+    pub pipelines_migrated: usize,
+    pub status: DrainStatus,
+}
+
+/// Whether a drain has finished.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DrainStatus {
+    Drained,
+    Draining,
+}
