@@ -1,68 +1,102 @@
-//! Dead letters: records that could not be used. They go into a file, one JSON object per line, into a store that somebody
-//! else keeps, or they are counted, with samples for people.
+//! Dead letters: records that could not be processed. They are written to a file as JSON lines, passed to a store, or only
+//! counted, with a few samples shown to the user.
 
-use crate::checkpoint::{OutputPosition, cut_back, position};
+use crate::checkpoint::{OutputPosition, TruncationError, cut_back, position};
 use crate::files;
 use crate::reporter::{Reporter, on_one_line};
 use crate::unusable_input::UnusableRecord;
+use parking_lot::{Mutex, MutexGuard};
 use rarog_connectors::file::{private_file, sync_name};
 use rarog_dataflow::rt::DeadRecord;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
-use std::io::{BufWriter, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
-/// Samples that are shown per reason when there is no file.
+/// Samples shown per reason when there is no file.
 const SAMPLES_PER_REASON: u64 = 3;
-/// Characters of a sample.
+/// The maximum length of a sample.
 const SAMPLE_CHARS: usize = 160;
 
-/// Keeps the dead letters of one pipeline, for whoever wants to look at them or to send them again.
-pub trait DeadLetterStore: Send + Sync {
-    fn add(&self, record: &DeadRecord, place: &RecordOrigin);
-
-    /// Hands everything to the operating system; the first error since the pipeline began.
-    fn flush(&self) -> Result<(), String>;
+/// Why dead letters cannot be written. The pipeline must stop, or it would acknowledge messages that are recorded nowhere.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DeadLetterError {
+    #[error("{}", files::cannot_read(path, error))]
+    Read { path: PathBuf, error: Arc<io::Error> },
+    #[error("{}", files::cannot_write(path, error))]
+    Write { path: PathBuf, error: Arc<io::Error> },
+    /// A [`DeadLetterStore`] has failed with this message.
+    #[error("{0}")]
+    Store(String),
 }
 
-/// Where dead letters are written to.
+impl DeadLetterError {
+    fn write(path: &Path, error: io::Error) -> DeadLetterError {
+        DeadLetterError::Write { path: path.into(), error: Arc::new(error) }
+    }
+}
+
+impl From<DeadLetterError> for String {
+    fn from(error: DeadLetterError) -> String {
+        error.to_string()
+    }
+}
+
+/// Keeps the dead letters of one pipeline for inspection or resubmission.
+pub trait DeadLetterStore: Send + Sync {
+    /// Adds a dead letter. A write error is returned by the next [`flush`](Self::flush).
+    fn add(&self, record: &DeadRecord, place: &RecordOrigin);
+
+    /// Flushes buffered letters to the operating system. Returns the first error since the pipeline started.
+    fn flush(&self) -> Result<(), DeadLetterError>;
+}
+
+/// The destination of dead letters.
 #[derive(Clone, Default)]
 pub enum DeadFile {
-    /// Nowhere.
+    /// They are only counted.
     #[default]
     None,
-    /// A file that pipelines of a run share.
-    File(Arc<Mutex<OpenDeadFile>>),
-    /// Somebody else keeps them.
+    /// A file shared by all pipelines of a run.
+    File(Arc<OpenDeadFile>),
     Store(Arc<dyn DeadLetterStore>),
 }
 
-/// A file that is written to.
+/// An open dead-letter file.
 pub struct OpenDeadFile {
+    writer: Mutex<DeadFileWriter>,
+    /// A second handle, so that a sync does not block the dataflow threads that write. `None` for pipes and devices. Locked
+    /// before `writer`.
+    sync_handle: Option<Mutex<File>>,
+}
+
+struct DeadFileWriter {
     path: PathBuf,
     out: BufWriter<File>,
-    failure: Option<String>,
+    failure: Option<DeadLetterError>,
 }
 
 impl DeadFile {
-    /// Empties the file: for a run with `--input`, which can be repeated.
-    pub fn create(path: Option<&Path>) -> Result<DeadFile, String> {
+    /// Creates or truncates the file, for a run with `--input`, which can be repeated.
+    pub fn create(path: Option<&Path>) -> Result<DeadFile, DeadLetterError> {
         DeadFile::open(path, private_file().write(true).create(true).truncate(true))
     }
 
-    /// Appends to the file.
-    pub fn append(path: Option<&Path>) -> Result<DeadFile, String> {
+    /// Opens the file for appending.
+    pub fn append(path: Option<&Path>) -> Result<DeadFile, DeadLetterError> {
         DeadFile::open(path, private_file().append(true).create(true))
     }
 
-    /// Appends to the file of a live run. The events in it do not come again, so a restart must keep the dead letters
-    /// of the run before.
-    pub fn add_to(path: Option<&Path>) -> Result<DeadFile, String> {
+    /// Opens the file of a live run for appending, and terminates an incomplete last line. The dead letters of earlier runs
+    /// are kept, because their messages are not redelivered.
+    pub fn add_to(path: Option<&Path>) -> Result<DeadFile, DeadLetterError> {
         let dead = DeadFile::append(path)?;
         if let (Some(mut open), Some(path)) = (dead.lock(), path)
-            && ends_within_a_line(path).map_err(|error| files::cannot_read(path, &error))?
+            && ends_within_a_line(path)
+                .map_err(|error| DeadLetterError::Read { path: path.into(), error: Arc::new(error) })?
         {
             let ended = writeln!(open.out);
             open.check(ended);
@@ -70,33 +104,40 @@ impl DeadFile {
         Ok(dead)
     }
 
-    fn open(path: Option<&Path>, options: &OpenOptions) -> Result<DeadFile, String> {
+    fn open(path: Option<&Path>, options: &OpenOptions) -> Result<DeadFile, DeadLetterError> {
         let Some(path) = path else { return Ok(DeadFile::None) };
         let is_new = !path.exists();
-        let synced = |file| if is_new { sync_name(path).map(|()| file) } else { Ok(file) };
-        let file = options.open(path).and_then(synced).map_err(|error| files::cannot_write(path, &error))?;
-        let open = OpenDeadFile { path: path.into(), out: BufWriter::new(file), failure: None };
-        Ok(DeadFile::File(Arc::new(Mutex::new(open))))
+        let open = || -> io::Result<OpenDeadFile> {
+            let file = options.open(path)?;
+            if is_new {
+                sync_name(path)?;
+            }
+            let is_regular = file.metadata().is_ok_and(|metadata| metadata.is_file());
+            let sync_handle = is_regular.then(|| file.try_clone()).transpose()?.map(Mutex::new);
+            let writer = DeadFileWriter { path: path.into(), out: BufWriter::new(file), failure: None };
+            Ok(OpenDeadFile { writer: Mutex::new(writer), sync_handle })
+        };
+        Ok(DeadFile::File(Arc::new(open().map_err(|error| DeadLetterError::write(path, error))?)))
     }
 
-    fn lock(&self) -> Option<MutexGuard<'_, OpenDeadFile>> {
+    fn lock(&self) -> Option<MutexGuard<'_, DeadFileWriter>> {
         let DeadFile::File(open) = self else { return None };
-        Some(open.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(open.writer.lock())
     }
 
-    /// Where the file ends. What is still buffered needs [`DeadFile::flush`] before.
+    /// The current length of the file. Call [`DeadFile::flush`] first.
     pub fn position(&self) -> Option<OutputPosition> {
         let open = self.lock()?;
         position(open.out.get_ref(), &open.path.to_string_lossy())
     }
 
-    /// Cuts the file back to its length at a checkpoint. The error is a message for the user.
-    pub fn cut_back(&self, to: &OutputPosition) -> Result<(), String> {
+    /// Truncates the file to its length at a checkpoint.
+    pub fn cut_back(&self, to: &OutputPosition) -> Result<(), TruncationError> {
         self.lock().map_or(Ok(()), |open| cut_back(open.out.get_ref(), "the file of dead letters", to))
     }
 
-    /// Hands everything to the operating system, and returns the first error since the start.
-    pub fn flush(&self) -> Result<(), String> {
+    /// Flushes buffered letters to the operating system. Returns the first error since the start.
+    pub fn flush(&self) -> Result<(), DeadLetterError> {
         if let DeadFile::Store(store) = self {
             return store.flush();
         }
@@ -106,30 +147,29 @@ impl DeadFile {
         open.failure.clone().map_or(Ok(()), Err)
     }
 
-    /// Brings everything to the disk, and returns the first error since the start: the system tells each error once, and what
-    /// was lost stays lost.
-    pub fn sync(&self) -> Result<(), String> {
-        self.flush()?;
-        let Some(mut open) = self.lock() else { return Ok(()) };
-        let file = open.out.get_ref();
-        // Pipes and devices have nothing to bring there.
-        let synced = if file.metadata().is_ok_and(|it| it.is_file()) { file.sync_data() } else { Ok(()) };
-        open.check(synced);
-        open.failure.clone().map_or(Ok(()), Err)
+    /// Syncs the flushed letters to disk; not for dataflow threads. Returns the first error since the start, because the
+    /// kernel reports each error only once.
+    pub fn sync(&self) -> Result<(), DeadLetterError> {
+        let DeadFile::File(open) = self else { return Ok(()) };
+        // Held until the error is recorded, so that another pipeline's sync cannot succeed in between.
+        let Some(file) = open.sync_handle.as_ref().map(Mutex::lock) else { return Ok(()) };
+        let synced = file.sync_data();
+        let mut writer = open.writer.lock();
+        writer.check(synced);
+        writer.failure.clone().map_or(Ok(()), Err)
     }
 }
 
-impl OpenDeadFile {
-    fn check(&mut self, written: std::io::Result<()>) {
+impl DeadFileWriter {
+    fn check(&mut self, written: io::Result<()>) {
         if let Err(error) = written {
-            let message = files::cannot_write(&self.path, &error);
-            self.failure.get_or_insert(message);
+            self.failure.get_or_insert_with(|| DeadLetterError::write(&self.path, error));
         }
     }
 }
 
 /// Has a run been killed while it wrote a line of this file?
-fn ends_within_a_line(path: &Path) -> std::io::Result<bool> {
+fn ends_within_a_line(path: &Path) -> io::Result<bool> {
     let mut file = File::open(path)?;
     if file.metadata()?.len() == 0 || !file.metadata()?.is_file() {
         return Ok(false);
@@ -164,12 +204,11 @@ struct ReasonSum {
 }
 
 impl DeadLetters {
-    /// None so far.
     pub fn new(file: DeadFile, reporter: Reporter) -> DeadLetters {
         DeadLetters { file, reporter, reasons: Mutex::default(), copies: OnceLock::new() }
     }
 
-    /// Gives each one to a store as well, from now on. There is one at most.
+    /// Also passes every later dead letter to `store`. Only the first call takes effect.
     pub fn copy_to(&self, store: Arc<dyn DeadLetterStore>) {
         self.copies.get_or_init(|| store);
     }
@@ -196,18 +235,18 @@ impl DeadLetters {
         }
     }
 
-    /// How many, by reason.
+    /// The number of dead letters by reason.
     pub fn counts(&self) -> BTreeMap<&'static str, u64> {
         self.reasons().iter().map(|(reason, sum)| (*reason, sum.count)).collect()
     }
 
-    /// The first one of the most frequent reason.
+    /// The first dead letter with the most frequent reason.
     pub fn example(&self) -> Option<UnusableRecord> {
         self.reasons().values().max_by_key(|sum| sum.count).map(|sum| sum.first.clone())
     }
 
     fn reasons(&self) -> MutexGuard<'_, BTreeMap<&'static str, ReasonSum>> {
-        self.reasons.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reasons.lock()
     }
 }
 
@@ -227,7 +266,7 @@ fn line(record: &DeadRecord, place: &RecordOrigin) -> Value {
     line
 }
 
-/// Bytes that are no text, in hexadecimal digits.
+/// Encodes bytes as hexadecimal if they are not valid UTF-8.
 pub fn hex(raw: &[u8]) -> Option<String> {
     std::str::from_utf8(raw).is_err().then(|| raw.iter().map(|byte| format!("{byte:02x}")).collect())
 }
@@ -267,10 +306,10 @@ mod tests {
         };
         for (before, after) in [("", "new\n"), ("old\n", "old\nnew\n"), ("{\"rea", "{\"rea\nnew\n")] {
             std::fs::write(&path, before).expect("the folder for temporary files is writable");
-            assert_eq!(DeadFile::add_to(Some(&path)).and_then(write), Ok(()));
+            DeadFile::add_to(Some(&path)).and_then(write).expect("it is written");
             assert_eq!(std::fs::read_to_string(&path).expect("it is there"), after);
         }
-        assert_eq!(DeadFile::create(Some(&path)).and_then(write), Ok(()));
+        DeadFile::create(Some(&path)).and_then(write).expect("it is written");
         assert_eq!(std::fs::read_to_string(&path).expect("it is there"), "new\n");
         std::fs::remove_file(&path).expect("it is there");
     }

@@ -161,7 +161,7 @@ fn open_dead(args: &RunArgs, begun: &[CheckpointedPlan], reporter: &Reporter) ->
     if let (Some(path), [resumed], 1) = (path, &resumed[..], begun.len())
         && let Some(Err(note)) = resumed.output(&path.to_string_lossy()).map(|to| dead.cut_back(to))
     {
-        reporter.report(&note);
+        reporter.report(&note.to_string());
     }
     Ok(dead)
 }

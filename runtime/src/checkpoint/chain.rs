@@ -1,14 +1,15 @@
-//! Checkpoints that other processes find: each adds what has changed in the states since the one before.
+//! Incremental checkpoints: each adds the state changes since the previous one to a chain.
 //!
 //! ```text
 //!   content = link … link | head | chunk, length and checksum of each link | their number, length and checksum of the head | magic
 //! ```
-//! A link has what operators wrote behind one chunk; the head is a checkpoint as a file has it, without that. Links that are large are
-//! *blocks* of their own, by their hash, which whoever stores checkpoints stores once. The beginning of a large head, which may have many
-//! outputs, is in blocks behind those.
+//! A link holds what the operators serialized after one chunk. The head is a checkpoint in the file format, without those
+//! bins. Large links are split into content-addressed *blocks*, which a storage keeps only once. The start of a large head,
+//! which may hold many outputs, follows them in blocks.
 //!
-//! Invariant: the links of a content make whole states, so each content can be read by itself.
+//! Invariant: the links of a content add up to complete states, so each content can be read on its own.
 
+use crate::checkpoint::error::CheckpointFormatError;
 use crate::checkpoint::format::{self, Checkpoint};
 use crate::checkpoint::manifest::Manifest;
 use bytes::Bytes;
@@ -28,19 +29,18 @@ const TOGETHER_BYTES: usize = 256 << 10;
 /// Bytes of a block at the most.
 const BLOCK_BYTES: usize = 4 << 20;
 
-/// A part of a content that others share.
+/// A content-addressed block that several checkpoints may share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContentBlock {
     /// [`hash128`] of its bytes.
     pub hash: (u64, u64),
-    /// Its bytes; `None`: a checkpoint that is stored has it.
+    /// `None` if a stored checkpoint already has the block.
     pub bytes: Option<Bytes>,
 }
 
-/// A checkpoint as it is stored.
+/// A serialized checkpoint: the concatenation of `blocks` and `rest`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharedContent {
-    /// What it begins with.
     pub blocks: Vec<ContentBlock>,
     pub rest: Bytes,
 }
@@ -51,7 +51,7 @@ impl From<Bytes> for SharedContent {
     }
 }
 
-/// A place in a chain: a chunk, and the checksum of its link.
+/// Identifies a link by its chunk and checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChainPlace {
     chunk: u64,
@@ -98,7 +98,7 @@ impl ChainLink {
 }
 
 impl CheckpointChain {
-    /// Adds a checkpoint whose states are changes; what is to be stored.
+    /// Appends a checkpoint whose states are changes, and returns the content to store.
     pub fn extend(&mut self, mut checkpoint: Checkpoint) -> SharedContent {
         let chunk = checkpoint.manifest.chunk;
         let oldest = checkpoint.states.iter().map(|state| state.since.unwrap_or(chunk)).min().unwrap_or(chunk);
@@ -149,24 +149,24 @@ impl CheckpointChain {
         self.links.iter().flat_map(|link| &link.blocks).copied()
     }
 
-    /// Bytes of the states that its links make.
+    /// The total size of its links.
     pub fn bytes(&self) -> u64 {
         self.links.iter().map(|link| link.length as u64).sum()
     }
 
-    /// Where it stands.
+    /// Its newest link.
     pub fn place(&self) -> Option<ChainPlace> {
         self.links.back().map(|link| ChainPlace { chunk: link.chunk, crc: link.crc })
     }
 
-    /// The checkpoint behind this chunk is stored: who stores the next one has what it shares with this one.
+    /// Frees the blocks that the storage has received with the checkpoint after `chunk`.
     pub fn stored(&mut self, chunk: u64) {
         let stored = self.links.iter_mut().filter(|link| link.chunk <= chunk && !link.blocks.is_empty());
         stored.for_each(|link| link.bytes = None);
     }
 }
 
-/// A content whose links are found, and not put together so far.
+/// A content whose links are verified but not yet merged.
 pub struct OpenedChain<'c> {
     /// With states that lack their bins.
     head: Checkpoint,
@@ -178,13 +178,13 @@ pub struct OpenedChain<'c> {
 /// States as links have them.
 type WrittenStates<'l> = BTreeMap<StableId, StateView<'l>>;
 
-/// The links of a content, each with its checksum; `None`: it is of another form.
-pub fn open(content: &SharedContent) -> Option<Result<OpenedChain<'_>, String>> {
+/// Locates and verifies the links of a content. Returns `None` if it is not in the chain format.
+pub fn open(content: &SharedContent) -> Option<Result<OpenedChain<'_>, CheckpointFormatError>> {
     content.rest.ends_with(MAGIC).then(|| open_chain(content))
 }
 
-fn open_chain(content: &SharedContent) -> Result<OpenedChain<'_>, String> {
-    let cut_off = || "it is cut off".to_owned();
+fn open_chain(content: &SharedContent) -> Result<OpenedChain<'_>, CheckpointFormatError> {
+    let cut_off = || CheckpointFormatError::Truncated;
     let word = |bytes: &[u8]| bytes.iter().rev().fold(0_u64, |word, byte| word << 8 | u64::from(*byte));
     let at = content.rest.len().checked_sub(TRAILER).ok_or_else(cut_off)?;
     let (before, trailer) = content.rest.split_at(at);
@@ -201,7 +201,7 @@ fn open_chain(content: &SharedContent) -> Result<OpenedChain<'_>, String> {
     let of_links = chain.links.iter().map(|link| link.length.div_ceil(BLOCK_BYTES)).fold(0, usize::saturating_add);
     let (mut blocks, of_head) =
         if is_shared { content.blocks.split_at_checked(of_links).ok_or_else(cut_off)? } else { Default::default() };
-    let begins = joined(of_head).ok_or("parts of it are missing")?;
+    let begins = joined(of_head).ok_or(CheckpointFormatError::MissingBlocks)?;
     let (mut in_rest, head) = before.split_at(
         head.checked_sub(begins.len()).and_then(|length| before.len().checked_sub(length)).ok_or_else(cut_off)?,
     );
@@ -209,7 +209,7 @@ fn open_chain(content: &SharedContent) -> Result<OpenedChain<'_>, String> {
     let mut sealed = crc32fast::Hasher::new();
     [&head, entries].into_iter().for_each(|bytes| sealed.update(bytes));
     if u64::from(sealed.finalize()) != crc {
-        return Err("its head is damaged".into());
+        return Err(CheckpointFormatError::DamagedHead);
     }
     let travelled_together = !is_shared && in_rest.len() <= TOGETHER_BYTES;
     let mut links = BTreeMap::new();
@@ -229,12 +229,12 @@ fn open_chain(content: &SharedContent) -> Result<OpenedChain<'_>, String> {
             Some(Cow::Borrowed(bytes))
         };
         if bytes.as_ref().is_some_and(|bytes| bytes.len() != link.length || crc32fast::hash(bytes) != link.crc) {
-            return Err(format!("its states behind chunk {} are damaged", link.chunk));
+            return Err(CheckpointFormatError::DamagedLink { chunk: link.chunk });
         }
         links.insert(link.chunk, bytes);
     }
     if !in_rest.is_empty() {
-        return Err("it has something that belongs to nothing".into());
+        return Err(CheckpointFormatError::UnreferencedBytes);
     }
     Ok(OpenedChain { head: Checkpoint::read_plain(&head)?, chain, links })
 }
@@ -246,10 +246,10 @@ fn joined(blocks: &[ContentBlock]) -> Option<Cow<'_, [u8]>> {
 }
 
 impl OpenedChain<'_> {
-    /// The checkpoint with whole states, and the chain that goes on from it.
-    pub fn whole(self) -> Result<(Checkpoint, CheckpointChain), String> {
+    /// Merges the links. Returns the complete checkpoint and the chain to extend.
+    pub fn whole(self) -> Result<(Checkpoint, CheckpointChain), CheckpointFormatError> {
         if self.links.values().any(Option::is_none) {
-            return Err("parts of it are missing".into());
+            return Err(CheckpointFormatError::MissingBlocks);
         }
         let mut newest = newest_states(&self.snapshots()?).map_err(damaged)?;
         let OpenedChain { mut head, chain, .. } = self;
@@ -262,13 +262,12 @@ impl OpenedChain<'_> {
         Ok((head, chain))
     }
 
-    /// The checkpoint without the bins of its states, the chain that goes on from it, and what has come to the states since a link
-    /// that this chain has, too.
+    /// Returns the checkpoint without its bins, the chain to extend, and the state changes after the link `known`.
     pub fn behind(
         self,
         known: &ChainPlace,
         takes_changes: impl Fn(&StableId) -> bool,
-    ) -> Result<(Checkpoint, CheckpointChain, BTreeMap<StableId, LaterState>), String> {
+    ) -> Result<(Checkpoint, CheckpointChain, BTreeMap<StableId, LaterState>), CheckpointFormatError> {
         let mut later = later_states(&self.snapshots()?, known.chunk, takes_changes).map_err(damaged)?;
         for (operator, state) in self.head.manifest.operators.iter().zip(&self.head.states) {
             later.get_mut(&operator.id).into_iter().for_each(|later| later.complete(state));
@@ -276,7 +275,6 @@ impl OpenedChain<'_> {
         Ok((self.head, self.chain, later))
     }
 
-    /// What it says of itself.
     pub fn into_manifest(self) -> Manifest {
         self.head.manifest
     }
@@ -286,21 +284,21 @@ impl OpenedChain<'_> {
         self.head.manifest.program
     }
 
-    /// Does it go on from a place in a chain that somebody has the states of?
+    /// Whether this chain contains the link `known` and the bytes of all later links.
     pub fn follows(&self, known: &ChainPlace) -> bool {
         let is_it = |link: &ChainLink| (link.chunk, link.crc) == (known.chunk, known.crc);
         let has_later = self.links.range(known.chunk + 1..).all(|(_, bytes)| bytes.is_some());
         has_later && self.chain.links.iter().any(is_it)
     }
 
-    fn snapshots(&self) -> Result<BTreeMap<u64, WrittenStates<'_>>, String> {
+    fn snapshots(&self) -> Result<BTreeMap<u64, WrittenStates<'_>>, CheckpointFormatError> {
         let there = self.links.iter().filter_map(|(chunk, bytes)| Some((*chunk, bytes.as_deref()?)));
-        there.map(|(chunk, bytes)| Ok((chunk, states(bytes).ok_or("a state in it is damaged")?))).collect()
+        there.map(|(chunk, bytes)| Ok((chunk, states(bytes).ok_or(CheckpointFormatError::InvalidLink)?))).collect()
     }
 }
 
-fn damaged(_: SnapshotError) -> String {
-    "a state in it is damaged".into()
+fn damaged(_: SnapshotError) -> CheckpointFormatError {
+    CheckpointFormatError::InvalidLink
 }
 
 /// The bins of states: of each its operator, since when it is written down (0: it is whole), the number of its bins, and of each bin
@@ -386,7 +384,7 @@ mod tests {
         Checkpoint { manifest, states: vec![state], attachments: vec![] }
     }
 
-    fn read(content: Vec<u8>) -> Option<Result<(Checkpoint, CheckpointChain), String>> {
+    fn read(content: Vec<u8>) -> Option<Result<(Checkpoint, CheckpointChain), CheckpointFormatError>> {
         open(&SharedContent::from(Bytes::from(content))).map(|opened| opened.and_then(OpenedChain::whole))
     }
 
@@ -465,6 +463,6 @@ mod tests {
         let state = InitialState::of(content);
         let begun = Checkpoints::of_cluster(("p", 0), &Plan::default(), Some(state), None, &Reporter::new(|_| {}));
         // It hashes keys in another way, which is found behind everything else.
-        assert!(begun.err().expect("it is not of this build").contains("hashes keys"));
+        assert!(begun.err().expect("it is not of this build").to_string().contains("hashes keys"));
     }
 }

@@ -1,12 +1,13 @@
-//! A checkpoint as the bytes of a file.
+//! The file format of a self-contained checkpoint.
 //!
 //! ```text
 //! "rarogcp\n" │ length, CRC-32 of the manifest │ manifest (JSON) │ parts of states, one after the other
 //!      8      │       4          4             │                 │ lengths and checksums: in the manifest
 //! ```
-//! Invariant: bytes that are not exactly what was written are refused, whichever of them it is.
+//! Invariant: a change to any byte is detected.
 
 use crate::checkpoint::chain::{self, OpenedChain, SharedContent};
+use crate::checkpoint::error::CheckpointFormatError;
 use crate::checkpoint::manifest::{FORMAT, FORMAT_WITH_OUTPUTS, Manifest, OperatorManifest, StatePart};
 use crate::checkpoint::sink_outputs::{self, SinkOutputs};
 use bytes::Bytes;
@@ -16,7 +17,6 @@ const MAGIC: &[u8; 8] = b"rarogcp\n";
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Checkpoint {
-    /// What it says of itself.
     pub manifest: Manifest,
     /// For each of [`Manifest::operators`] its state.
     pub states: Vec<OperatorState>,
@@ -24,12 +24,12 @@ pub struct Checkpoint {
     pub attachments: Vec<Vec<u8>>,
 }
 
-/// What the manifest says of an attachment.
+/// The manifest entry for an attachment.
 pub fn attachment(bytes: &[u8]) -> StatePart {
     StatePart { bin: None, length: bytes.len() as u64, crc: crc32fast::hash(bytes) }
 }
 
-/// What the manifest says of a state's parts.
+/// The manifest entries for the parts of a state.
 pub fn parts(state: &OperatorState) -> Vec<StatePart> {
     let part =
         |(bin, bytes): (Option<u8>, &[u8])| StatePart { bin, length: bytes.len() as u64, crc: crc32fast::hash(bytes) };
@@ -37,7 +37,7 @@ pub fn parts(state: &OperatorState) -> Vec<StatePart> {
 }
 
 impl Checkpoint {
-    /// As bytes.
+    /// Serializes the checkpoint.
     pub fn bytes(&self) -> Vec<u8> {
         let manifest = serde_json::to_vec(&self.manifest).expect("a manifest has no maps with odd keys");
         let states: usize = self.states.iter().map(OperatorState::len).sum();
@@ -51,16 +51,16 @@ impl Checkpoint {
         bytes
     }
 
-    /// Takes out the outputs that a later run is to deliver.
-    pub fn take_outputs(&mut self) -> Result<Vec<SinkOutputs>, String> {
+    /// Removes and returns the undelivered outputs.
+    pub fn take_outputs(&mut self) -> Result<Vec<SinkOutputs>, CheckpointFormatError> {
         let sinks = std::mem::take(&mut self.manifest.sinks);
-        let first = self.attachments.len().checked_sub(sinks.len()).ok_or("its outputs are missing")?;
+        let first = self.attachments.len().checked_sub(sinks.len()).ok_or(CheckpointFormatError::MissingOutputs)?;
         self.manifest.attachments.truncate(first);
         self.manifest.format = FORMAT;
         let outputs = |(sink, bytes): (_, Vec<u8>)| Some(SinkOutputs { sink, outputs: sink_outputs::read(&bytes)? });
         let outputs: Option<Vec<SinkOutputs>> =
             sinks.into_iter().zip(self.attachments.split_off(first)).map(outputs).collect();
-        outputs.ok_or_else(|| "its outputs are damaged".into())
+        outputs.ok_or(CheckpointFormatError::DamagedOutputs)
     }
 
     /// Adds outputs that a later run is to deliver.
@@ -74,8 +74,8 @@ impl Checkpoint {
         }
     }
 
-    /// From bytes of any form; what is wrong with them, in words.
-    pub fn read(bytes: &[u8]) -> Result<Checkpoint, String> {
+    /// Parses a checkpoint in either the self-contained or the chain format.
+    pub fn read(bytes: &[u8]) -> Result<Checkpoint, CheckpointFormatError> {
         let content = SharedContent::from(Bytes::copy_from_slice(bytes));
         match chain::open(&content) {
             Some(opened) => opened.and_then(OpenedChain::whole).map(|(checkpoint, _)| checkpoint),
@@ -83,39 +83,39 @@ impl Checkpoint {
         }
     }
 
-    /// From what [`Checkpoint::bytes`] gives.
-    pub fn read_plain(bytes: &[u8]) -> Result<Checkpoint, String> {
+    /// Parses the output of [`Checkpoint::bytes`].
+    pub fn read_plain(bytes: &[u8]) -> Result<Checkpoint, CheckpointFormatError> {
         let mut rest = bytes;
         if take(&mut rest, MAGIC.len() as u64)? != MAGIC {
-            return Err("it is no checkpoint".into());
+            return Err(CheckpointFormatError::NotACheckpoint);
         }
         let length = number(take(&mut rest, 4)?);
         let crc = number(take(&mut rest, 4)?);
         let manifest = take(&mut rest, u64::from(length))?;
         if crc32fast::hash(manifest) != crc {
-            return Err("its manifest is damaged".into());
+            return Err(CheckpointFormatError::DamagedManifest);
         }
-        let manifest: Manifest = serde_json::from_slice(manifest).map_err(|error| format!("its manifest: {error}"))?;
+        let manifest: Manifest = serde_json::from_slice(manifest)
+            .map_err(|error| CheckpointFormatError::InvalidManifest(error.to_string()))?;
         if !matches!(manifest.format, FORMAT | FORMAT_WITH_OUTPUTS) {
-            let known = format_args!("{FORMAT} and {FORMAT_WITH_OUTPUTS}");
-            return Err(format!("it has format {}, this build reads formats {known}", manifest.format));
+            return Err(CheckpointFormatError::UnknownFormat(manifest.format));
         }
         let states = manifest.operators.iter().map(|operator| state(operator, &mut rest)).collect::<Result<_, _>>()?;
         let mut attachments = Vec::new();
         for part in &manifest.attachments {
             let bytes = take(&mut rest, part.length)?;
             if attachment(bytes) != *part {
-                return Err("an attachment is damaged".into());
+                return Err(CheckpointFormatError::DamagedAttachment);
             }
             attachments.push(bytes.to_vec());
         }
         let whole = rest.is_empty().then_some(Checkpoint { manifest, states, attachments });
-        whole.ok_or_else(|| "something follows its end".into())
+        whole.ok_or(CheckpointFormatError::TrailingBytes)
     }
 }
 
-fn state(operator: &OperatorManifest, rest: &mut &[u8]) -> Result<OperatorState, String> {
-    let damaged = || format!("the state of stream {} is damaged", operator.stream);
+fn state(operator: &OperatorManifest, rest: &mut &[u8]) -> Result<OperatorState, CheckpointFormatError> {
+    let damaged = || CheckpointFormatError::DamagedState { stream: operator.stream.clone() };
     let mut state = OperatorState { version: operator.version, ..OperatorState::default() };
     for part in &operator.parts {
         let bytes = take(rest, part.length)?;
@@ -125,9 +125,9 @@ fn state(operator: &OperatorManifest, rest: &mut &[u8]) -> Result<OperatorState,
     if parts(&state) == operator.parts { Ok(state) } else { Err(damaged()) }
 }
 
-fn take<'b>(rest: &mut &'b [u8], length: u64) -> Result<&'b [u8], String> {
+fn take<'b>(rest: &mut &'b [u8], length: u64) -> Result<&'b [u8], CheckpointFormatError> {
     let length = usize::try_from(length).ok().filter(|length| *length <= rest.len());
-    let (taken, after) = rest.split_at(length.ok_or("it is cut off")?);
+    let (taken, after) = rest.split_at(length.ok_or(CheckpointFormatError::Truncated)?);
     *rest = after;
     Ok(taken)
 }

@@ -1,37 +1,36 @@
-//! What a checkpoint says of itself: whose it is, where the input and the outputs stand, and which states follow.
+//! The manifest of a checkpoint: its pipeline, the input and output positions, and an index of the states that follow.
 
 use rarog_dataflow::text::TextForm;
 use rarog_lang::stable_id::StableId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Version of the form; a reader refuses those that it does not know.
+/// The format version. Readers reject versions that they do not know.
 pub const FORMAT: u32 = 1;
-/// The same if outputs are in it: who does not know of them would lose them.
+/// The version of a checkpoint that holds outputs, which a reader of [`FORMAT`] alone would lose.
 pub const FORMAT_WITH_OUTPUTS: u32 = 2;
 
-/// Stored as JSON, so that people can look into it.
+/// Serialized as JSON, so that users can inspect it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Manifest {
     /// [`FORMAT`] or [`FORMAT_WITH_OUTPUTS`].
     pub format: u32,
     /// The version of rarog that wrote it.
     pub build: String,
-    /// Name of the pipeline.
     pub pipeline: String,
-    /// Which life of the pipeline: a run that forgets begins another one.
+    /// Changes when a run deletes its checkpoints and starts over.
     pub incarnation: u64,
-    /// Number of the chunk that it stands behind.
+    /// The last chunk that the checkpoint covers.
     pub chunk: u64,
-    /// Wall clock when it was written, ns since 1970.
+    /// When it was written, in nanoseconds since the Unix epoch.
     pub written: i64,
-    /// The hash of an example, by which a build notices that it hashes keys in another way.
+    /// The hash of a fixed key, to detect a build that hashes keys differently.
     pub key_hash: u64,
     /// A hash of the stable ids of all operators.
     pub program: StableId,
-    /// Where the input stands.
+    /// The position from which input is resumed.
     pub input: InputPosition,
-    /// Lengths of the outputs that are files.
+    /// The lengths of the output files.
     pub outputs: Vec<OutputPosition>,
     /// States, in the order in which their parts follow.
     pub operators: Vec<OperatorManifest>,
@@ -42,7 +41,7 @@ pub struct Manifest {
     pub sinks: Vec<SinkManifest>,
 }
 
-/// A sink that is to deliver outputs which are in the checkpoint.
+/// A sink with undelivered outputs in the checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SinkManifest {
     /// Its client id; empty for outputs that no client has sent.
@@ -52,7 +51,7 @@ pub struct SinkManifest {
     pub next: u64,
 }
 
-/// Where the input stands.
+/// The position from which input is resumed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum InputPosition {
     /// `--input`.
@@ -61,95 +60,105 @@ pub enum InputPosition {
     Live(LivePosition),
 }
 
-/// Where the sources of a live run stand. Messages are not counted: a broker sends again what is not acknowledged.
+impl InputPosition {
+    /// Whether all inputs have ended.
+    pub fn has_ended(&self) -> bool {
+        match self {
+            InputPosition::File(at) => at.ended,
+            InputPosition::Live(at) => at.ended,
+        }
+    }
+}
+
+/// The positions of the sources of a live run. Messages have none, because brokers redeliver what is not acknowledged.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct LivePosition {
     /// By source.
     pub sources: Vec<SourcePosition>,
-    /// Client ids. For each there is an attachment with the messages that are in the states and that the broker may
-    /// send again.
+    /// Client ids. Each has an attachment that identifies the messages which the state covers but the broker may redeliver.
     pub clients: Vec<String>,
-    /// Wall clock that timers count from, ns.
+    /// The wall-clock origin of timers, in nanoseconds.
     pub timers: Option<i64>,
-    /// All inputs have ended, which ended event time, too.
+    /// Whether all inputs, and therefore event time, have ended.
     pub ended: bool,
-    /// By client id, topics of markers that have not come: what comes before them is not for this pipeline.
+    /// By client id, the topics of rescaling markers that have not arrived. Messages before a marker belong to another
+    /// replica.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub markers: BTreeMap<String, String>,
 }
 
-/// Where a source stands.
+/// The position of one source.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SourcePosition {
     /// What it reads: a path, or client id and filter.
     pub name: String,
-    /// Of a file the bytes, of a generator the readings before it.
+    /// Bytes read from a file, or readings produced by a generator.
     pub offset: u64,
-    /// Records before it.
+    /// The number of records before this position.
     pub records: u64,
-    /// Event time of the last record, for those without, ns.
+    /// The event time of the last record in nanoseconds, which records without a timestamp inherit.
     pub time: i64,
     /// `.evt`: offset of the last BATCH, ns.
     pub batch: i64,
     /// Its largest event time, ns.
     pub clock: Option<i64>,
-    /// Have the first rows of its table not all come?
+    /// Whether the initial load of its table is incomplete.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_loading: bool,
-    /// A hash of what the program says of the tables that have got their first rows from it.
+    /// A hash of the definitions of the tables that were loaded from it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table_definitions: Option<u64>,
     /// Whether rows have arrived that the broker does not keep while the pipeline is down.
     #[serde(rename = "has_qos_0_rows", default, skip_serializing_if = "std::ops::Not::not")]
     pub has_best_effort_rows: bool,
-    /// Of a file what it is, if it is not lines in UTF-8.
+    /// The format and encoding of a file, unless it is UTF-8 lines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub form: Option<TextForm>,
 }
 
-/// A place in a file, between two lines.
+/// A position in a file, at a line boundary.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct FilePosition {
-    /// The file, as it was named.
+    /// The path as the user gave it.
     pub path: String,
-    /// Bytes before it.
+    /// The byte offset.
     pub offset: u64,
-    /// Event time of the record before it, ns: records without a time have that.
+    /// The event time of the previous record in nanoseconds, which records without a timestamp inherit.
     pub time: i64,
     /// `.evt`: offset of the last BATCH before it, ns.
     pub batch: i64,
-    /// It is the end, which ended event time, too.
+    /// Whether the file, and therefore event time, has ended.
     pub ended: bool,
-    /// Checksums of what is at the file's beginning and before this place: is it the same file?
+    /// Checksums of the start of the file and of the bytes before `offset`, to detect another file.
     pub looks: (u32, u32),
-    /// Length of a file that is read in the order of its BATCH offsets: bytes are counted in that order.
+    /// The length of a file that is read in the order of its BATCH offsets. `offset` then counts bytes in that order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordered: Option<u64>,
-    /// What the file is, if it is not lines in UTF-8.
+    /// The format and encoding of the file, unless it is UTF-8 lines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub form: Option<TextForm>,
 }
 
-/// How long an output is.
+/// The length of an output file at a checkpoint.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct OutputPosition {
     /// Its path; empty: standard output.
     pub path: String,
     /// Bytes.
     pub length: u64,
-    /// Device and number of the file.
+    /// Device and inode number.
     pub file: (u64, u64),
 }
 
-/// The state of an operator.
+/// Describes the serialized state of an operator.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct OperatorManifest {
     pub id: StableId,
-    /// The stream in whose text it stands.
+    /// The stream that defines it.
     pub stream: String,
-    /// What it does, in words.
+    /// A description for the user.
     pub does: String,
-    /// Version of its form.
+    /// The version of its serialization format.
     pub version: u32,
     pub parts: Vec<StatePart>,
 }

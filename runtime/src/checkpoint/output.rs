@@ -1,44 +1,41 @@
-//! Outputs that are files: they can be cut back to where a checkpoint left them.
+//! Output files: their length is recorded in a checkpoint, and a resumed run truncates them to it.
 
+use crate::checkpoint::error::{OutputLoss, TruncationError};
 use crate::checkpoint::manifest::OutputPosition;
+use parking_lot::Mutex;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
-/// Standard output, if it is a file.
+/// Standard output, which can be synced and truncated if it is a regular file.
 pub struct StandardOutput {
     file: Option<File>,
-    /// Why it could not be brought to the disk. The system says so once, and what was lost stays lost.
-    failure: Mutex<Option<String>>,
+    /// The first sync error. The kernel reports it only once, but the data stays lost.
+    failure: Mutex<Option<Arc<io::Error>>>,
 }
 
-/// How long a file is, which goes by this path.
+/// The current length and identity of a file, recorded under `path`.
 pub fn position(file: &File, path: &str) -> Option<OutputPosition> {
     let metadata = file.metadata().ok()?;
     Some(OutputPosition { path: path.into(), length: metadata.len(), file: (metadata.dev(), metadata.ino()) })
 }
 
-/// Cuts a file back to its length at a checkpoint. The error is a message for the user.
-pub fn cut_back(file: &File, what: &str, to: &OutputPosition) -> Result<(), String> {
-    let metadata = file.metadata().map_err(|error| format!("cannot look at {what}: {error}"))?;
+/// Truncates a file to its length at a checkpoint. `what` names the file in errors.
+pub fn cut_back(file: &File, what: &str, to: &OutputPosition) -> Result<(), TruncationError> {
+    let metadata = file.metadata().map_err(|error| TruncationError::Metadata { what: what.into(), error })?;
     if (metadata.dev(), metadata.ino()) != to.file {
-        return Err(format!(
-            "{what} is another file than then: what was written behind the checkpoint is written again"
-        ));
+        return Err(TruncationError::Replaced { what: what.into() });
     }
     if metadata.len() < to.length {
-        return Err(format!(
-            "{what} was emptied: the {} bytes up to the checkpoint are not in it; append to it (>>)",
-            to.length
-        ));
+        return Err(TruncationError::Emptied { what: what.into(), length: to.length });
     }
-    file.set_len(to.length).map_err(|error| format!("cannot cut {what} back to the checkpoint: {error}"))
+    file.set_len(to.length).map_err(|error| TruncationError::Truncate { what: what.into(), error })
 }
 
 impl StandardOutput {
-    /// Standard output of this process: one for all pipelines, which hear of the same failure.
+    /// The standard output of this process. All pipelines share it, so that all of them see a sync error.
     pub fn of_process() -> Arc<StandardOutput> {
         static OUTPUT: OnceLock<Arc<StandardOutput>> = OnceLock::new();
         let open = || {
@@ -49,32 +46,24 @@ impl StandardOutput {
         OUTPUT.get_or_init(open).clone()
     }
 
-    /// Where it ends, once everything is written.
+    /// Its current length. Flush buffered results first.
     pub fn position(&self) -> Option<OutputPosition> {
         position(self.file.as_ref()?, "")
     }
 
-    /// Brings what is written to the disk. After an error it fails for good. The error is a message for the user.
-    pub fn sync(&self) -> Result<(), String> {
+    /// Syncs it to disk. After one error, every later call fails too.
+    pub fn sync(&self) -> Result<(), OutputLoss> {
         let Some(file) = &self.file else { return Ok(()) };
-        // Locked meanwhile: of two calls only one is told by the system.
-        let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        // Held during the sync: the kernel would report an error to only one of two concurrent calls.
+        let mut failure = self.failure.lock();
         if failure.is_none() {
-            *failure = file.sync_data().err().map(|error| {
-                format!(
-                    "cannot bring standard output to the disk: {error}; what was written behind the last checkpoint may be \
-                     missing there. When the disk is well, start the run again: it goes on from that checkpoint"
-                )
-            });
+            *failure = file.sync_data().err().map(Arc::new);
         }
-        failure.clone().map_or(Ok(()), Err)
+        failure.clone().map_or(Ok(()), |error| Err(OutputLoss::StandardOutput(error)))
     }
 
-    /// Cuts standard output back to its length at a checkpoint. The error is a message for the user.
-    pub fn cut_back(&self, to: &OutputPosition) -> Result<(), String> {
-        let Some(file) = &self.file else {
-            return Err("results that were written behind the checkpoint are written again".into());
-        };
-        cut_back(file, "standard output", to)
+    /// Truncates it to its length at a checkpoint.
+    pub fn cut_back(&self, to: &OutputPosition) -> Result<(), TruncationError> {
+        cut_back(self.file.as_ref().ok_or(TruncationError::NotAFile)?, "standard output", to)
     }
 }

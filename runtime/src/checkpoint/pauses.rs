@@ -1,9 +1,9 @@
-//! For how long a pipeline has stood still while its operators wrote their states down.
+//! Statistics of the pauses during which operators serialize their state.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Pauses whose quantiles are known.
+/// The number of recent pauses that quantiles are computed from.
 const KEPT: usize = 1000;
 
 #[derive(Debug, Default)]
@@ -13,20 +13,16 @@ pub struct CheckpointPauses {
     last: VecDeque<Duration>,
 }
 
-/// What is known of them.
+/// The count and sum of all pauses, and quantiles of the recent ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PauseSummary {
     pub times: u64,
-    /// How long in all.
     pub sum: Duration,
-    /// Half of the last ones were no longer.
     pub median: Duration,
-    /// Of the last ones 99 in 100 were no longer.
     pub p99: Duration,
 }
 
 impl CheckpointPauses {
-    /// There was another one.
     pub fn add(&mut self, pause: Duration) {
         (self.times, self.sum) = (self.times + 1, self.sum + pause);
         if self.last.len() == KEPT {
@@ -35,7 +31,6 @@ impl CheckpointPauses {
         self.last.push_back(pause);
     }
 
-    /// What is known so far.
     pub fn summary(&self) -> PauseSummary {
         let mut last: Vec<Duration> = self.last.iter().copied().collect();
         last.sort_unstable();

@@ -1,39 +1,38 @@
-//! A place in a file, and whether a file is still the one in which it is.
+//! Detects whether an input file is still the one that a position refers to.
 
+use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::manifest::FilePosition;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
-/// Bytes that are looked at, at the beginning and before the place.
+/// Bytes checksummed at the start of the file and before the position.
 const LOOKED_AT: u64 = 4096;
 
 impl FilePosition {
-    /// With what the file looks like.
+    /// Reads the file and fills in the checksums.
     pub fn sealed(self) -> io::Result<FilePosition> {
         let looks = looks(Path::new(&self.path), self.offset)?;
         Ok(FilePosition { looks, ..self })
     }
 
-    /// Is this the file that the place is in? It may have grown.
-    pub fn check(&self, input: &Path) -> Result<(), String> {
-        let shown = input.display();
-        let way_out = "give that file, or begin anew with --forget";
+    /// Checks that `input` is the file that this position refers to. It may have grown since.
+    pub fn check(&self, input: &Path) -> Result<(), CheckpointError> {
         let looks = looks(input, self.offset).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => {
-                format!("{shown} is shorter than the {} bytes of {} that were read; {way_out}", self.offset, self.path)
-            }
-            _ => crate::files::cannot_read(input, &error),
+            io::ErrorKind::UnexpectedEof => CheckpointError::InputTruncated {
+                input: input.into(),
+                offset: self.offset,
+                original: self.path.clone(),
+            },
+            _ => CheckpointError::read(input, error),
         })?;
-        let length = std::fs::metadata(input).map_err(|error| crate::files::cannot_read(input, &error))?.len();
+        let length = std::fs::metadata(input).map_err(|error| CheckpointError::read(input, error))?.len();
         if self.ordered.is_some_and(|read| read != length) {
-            return Err(format!(
-                "{shown} has changed, and its BATCH offsets go back, so the order is another one; {way_out}"
-            ));
+            return Err(CheckpointError::InputReordered { input: input.into() });
         }
         match looks == self.looks {
             true => Ok(()),
-            false => Err(format!("{shown} is not the file that the checkpoint was made of ({}); {way_out}", self.path)),
+            false => Err(CheckpointError::InputReplaced { input: input.into(), original: self.path.clone() }),
         }
     }
 }
@@ -60,9 +59,9 @@ mod tests {
         std::fs::write(&path, "BATCH 5\nBATCH 1\n").unwrap();
         let name = path.to_string_lossy().into_owned();
         let at = FilePosition { path: name, offset: 8, ordered: Some(16), ..FilePosition::default() }.sealed().unwrap();
-        assert_eq!(at.check(&path), Ok(()));
+        at.check(&path).unwrap();
         std::fs::write(&path, "BATCH 5\nBATCH 1\nBATCH 0\n").unwrap();
-        assert!(at.check(&path).is_err_and(|why| why.contains("BATCH")));
+        assert!(at.check(&path).is_err_and(|why| why.to_string().contains("BATCH")));
         std::fs::remove_file(path).unwrap();
     }
 
@@ -76,9 +75,9 @@ mod tests {
             write(&text);
             let name = path.to_string_lossy().into_owned();
             let at = FilePosition { path: name, offset, ..FilePosition::default() }.sealed().unwrap();
-            assert_eq!(at.check(&path), Ok(()));
+            at.check(&path).unwrap();
             write(&[&text[..], b"more"].concat());
-            assert_eq!(at.check(&path), Ok(()));
+            at.check(&path).unwrap();
             for change in [0, offset / 2, offset.saturating_sub(1)].map(|at| at as usize) {
                 let mut other = text.clone();
                 other[change] ^= 1;

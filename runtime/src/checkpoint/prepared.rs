@@ -1,13 +1,14 @@
-//! The state that a pipeline begins with, part of which may have been taken over before.
+//! The state that a pipeline starts with, part of which may have been restored in advance.
 //!
 //! ```text
 //!   placement that runs ── checkpoint ──> PreparedState ──┐
 //!                       └─ last checkpoint ───────────────┴─> what came in between is added, and the next placement runs
 //! ```
-//! Invariant: what was taken over before counts only for the same plan and the same history; else the last checkpoint is taken over
-//! whole.
+//! Invariant: a prepared state is used only with the same plan and the same chain. Otherwise the last checkpoint is
+//! restored in full.
 
 use crate::checkpoint::chain::{self, ChainPlace, CheckpointChain, SharedContent};
+use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::format::Checkpoint;
 use crate::checkpoint::manifest::{InputPosition, LivePosition};
 use crate::checkpoint::resume::StatefulProgram;
@@ -21,13 +22,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub struct InitialState {
-    /// A checkpoint, of which blocks may be missing that [`InitialState::prepared`] has.
+    /// A checkpoint, which may lack the blocks that [`InitialState::prepared`] covers.
     pub content: SharedContent,
-    /// What was taken over before.
+    /// The part that was restored in advance.
     pub prepared: Option<PreparedState>,
 }
 
-/// A state that operators have taken over before their pipeline begins.
+/// Operators whose state was restored before their pipeline starts.
 #[derive(Clone)]
 pub struct PreparedState {
     plan: Arc<Plan>,
@@ -37,11 +38,11 @@ pub struct PreparedState {
     blocks: Vec<(u64, u64)>,
 }
 
-/// A checkpoint that was read.
+/// A parsed [`InitialState`].
 pub struct ReadState {
-    /// It; without the bins of states that [`ReadState::operators`] have.
+    /// Lacks the bins that [`ReadState::operators`] already hold.
     pub checkpoint: Checkpoint,
-    /// What the next checkpoints add to.
+    /// The chain that the next checkpoint extends.
     pub chain: CheckpointChain,
     /// Operators with their states.
     pub operators: Option<Arc<PreparedOperators>>,
@@ -55,14 +56,14 @@ impl InitialState {
 }
 
 impl PreparedState {
-    /// The operators of a plan with the states of a checkpoint; `sources`: see [`StartPoint::sources`]. `None`: nothing can be added
-    /// to them later.
+    /// Restores the operators of a plan from a checkpoint; for `sources` see [`StartPoint::sources`]. Returns `None` if
+    /// later changes could not be applied to them.
     pub fn new(
         plan: &Arc<Plan>,
         content: SharedContent,
         clock_mode: ClockMode,
         sources: impl FnOnce(&LivePosition) -> Vec<Option<u32>>,
-    ) -> Result<Option<PreparedState>, String> {
+    ) -> Result<Option<PreparedState>, CheckpointError> {
         let program = StatefulProgram::of(plan);
         let ReadState { checkpoint, chain, .. } = InitialState { content, prepared: None }.read(plan, &program)?;
         let (Some(place), InputPosition::Live(position)) = (chain.place(), &checkpoint.manifest.input) else {
@@ -74,22 +75,22 @@ impl PreparedState {
         let sources = Some(Arc::new(sources(position)));
         let states = Arc::new(program.take_over(checkpoint)?.0);
         let start = StartPoint { states, sources, ..StartPoint::default() };
-        let operators = Arc::new(PreparedOperators::new(plan, clock_mode, &start)?);
+        let operators = Arc::new(PreparedOperators::new(plan, clock_mode, &start).map_err(CheckpointError::Operators)?);
         // If it is not complete, some operators take their states over again.
         let is_complete = program.operators.keys().all(|node| operators.takes_changes(*node));
         let blocks = if is_complete { chain.blocks().collect() } else { Vec::new() };
         Ok(Some(PreparedState { plan: plan.clone(), place, operators, blocks }))
     }
 
-    /// Blocks that nobody needs to read again who goes on from this.
+    /// The blocks that need not be fetched again to resume from this state.
     pub fn blocks(&self) -> &[(u64, u64)] {
         &self.blocks
     }
 }
 
 impl InitialState {
-    /// Reads it for a program.
-    pub fn read(self, plan: &Plan, program: &StatefulProgram) -> Result<ReadState, String> {
+    /// Parses the checkpoint and applies its newer links to the prepared operators, if they fit.
+    pub fn read(self, plan: &Plan, program: &StatefulProgram) -> Result<ReadState, CheckpointError> {
         let InitialState { content, prepared } = self;
         let Some(opened) = chain::open(&content) else {
             let checkpoint = Checkpoint::read_plain(&content.rest)?;
@@ -107,7 +108,10 @@ impl InitialState {
         let takes_changes = |id: &StableId| nodes.get(id).is_some_and(|node| prepared.operators.takes_changes(*node));
         let (checkpoint, chain, later) = opened.behind(&prepared.place, takes_changes)?;
         let by_node = |(id, later): (StableId, LaterState)| Some((*nodes.get(&id)?, later));
-        prepared.operators.follow(&later.into_iter().filter_map(by_node).collect())?;
+        prepared
+            .operators
+            .follow(&later.into_iter().filter_map(by_node).collect())
+            .map_err(CheckpointError::Operators)?;
         Ok(ReadState { checkpoint, chain, operators: Some(prepared.operators) })
     }
 }

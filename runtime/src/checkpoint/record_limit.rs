@@ -1,11 +1,10 @@
-//! After how many records a checkpoint does not wait for its interval: the pipeline stands still while what they have changed is written
-//! down, so that has to stay small.
+//! The number of records after which a checkpoint is taken before its interval. The pipeline pauses while their changes are
+//! serialized, so there must not be too many.
 //!
-//! Records that change the same keys again and again cost no more the more they are. So the limit follows from how long that took the
-//! last time, and grows as long as that stays short.
+//! Repeated changes to the same keys add no cost. The limit is therefore derived from the last pause, and grows while
+//! pauses stay short.
 
 use rarog_dataflow::rt::SnapshotPause;
-use std::sync::atomic::{AtomicUsize, Ordering::AcqRel, Ordering::Acquire, Ordering::Release};
 use std::time::Duration;
 
 /// The first limit: so many records that change as many keys of a million are written down in [`PAUSE`] by most operators.
@@ -19,40 +18,41 @@ const LONGEST: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 pub struct RecordLimit {
-    limit: AtomicUsize,
+    limit: usize,
     /// Records since the last checkpoint began.
-    since: AtomicUsize,
+    since: usize,
     /// Records between that one and the one before.
-    before: AtomicUsize,
+    before: usize,
 }
 
 impl Default for RecordLimit {
     fn default() -> RecordLimit {
-        RecordLimit { limit: AtomicUsize::new(FIRST), since: AtomicUsize::new(0), before: AtomicUsize::new(0) }
+        RecordLimit { limit: FIRST, since: 0, before: 0 }
     }
 }
 
 impl RecordLimit {
-    /// So many records come in. Is the limit reached?
-    pub fn add(&self, records: usize) -> bool {
-        self.since.fetch_add(records, AcqRel) + records >= self.limit.load(Acquire)
+    /// Counts records and returns whether the limit is reached.
+    pub fn add(&mut self, records: usize) -> bool {
+        self.since += records;
+        self.since >= self.limit
     }
 
     /// A checkpoint begins.
-    pub fn begin(&self) {
-        self.before.store(self.since.swap(0, AcqRel), Release);
+    pub fn begin(&mut self) {
+        self.before = std::mem::take(&mut self.since);
     }
 
-    /// For that checkpoint the pipeline has stood still for so long.
-    pub fn paused(&self, pause: SnapshotPause) {
-        let records = self.before.load(Acquire);
+    /// Adapts the limit to the pause of the checkpoint that began last.
+    pub fn paused(&mut self, pause: SnapshotPause) {
+        let records = self.before;
         // One of few records says nothing of many.
         if records >= LEAST / 2 {
             let limit = match pause {
                 SnapshotPause { lasted, was_of_most: true } if lasted <= LONGEST => 2 * records as u128,
                 SnapshotPause { lasted, .. } => records as u128 * PAUSE.as_nanos() / lasted.as_nanos().max(1),
             };
-            self.limit.store(usize::try_from(limit).unwrap_or(usize::MAX).max(LEAST), Release);
+            self.limit = usize::try_from(limit).unwrap_or(usize::MAX).max(LEAST);
         }
     }
 }
@@ -63,7 +63,7 @@ mod tests {
 
     /// The limit behind some checkpoints, each of which takes so many ns for as many records.
     fn limit_after(rounds: usize, pause_ns: impl Fn(usize) -> usize) -> usize {
-        let limit = RecordLimit::default();
+        let mut limit = RecordLimit::default();
         for _ in 0..rounds {
             let mut records = 1000;
             while !limit.add(1000) && records < 20_000_000 {
@@ -72,7 +72,7 @@ mod tests {
             limit.begin();
             limit.paused(SnapshotPause { lasted: Duration::from_nanos(pause_ns(records) as u64), was_of_most: false });
         }
-        limit.limit.load(Acquire)
+        limit.limit
     }
 
     #[test]
@@ -85,18 +85,18 @@ mod tests {
 
     #[test]
     fn more_records_are_tried_out_on_a_small_state() {
-        let limit = RecordLimit::default();
+        let mut limit = RecordLimit::default();
         for (ms, was_of_most, next) in [(9, true, 2 * FIRST), (9, false, FIRST / 3), (12, true, FIRST / 4)] {
             limit.add(FIRST);
             limit.begin();
             limit.paused(SnapshotPause { lasted: Duration::from_millis(ms), was_of_most });
-            assert_eq!(limit.limit.load(Acquire), next, "{ms} ms, {was_of_most}");
+            assert_eq!(limit.limit, next, "{ms} ms, {was_of_most}");
         }
     }
 
     #[test]
     fn few_records_say_nothing() {
-        let limit = RecordLimit::default();
+        let mut limit = RecordLimit::default();
         assert!(!limit.add(10));
         limit.begin();
         limit.paused(SnapshotPause { lasted: Duration::from_nanos(10), was_of_most: true });

@@ -1,16 +1,17 @@
-//! The states of all replicas of a pipeline, divided anew among others.
+//! Redistributes the states of a pipeline's replicas when it is rescaled.
 //!
 //! ```text
 //!   replica 0: bins 0 2 4 …, window without a key ──┬──> new replica 0: bins 0 3 6 …, that window
 //!   replica 1: bins 1 3 5 …                       ──┼──> new replica 1: bins 1 4 7 …
 //!                                                   └──> new replica 2: bins 2 5 8 …
 //! ```
-//! Operators that keep records apart by the field that divides them among replicas have the same bins as these. What others hold cannot
-//! be divided: each new replica goes on with what the old one of its number held.
+//! An operator keyed by the field that partitions records among replicas is split by bins. Other state cannot be split:
+//! each new replica continues with that of the old replica with the same number.
 //!
-//! Invariant: no part of a state is at two new replicas, but for tables, of which each has all rows.
+//! Invariant: no part of a state goes to two new replicas, except tables, which every replica holds in full.
 
 use crate::checkpoint::chain::{CheckpointChain, SharedContent};
+use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::format::{self, Checkpoint};
 use crate::checkpoint::manifest::{FORMAT, InputPosition, LivePosition, Manifest, OperatorManifest, SourcePosition};
 use crate::checkpoint::prepared::{InitialState, ReadState};
@@ -24,43 +25,43 @@ use rarog_lang::stable_id::StableId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// One of the replicas that states are divided among.
+/// A replica after rescaling.
 #[derive(Clone, Copy, Debug)]
 pub struct NewReplica<'r> {
-    /// Its number.
     pub replica: usize,
-    /// Among which replicas records are divided from now on.
+    /// How records are partitioned from now on.
     pub division: ReplicaDivision<'r>,
-    /// By which field they were divided so far.
+    /// The field that partitioned them so far.
     pub field_before: Option<&'r str>,
-    /// By the names of its sources, which are other ones for each replica.
+    /// The names of its sources, which differ between replicas.
     pub sources: &'r [String],
-    /// By client id, the topics of the markers behind which it begins.
+    /// By client id, the topics of the markers after which it starts.
     pub markers: &'r BTreeMap<String, String>,
 }
 
 /// The state of a new replica.
 pub struct RedistributedState {
-    /// The chunk that it stands behind.
+    /// The last chunk that it covers.
     pub chunk: u64,
     pub content: SharedContent,
-    /// What was lost of it, if something was.
+    /// A message for the user if state was lost.
     pub note: Option<String>,
 }
 
 /// What the old replicas have left, by their numbers.
 type OldReplicas = BTreeMap<usize, Checkpoint>;
 
-/// Takes what is for a new replica from the last checkpoints of the old ones, by their numbers. `None`: there is none.
+/// Builds the state of one new replica from the last checkpoints of the old ones, by replica number. Returns `None` if
+/// there are none.
 pub fn redistribute(
     old: BTreeMap<usize, SharedContent>,
     plan: &Arc<Plan>,
     new: &NewReplica<'_>,
-) -> Result<Option<RedistributedState>, String> {
+) -> Result<Option<RedistributedState>, CheckpointError> {
     let program = StatefulProgram::of(plan);
     let read = |(replica, content)| {
         let ReadState { checkpoint, .. } = InitialState { content, prepared: None }.read(plan, &program)?;
-        Ok::<_, String>((replica, checkpoint))
+        Ok::<_, CheckpointError>((replica, checkpoint))
     };
     let mut old: OldReplicas = old.into_iter().map(read).collect::<Result<_, _>>()?;
     let seen = |(_, checkpoint): &(&usize, &Checkpoint)| clocks(&checkpoint.manifest);
@@ -98,7 +99,7 @@ pub fn redistribute(
         } else {
             for (_, part) in found.values() {
                 if part.version != first.version {
-                    return Err(format!("replicas have written {} in different versions", what(description)));
+                    return Err(CheckpointError::MixedVersions { operator: what(description) });
                 }
                 let is_its =
                     |bin: u8| division == StateDivision::All || peer(bin, new.division.replicas) == new.replica;
@@ -153,10 +154,10 @@ fn put_at_one_time<'n>(
     plan: &Arc<Plan>,
     new: &NewReplica<'_>,
     operators: impl Iterator<Item = (&'n NodeId, &'n StableId)> + Clone,
-) -> Result<(), String> {
+) -> Result<(), CheckpointError> {
     let (mut replicas, mut taken) = (Vec::new(), Vec::new());
     for checkpoint in old.values_mut() {
-        let InputPosition::Live(position) = &checkpoint.manifest.input else { return Err(OF_FILE.into()) };
+        let InputPosition::Live(position) = &checkpoint.manifest.input else { return Err(CheckpointError::NotLive) };
         let sources = places(&position.sources, new.sources).into_iter().map(|place| place.map(|it| it as u32));
         let (mut states, mut from) = (BTreeMap::new(), Vec::new());
         for (node, id) in operators.clone() {
@@ -168,7 +169,7 @@ fn put_at_one_time<'n>(
         taken.push(from);
     }
     let clock_mode = ClockMode { sources: new.sources.len(), replay: false };
-    let joined = join_watermarks(plan, clock_mode, replicas)?;
+    let joined = join_watermarks(plan, clock_mode, replicas).map_err(CheckpointError::Operators)?;
     for ((checkpoint, mut states), from) in old.values_mut().zip(joined).zip(taken) {
         for (node, place) in from {
             checkpoint.states[place] = states.remove(&node).unwrap_or_default();
@@ -176,9 +177,6 @@ fn put_at_one_time<'n>(
     }
     Ok(())
 }
-
-/// What cannot be divided.
-const OF_FILE: &str = "it is one of a run with --input";
 
 /// How far all sources have come in event time.
 fn clocks(manifest: &Manifest) -> (Option<i64>, u64) {
@@ -204,10 +202,10 @@ fn places(before: &[SourcePosition], names: &[String]) -> Vec<Option<usize>> {
 }
 
 /// Where a new replica begins: at its own sources, with the event times of the old ones.
-fn positions(old: &OldReplicas, leader: usize, new: &NewReplica<'_>) -> Result<LivePosition, String> {
+fn positions(old: &OldReplicas, leader: usize, new: &NewReplica<'_>) -> Result<LivePosition, CheckpointError> {
     let live = |checkpoint: &Checkpoint| match &checkpoint.manifest.input {
         InputPosition::Live(position) => Ok(position.clone()),
-        InputPosition::File(_) => Err(OF_FILE.to_owned()),
+        InputPosition::File(_) => Err(CheckpointError::NotLive),
     };
     let fresh = |name: &String| SourcePosition { name: name.clone(), ..SourcePosition::default() };
     let mut sources: Vec<SourcePosition> = new.sources.iter().map(fresh).collect();

@@ -1,8 +1,9 @@
-//! What a run takes over from a checkpoint, and what it says of it.
+//! Matches the states in a checkpoint to the operators of a program.
 //!
-//! A program may have been edited since: an operator whose stable id is in the checkpoint gets its state, whatever its number
-//! and the name of its stream are now. Each of the others is named.
+//! The program may have been edited. An operator gets the state with its stable id, regardless of its node number and
+//! stream name. All other operators and states are reported.
 
+use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::format::Checkpoint;
 use crate::checkpoint::manifest::OperatorManifest;
 use rarog_dataflow::snapshot::{OperatorStates, hash_check};
@@ -11,20 +12,20 @@ use rarog_lang::plan::{NodeId, Plan};
 use rarog_lang::stable_id::{StableId, stable_ids};
 use std::collections::BTreeMap;
 
-/// What became of the states of a checkpoint.
+/// Which states were kept, started empty or dropped.
 pub struct ResumeReport {
-    /// A line for each operator for which there is something to say.
+    /// One line per affected operator.
     pub lines: Vec<String>,
-    /// All in one, if the program has changed.
+    /// A summary, if the program has changed.
     pub brief: Option<String>,
 }
 
-/// Which operators with state a checkpoint and a program have in common, each by what it does.
+/// Descriptions of the stateful operators of a program and a checkpoint, by which of the two has them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StateFit {
     /// Operators of the program that continue with the state in the checkpoint.
     pub kept: Vec<String>,
-    /// Operators of the program of which it has none.
+    /// Operators of the program that have no state in the checkpoint.
     pub new: Vec<String>,
     /// Operators that only the checkpoint has.
     pub dropped: Vec<String>,
@@ -32,14 +33,13 @@ pub struct StateFit {
 
 /// The operators of a program that have state, and its identity as a whole.
 pub struct StatefulProgram {
-    /// All operators in one number.
+    /// A hash of the stable ids of all operators.
     pub id: StableId,
     /// Operators with state, without their parts.
     pub operators: BTreeMap<NodeId, OperatorManifest>,
 }
 
 impl StatefulProgram {
-    /// Of a plan.
     pub fn of(plan: &Plan) -> StatefulProgram {
         let ids = stable_ids(plan);
         let operator = |(node, id): (usize, &StableId)| {
@@ -57,7 +57,7 @@ impl StatefulProgram {
         StatefulProgram { id: StableId(high, low), operators }
     }
 
-    /// What a checkpoint has for this program's operators.
+    /// Compares this program with the operators of a checkpoint.
     pub fn fit(&self, stored: &[OperatorManifest]) -> StateFit {
         let has = |id: &StableId| stored.iter().any(|operator| operator.id == *id);
         let (kept, new): (Vec<_>, Vec<_>) = self.operators.values().partition(|operator| has(&operator.id));
@@ -66,14 +66,11 @@ impl StatefulProgram {
         StateFit { kept: kept.into_iter().map(what).collect(), new: new.into_iter().map(what).collect(), dropped }
     }
 
-    /// The states of a checkpoint for this program's operators, and what is to be said of them.
-    pub fn take_over(&self, checkpoint: Checkpoint) -> Result<(OperatorStates, ResumeReport), String> {
+    /// Assigns the states of a checkpoint to this program's operators.
+    pub fn take_over(&self, checkpoint: Checkpoint) -> Result<(OperatorStates, ResumeReport), CheckpointError> {
         let Checkpoint { manifest, states, .. } = checkpoint;
         if manifest.key_hash != hash_check() {
-            return Err(format!(
-                "the checkpoint was written by rarog {}, which hashes keys in another way; begin anew with --forget",
-                manifest.build
-            ));
+            return Err(CheckpointError::OtherKeyHash { build: manifest.build });
         }
         let mut stored: BTreeMap<StableId, _> = manifest
             .operators
@@ -110,7 +107,7 @@ impl StatefulProgram {
     }
 }
 
-/// An operator, for people.
+/// Describes an operator for the user.
 pub fn what(operator: &OperatorManifest) -> String {
     format!("stream {}: {}", operator.stream, operator.does)
 }

@@ -1,5 +1,6 @@
-//! The point that a run goes on from: a checkpoint as the engine and the ends of a pipeline take it over.
+//! A checkpoint in the form that the engine, the sources and the sinks resume from.
 
+use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::format::Checkpoint;
 use crate::checkpoint::manifest::{InputPosition, Manifest, OutputPosition};
 use crate::checkpoint::resume::StatefulProgram;
@@ -9,37 +10,35 @@ use rarog_dataflow::rt::StartPoint;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a run goes on from.
 pub struct ResumePoint {
     /// For the engine.
     pub start: StartPoint,
-    /// Where the input stands.
     pub input: InputPosition,
-    /// How long outputs are that are files.
+    /// The lengths of the output files.
     pub outputs: Vec<OutputPosition>,
-    /// For each client of [`LivePosition::clients`] what it had taken in.
+    /// For each client of [`LivePosition::clients`](super::LivePosition::clients), the messages that it had received.
     pub seen: Vec<SeenMessages>,
-    /// What its sinks are to deliver.
+    /// The outputs that sinks have yet to deliver.
     pub sinks: Vec<SinkOutputs>,
-    /// What became of the states, if the program has changed since.
+    /// A summary of kept, new and dropped states, if the program has changed.
     pub changes: Option<String>,
 }
 
 impl ResumePoint {
-    /// How long the output of this path is; empty: standard output.
+    /// The recorded length of the file at `path`. The empty path is standard output.
     pub fn output(&self, path: &str) -> Option<&OutputPosition> {
         self.outputs.iter().find(|output| output.path == path)
     }
 }
 
-/// Takes over a checkpoint, and says what becomes of it.
+/// Resumes from a checkpoint and reports what happens to its states.
 pub fn resume(
     program: &StatefulProgram,
     mut checkpoint: Checkpoint,
     pipeline: &str,
     reporter: &Reporter,
-) -> Result<ResumePoint, String> {
-    let sinks = checkpoint.take_outputs().map_err(|reason| format!("{pipeline}: {reason}"))?;
+) -> Result<ResumePoint, CheckpointError> {
+    let sinks = checkpoint.take_outputs().map_err(|error| CheckpointError::concerning(pipeline, error))?;
     let manifest = checkpoint.manifest.clone();
     let age = Duration::from_nanos(wall_clock().saturating_sub(manifest.written).max(0).unsigned_abs());
     let place = match &manifest.input {
@@ -48,18 +47,18 @@ pub fn resume(
     };
     let seen = checkpoint.attachments.iter().cloned().map(SeenMessages::from_bytes).collect();
     reporter.report(&format!("{pipeline}: goes on from checkpoint {}, {} old: {place}", manifest.chunk, shown(age)));
-    let (states, account) = program.take_over(checkpoint).map_err(|reason| format!("{pipeline}: {reason}"))?;
+    let (states, account) =
+        program.take_over(checkpoint).map_err(|error| CheckpointError::concerning(pipeline, error))?;
     account.lines.iter().for_each(|line| reporter.report(&format!("{pipeline}:   {line}")));
     let start = StartPoint { chunk: next_chunk(&manifest)?, states: Arc::new(states), ..StartPoint::default() };
     Ok(ResumePoint { start, input: manifest.input, outputs: manifest.outputs, seen, sinks, changes: account.brief })
 }
 
 /// The chunk that a run goes on with.
-fn next_chunk(manifest: &Manifest) -> Result<u64, String> {
+fn next_chunk(manifest: &Manifest) -> Result<u64, CheckpointError> {
     // A run that cuts a chunk every nanosecond is there after 292 years.
     let is_reached = i64::try_from(manifest.chunk).is_ok();
-    let wrong =
-        || format!("the checkpoint of {} says chunk {}, which no run reaches", manifest.pipeline, manifest.chunk);
+    let wrong = || CheckpointError::ChunkOutOfRange { pipeline: manifest.pipeline.clone(), chunk: manifest.chunk };
     is_reached.then(|| manifest.chunk + 1).ok_or_else(wrong)
 }
 

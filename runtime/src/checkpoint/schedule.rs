@@ -13,12 +13,11 @@ const SLIGHT_FOR_OUTPUTS: Duration = Duration::from_millis(100);
 /// How long until another one is tried if the last one could not be stored, at the most.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Who waits for a checkpoint.
+/// What waits for the next checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckpointDemand {
-    /// Nobody.
     None,
-    /// Somebody does.
+    /// A source or a caller.
     Urgent,
     /// Outputs are sent only when it is stored.
     Outputs,
@@ -36,13 +35,13 @@ pub struct CheckpointSchedule {
 }
 
 impl CheckpointSchedule {
-    /// One every so often; `None`: behind every chunk.
+    /// Without an interval, a checkpoint is due after every chunk.
     pub fn new(interval: Option<Duration>, now: Instant) -> CheckpointSchedule {
         CheckpointSchedule { interval, last: now, cost: Duration::ZERO, under_way: false, has_failed: false }
     }
 
-    /// In how long the next one is due; `None` while one is under way. One that somebody waits for does not wait for the interval, unless
-    /// the last one could not be stored.
+    /// The time until the next checkpoint is due; `None` while one is in progress. Demand overrides the interval, unless
+    /// the last checkpoint failed.
     pub fn due_in(&self, now: Instant, demand: CheckpointDemand) -> Option<Duration> {
         let Some(interval) = self.interval else { return Some(Duration::ZERO) };
         let wait = match demand {
@@ -55,12 +54,11 @@ impl CheckpointSchedule {
         (!self.under_way).then(|| wait.saturating_sub(now.saturating_duration_since(self.last)))
     }
 
-    /// One has begun.
     pub fn begin(&mut self) {
         self.under_way = true;
     }
 
-    /// One has ended, and took this long; it may have failed.
+    /// Records the end of a checkpoint that took `cost`.
     pub fn done(&mut self, now: Instant, cost: Duration, has_failed: bool) {
         (self.last, self.cost, self.under_way, self.has_failed) = (now, cost, false, has_failed);
     }

@@ -10,13 +10,12 @@ use rarog_connectors::message::{Output, SendOptions};
 /// The outputs of one sink.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SinkOutputs {
-    /// Whose they are.
     pub sink: SinkManifest,
-    /// They, in order. Their tags are their numbers.
+    /// In order. The tag of each is its sequence number.
     pub outputs: Vec<Output>,
 }
 
-/// Outputs as an attachment.
+/// Serializes outputs as an attachment.
 pub fn bytes(outputs: &[Output]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for Output { topic, payload, rarog_id, options, tag } in outputs {
@@ -30,7 +29,7 @@ pub fn bytes(outputs: &[Output]) -> Vec<u8> {
     bytes
 }
 
-/// The outputs of an attachment; `None`: it is none that was written so.
+/// Parses an attachment. Returns `None` if it is malformed.
 pub fn read(mut bytes: &[u8]) -> Option<Vec<Output>> {
     let mut outputs: Vec<Output> = Vec::new();
     while !bytes.is_empty() {

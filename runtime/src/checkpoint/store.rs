@@ -5,11 +5,11 @@
 //! DIR/NAME/00000000000000000412.checkpoint   the newest, by the number of its chunk
 //! DIR/NAME/00000000000000000390.checkpoint   the one before, if the newest is damaged
 //! ```
-//! Invariant: a checkpoint is written under another name, brought to the disk and then renamed, so one that has its name is
-//! whole, whenever the machine stops; and there is always one to go back to.
+//! Invariant: a checkpoint is written under a temporary name, synced and then renamed. A file with its final name is
+//! therefore complete after any crash, and the previous one remains as a fallback.
 
+use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::format::Checkpoint;
-use crate::files;
 use rarog_connectors::file::{create_folder, private_file};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
@@ -35,26 +35,25 @@ pub struct StoredCheckpoint {
 }
 
 impl CheckpointStore {
-    /// Opens, and if need be makes, the folder of a pipeline.
-    pub fn open(dir: &Path, pipeline: &str) -> Result<CheckpointStore, String> {
+    /// Opens and locks the folder of a pipeline, creating it if necessary.
+    pub fn open(dir: &Path, pipeline: &str) -> Result<CheckpointStore, CheckpointError> {
         let folder = dir.join(folder_name(pipeline));
-        create_folder(&folder).map_err(|error| files::cannot_write(&folder, &error))?;
+        create_folder(&folder).map_err(|error| CheckpointError::write(&folder, error))?;
         let path = folder.join("lock");
         let lock = private_file().create(true).append(true).open(&path);
-        let lock = lock.map_err(|error| files::cannot_write(&path, &error))?;
+        let lock = lock.map_err(|error| CheckpointError::write(&path, error))?;
         match lock.try_lock() {
             Ok(()) => {
                 let store = CheckpointStore { folder, _lock: lock };
                 // A run that was killed has left them.
                 let removed = store.list(UNFINISHED).and_then(|left| left.iter().try_for_each(fs::remove_file));
-                removed.map_err(|error| files::cannot_write(&store.folder, &error))?;
+                removed.map_err(|error| CheckpointError::write(&store.folder, error))?;
                 Ok(store)
             }
-            Err(TryLockError::WouldBlock) => Err(format!(
-                "another run has the checkpoints of {pipeline} in {}; end it, or give this one another --checkpoint-dir",
-                dir.display()
-            )),
-            Err(TryLockError::Error(error)) => Err(files::cannot_write(&path, &error)),
+            Err(TryLockError::WouldBlock) => {
+                Err(CheckpointError::Locked { pipeline: pipeline.into(), dir: dir.into() })
+            }
+            Err(TryLockError::Error(error)) => Err(CheckpointError::write(&path, error)),
         }
     }
 
@@ -77,13 +76,13 @@ impl CheckpointStore {
         Ok(paths)
     }
 
-    /// The newest checkpoint that is whole. That there are some and none is, is an error. So is one that cannot be read now: it may be
-    /// whole, and brokers do not send again what was acknowledged since the one before.
-    pub fn newest(&self) -> Result<StoredCheckpoint, String> {
-        let paths = self.list(SUFFIX).map_err(|error| files::cannot_read(&self.folder, &error))?;
+    /// Returns the newest undamaged checkpoint. Fails if all are damaged. Also fails on an I/O error instead of falling
+    /// back: the file may be intact, and brokers do not redeliver what was acknowledged since the previous one.
+    pub fn newest(&self) -> Result<StoredCheckpoint, CheckpointError> {
+        let paths = self.list(SUFFIX).map_err(|error| CheckpointError::read(&self.folder, error))?;
         let mut damaged = Vec::new();
         for path in &paths {
-            let bytes = fs::read(path).map_err(|error| files::cannot_read(path, &error))?;
+            let bytes = fs::read(path).map_err(|error| CheckpointError::read(path, error))?;
             match Checkpoint::read(&bytes) {
                 Ok(checkpoint) => return Ok(StoredCheckpoint { checkpoint: Some(checkpoint), damaged }),
                 Err(reason) => damaged.push(format!("checkpoint {} cannot be used: {reason}", path.display())),
@@ -92,17 +91,21 @@ impl CheckpointStore {
         if damaged.is_empty() {
             return Ok(StoredCheckpoint { checkpoint: None, damaged });
         }
-        Err(format!("{}\nnone is left; put one back from a copy, or begin anew with --forget", damaged.join("\n")))
+        Err(CheckpointError::AllDamaged(damaged))
     }
 
-    /// Stores a checkpoint; its size. The ones that are not needed any more go.
-    pub fn put(&self, checkpoint: &Checkpoint) -> io::Result<u64> {
-        let bytes = checkpoint.bytes();
-        let path = self.folder.join(format!("{:020}{SUFFIX}", checkpoint.manifest.chunk));
+    /// Serializes and stores a checkpoint.
+    pub fn put(&self, checkpoint: &Checkpoint) -> io::Result<()> {
+        self.put_bytes(checkpoint.manifest.chunk, &checkpoint.bytes())
+    }
+
+    /// Durably stores a serialized checkpoint, then deletes all but the newest two.
+    pub fn put_bytes(&self, chunk: u64, bytes: &[u8]) -> io::Result<()> {
+        let path = self.folder.join(format!("{chunk:020}{SUFFIX}"));
         let unfinished = path.with_extension(&UNFINISHED[1..]);
         let write = || -> io::Result<()> {
             let mut file = private_file().write(true).create(true).truncate(true).open(&unfinished)?;
-            file.write_all(&bytes)?;
+            file.write_all(bytes)?;
             file.sync_all()?;
             fs::rename(&unfinished, &path)
         };
@@ -114,13 +117,13 @@ impl CheckpointStore {
         for old in self.list(SUFFIX)?.iter().skip(KEPT) {
             fs::remove_file(old)?;
         }
-        Ok(bytes.len() as u64)
+        Ok(())
     }
 
     /// Removes all checkpoints.
-    pub fn clear(&self) -> Result<(), String> {
+    pub fn clear(&self) -> Result<(), CheckpointError> {
         let remove = || -> io::Result<()> { self.list(SUFFIX)?.iter().try_for_each(fs::remove_file) };
-        remove().map_err(|error| files::cannot_write(&self.folder, &error))
+        remove().map_err(|error| CheckpointError::write(&self.folder, error))
     }
 }
 
@@ -218,7 +221,7 @@ mod tests {
         assert!(found.damaged.len() == 1 && found.damaged[0].contains(&*names[0].to_string_lossy()));
         fs::write(&names[1], b"").unwrap();
         let Err(message) = store.newest() else { panic!("both are damaged") };
-        assert!(message.contains("--forget"), "{message}");
+        assert!(message.to_string().contains("--forget"), "{message}");
         store.clear().unwrap();
         assert!(store.newest().unwrap().checkpoint.is_none());
         fs::remove_dir_all(dir).unwrap();
@@ -245,7 +248,7 @@ mod tests {
         let dir = folder("locked");
         let store = CheckpointStore::open(&dir, "p").unwrap();
         let Err(message) = CheckpointStore::open(&dir, "p") else { panic!("it is locked") };
-        assert!(message.contains("another run"), "{message}");
+        assert!(message.to_string().contains("another run"), "{message}");
         assert!(CheckpointStore::open(&dir, "q").is_ok());
         drop(store);
         assert!(CheckpointStore::open(&dir, "p").is_ok());

@@ -1,54 +1,59 @@
-//! Puts a checkpoint together from what is known of its chunk.
+//! Syncs the outputs that a checkpoint covers, then assembles and serializes it. This blocks, so it runs on a thread of the
+//! storage and never on a dataflow thread.
 
+use crate::checkpoint::error::{OutputLoss, StorageError};
 use crate::checkpoint::format::{self, Checkpoint};
+use crate::checkpoint::machine::{CheckpointEncoding, CheckpointInput, CheckpointJob, EncodedCheckpoint};
 use crate::checkpoint::manifest::{FORMAT, InputPosition, Manifest};
 use crate::checkpoint::output::StandardOutput;
 use crate::checkpoint::resume::StatefulProgram;
 use crate::checkpoint::resume_point::seen_bytes;
 use crate::checkpoint::{CompletedState, wall_clock};
+use bytes::Bytes;
 use rarog_dataflow::snapshot::{OperatorState, hash_check};
+use std::fs::File;
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
-
-/// A checkpoint to be stored.
-pub struct CheckpointJob {
-    /// The chunk that it stands behind.
-    pub chunk: u64,
-    /// Where the input stands there.
-    pub input: InputPosition,
-    /// All else.
-    pub completed: CompletedState,
-    /// When it was due.
-    pub began: Instant,
-}
 
 pub struct CheckpointWriter {
-    /// Its operators.
     pub program: StatefulProgram,
-    /// Its name.
     pub pipeline: String,
     /// See [`Manifest::incarnation`].
     pub incarnation: u64,
-    /// Standard output, if its length is in checkpoints.
+    /// Standard output, if checkpoints cover it.
     pub output: Option<Arc<StandardOutput>>,
-    /// End the process after the first one.
+    /// See [`CheckpointSettings::cut`](super::CheckpointSettings::cut).
     pub cut: bool,
 }
 
-impl CheckpointJob {
-    /// Have all inputs ended?
-    pub fn is_end(&self) -> bool {
-        match &self.input {
-            InputPosition::File(at) => at.ended,
-            InputPosition::Live(at) => at.ended,
-        }
-    }
-}
-
 impl CheckpointWriter {
-    pub fn checkpoint(&self, job: CheckpointJob) -> io::Result<Checkpoint> {
-        let CompletedState { states: of_nodes, outputs, seen, sinks, .. } = job.completed;
+    /// Executes a job and returns its result as an input for the state machine.
+    pub fn encode(&self, job: CheckpointJob) -> CheckpointInput {
+        let CheckpointJob { chunk, input, state, encoding, mut chain } = job;
+        if let Err(loss) = self.sync(&state) {
+            return CheckpointInput::OutputLost { chunk, loss };
+        }
+        let encode = |checkpoint: Checkpoint| match encoding {
+            CheckpointEncoding::Whole => EncodedCheckpoint::Content(Bytes::from(checkpoint.bytes()).into()),
+            CheckpointEncoding::Copy => EncodedCheckpoint::Copy(checkpoint.bytes().into()),
+            CheckpointEncoding::Incremental => {
+                let is_partial = checkpoint.states.iter().any(|state| state.is_partial);
+                let content = chain.extend(checkpoint);
+                if is_partial { EncodedCheckpoint::Partial } else { EncodedCheckpoint::Content(content) }
+            }
+        };
+        let result = self.assemble(chunk, input, state).map(encode).map_err(StorageError::Io);
+        CheckpointInput::Encoded { chunk, chain, result }
+    }
+
+    fn sync(&self, state: &CompletedState) -> Result<(), OutputLoss> {
+        state.dead_letters.sync()?;
+        state.files.iter().try_for_each(File::sync_data).map_err(OutputLoss::File)?;
+        self.output.as_ref().map_or(Ok(()), |output| output.sync())
+    }
+
+    fn assemble(&self, chunk: u64, input: InputPosition, state: CompletedState) -> io::Result<Checkpoint> {
+        let CompletedState { states: of_nodes, outputs, seen, sinks, .. } = state;
         let mut states: Vec<OperatorState> = Vec::new();
         let operators = of_nodes.into_iter().filter_map(|(node, state)| {
             let mut operator = self.program.operators.get(&node)?.clone();
@@ -57,7 +62,7 @@ impl CheckpointWriter {
             Some(operator)
         });
         let operators = operators.collect();
-        let input = match job.input {
+        let input = match input {
             InputPosition::File(at) => InputPosition::File(at.sealed()?),
             live @ InputPosition::Live(_) => live,
         };
@@ -67,7 +72,7 @@ impl CheckpointWriter {
             build: env!("CARGO_PKG_VERSION").into(),
             pipeline: self.pipeline.clone(),
             incarnation: self.incarnation,
-            chunk: job.chunk,
+            chunk,
             written: wall_clock(),
             key_hash: hash_check(),
             program: self.program.id,

@@ -3,6 +3,7 @@
 
 pub mod acknowledgements;
 pub mod causes;
+pub mod hold;
 pub mod outbox;
 pub mod output_id;
 pub mod progress;

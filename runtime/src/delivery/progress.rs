@@ -1,19 +1,21 @@
-//! What is under way between sources and sinks: the messages of each chunk, and when they may be acknowledged.
+//! Tracks the messages of each chunk between sources and sinks, and acknowledges them.
 //!
 //! ```text
 //!   intake ──open──> DeliveryProgress <──completed── host
 //!   sinks ──confirmed───┘ └──acknowledge──> sources
 //! ```
-//! Invariant: a source hears of a message only when its chunk is through and all outputs that it caused are confirmed or
-//! written off as dead letters, and, in a run with checkpoints, when one that covers it is stored.
+//! Invariant: a message is acknowledged only after its chunk is complete and all its outputs are confirmed or
+//! dead-lettered. With periodic checkpoints, a checkpoint that covers it must also be stored.
 
 use crate::checkpoint::{Checkpoints, SeenMessages};
-use crate::delivery::acknowledgements::{OutputTag, PendingAcknowledgements};
+use crate::delivery::acknowledgements::OutputTag;
+use crate::delivery::hold::{DeliveryHold, DeliveryRelease};
+use parking_lot::{Mutex, MutexGuard};
 use rarog_connectors::connector::MessageSource;
 use rarog_connectors::message::{Message, Receipt};
 use rarog_dataflow::rt::DeadRecord;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 /// What the records of a chunk came from.
 #[derive(Debug, Clone)]
@@ -22,7 +24,7 @@ pub enum ChunkOrigin {
     Messages(Arc<Vec<Message>>),
     /// A source with positions.
     Positions,
-    /// Nothing: the chunk says only that time has passed.
+    /// No input: the chunk only advances time.
     Time,
 }
 
@@ -31,27 +33,15 @@ type SourceReceipt = (u32, Receipt);
 
 type DeferredTask = Box<dyn FnOnce() + Send>;
 
-/// What a run with checkpoints holds back.
-#[derive(Default)]
-struct CheckpointHold {
-    /// Messages of chunks that no stored checkpoint covers, in order; `None`: they are not held back.
-    receipts: Option<VecDeque<(u64, Vec<SourceReceipt>)>>,
-    /// What is to be done when the chunks up to one are done with.
-    tasks: VecDeque<(u64, DeferredTask)>,
-    /// By inlet, the last message up to a chunk with a barrier.
-    taken: BTreeMap<u64, Vec<Receipt>>,
-}
-
-#[derive(Default)]
 struct DeliveryState {
-    acks: PendingAcknowledgements<SourceReceipt>,
-    /// With checkpoints.
-    held: Option<CheckpointHold>,
-    /// Of the chunks that are not completed, in order: number, inlet, origin.
+    hold: DeliveryHold<SourceReceipt, DeferredTask>,
+    /// For each chunk with a barrier, the last message of each inlet up to it.
+    taken: BTreeMap<u64, Vec<Receipt>>,
+    /// The number, inlet and origin of each incomplete chunk, in order.
     origins: VecDeque<(u64, u32, ChunkOrigin)>,
 }
 
-#[derive(Default)]
+/// Tracks the messages between intake and acknowledgement. Sources and tasks are called without holding its lock.
 pub struct DeliveryProgress {
     inner: Mutex<DeliveryState>,
     /// By inlet; set once they are open.
@@ -60,60 +50,41 @@ pub struct DeliveryProgress {
     seen_before: Vec<SeenMessages>,
 }
 
-impl DeliveryState {
-    /// Tasks whose chunks are done with.
-    fn ready(&mut self) -> Vec<DeferredTask> {
-        let mut ready = Vec::new();
-        let DeliveryState { acks, held: Some(held), .. } = self else { return ready };
-        while held.tasks.front().is_some_and(|(seq, _)| acks.is_done_up_to(*seq)) {
-            ready.extend(held.tasks.pop_front().map(|(_, task)| task));
-        }
-        ready
+impl Default for DeliveryProgress {
+    fn default() -> DeliveryProgress {
+        DeliveryProgress::starting_at(0, None, Vec::new())
     }
 }
 
 impl DeliveryProgress {
-    /// Nothing is under way, and the first chunk will have this number. With checkpoints now and then acknowledgements wait for
-    /// [`DeliveryProgress::stored`]. `seen`: by inlet, what an earlier run had taken in.
+    /// `chunk` is the number of the first chunk. With periodic checkpoints, acknowledgements wait for
+    /// [`DeliveryProgress::stored`]. `seen`: by inlet, the messages that an earlier run had received.
     pub fn starting_at(chunk: u64, checkpoints: Option<&Checkpoints>, seen: Vec<SeenMessages>) -> DeliveryProgress {
-        let receipts = |checkpoints: &Checkpoints| (!checkpoints.is_at_end()).then(VecDeque::new);
-        let held = checkpoints
-            .map(|checkpoints| CheckpointHold { receipts: receipts(checkpoints), ..CheckpointHold::default() });
-        let inner = DeliveryState { acks: PendingAcknowledgements::starting_at(chunk), held, origins: VecDeque::new() };
+        let hold = DeliveryHold::starting_at(chunk, checkpoints.is_some_and(|checkpoints| !checkpoints.is_at_end()));
+        let inner = DeliveryState { hold, taken: BTreeMap::new(), origins: VecDeque::new() };
         DeliveryProgress { inner: Mutex::new(inner), sources: OnceLock::new(), seen_before: seen }
     }
 
-    /// Does this when all chunks up to one are through and their outputs confirmed; with checkpoints.
+    /// Runs `task` once all chunks up to `seq` are complete and their outputs confirmed.
     pub fn when_done(&self, seq: u64, task: DeferredTask) {
-        let ready = {
-            let mut inner = self.lock();
-            inner.held.get_or_insert_default().tasks.push_back((seq, task));
-            inner.ready()
-        };
-        ready.into_iter().for_each(|task| task());
+        let released = self.lock().hold.defer(seq, task);
+        self.release(released);
     }
 
-    /// A checkpoint behind this chunk is stored: what it covers is acknowledged.
+    /// Acknowledges the messages that the stored checkpoint after chunk `seq` covers.
     pub fn stored(&self, seq: u64) {
-        let mut covered: Vec<SourceReceipt> = Vec::new();
-        if let Some(CheckpointHold { receipts: Some(receipts), .. }) = &mut self.lock().held {
-            while receipts.front().is_some_and(|(chunk, _)| *chunk <= seq) {
-                covered.extend(receipts.pop_front().into_iter().flat_map(|(_, receipts)| receipts));
-            }
-        }
+        let covered = self.lock().hold.stored(seq);
         self.send(&covered);
     }
 
-    /// By inlet, the last message up to a chunk with a barrier.
+    /// Records the last message of each inlet up to a chunk with a barrier.
     pub fn taken(&self, seq: u64, taken: Vec<Receipt>) {
-        if let Some(held) = &mut self.lock().held {
-            held.taken.insert(seq, taken);
-        }
+        self.lock().taken.insert(seq, taken);
     }
 
-    /// By inlet, the messages up to a chunk with a barrier as a later process recognises them; once.
+    /// By inlet, what a later run needs to recognize redelivered messages up to a barrier. Call it once per barrier.
     pub fn seen(&self, seq: u64) -> Vec<SeenMessages> {
-        let until = self.lock().held.as_mut().and_then(|held| held.taken.remove(&seq)).unwrap_or_default();
+        let until = self.lock().taken.remove(&seq).unwrap_or_default();
         if until.is_empty() {
             // Nothing has come so far, and the next run has to recognise what this one would have.
             return self.seen_before.clone();
@@ -126,53 +97,45 @@ impl DeliveryProgress {
     }
 
     fn lock(&self) -> MutexGuard<'_, DeliveryState> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
-    /// The sources to acknowledge to, by inlet.
+    /// Sets the sources that receive acknowledgements, by inlet.
     pub fn connect(&self, sources: Vec<Option<Arc<dyn MessageSource>>>) {
         // Set once, when the pipeline starts; a second set has no meaning.
         _ = self.sources.set(sources);
     }
 
-    /// A chunk is cut; chunks are cut in order.
+    /// Registers the next chunk. Chunks must be registered in order.
     pub fn open(&self, seq: u64, inlet: u32, origin: ChunkOrigin) {
         let receipts: Vec<SourceReceipt> = match &origin {
             ChunkOrigin::Messages(messages) => messages.iter().map(|message| (inlet, message.receipt)).collect(),
             ChunkOrigin::Positions | ChunkOrigin::Time => Vec::new(),
         };
         let mut inner = self.lock();
-        if let Some(CheckpointHold { receipts: Some(held), .. }) = &mut inner.held {
-            // Nobody waits to hear of the others, and no limit keeps their number small.
-            let awaited: Vec<SourceReceipt> =
-                receipts.iter().filter(|(_, receipt)| *receipt != Receipt::NONE).copied().collect();
-            if !awaited.is_empty() {
-                held.push_back((seq, awaited));
-            }
-        }
-        inner.acks.open(seq, receipts);
+        inner.hold.open(seq, receipts, |(_, receipt)| *receipt != Receipt::NONE);
         inner.origins.push_back((seq, inlet, origin));
     }
 
-    /// The records of a chunk are of these messages (indices, rising); unless it is told, each message is one record.
+    /// Sets the message index of each record of a chunk, in ascending order. By default each message is one record.
     pub fn records(&self, seq: u64, messages: Vec<u32>) {
-        self.lock().acks.records(seq, messages);
+        self.lock().hold.acks.records(seq, messages);
     }
 
-    /// What the oldest chunk that is not completed came from; for the host, who completes chunks in order.
+    /// The origin of the oldest incomplete chunk, which is the next that the host completes.
     pub fn origin(&self) -> ChunkOrigin {
         self.lock().origins.front().map_or(ChunkOrigin::Time, |(_, _, origin)| origin.clone())
     }
 
-    /// The inlet that an unusable record came in by, and the topic if it was a message.
+    /// The inlet of an unusable record, and its topic if it came from a message.
     pub fn place(&self, dead: &DeadRecord) -> Option<(usize, Option<Arc<str>>)> {
         // What an operator met had become a record; else it is counted among the messages.
         let met = dead.stream.is_some();
-        let message = if met { self.lock().acks.message(dead.chunk, dead.index) } else { dead.index };
+        let message = if met { self.lock().hold.acks.message(dead.chunk, dead.index) } else { dead.index };
         self.place_of_message(dead.chunk, message)
     }
 
-    /// The inlet that a chunk came in by, and the topic of one of its messages if it has some.
+    /// The inlet of a chunk, and the topic of one of its messages if it has any.
     pub fn place_of_message(&self, chunk: u64, message: u64) -> Option<(usize, Option<Arc<str>>)> {
         let inner = self.lock();
         let (_, inlet, origin) = inner.origins.iter().find(|(seq, _, _)| *seq == chunk)?;
@@ -186,54 +149,44 @@ impl DeliveryProgress {
         }
     }
 
-    /// For records of a chunk, the indices of the messages that they came from.
+    /// Replaces record indices with the indices of their messages.
     pub fn messages(&self, seq: u64, records: &mut [u64]) {
         let inner = self.lock();
-        records.iter_mut().for_each(|record| *record = inner.acks.message(seq, *record));
+        records.iter_mut().for_each(|record| *record = inner.hold.acks.message(seq, *record));
     }
 
-    /// Messages of a chunk (by index) caused outputs: their tags as numbers.
+    /// Counts one output for each of these message indices, and returns the outputs' tags.
     pub fn caused(&self, seq: u64, messages: impl Iterator<Item = u64>) -> Vec<u64> {
         let mut inner = self.lock();
-        messages.map(|message| inner.acks.caused(seq, message).number()).collect()
+        messages.map(|message| inner.hold.acks.caused(seq, message).number()).collect()
     }
 
-    /// The chunk is through and its outputs are counted.
+    /// Marks a chunk as processed, with all its outputs counted.
     pub fn completed(&self, seq: u64) {
-        let mut done = Vec::new();
-        let ready = {
+        let released = {
             let mut inner = self.lock();
             inner.origins.pop_front();
-            inner.acks.complete(seq, &mut done);
-            inner.ready()
+            inner.hold.complete(seq)
         };
-        self.acknowledge(&done, ready);
+        self.release(released);
     }
 
-    /// Outputs are confirmed, or written off.
+    /// Marks outputs as confirmed or dead-lettered.
     pub fn confirmed(&self, tags: impl Iterator<Item = OutputTag>) {
-        // What is written off is written before the lock is taken.
+        // The iterator may write dead letters, which must not happen under the lock.
         let tags: Vec<OutputTag> = tags.collect();
-        let (done, ready) = {
-            let mut inner = self.lock();
-            let done: Vec<SourceReceipt> = tags.into_iter().filter_map(|tag| inner.acks.confirm(tag)).collect();
-            (done, inner.ready())
-        };
-        self.acknowledge(&done, ready);
+        let released = self.lock().hold.confirm(tags);
+        self.release(released);
     }
 
-    /// Outputs that are not confirmed.
+    /// The number of unconfirmed outputs.
     pub fn unconfirmed(&self) -> u64 {
-        self.lock().acks.unconfirmed()
+        self.lock().hold.acks.unconfirmed()
     }
 
-    /// What is done is acknowledged, or held until a checkpoint covers it.
-    fn acknowledge(&self, done: &[SourceReceipt], ready: Vec<DeferredTask>) {
-        let waits = self.lock().held.as_ref().is_some_and(|held| held.receipts.is_some());
-        if !waits {
-            self.send(done);
-        }
-        ready.into_iter().for_each(|task| task());
+    fn release(&self, released: DeliveryRelease<SourceReceipt, DeferredTask>) {
+        self.send(&released.receipts);
+        released.checkpoints.into_iter().for_each(|task| task());
     }
 
     fn send(&self, done: &[SourceReceipt]) {
@@ -257,7 +210,6 @@ mod tests {
         progress.taken(5, Vec::new());
         assert_eq!(progress.seen(5), seen);
         progress.connect(vec![None, None]);
-        progress.lock().held.get_or_insert_default();
         progress.taken(6, vec![Receipt::NONE; 2]);
         assert_eq!(progress.seen(6), vec![SeenMessages::default(); 2]);
     }

@@ -1,9 +1,10 @@
-//! The host of a live run: sends what reaches outputs to sinks, with ids and tags, and prints what is to be printed.
+//! The host of a live run: assigns ids and tags to outputs, sends them to sinks, and starts storing checkpoints.
 //!
-//! Called by the pipeline's thread, which other pipelines share: nothing here waits for a broker. Invariant: a chunk's dead
-//! letters and file outputs are written, and its outputs for brokers are counted, before it is reported as completed.
+//! It runs on a dataflow thread that other pipelines share, so it never waits for a broker or an `fsync`. Invariant: a
+//! chunk is reported as complete only after its dead letters and file outputs are written and its other outputs are
+//! counted.
 
-use crate::checkpoint::{self, Checkpoints, CompletedState, SinkOutputs, StandardOutput};
+use crate::checkpoint::{self, Checkpoints, CompletedState, OutputLoss, SinkOutputs, StandardOutput};
 use crate::dead_letters::{DeadFile, RecordOrigin};
 use crate::delivery::causes::{FiringKind, OutputIds};
 use crate::delivery::output_id::ProducerIdentity;
@@ -17,6 +18,7 @@ use crate::sink::record_topic::RecordTopic;
 use crate::sink::{OpenSink, SinkReports};
 use crate::wiring::{EndpointName, NodeOutput};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rarog_connectors::message::{Outcome, Output, RefusedOutput, Ticket};
 use rarog_dataflow::batch::phase;
 use rarog_dataflow::encode::Encoder;
@@ -28,7 +30,7 @@ use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 /// A node that sends.
 struct OutputSender {
@@ -46,39 +48,35 @@ enum OutputContent {
     Alert(AlertText),
 }
 
-/// Sees what a pipeline puts out. Called by the thread that others share: it must not wait.
+/// Observes the outputs of a pipeline. Called on a shared dataflow thread, so it must not block.
 pub trait OutputObserver: Send + Sync {
-    /// A chunk is through, and its outputs were handed to the sinks.
+    /// Called after a chunk's outputs were passed to the sinks.
     fn completed(&self, completed: &CompletedChunk);
-    /// A record of a chunk that is not through is unusable.
+    /// Called for an unusable record, before its chunk is complete.
     fn dead(&self, record: &DeadRecord);
 }
 
-/// What a host works with.
+/// The dependencies of a [`LiveHost`].
 pub struct HostParts {
-    /// Where records go out.
     pub sinks: Arc<Vec<OpenSink>>,
-    /// What is under way.
     pub progress: Arc<DeliveryProgress>,
-    /// Told of outputs that no sink is given.
+    /// Receives the outputs that are refused before they reach a sink.
     pub sink_reports: SinkReports,
     /// Results and dead letters.
     pub report: Arc<RunReport>,
     /// Lines of `.print` and `.log`.
     pub reporter: Reporter,
-    /// The file of dead letters.
     pub dead_file: DeadFile,
-    /// Who puts out.
+    /// The producer part of output ids.
     pub identity: ProducerIdentity,
-    /// The names of its sources.
     pub source_names: Vec<EndpointName>,
     /// Called when a file cannot be written.
     pub on_failure: Box<dyn Fn(String) + Send + Sync>,
-    /// Where checkpoints go, if there are any.
+    /// `None` without checkpoints.
     pub storing: Option<Arc<LiveCheckpointing>>,
-    /// Whom `.enrich` asks.
+    /// Answers `.enrich` requests.
     pub enrichment: Enrichment,
-    /// Those who record what comes in.
+    /// The recorders of input.
     pub recorders: Arc<IntakeObservers>,
 }
 
@@ -97,7 +95,6 @@ pub struct LiveHost {
 
 /// What a host needs for checkpoints.
 pub struct LiveCheckpointing {
-    /// Where they go.
     pub checkpoints: Arc<Checkpoints>,
     /// Standard output, unless several pipelines share it.
     pub output: Option<Arc<StandardOutput>>,
@@ -106,7 +103,7 @@ pub struct LiveCheckpointing {
 }
 
 impl LiveCheckpointing {
-    /// How long what is written is, and the files that are to be brought to the disk before that counts.
+    /// The lengths of the output files, and handles with which the checkpoint writer syncs them.
     fn outputs(&self) -> io::Result<(Vec<checkpoint::OutputPosition>, Vec<File>)> {
         let mut outputs: Vec<checkpoint::OutputPosition> =
             self.output.iter().filter_map(|output| output.position()).collect();
@@ -119,7 +116,7 @@ impl LiveCheckpointing {
 }
 
 impl LiveHost {
-    /// A host of a plan whose nodes send so. `records`: those of each source before the first chunk.
+    /// `sending`: the output of each node, if it has one. `records`: each source's record count before the first chunk.
     pub fn new(parts: HostParts, plan: &Plan, sending: Vec<Option<NodeOutput>>, records: Vec<u64>) -> LiveHost {
         let sender = |(node, sending): (usize, Option<NodeOutput>)| {
             let sending = sending?;
@@ -143,44 +140,45 @@ impl LiveHost {
         }
     }
 
-    /// Stores a checkpoint behind a chunk, as soon as all outputs up to it are confirmed.
-    fn store(&self, seq: u64, (states, pause): (OperatorStates, SnapshotPause)) -> Result<(), String> {
+    /// Stores the checkpoint after a chunk as soon as all outputs up to it are confirmed.
+    fn store(&self, seq: u64, (states, pause): (OperatorStates, SnapshotPause)) -> Result<(), OutputLoss> {
         let Some(storing) = self.parts.storing.clone() else { return Ok(()) };
-        // Before dead letters are brought to the disk: what is written off by now is one of them.
+        // Before the flush: an output that the outbox has already written off must be among the flushed dead letters.
         let sinks = self.parts.sinks.iter().flat_map(|open| &open.outbox);
         let sinks: Vec<SinkOutputs> = sinks.filter_map(|outbox| outbox.checkpoint(seq)).collect();
-        self.parts.dead_file.sync()?;
-        let outputs = storing.outputs().map_err(|error| format!("cannot bring outputs to the disk: {error}"));
-        let (outputs, files) = outputs?;
-        let records = self.positions.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let dead_letters = self.parts.dead_file.clone();
+        dead_letters.flush()?;
+        let (outputs, files) = storing.outputs().map_err(OutputLoss::File)?;
+        let records = self.positions.lock().clone();
         let progress = Arc::downgrade(&self.parts.progress);
         let store = move || {
             let seen = progress.upgrade().map(|progress| progress.seen(seq)).unwrap_or_default();
-            storing.checkpoints.store(seq, CompletedState { states, pause, records, outputs, files, seen, sinks });
+            let state = CompletedState { states, pause, records, outputs, files, dead_letters, seen, sinks };
+            storing.checkpoints.store(seq, state);
         };
         self.parts.progress.when_done(seq, Box::new(store));
         Ok(())
     }
 
-    /// How the servers are that `.enrich` asks.
+    /// The status of the servers that `.enrich` queries.
     pub fn asked_servers(&self) -> Vec<super::status::EndpointStatus> {
         self.parts.enrichment.servers()
     }
 
-    /// Shows what is put out to an observer, from the first chunk on. There is one at most.
+    /// Sets the observer, before the first chunk. It can be set once.
     pub fn observe(&self, observer: Arc<dyn OutputObserver>) {
         let is_first = self.observer.set(observer).is_ok();
         debug_assert!(is_first, "a pipeline is observed once");
     }
 
-    /// Outputs handed to sinks.
+    /// The number of outputs passed to sinks.
     pub fn sent(&self) -> u64 {
         self.sent.load(Ordering::Relaxed)
     }
 
     /// Position of a chunk's first record in its source.
     fn position(&self, source: u32, records: usize) -> u64 {
-        let mut positions = self.positions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut positions = self.positions.lock();
         let Some(position) = positions.get_mut(source as usize) else { return 0 };
         let first = *position;
         *position += records as u64;
@@ -193,11 +191,11 @@ impl LiveHost {
             return;
         }
         let seq = completed.chunk.seq;
-        let sent = self.send(completed).map_err(|error| format!("cannot write outputs: {error}"));
+        let sent = self.send(completed).map_err(|error| OutputLoss::Write(error.to_string()));
         self.parts.report.completed(completed);
         let written =
             || if self.unwritten.swap(false, Ordering::AcqRel) { self.parts.dead_file.flush() } else { Ok(()) };
-        match sent.and_then(|holds| written().map(|()| holds)) {
+        match sent.and_then(|holds| written().map(|()| holds).map_err(OutputLoss::from)) {
             Ok(holds) => {
                 self.parts.progress.completed(seq);
                 match states.map(|states| self.store(seq, states)) {
@@ -206,18 +204,17 @@ impl LiveHost {
                         (self.parts.sink_reports.wake)();
                     }
                     None | Some(Ok(())) => {}
-                    Some(Err(message)) => {
-                        self.failed.store(true, Ordering::Release);
-                        (self.parts.on_failure)(message);
-                    }
+                    Some(Err(loss)) => self.fail(&loss),
                 }
             }
             // The chunk's messages are not acknowledged: they come again when there is room on the disk.
-            Err(message) => {
-                self.failed.store(true, Ordering::Release);
-                (self.parts.on_failure)(message);
-            }
+            Err(loss) => self.fail(&loss),
         }
+    }
+
+    fn fail(&self, loss: &OutputLoss) {
+        self.failed.store(true, Ordering::Release);
+        (self.parts.on_failure)(loss.to_string());
     }
 
     /// Gives outputs to their sinks; do some wait for a checkpoint?

@@ -557,7 +557,7 @@ impl LivePipeline {
         if outboxes().any(|(_, outbox)| outbox.pending() > 0) {
             return Ok(());
         }
-        checkpoints.set_delivered().map_err(PipelineError::Failed)
+        checkpoints.set_delivered().map_err(|error| PipelineError::Failed(error.to_string()))
     }
 
     /// Describes the actual and expected input if records arrived but none was usable. Always `None` after resuming

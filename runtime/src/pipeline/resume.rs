@@ -2,8 +2,8 @@
 //! had taken in.
 
 use crate::checkpoint::{
-    self, Checkpoint, CheckpointSettings, Checkpoints, InitialState, InputPosition, LivePosition, NewReplica,
-    PreparedState, RedistributedState, ResumePoint, SeenMessages, SharedCheckpoints, SharedContent, SinkOutputs,
+    self, Checkpoint, CheckpointSettings, CheckpointStorage, Checkpoints, InitialState, InputPosition, LivePosition,
+    NewReplica, PreparedState, RedistributedState, ResumePoint, SeenMessages, SharedContent, SinkOutputs,
     SourcePosition, StandardOutput, StateFit, StatefulProgram, cut_back,
 };
 use crate::intake::LiveIntake;
@@ -116,7 +116,7 @@ pub fn go_on(
     state: Option<InitialState>,
     (name, incarnation): (&str, u64),
     wiring: &mut Wiring,
-    shared: Option<(Arc<dyn SharedCheckpoints>, Duration)>,
+    shared: Option<(Arc<dyn CheckpointStorage>, Duration)>,
     reporter: &Reporter,
 ) -> Result<LiveStart, String> {
     let (checkpoints, resumed) = Checkpoints::of_cluster((name, incarnation), &wiring.plan, state, shared, reporter)?;
@@ -134,7 +134,7 @@ pub fn go_on(
 pub fn prepare(content: SharedContent, wiring: &Wiring) -> Result<Option<PreparedState>, String> {
     let clock_mode = ClockMode { sources: wiring.idle.len(), replay: false };
     let names = wiring.position_names();
-    PreparedState::new(&wiring.plan, content, clock_mode, |saved| numbers(&places(&names, saved)))
+    Ok(PreparedState::new(&wiring.plan, content, clock_mode, |saved| numbers(&places(&names, saved)))?)
 }
 
 /// Builds the initial state of one new replica from the states of the old replicas. `field_before` is the previous
@@ -148,7 +148,7 @@ pub fn redistribute(
     let clients = wiring.client_ids().into_iter().filter(|client| !client.is_empty());
     let markers = clients.map(|client| (client, marker.to_owned())).collect();
     let (sources, markers) = (&wiring.position_names()[..], &markers);
-    checkpoint::redistribute(old, &wiring.plan, &NewReplica { replica, division, field_before, sources, markers })
+    Ok(checkpoint::redistribute(old, &wiring.plan, &NewReplica { replica, division, field_before, sources, markers })?)
 }
 
 /// Prepares a saved state for `rarog restore`, rejecting one that does not fit the plan, and reports which operators it
@@ -248,7 +248,7 @@ fn take_over(
         let to = outputs.iter().find(|output| Path::new(&output.path) == path);
         let Some(Ok(file)) = to.map(|_| File::options().write(true).open(path)) else { continue };
         if let Some(Err(note)) = to.map(|to| cut_back(&file, &path.display().to_string(), to)) {
-            reporter.report(&note);
+            reporter.report(&note.to_string());
         }
     }
     Ok(LiveStart {

@@ -133,7 +133,7 @@ pub(super) fn reports(
             raw: output.payload.to_vec(),
         };
         report.dead(&record, &RecordOrigin::default());
-        file.flush().map_err(|message| trouble.fail(PipelineError::Unusable(message))).is_ok()
+        file.flush().map_err(|error| trouble.fail(PipelineError::Unusable(error.to_string()))).is_ok()
     };
     SinkReports {
         progress: progress.clone(),

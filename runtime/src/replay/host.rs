@@ -1,17 +1,18 @@
-//! The host of a run on a file: writes results and dead letters chunk by chunk, and stores checkpoints behind them.
+//! The host of a run on a file: writes results and dead letters chunk by chunk, and stores checkpoints after them.
 //!
-//! Invariant: a checkpoint says how long the outputs are behind its chunk, so dead letters of a later chunk wait.
+//! Invariant: a checkpoint records the output lengths after its chunk, so dead letters of later chunks are held back.
 
 use crate::checkpoint::{Checkpoints, CompletedState, StandardOutput};
 use crate::dead_letters::RecordOrigin;
 use crate::enrichment::Enrichment;
 use crate::reporter::on_one_line;
 use crate::run_report::{RunContext, RunReport};
+use parking_lot::Mutex;
 use rarog_dataflow::operators::EnrichRequest;
 use rarog_dataflow::rt::{CompletedChunk, Counters, DeadRecord, Host, RecordRemark};
 use rarog_lang::plan::Plan;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 pub struct ReplayHost {
@@ -51,7 +52,7 @@ impl ReplayHost {
         }
     }
 
-    /// The same with answers for `.enrich`.
+    /// Sets what answers `.enrich` requests.
     pub fn with_enrichment(self, enrichment: Enrichment) -> ReplayHost {
         ReplayHost { enrichment, ..self }
     }
@@ -61,23 +62,19 @@ impl ReplayHost {
         self.report.failure()
     }
 
-    /// If records came and not one of them could be used: what came, and what was expected.
+    /// If records arrived but none was usable, describes what arrived and what was expected.
     pub fn unusable_input(&self, counters: &Counters) -> Option<String> {
         self.report.unusable_input(counters)
     }
 
-    /// Says what came in and what became of it.
+    /// Prints the summary of the run.
     pub fn summary(&self, counters: &Counters, elapsed: Duration) {
         self.report.summary(counters, elapsed);
     }
 
-    fn waiting_letters(&self) -> MutexGuard<'_, BTreeMap<u64, Vec<DeadRecord>>> {
-        self.dead.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Writes the dead letters of the chunks up to this one.
     fn write_dead_letters(&self, chunk: u64) {
-        let mut waiting = self.waiting_letters();
+        let mut waiting = self.dead.lock();
         let later = waiting.split_off(&(chunk + 1));
         let due = std::mem::replace(&mut *waiting, later);
         due.values().flatten().for_each(|record| self.report.dead(record, &self.origin));
@@ -94,20 +91,22 @@ impl Host for ReplayHost {
             if self.failure().is_some() || self.context.stop.reader_is_gone() {
                 return;
             }
-            if self.context.dead.sync().is_err() {
+            if self.context.dead.flush().is_err() {
                 // Without further checkpoints going on is of no use; the end of the run says why.
                 self.context.stop.request();
             } else {
                 let of_output = |output: &Arc<StandardOutput>| [output.position(), self.context.dead.position()];
                 let outputs = self.output.iter().flat_map(of_output).flatten().collect();
-                checkpoints.store(completed.chunk.seq, CompletedState { states, outputs, ..CompletedState::default() });
+                let dead_letters = self.context.dead.clone();
+                let state = CompletedState { states, outputs, dead_letters, ..CompletedState::default() };
+                checkpoints.store(completed.chunk.seq, state);
             }
         }
     }
 
     fn dead(&self, record: DeadRecord) {
         match &self.checkpoints {
-            Some(_) => self.waiting_letters().entry(record.chunk).or_default().push(record),
+            Some(_) => self.dead.lock().entry(record.chunk).or_default().push(record),
             None => self.report.dead(&record, &self.origin),
         }
     }

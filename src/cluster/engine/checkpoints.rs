@@ -1,4 +1,5 @@
-//! Checkpoints of a pipeline on their way to the cluster.
+//! The checkpoint storage of a pipeline on a worker. Its keeper writes to the worker's disk, to peers or to an object
+//! store.
 
 use super::supervisor::{PipelineSupervisor, SupervisorCommand, THREADS};
 use rarog_control::agent::copies::SegmentId;
@@ -9,15 +10,16 @@ use rarog_control::model::ids::{EpochNumber, PipelineKey};
 use rarog_control::model::state::CheckpointId;
 use rarog_lang::plan::Plan;
 use rarog_runtime::checkpoint::{
-    ContentBlock, InitialState, PreparedState, SharedCheckpoints, SharedContent, StoredHook, has_outputs,
+    CheckpointStorage, ContentBlock, InitialState, PreparedState, SharedContent, StorageError, StorageTask, StoredHook,
+    has_outputs,
 };
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// Time between two checkpoints if the order does not say, unless somebody waits for one.
+/// The default checkpoint interval.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Brings the checkpoints of a placement to where the next one finds them.
+/// Stores the checkpoints of a placement where the next placement finds them.
 struct PlacementCheckpoints {
     keeper: Arc<dyn CheckpointKeeper>,
     pipeline: PipelineKey,
@@ -25,14 +27,14 @@ struct PlacementCheckpoints {
     supervisor: Weak<PipelineSupervisor>,
 }
 
-/// Where the checkpoints of a pipeline go, and how often; `None`: it has nothing to lose, its state is to be in memory alone, or nobody
-/// takes them. One that is to deliver what a former program has left needs them, too: without, it would do so again whenever it is
-/// placed anew.
+/// The storage and the checkpoint interval of a pipeline. `None` if it is stateless, keeps its state in memory only, or has
+/// no keeper. A pipeline that delivers outputs left by an earlier program needs checkpoints too, or every new placement
+/// would redeliver them.
 pub(super) fn shared(
     assignment: &Assignment,
     plan: &Plan,
     supervisor: Weak<PipelineSupervisor>,
-) -> Option<(Arc<dyn SharedCheckpoints>, Duration)> {
+) -> Option<(Arc<dyn CheckpointStorage>, Duration)> {
     let has_left_outputs = || assignment.state.clone().is_some_and(|state| has_outputs(&shared_content(state)));
     let keeps_state = || plan.remembers_records() && !assignment.order.is_in_memory;
     let needs_them = || keeps_state() || plan.delivers_once() || has_left_outputs();
@@ -42,40 +44,44 @@ pub(super) fn shared(
     Some((Arc::new(PlacementCheckpoints { keeper, pipeline, epoch, supervisor }), interval))
 }
 
-/// A checkpoint as the runtime has it.
+/// Converts a checkpoint to the runtime's type.
 pub(super) fn shared_content(CheckpointContent { segments, rest }: CheckpointContent) -> SharedContent {
     let blocks = segments.into_iter().map(|(id, bytes)| ContentBlock { hash: id.hash(), bytes });
     SharedContent { blocks: blocks.collect(), rest }
 }
 
-/// A checkpoint as workers store it.
+/// Converts a checkpoint to the control plane's type.
 pub(super) fn stored_content(SharedContent { blocks, rest }: SharedContent) -> CheckpointContent {
     let segments = blocks.into_iter().map(|ContentBlock { hash, bytes }| (SegmentId::of_hash(hash), bytes));
     CheckpointContent { segments: segments.collect(), rest }
 }
 
-/// What a placement begins with.
+/// The state that a placement starts with.
 pub(super) fn initial_state(state: CheckpointContent, prepared: Option<&PreparedPlacement>) -> InitialState {
     let prepared = prepared.and_then(|prepared| prepared.state.downcast_ref::<PreparedState>());
     InitialState { content: shared_content(state), prepared: prepared.cloned() }
 }
 
-impl SharedCheckpoints for PlacementCheckpoints {
+impl CheckpointStorage for PlacementCheckpoints {
+    fn is_incremental(&self) -> bool {
+        true
+    }
+
     fn put(&self, chunk: u64, content: SharedContent, stored: StoredHook) {
         let id = CheckpointId { epoch: self.epoch, chunk };
         let keeping = self.keeper.keep(&self.pipeline, id, stored_content(content));
         let supervisor = self.supervisor.clone();
-        let Ok(threads) = THREADS.as_ref() else { return stored(Err("there is no thread".into())) };
+        let Ok(threads) = THREADS.as_ref() else { return stored(Err(StorageError::NoThread)) };
         threads.spawn(async move {
             match keeping.await {
                 CheckpointOutcome::Committed => stored(Ok(())),
-                CheckpointOutcome::Failed(why) => stored(Err(why)),
+                CheckpointOutcome::Failed(why) => stored(Err(StorageError::Unavailable(why))),
                 CheckpointOutcome::Overruled => {
                     // What is not acknowledged is for the new owner.
                     if let Some(supervisor) = supervisor.upgrade() {
                         supervisor.order(SupervisorCommand::Stop(StopMode::Now));
                     }
-                    stored(Err("another worker has taken the pipeline over".into()));
+                    stored(Err(StorageError::Fenced));
                 }
             }
         });
@@ -90,10 +96,8 @@ impl SharedCheckpoints for PlacementCheckpoints {
         }
     }
 
-    fn run(&self, work: Box<dyn FnOnce() + Send>) {
-        match THREADS.as_ref() {
-            Ok(threads) => _ = threads.spawn_blocking(work),
-            Err(_) => work(),
-        }
+    fn spawn(&self, task: StorageTask) -> Result<(), StorageError> {
+        THREADS.as_ref().map_err(|_| StorageError::NoThread)?.spawn_blocking(task);
+        Ok(())
     }
 }

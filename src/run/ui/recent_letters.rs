@@ -6,7 +6,7 @@ use crate::inspection::letter;
 use parking_lot::{Mutex, MutexGuard};
 use rarog_control::worker::letters::{Letter, LetterPage, ReasonCount, Selection, add};
 use rarog_dataflow::rt::DeadRecord;
-use rarog_runtime::dead_letters::{DeadLetterStore, RecordOrigin};
+use rarog_runtime::dead_letters::{DeadLetterError, DeadLetterStore, RecordOrigin};
 use std::collections::VecDeque;
 
 /// Letters that are kept, and their bytes.
@@ -79,7 +79,7 @@ impl DeadLetterStore for RecentLetters {
         self.keep(letter::of(record, place));
     }
 
-    fn flush(&self) -> Result<(), String> {
+    fn flush(&self) -> Result<(), DeadLetterError> {
         Ok(())
     }
 }

@@ -16,7 +16,7 @@ use rarog_control::model::ids::Uuid;
 use rarog_control::seams::private;
 use rarog_control::worker::letters::{Letter, LetterPage, ReasonCount, Selection, add};
 use rarog_dataflow::rt::DeadRecord;
-use rarog_runtime::dead_letters::{DeadLetterStore, RecordOrigin};
+use rarog_runtime::dead_letters::{DeadLetterError, DeadLetterStore, RecordOrigin};
 use segment::Segment;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;
@@ -269,8 +269,8 @@ impl DeadLetterStore for DeadLetterFolder {
         DeadLetterFolder::add(self, letter::of(record, place));
     }
 
-    fn flush(&self) -> Result<(), String> {
-        DeadLetterFolder::flush(self)
+    fn flush(&self) -> Result<(), DeadLetterError> {
+        DeadLetterFolder::flush(self).map_err(DeadLetterError::Store)
     }
 }
 

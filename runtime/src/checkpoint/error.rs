@@ -1,0 +1,166 @@
+//! The errors of reading, resuming and storing checkpoints. Each message is meant for the user.
+
+use crate::checkpoint::manifest::{FORMAT, FORMAT_WITH_OUTPUTS};
+use crate::dead_letters::DeadLetterError;
+use crate::files;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Why bytes are not a valid checkpoint. Retrying does not help.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum CheckpointFormatError {
+    #[error("it is no checkpoint")]
+    NotACheckpoint,
+    #[error("it has format {0}, this build reads formats {FORMAT} and {FORMAT_WITH_OUTPUTS}")]
+    UnknownFormat(u32),
+    #[error("it is cut off")]
+    Truncated,
+    #[error("something follows its end")]
+    TrailingBytes,
+    #[error("its manifest is damaged")]
+    DamagedManifest,
+    /// The manifest has the right checksum but cannot be parsed.
+    #[error("its manifest: {0}")]
+    InvalidManifest(String),
+    #[error("the state of stream {stream} is damaged")]
+    DamagedState { stream: String },
+    #[error("an attachment is damaged")]
+    DamagedAttachment,
+    #[error("its outputs are missing")]
+    MissingOutputs,
+    #[error("its outputs are damaged")]
+    DamagedOutputs,
+    #[error("parts of it are missing")]
+    MissingBlocks,
+    #[error("its head is damaged")]
+    DamagedHead,
+    #[error("its states behind chunk {chunk} are damaged")]
+    DamagedLink { chunk: u64 },
+    /// A link has the right checksum but cannot be parsed.
+    #[error("a state in it is damaged")]
+    InvalidLink,
+    #[error("it has something that belongs to nothing")]
+    UnreferencedBytes,
+}
+
+const OTHER_INPUT: &str = "give that file, or begin anew with --forget";
+
+/// Why checkpoints cannot be opened, resumed or redistributed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CheckpointError {
+    #[error("{}", files::cannot_read(path, error))]
+    Read { path: PathBuf, error: io::Error },
+    #[error("{}", files::cannot_write(path, error))]
+    Write { path: PathBuf, error: io::Error },
+    #[error("another run has the checkpoints of {pipeline} in {}; end it, or give this one another --checkpoint-dir", dir.display())]
+    Locked { pipeline: String, dir: PathBuf },
+    /// The folder has checkpoints, but all are damaged. Holds one line for each.
+    #[error("{}\nnone is left; put one back from a copy, or begin anew with --forget", .0.join("\n"))]
+    AllDamaged(Vec<String>),
+    #[error(transparent)]
+    Format(#[from] CheckpointFormatError),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error("the checkpoint was written by rarog {build}, which hashes keys in another way; begin anew with --forget")]
+    OtherKeyHash { build: String },
+    #[error("the checkpoint of {pipeline} says chunk {chunk}, which no run reaches")]
+    ChunkOutOfRange { pipeline: String, chunk: u64 },
+    /// The operators have rejected their states.
+    #[error("{0}")]
+    Operators(String),
+    #[error("replicas have written {operator} in different versions")]
+    MixedVersions { operator: String },
+    #[error("it is one of a run with --input")]
+    NotLive,
+    #[error("{} is shorter than the {offset} bytes of {original} that were read; {OTHER_INPUT}", input.display())]
+    InputTruncated { input: PathBuf, offset: u64, original: String },
+    #[error("{} has changed, and its BATCH offsets go back, so the order is another one; {OTHER_INPUT}", input.display())]
+    InputReordered { input: PathBuf },
+    #[error("{} is not the file that the checkpoint was made of ({original}); {OTHER_INPUT}", input.display())]
+    InputReplaced { input: PathBuf, original: String },
+    /// Another error, prefixed with what it concerns.
+    #[error("{subject}: {error}")]
+    Concerning { subject: String, error: Box<CheckpointError> },
+}
+
+impl CheckpointError {
+    pub(super) fn read(path: &Path, error: io::Error) -> CheckpointError {
+        CheckpointError::Read { path: path.into(), error }
+    }
+
+    pub(super) fn write(path: &Path, error: io::Error) -> CheckpointError {
+        CheckpointError::Write { path: path.into(), error }
+    }
+
+    pub(super) fn concerning(subject: &str, error: impl Into<CheckpointError>) -> CheckpointError {
+        CheckpointError::Concerning { subject: subject.into(), error: Box::new(error.into()) }
+    }
+}
+
+/// Why one checkpoint was not stored. Nothing is lost: its messages stay unacknowledged, and another checkpoint is tried.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StorageError {
+    #[error(transparent)]
+    Io(io::Error),
+    #[error("cannot start a thread: {0}")]
+    Spawn(io::Error),
+    #[error("there is no thread")]
+    NoThread,
+    #[error("the thread that writes checkpoints has failed")]
+    Panicked,
+    /// A remote storage has refused the checkpoint or was unreachable.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("another worker has taken the pipeline over")]
+    Fenced,
+}
+
+/// Why outputs may not have reached the disk. This is fatal: the kernel reports a failed `fsync` only once, so no later
+/// checkpoint may cover these outputs.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum OutputLoss {
+    #[error("cannot write outputs: {0}")]
+    Write(String),
+    #[error("cannot bring outputs to the disk: {0}")]
+    File(io::Error),
+    #[error(
+        "cannot bring standard output to the disk: {0}; what was written behind the last checkpoint may be missing there. \
+         When the disk is well, start the run again: it goes on from that checkpoint"
+    )]
+    StandardOutput(Arc<io::Error>),
+    #[error(transparent)]
+    DeadLetters(#[from] DeadLetterError),
+}
+
+/// Why an output file was not truncated to its length at the checkpoint. The run continues and may write duplicates.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TruncationError {
+    #[error("results that were written behind the checkpoint are written again")]
+    NotAFile,
+    #[error("cannot look at {what}: {error}")]
+    Metadata { what: String, error: io::Error },
+    #[error("{what} is another file than then: what was written behind the checkpoint is written again")]
+    Replaced { what: String },
+    #[error("{what} was emptied: the {length} bytes up to the checkpoint are not in it; append to it (>>)")]
+    Emptied { what: String, length: u64 },
+    #[error("cannot cut {what} back to the checkpoint: {error}")]
+    Truncate { what: String, error: io::Error },
+}
+
+impl From<CheckpointError> for String {
+    fn from(error: CheckpointError) -> String {
+        error.to_string()
+    }
+}
+
+impl From<CheckpointFormatError> for String {
+    fn from(error: CheckpointFormatError) -> String {
+        error.to_string()
+    }
+}

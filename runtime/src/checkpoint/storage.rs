@@ -1,0 +1,163 @@
+//! The storage interface for checkpoints, and the two storages that are local to the process.
+//!
+//! | destination                            | implementation    | content     |
+//! |----------------------------------------|-------------------|-------------|
+//! | a folder (`rarog run`)                 | [`FolderStorage`] | whole       |
+//! | memory                                 | [`MemoryStorage`] | whole       |
+//! | a worker's disk, peers, object store   | in the worker     | incremental |
+
+use crate::checkpoint::chain::SharedContent;
+use crate::checkpoint::error::{CheckpointError, StorageError};
+use crate::checkpoint::store::CheckpointStore;
+use parking_lot::Mutex;
+use std::sync::mpsc::{Sender, channel};
+use std::thread::{self, JoinHandle};
+
+/// Called exactly once with the result of [`CheckpointStorage::put`].
+pub type StoredHook = Box<dyn FnOnce(Result<(), StorageError>) + Send>;
+
+/// Blocking work that must not run on a dataflow thread.
+pub type StorageTask = Box<dyn FnOnce() + Send>;
+
+/// A destination for the checkpoints of one pipeline.
+pub trait CheckpointStorage: Send + Sync {
+    /// Whether each checkpoint holds only the changes since the previous one, and shares blocks with it.
+    ///
+    /// An incremental storage is taken to be remote: the time that [`put`](Self::put) takes does not count as the cost of a
+    /// checkpoint, and a stopping pipeline waits for it only until its deadline.
+    fn is_incremental(&self) -> bool;
+
+    /// Runs `task` on a thread that may block. Must not block the caller, which may be a dataflow thread.
+    ///
+    /// After an error the checkpoint is skipped. An incremental storage must then fail all later calls too, because the
+    /// skipped changes are missing from its chain.
+    fn spawn(&self, task: StorageTask) -> Result<(), StorageError>;
+
+    /// Stores the checkpoint taken after `chunk` and calls `done`, before returning or later from any thread.
+    ///
+    /// Called from a [spawned](Self::spawn) task, never concurrently. Success releases acknowledgements, so it must be
+    /// reported only once the checkpoint is as durable as this storage can make it.
+    fn put(&self, chunk: u64, content: SharedContent, done: StoredHook);
+
+    /// What the storage needs in order to accept checkpoints, as a hint for the user.
+    fn needs(&self) -> String;
+
+    /// Waits for the threads that the storage owns.
+    fn join(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
+
+    /// Removes the outputs from the newest checkpoint after all of them were delivered, so that a much later run does not
+    /// redeliver them. Storages whose checkpoints are resumed immediately need not do so.
+    fn mark_delivered(&self) -> Result<(), CheckpointError> {
+        Ok(())
+    }
+}
+
+const NEEDS_ROOM: &str = "its folder must have room";
+
+/// Writes whole checkpoints to the files of a folder.
+pub struct FolderStorage {
+    store: CheckpointStore,
+    thread: WriterThread,
+}
+
+impl FolderStorage {
+    /// Starts the writer thread immediately, so that a run which cannot have one fails before it reads input.
+    pub fn start(store: CheckpointStore) -> Result<FolderStorage, StorageError> {
+        let thread = WriterThread::default();
+        thread.spawn(Box::new(|| {}))?;
+        Ok(FolderStorage { store, thread })
+    }
+}
+
+impl CheckpointStorage for FolderStorage {
+    fn is_incremental(&self) -> bool {
+        false
+    }
+
+    fn spawn(&self, task: StorageTask) -> Result<(), StorageError> {
+        self.thread.spawn(task)
+    }
+
+    fn put(&self, chunk: u64, content: SharedContent, done: StoredHook) {
+        let written = self.store.put_bytes(chunk, &content.rest);
+        drop(content);
+        done(written.map_err(StorageError::Io));
+    }
+
+    fn needs(&self) -> String {
+        NEEDS_ROOM.into()
+    }
+
+    fn join(&self) -> Result<(), StorageError> {
+        self.thread.join()
+    }
+
+    fn mark_delivered(&self) -> Result<(), CheckpointError> {
+        let Some(mut checkpoint) = self.store.newest()?.checkpoint else { return Ok(()) };
+        let mut sinks = checkpoint.take_outputs()?;
+        if sinks.iter().all(|sink| sink.outputs.is_empty()) {
+            return Ok(());
+        }
+        sinks.iter_mut().for_each(|sink| sink.outputs.clear());
+        checkpoint.add_outputs(sinks);
+        self.store.put(&checkpoint).map_err(|error| CheckpointError::write(self.store.folder(), error))
+    }
+}
+
+/// Persists nothing: a checkpoint lives only as long as whoever requested it keeps it.
+#[derive(Default)]
+pub struct MemoryStorage {
+    thread: WriterThread,
+}
+
+impl CheckpointStorage for MemoryStorage {
+    fn is_incremental(&self) -> bool {
+        false
+    }
+
+    fn spawn(&self, task: StorageTask) -> Result<(), StorageError> {
+        self.thread.spawn(task)
+    }
+
+    fn put(&self, _chunk: u64, _content: SharedContent, done: StoredHook) {
+        done(Ok(()));
+    }
+
+    fn needs(&self) -> String {
+        NEEDS_ROOM.into()
+    }
+
+    fn join(&self) -> Result<(), StorageError> {
+        self.thread.join()
+    }
+}
+
+/// A thread that runs tasks in order. It starts with the first task.
+#[derive(Default)]
+struct WriterThread(Mutex<Option<(Sender<StorageTask>, JoinHandle<()>)>>);
+
+impl WriterThread {
+    fn spawn(&self, task: StorageTask) -> Result<(), StorageError> {
+        let mut running = self.0.lock();
+        let (tasks, _) = match &mut *running {
+            Some(running) => running,
+            None => {
+                let (tasks, queue) = channel::<StorageTask>();
+                let run = move || queue.into_iter().for_each(|task| task());
+                let thread = thread::Builder::new().name("checkpoint".into()).spawn(run);
+                running.insert((tasks, thread.map_err(StorageError::Spawn)?))
+            }
+        };
+        // Sending fails only after the thread has panicked, which `join` reports.
+        _ = tasks.send(task);
+        Ok(())
+    }
+
+    fn join(&self) -> Result<(), StorageError> {
+        let Some((tasks, thread)) = self.0.lock().take() else { return Ok(()) };
+        drop(tasks);
+        thread.join().map_err(|_| StorageError::Panicked)
+    }
+}
