@@ -29,7 +29,7 @@ pub struct Heading<'t> {
 pub async fn page(visit: &Visit, Heading { title, section }: Heading<'_>, content: Markup) -> Response {
     let server = visit.rest.overview::<StatusSummary>("").await.ok();
     let body = html! {
-        a.skip href="#content" { "Skip to the content" }
+        a.skip href="#content" { "Skip to content" }
         header.top {
             (brand())
             nav aria-label="Main" {
@@ -47,10 +47,10 @@ pub async fn page(visit: &Visit, Heading { title, section }: Heading<'_>, conten
         footer {
             @if let Some(server) = &server {
                 "Served by " (server.name) ", rarog " (server.version) ". "
-                @if !server.has_key { "It asks for no login. " }
+                @if !server.has_key { "No login is required. " }
             }
             "Times are in " span #zone { "UTC" } ". "
-            "All that is shown here is in the " a href="/openapi.json" { "REST interface" } ", too."
+            "All data shown here is also available from the " a href="/openapi.json" { "REST API" } "."
         }
     };
     document(StatusCode::OK, title, body)
@@ -81,7 +81,7 @@ pub fn error_page(error: &PageError) -> Response {
         div.card.login {
             h1 { (title) }
             p { (parts::sentence(&error.message)) }
-            p { a href=(urls::OVERVIEW) { "To the overview" } }
+            p { a href=(urls::OVERVIEW) { "Back to the overview" } }
         }
     };
     plain(error.status, title, content)

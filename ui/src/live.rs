@@ -118,8 +118,9 @@ pub async fn page<const N: usize>(
 
 fn changes(visit: Visit, regions: Vec<Region>) -> Response {
     let Ok(permit) = visit.ui.streams.clone().try_acquire_owned() else {
-        let message =
-            format!("This page is not up to date: the server follows {STREAMS} pages, which is its limit. Close some.");
+        let message = format!(
+            "This page is not up to date: the server has reached its limit of {STREAMS} live pages. Close some."
+        );
         return only("refused", &message);
     };
     // `None` ends all regions with the session.

@@ -36,7 +36,7 @@ impl PageError {
     }
 
     fn strange(error: impl std::fmt::Display) -> PageError {
-        PageError::new(StatusCode::BAD_GATEWAY, format!("the answer cannot be read: {error}"))
+        PageError::new(StatusCode::BAD_GATEWAY, format!("cannot read the response: {error}"))
     }
 }
 
@@ -76,7 +76,7 @@ impl RestClient {
     /// An answer that may go on.
     pub async fn follow(&self, path: &str) -> Result<Body, PageError> {
         let late =
-            |_| PageError::new(StatusCode::GATEWAY_TIMEOUT, format!("no answer within {} s", PATIENCE.as_secs()));
+            |_| PageError::new(StatusCode::GATEWAY_TIMEOUT, format!("no response within {} s", PATIENCE.as_secs()));
         timeout(PATIENCE, self.call(Method::GET, path, Body::empty())).await.map_err(late)?
     }
 

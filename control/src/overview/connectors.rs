@@ -14,21 +14,21 @@ const NAMED: usize = 5;
 
 /// Ways out, by what the text of an error has in it, in lower case. The first that fits counts.
 const WAYS_OUT: [(&[&str], &str); 8] = [
-    (&["superseded", "taken over"], "another client has its client id: end that one, or give this one another name"),
-    (&["certificate", "tls"], "see whether both sides speak TLS, and whether ca_file has the authority of the server"),
+    (&["superseded", "taken over"], "another client uses the same client id: stop that client, or rename this one"),
+    (&["certificate", "tls"], "check that both sides use TLS and that ca_file contains the server's CA certificate"),
     (
         &["notauthorized", "badusername", "password", "401", "403"],
-        "the server does not let it in: check user, password or token, and the access rules of the server",
+        "the server denied access: check the user, password or token, and the server's access rules",
     ),
     (&["not allowed"], "the worker does not allow it: see --allow-hosts and --allow-files of `rarog server`"),
     (
         &["lookup address", "resolve"],
-        "the name of the host is not known where the pipeline runs: check its spelling, and DNS there",
+        "the host name cannot be resolved: check its spelling, and DNS on the machine where the pipeline runs",
     ),
     (&["connection refused"], "nothing listens at that address: start the server, or correct host and port"),
     (
         &["timeout", "timed out", "unreachable", "no route"],
-        "the server does not answer: check the address, the network and firewalls",
+        "the server is not responding: check the address, the network and firewalls",
     ),
     (
         &["no such file", "permission denied"],
@@ -39,10 +39,7 @@ const WAYS_OUT: [(&[&str], &str); 8] = [
 fn way_out(error: &str) -> &'static str {
     let error = error.to_lowercase();
     let known = WAYS_OUT.iter().find(|(signs, _)| signs.iter().any(|sign| error.contains(sign)));
-    known.map_or(
-        "see whether its server runs, and what the log of that says; rarog tries again by itself",
-        |(_, way)| way,
-    )
+    known.map_or("check that the server is running, and read its log; rarog retries automatically", |(_, way)| way)
 }
 
 /// One problem for each connector whose requests fail, with the first pipeline that has it.
@@ -163,9 +160,9 @@ mod tests {
     fn errors_get_the_way_out_that_fits() {
         for (error, way) in [
             ("I/O: Connection refused (os error 111)", "nothing listens"),
-            ("the broker refused the connection: NotAuthorized", "does not let it in"),
+            ("the broker refused the connection: NotAuthorized", "denied access"),
             ("I/O: failed to lookup address information: Name or service not known", "DNS"),
-            ("the broker closed the connection without a reason", "tries again"),
+            ("the broker closed the connection without a reason", "retries"),
         ] {
             assert!(way_out(error).contains(way), "{error}");
         }

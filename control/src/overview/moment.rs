@@ -35,7 +35,7 @@ impl Serialize for Moment {
 impl<'de> Deserialize<'de> for Moment {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Moment, D::Error> {
         let text = String::deserialize(deserializer)?;
-        Moment::parse(&text).ok_or_else(|| de::Error::custom(format!("{text} is no time of RFC 3339")))
+        Moment::parse(&text).ok_or_else(|| de::Error::custom(format!("{text} is not an RFC 3339 timestamp")))
     }
 }
 

@@ -35,26 +35,26 @@ impl Problem {
 
     /// There is no majority of coordinators.
     pub fn no_leader() -> Problem {
-        let to_do = "pipelines run on, and nothing can be changed: start the coordinators that are away; if their disks \
+        let to_do = "pipelines keep running, but cannot be changed: restart the coordinators that are down; if their disks \
                      are lost, see `rarog members recover --help`";
         Problem::new("the coordinators have no leader".into(), "", to_do)
     }
 
     /// Something keeps a coordinator from taking part.
     pub fn of_consensus(what: &str) -> Problem {
-        Problem::new("a coordinator says".into(), &format!(": {what}"), "see its log")
+        Problem::new("a coordinator reports".into(), &format!(": {what}"), "see its log")
     }
 
     /// A coordinator is away.
     pub fn coordinator_away(id: u64, address: &str) -> Problem {
-        let to_do = "start it again: one more that is lost may leave the cluster without a majority";
+        let to_do = "restart it: losing another coordinator may leave the cluster without a quorum";
         Problem::new(format!("coordinator {id} at {address} does not answer"), "", to_do)
     }
 
     /// A worker reaches no coordinator.
     pub fn no_coordinator() -> Problem {
-        let to_do = "pipelines run on, and nothing can be changed: see whether the coordinators run, and whether this worker \
-                     reaches them; its log has the reason";
+        let to_do = "pipelines keep running, but cannot be changed: check that the coordinators are running and that this worker \
+                     can reach them; its log has the reason";
         Problem::new("no coordinator is connected".into(), "", to_do)
     }
 
@@ -71,7 +71,7 @@ impl Problem {
 
     /// The server that an `.enrich` asks does not answer as it should.
     pub(super) fn requests_fail(connector: &str, error: &str, way_out: &str) -> Problem {
-        Problem::new(format!("requests of .enrich to {connector} fail"), &format!(": {error}"), way_out)
+        Problem::new(format!("requests from .enrich to {connector} are failing"), &format!(": {error}"), way_out)
     }
 
     /// A pipeline has a status in which it does not work. `because`: `: reason`, or nothing.
@@ -80,7 +80,7 @@ impl Problem {
             "failed" => {
                 ("has failed".into(), "change its program: `rarog get pipeline` shows it, `rarog apply` replaces it")
             }
-            _ => (format!("is {status}"), "it goes on by itself when what it lacks is back"),
+            _ => (format!("is {status}"), "it resumes automatically when the cause is resolved"),
         };
         Problem::new(format!("pipeline {name} {is}"), because, to_do)
     }

@@ -214,7 +214,7 @@ async fn dead_letters_add_up_over_placements_and_rates_do_not_span_them() {
     );
     assert_eq!(
         watched.timeline("").await,
-        ["0 Deployment g/p#1: deployed", "1 Fault g/p#1: dead letters begin: events that it cannot use"]
+        ["0 Deployment g/p#1: deployed", "1 Fault g/p#1: started producing dead letters"]
     );
 }
 
@@ -256,7 +256,7 @@ async fn what_happens_to_many_pipelines_is_one_entry_and_what_passes_at_once_is_
     let expected = [
         format!("0 Deployment {all}: deployed"),
         "2 Fault worker w is unhealthy: gone".into(),
-        "2 Move coordinator 2 leads in place of coordinator 1".into(),
+        "2 Move coordinator 2 replaced coordinator 1 as leader".into(),
         format!("2 Fault {all}: degraded: why"),
         "3 Recovery resolved: worker w is unhealthy".into(),
         format!("3 Recovery {all}: running again"),
@@ -329,7 +329,7 @@ async fn requests_that_fail_are_one_problem_however_many_pipelines_make_them() {
     let status = watched.get("").await;
     assert_eq!(
         (&status["problem_count"], &status["problems"][0]["what"]),
-        (&json!(1), &json!("requests of .enrich to plant fail: Connection refused"))
+        (&json!(1), &json!("requests from .enrich to plant are failing: Connection refused"))
     );
     assert_eq!(watched.get(&of(2)).await["problem"]["to_do"], status["problems"][0]["to_do"]);
 }

@@ -183,7 +183,7 @@ impl Tracker {
     fn follow_leader(&mut self, server: &Observation, now: Moment) {
         let Some(leader) = server.coordinators.iter().find(|coordinator| coordinator.is_leader) else { return };
         if let Some(before) = self.leader.replace(leader.id).filter(|before| *before != leader.id) {
-            let what = format!("coordinator {} leads in place of coordinator {before}", leader.id);
+            let what = format!("coordinator {} replaced coordinator {before} as leader", leader.id);
             self.timeline.add(now, TimelineKind::Move, None, &what);
         }
     }
@@ -246,7 +246,7 @@ impl TrackedPipeline {
             }
         }
         if dead_letters > 0 && self.last_dead_letter.replace(now).is_none_or(|last| last.0 + QUIET_MS < now.0) {
-            let what = "dead letters begin: events that it cannot use";
+            let what = "started producing dead letters";
             timeline.add(now, TimelineKind::Fault, Some(observed.named()), what);
         }
         self.series.add(now.0, self.activity(observed, now).as_ref(), dead_letters);

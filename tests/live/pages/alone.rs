@@ -49,7 +49,7 @@ fn look_around(rest: &Rest, broker: &Broker) {
     page_with(rest, "/ui/connectors", &[">connected<"]);
     plant::publish_unusable(broker);
     let letters = format!("{pipeline}/dead-letters");
-    let page = page_with(rest, &letters, &["bad_field", "Send again"]);
+    let page = page_with(rest, &letters, &["bad_field", ">Replay</button>"]);
     let form = format!("token={}&id={}", after(&page, "name=\"token\" value=\""), after(&page, "name=\"id\" value=\""));
     let click = || {
         rest.raw("POST", &letters, &[], form.as_bytes(), PATIENCE)
@@ -62,7 +62,7 @@ fn look_around(rest: &Rest, broker: &Broker) {
     outcomes.sort();
     let once = [0, 1].map(|sent| Some(format!("{letters}?sent={sent}&dead_again={sent}&has_more=false")));
     assert_eq!(outcomes, once, "two clicks at a time send it once");
-    page_with(rest, "/", &["could not use 2 events"]);
+    page_with(rest, "/", &["could not process 2 events"]);
 }
 
 #[test]
@@ -101,7 +101,13 @@ fn a_run_says_what_fails_behind_a_fallback_and_what_has_ended() {
     page_with(
         &rest,
         "/",
-        &["1 problem", "Requests of .enrich to erp fail", "nothing listens", ">ended<", "short could not use 1 event"],
+        &[
+            "1 problem",
+            "Requests from .enrich to erp are failing",
+            "nothing listens",
+            ">ended<",
+            "short could not process 1 event",
+        ],
     );
     page_with(&rest, "/ui/connectors", &[">not connected<"]);
     drop(run);
@@ -128,7 +134,7 @@ fn the_page_of_the_demonstration_is_there_when_its_address_is_said() {
     let rest = announced(&mut demo);
     let first = rest.get("/").expect("it answers at once");
     assert!(first.status == 200 && first.body.contains("Reads the temperatures of 20 sensors"), "{first}");
-    let overview = page_with(&rest, "/", &["hot-readings could not use "]);
+    let overview = page_with(&rest, "/", &["hot-readings could not process "]);
     page_with(
         &rest,
         &format!("/ui/pipelines/{}/dead-letters", after(&overview, "href=\"/ui/pipelines/")),

@@ -27,8 +27,8 @@ fn roles_are_those_of_the_rest_interface_and_forms_of_other_sites_do_nothing() {
     let overview = page_with(&with_key(VIEWER), "/", &[">running<"]);
     let letters = format!("/ui/pipelines/{}/dead-letters", after(&overview, "href=\"/ui/pipelines/"));
     plant::publish_unusable(&cluster.broker);
-    let of_viewer = page_with(&with_key(VIEWER), &letters, &["bad_field", "needs the role operator"]);
-    assert!(!of_viewer.contains("Send again"), "{of_viewer}");
+    let of_viewer = page_with(&with_key(VIEWER), &letters, &["bad_field", "requires the operator role"]);
+    assert!(!of_viewer.contains("Replay</button>"), "{of_viewer}");
 
     let [viewer, operator] = [VIEWER, OPERATOR].map(|key| log_in(&rest, key));
     let token = |cookie: &str| {
@@ -55,7 +55,7 @@ fn roles_are_those_of_the_rest_interface_and_forms_of_other_sites_do_nothing() {
         );
         assert_eq!(answer.status, status, "{cookie} {token} {header}: {value}: {answer}");
     }
-    page_with(&with_key(VIEWER), "/", &["could not use 2 events"]);
+    page_with(&with_key(VIEWER), "/", &["could not process 2 events"]);
 
     assert_eq!(
         call(&rest, "GET", "/api/v1/overview", &[("cookie", &operator)], "").status,
@@ -83,12 +83,12 @@ fn roles_are_those_of_the_rest_interface_and_forms_of_other_sites_do_nothing() {
 fn wrong_addresses_get_a_page_that_says_so_and_every_answer_has_a_policy() {
     let cluster = Cluster::start(&Layout::raft(1, &[]));
     let rest = cluster.coordinator(0);
-    page_with(&rest, "/", &["1 problem", "No worker is ready", "start one: rarog server", "It asks for no login"]);
+    page_with(&rest, "/", &["1 problem", "No worker is ready", "start one: rarog server", "No login is required"]);
     for (path, status, said) in [
         ("/ui/pipelines?offset=18446744073709551615&filter=%3Cb%3E", 200, "value=\"&lt;b&gt;\""),
         ("/ui/connectors?offset=18446744073709551615", 200, "No pipeline has a connector"),
         ("/ui/pipelines?sort=colour", 400, "expected one of <code>in</code>"),
-        ("/ui/tables?offset=-1", 400, "wrong query"),
+        ("/ui/tables?offset=-1", 400, "invalid query"),
         ("/ui/pipelines/nobody", 404, "no such pipeline"),
         ("/ui/nothing", 404, "no page /ui/nothing"),
         ("/ui/assets/live.js", 200, "EventSource"),

@@ -33,7 +33,7 @@ fn a_pipeline_is_deployed_loses_its_worker_and_gets_a_dead_letter_again() {
 fn log_in(browser: &Browser, url: &str) {
     browser.open(url);
     browser.fill("#key", &format!("wrong{ENTER}"));
-    browser.wait_for("#refusal", "no key of this server");
+    browser.wait_for("#refusal", "not valid for this server");
     audit(browser);
     browser.fill("#key", &format!("{OPERATOR}{ENTER}"));
     browser.wait_for("#verdict", "0 pipelines, 2 workers, 1 coordinator");
@@ -58,7 +58,7 @@ fn deploy(browser: &Browser, cluster: &Cluster, broker: &Broker) {
     assert_eq!(browser.evaluate("return window.isTheSame"), true);
     browser.click("nav a[href='/ui/pipelines']");
     browser.fill("#filter", &format!("nothing{ENTER}"));
-    browser.wait_for("#list", "No pipeline fits");
+    browser.wait_for("#list", "No pipeline matches");
     browser.fill("#filter", &format!("OVEN{ENTER}"));
     browser.wait_for("#list", "kitchen/ovens");
     audit(browser);
@@ -147,8 +147,8 @@ fn send_a_dead_letter_again(browser: &Browser, cluster: &Cluster, broker: &Broke
     browser.wait_for("#name", "running");
     browser.click(".tabs a[href$='/dead-letters']");
     browser.click("#reasons button");
-    browser.wait_for("#outcome", "The pipeline has taken 1 dead letter");
-    browser.wait_for("#letters", "None is kept");
+    browser.wait_for("#outcome", "Replayed 1 dead letter");
+    browser.wait_for("#letters", "No dead letters are stored");
     assert!(observer.wait_until(PATIENCE, |seen| seen.iter().any(|output| output.json()["seq"] == 0.5)));
 }
 

@@ -37,5 +37,5 @@ pub fn check_token(expected: &str, form: &[u8]) -> Result<(), PageError> {
     if sent.is_ok_and(|sent| sent.token.as_bytes().ct_eq(expected.as_bytes()).into()) {
         return Ok(());
     }
-    Err(PageError::new(StatusCode::FORBIDDEN, "this form is out of date, and nothing was done: load its page again"))
+    Err(PageError::new(StatusCode::FORBIDDEN, "this form has expired and nothing was changed: reload the page"))
 }

@@ -27,7 +27,7 @@ pub(super) fn form(status: StatusCode, next: &str, error: Option<&str>) -> Respo
     let content = html! {
         form.card.login method="post" action="/ui/login" {
             h1 { "Log in" }
-            p { "This server asks for a key: the one of " code { "--api-key" } " or " code { "--ui-key" } ", or one of the file of "
+            p { "This server requires a key: the value of " code { "--api-key" } " or " code { "--ui-key" } ", or a key from the file given to "
                 code { "--api-keys" } "." }
             @if let Some(error) = error { p.error #refusal role="alert" { (error) } }
             label for="key" { "Key" }
@@ -57,7 +57,7 @@ pub async fn log_in(
         return Ok(on.into_response());
     }
     if ui.settings.keys.role_of(Some(key)).is_none() {
-        return Ok(form(StatusCode::UNAUTHORIZED, &next, Some("That is no key of this server.")));
+        return Ok(form(StatusCode::UNAUTHORIZED, &next, Some("This key is not valid for this server.")));
     }
     ui.sessions.of(&headers).iter().for_each(|before| ui.sessions.end(&before.id));
     Ok(([(SET_COOKIE, cookie(&ui, &headers, &ui.sessions.begin(Secret::new(key))))], on).into_response())

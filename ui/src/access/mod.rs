@@ -77,7 +77,7 @@ impl Visit {
     /// The query of the page.
     pub fn query<T: DeserializeOwned>(&self) -> Result<T, PageError> {
         let query = self.url.split_once('?').map_or("", |(_, query)| query);
-        let wrong = |error| PageError::new(StatusCode::BAD_REQUEST, format!("the address has a wrong query: {error}"));
+        let wrong = |error| PageError::new(StatusCode::BAD_REQUEST, format!("invalid query string: {error}"));
         serde_urlencoded::from_str(query).map_err(wrong)
     }
 
@@ -91,7 +91,7 @@ impl Visit {
 
 fn read_form<T: DeserializeOwned>(body: &[u8]) -> Result<T, PageError> {
     serde_urlencoded::from_bytes(body)
-        .map_err(|error| ApiError::bad_request(format!("the form is wrong: {error}")).into())
+        .map_err(|error| ApiError::bad_request(format!("invalid form data: {error}")).into())
 }
 
 impl IntoResponse for PageError {

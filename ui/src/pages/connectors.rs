@@ -17,7 +17,7 @@ pub async fn page(visit: Visit) -> Result<Response, PageError> {
     let layout = |[list]: [Markup; 1]| {
         html! {
             h1 { "Connectors" }
-            div.card { p.lead { "The brokers, servers and files that events come from and results go to." } (list) }
+            div.card { p.lead { "The brokers, servers and files that pipelines use as sources and sinks." } (list) }
         }
     };
     Ok(live::page(&visit, Heading { title: "Connectors", section: urls::CONNECTORS }, [list], layout).await)
@@ -49,10 +49,12 @@ pub fn table(connectors: &[ConnectorSummary], with_pipelines: bool) -> Markup {
 fn row(connector: &ConnectorSummary, with_pipelines: bool) -> Markup {
     let (tone, state, meaning) = match connector.state {
         ConnectorState::Connected => (Tone::Good, "connected", ""),
-        ConnectorState::Connecting => (Tone::Notice, "connecting", "sources wait for the sinks of their pipeline"),
+        ConnectorState::Connecting => {
+            (Tone::Notice, "connecting", "sources wait until their pipeline's sinks are ready")
+        }
         ConnectorState::Disconnected => (Tone::Bad, "not connected", ""),
-        ConnectorState::Unknown => (Tone::Plain, "unknown", "nothing is heard of its pipelines"),
-        ConnectorState::OnRequest => (Tone::Plain, "on request", "asked by .enrich"),
+        ConnectorState::Unknown => (Tone::Plain, "unknown", "its pipelines report no metrics"),
+        ConnectorState::OnRequest => (Tone::Plain, "on request", "queried by .enrich"),
         ConnectorState::Unused => (Tone::Plain, "not used", ""),
     };
     html! {

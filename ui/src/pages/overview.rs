@@ -34,7 +34,7 @@ pub async fn page(visit: Visit) -> Response {
             (status)
             section.card aria-labelledby="pipelines" {
                 h2 #pipelines { "Pipelines" }
-                p.lead { "rarog runs pipelines: programs that read events as they come, and send on what they find. The busiest is first." }
+                p.lead { "A pipeline is a running program that processes event streams. The busiest pipelines are listed first." }
                 (busiest)
             }
             (last_hour::section(charts, timeline))
@@ -48,7 +48,7 @@ async fn status(rest: RestClient) -> RegionContent {
     let status: StatusSummary = rest.overview("").await?;
     let letters = status.dead_letters_last_hour;
     let (tone, verdict) = match status.problem_count {
-        0 if letters > 0 => (Tone::Good, "Everything runs".into()),
+        0 if letters > 0 => (Tone::Good, "All pipelines are running".into()),
         0 => (Tone::Good, "All is well".into()),
         count => (Tone::Bad, counted(count, "problem")),
     };
@@ -57,7 +57,7 @@ async fn status(rest: RestClient) -> RegionContent {
         html! {
             ul.problems { @for problem in problems { li {
                 (parts::problem(problem, status.at))
-                @if let Some(id) = problem.pipeline_id { p { a href=(urls::pipeline(id)) { "Look at the pipeline" } } }
+                @if let Some(id) = problem.pipeline_id { p { a href=(urls::pipeline(id)) { "View pipeline" } } }
             } } }
         }
     };
@@ -70,7 +70,7 @@ async fn status(rest: RestClient) -> RegionContent {
                 details #more-problems {
                     summary { (status.problem_count - first.len()) " more" }
                     (list(more))
-                    p { a href=(urls::PIPELINES) { "All pipelines, those with a problem first" } }
+                    p { a href=(urls::PIPELINES) { "All pipelines, with problems listed first" } }
                 }
             }
         }
@@ -78,17 +78,17 @@ async fn status(rest: RestClient) -> RegionContent {
             div #unusable.banner.notice {
                 @for of in &status.with_dead_letters {
                     p {
-                        strong { (of.pipeline.name) " could not use " (counted(of.count as usize, "event")) }
-                        " in the last hour, the last one " (parts::age(of.last, status.at)) " ago. "
+                        strong { (of.pipeline.name) " could not process " (counted(of.count as usize, "event")) }
+                        " in the last hour, most recently " (parts::age(of.last, status.at)) " ago. "
                         @if let Some(example) = &of.example { "For example: " (example) ". " }
-                        a href=(urls::dead_letters(of.pipeline.id)) { "See why" }
+                        a href=(urls::dead_letters(of.pipeline.id)) { "View dead letters" }
                     }
                 }
             }
         }
         dl #flow.tiles {
-            (activity::tiles(status.activity, "per second, all pipelines added up"))
-            (activity::tile("Dead letters", &letters.to_string(), html! { "events that could not be used, in the last hour" }))
+            (activity::tiles(status.activity, "per second, across all pipelines"))
+            (activity::tile("Dead letters", &letters.to_string(), html! { "events that could not be processed, in the last hour" }))
         }
     })
 }
@@ -109,7 +109,7 @@ fn inventory(status: &StatusSummary) -> String {
     };
     match status.under_way {
         0 => format!("{there_is}."),
-        count => format!("{there_is}. {} being started or moved.", counted(count, "pipeline")),
+        count => format!("{there_is}. {} starting or migrating.", counted(count, "pipeline")),
     }
 }
 
@@ -127,8 +127,8 @@ async fn servers(rest: RestClient) -> RegionContent {
         @if status.kind == ServerKind::Coordinator {
             section.card aria-labelledby="workers" {
                 h2 #workers { "Workers" }
-                p.lead { "They run the pipelines. If one dies, the others take its pipelines over." }
-                @if status.workers.is_empty() { (parts::empty("None so far. Start one: `rarog server --coordinator URL`")) } @else {
+                p.lead { "Workers run the pipelines. If a worker fails, its pipelines fail over to the others." }
+                @if status.workers.is_empty() { (parts::empty("No workers yet. Start one: `rarog server --coordinator URL`")) } @else {
                     table.cards {
                         thead { tr {
                             th scope="col" { "Worker" } th scope="col" { "Status" } th scope="col" { "Pipelines" }
@@ -140,7 +140,7 @@ async fn servers(rest: RestClient) -> RegionContent {
             }
             section.card aria-labelledby="coordinators" {
                 h2 #coordinators { "Coordinators" }
-                p.lead { "They decide where pipelines run. No event passes them." }
+                p.lead { "Coordinators assign pipelines to workers. Events do not pass through them." }
                 table.cards {
                     thead { tr { th scope="col" { "Coordinator" } th scope="col" { "Status" } } }
                     tbody { @for of in &status.coordinators { (coordinator(of)) } }
@@ -175,7 +175,7 @@ fn coordinator(coordinator: &CoordinatorSummary) -> Markup {
     let (tone, status) = match coordinator.is_heard {
         _ if coordinator.is_leader => (Tone::Good, "leader"),
         Some(true) => (Tone::Good, "follower"),
-        Some(false) => (Tone::Bad, "does not answer"),
+        Some(false) => (Tone::Bad, "not responding"),
         None if coordinator.is_current => (Tone::Notice, "has no leader"),
         None => (Tone::Plain, "unknown"),
     };

@@ -32,7 +32,7 @@ pub async fn page(visit: Visit) -> Result<Response, PageError> {
             h1 { "Pipelines" @if let Some(worker) = &asked.worker { " of " (worker) } }
             div.card {
                 form.search action=(urls::PIPELINES) role="search" {
-                    label for="filter" { "Name has" }
+                    label for="filter" { "Name contains" }
                     input #filter type="search" name="filter" value=(asked.filter);
                     @if let Some(worker) = &asked.worker { input type="hidden" name="worker" value=(worker); }
                     button { "Filter" }
@@ -56,9 +56,9 @@ pub fn table(list: &PipelineList, asked: &PipelineFilter) -> Markup {
     if list.total == 0 {
         let is_filtered = !asked.filter.is_empty() || asked.worker.is_some();
         return parts::empty(if is_filtered {
-            "No pipeline fits."
+            "No pipeline matches the filter."
         } else {
-            "None so far. Deploy one: `rarog apply PROGRAM.vpl`"
+            "No pipelines yet. Deploy one: `rarog apply PROGRAM.vpl`"
         });
     }
     let head = |sort: PipelineOrder, name: &str| {

@@ -36,7 +36,7 @@ pub async fn page(visit: Visit) -> Result<Response, PageError> {
     let layout = |[list]: [Markup; 1]| {
         html! {
             h1 { "Tables" }
-            div.card { p.lead { "A table has the latest row for each key, for pipelines to look events up in. A view is computed from tables." } (list) }
+            div.card { p.lead { "A table stores the latest row for each key, for lookups by pipelines. A view is computed from tables." } (list) }
         }
     };
     Ok(live::page(&visit, Heading { title: "Tables", section: urls::TABLES }, [list], layout).await)
@@ -105,7 +105,7 @@ pub async fn rows_page(visit: Visit, Path((id, name)): Path<(String, String)>) -
                         input #key type="search" name="key" value=(asked.key) aria-describedby=[(table.key.len() > 1).then_some("parts")];
                         button { "Look up" }
                     }
-                    @if table.key.len() > 1 { p.lead #parts { "Give its first part, or several as " code { "[\"a\", 1]" } "." } }
+                    @if table.key.len() > 1 { p.lead #parts { "Enter the first key field, or several fields as " code { "[\"a\", 1]" } "." } }
                 }
                 (rows)
             }
@@ -131,10 +131,10 @@ async fn rows(rest: &RestClient, table: &TableSummary, asked: &RowFilter) -> Reg
             (counted(found.total, "row")) @if !asked.key.is_empty() { " with this key" }
             ", as of " (parts::time(Moment(SystemClock.now_ms()))) "."
             @if !asked.key.is_empty() {
-                @if found.total == 0 { " Write a key as the rows have it, without quotes." }
+                @if found.total == 0 { " Enter the key as it appears in the rows, without quotes." }
                 " " a href=(urls::rows(table.pipeline.id, &table.table)) { "Show all" }
             }
-            @if found.loading { " The first rows are still being loaded." }
+            @if found.loading { " The initial load is still in progress." }
         }
         @if !rows.is_empty() { (records::table("Rows", &rows)) }
         (parts::paging(asked.offset, found.total, url))

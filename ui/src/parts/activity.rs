@@ -17,9 +17,9 @@ pub fn tiles(activity: Option<Activity>, of_rates: &str) -> Markup {
     let rate = |of: fn(Activity) -> f64| activity.map_or_else(|| NOTHING.into(), |activity| short(of(activity)));
     let lag_ms = activity.and_then(|activity| activity.lag_ms);
     let of_lag = match (activity, lag_ms) {
-        (_, Some(_)) => "how far windows are behind live",
-        (Some(_), None) => "measured only where windows get events",
-        (None, None) => "not known",
+        (_, Some(_)) => "watermark lag behind the wall clock",
+        (Some(_), None) => "measured only for windows that receive events",
+        (None, None) => "unknown",
     };
     html! {
         (tile("Events in", &rate(|of| of.events_in_per_second), html! { (of_rates) }))

@@ -108,7 +108,7 @@ impl Chart<'_> {
         for ChartLine { name, values, .. } in &self.lines {
             let known = || values.iter().flatten().map(|value| f64::from(*value));
             if let (Some(last), Some(highest)) = (known().next_back(), known().reduce(f64::max)) {
-                _ = write!(text, " {name}: {} lately, {} at the most.", (self.unit)(last), (self.unit)(highest));
+                _ = write!(text, " {name}: latest {}, maximum {}.", (self.unit)(last), (self.unit)(highest));
             }
         }
         text

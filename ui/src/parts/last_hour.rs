@@ -27,7 +27,7 @@ pub fn regions(rest: &RestClient, pipeline: Option<Uuid>) -> [Region; 2] {
 
 /// Both in a section.
 pub fn section(charts: Markup, timeline: Markup) -> Markup {
-    html! { section.card aria-labelledby="last-hour" { h2 #last-hour { "History, up to an hour" } (charts) h3 { "What has happened" } (timeline) } }
+    html! { section.card aria-labelledby="last-hour" { h2 #last-hour { "History, up to an hour" } (charts) h3 { "Timeline" } (timeline) } }
 }
 
 fn path(pipeline: Option<Uuid>) -> String {
@@ -56,7 +56,7 @@ async fn charts((rest, pipeline): HistorySubject) -> RegionContent {
     Ok(html! {
         (Chart { title: "Per second", history, lines, marks: &history.timeline, unit: short, least: 2.0, height: 130 }.figure())
         div.charts {
-            (small("CPU, of one core", "in", &history.cpu, percent, 0.02))
+            (small("CPU (% of one core)", "in", &history.cpu, percent, 0.02))
             @if history.lag_ms.iter().any(Option::is_some) { (small("Lag", "in", &history.lag_ms, lag, 100.0)) }
             (small(&of_letters, "dead", &history.dead_letters, |count| if count < 10.0 { format!("{count}") } else { short(count) }, 2.0))
         }
@@ -74,7 +74,7 @@ async fn timeline((rest, pipeline): HistorySubject) -> RegionContent {
     let (newest, older) = entries.split_at(entries.len().min(NEWEST));
     let list = |entries: &[TimelineEntry]| html! { ol.timeline { @for entry in entries { (line(entry, pipeline)) } } };
     Ok(html! {
-        @if newest.is_empty() { (parts::empty("No fault, move or deployment.")) } @else { (list(newest)) }
+        @if newest.is_empty() { (parts::empty("No faults, migrations or deployments.")) } @else { (list(newest)) }
         @if !older.is_empty() { details #older { summary { (older.len()) " earlier" } (list(older)) } }
     })
 }

@@ -25,8 +25,7 @@ pub struct ShownRecord {
 impl ShownRecord {
     /// Of a line of JSON Lines. One that was cut off is shown as its text.
     pub fn of(line: &str) -> ShownRecord {
-        let as_text =
-            |_| ShownRecord { timestamp: None, data: [("(too long: its beginning)".into(), line.into())].into() };
+        let as_text = |_| ShownRecord { timestamp: None, data: [("(truncated)".into(), line.into())].into() };
         serde_json::from_str(line).unwrap_or_else(as_text)
     }
 }

@@ -54,8 +54,8 @@ pub fn region(of: &PipelineVisit, chosen: Option<usize>) -> Region {
             html! {
                 @if is_unread {
                     p #unread.lead.error {
-                        "Events come in, and none gets into the graph: they are dead letters, or of a type that the program does not "
-                        "read. In that case the log names the type."
+                        "Events are arriving, but none enters the graph: they are dead letters, or of a type that the program does not "
+                        "read. In the latter case, the log names the type."
                     }
                 }
                 @if let Some(now) = readings.back() { (picture(now, before, &urls::pipeline(of.id()), chosen)) }
@@ -121,14 +121,14 @@ fn picture(now: &PipelineGraph, before: Option<&PipelineGraph>, url: &str, chose
         }
     };
     html! {
-        @if now.at_ns.is_none() { (parts::empty("It does not run at the moment.")) }
+        @if now.at_ns.is_none() { (parts::empty("The pipeline is not running.")) }
         div #drawing { (parts::scrolling("Operators", svg)) }
         @if now.operators.len() > OPERATORS {
             p { "These are the first " (OPERATORS) " of " (now.operators.len()) " operators; " code { "rarog graph --live" } " lists all." }
         }
         p #legend.lead {
-            "Rates are means over four seconds. " strong { "state" } ": what a step remembers. " strong { "watermark lag" } ": how far it is behind live. "
-            strong { "busy" } ": the share of a core that it takes. " strong { "queued" } ": how long events have waited when it takes them. "
+            "Rates are averaged over four seconds. " strong { "state" } ": the size of the operator's state. " strong { "watermark lag" } ": how far its watermark lags the wall clock. "
+            strong { "busy" } ": its CPU usage, as a percentage of one core. " strong { "queued" } ": how long events wait before it processes them. "
             "Colours: " span.badge.good { "low" } " " span.badge.notice { "from 25 % or 100 ms" } " " span.badge.bad { "from 70 % or 1 s" }
         }
     }
@@ -160,7 +160,7 @@ fn action(operator: &GraphOperator) -> Markup {
     parts::sentence(match operator.kind.as_deref().unwrap_or_default() {
         "source" => "read events",
         "select" => "compute fields",
-        "sink" if operator.operation == ".emit" => "give a result",
+        "sink" if operator.operation == ".emit" => "emit results",
         "sink" => "send",
         "late" => "late events",
         kind => kind,
@@ -179,7 +179,7 @@ fn operator(of: &OperatorBox, place: &Rectangle) -> Markup {
     };
     html! {
         g transform={ "translate(" (place.x) " " (place.y) ")" } {
-            title { (shortened(&operator.operation, 1000)) @if let Some(rate) = load.per_second { ": passes on " (short(rate)) " per second" } }
+            title { (shortened(&operator.operation, 1000)) @if let Some(rate) = load.per_second { ": emits " (short(rate)) " per second" } }
             rect.operator width=(place.width) height=(place.height) rx="7" {}
             text.name x=(EDGE) y="18" { (action(operator)) }
             text.faint x=(WIDTH - EDGE) y="18" text-anchor="end" { (shortened(operator.stream.as_deref().unwrap_or_default(), 18)) }

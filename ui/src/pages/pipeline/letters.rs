@@ -35,24 +35,24 @@ const QUIET: Duration = Duration::from_secs(15);
 
 /// What each reason means, and the way out.
 const REASONS: [(&str, &str); 15] = [
-    ("bad_json", "The message is not JSON. Fix the sender, or give `.from` the `format:` that it has."),
-    ("not_object", "The message is JSON, but no object. Say in `.from` how it becomes an event."),
-    ("no_type", "Nothing says which type the event has. Read its topic with a `.from` of that type."),
-    ("bad_event_time", "Its time cannot be read. Say in `.from` how it is written."),
-    ("bad_field", "A field has a value of another type than the program declares. Fix the sender, or the declaration."),
-    ("future", "Its time is more than a minute ahead. Set the clock of the sender."),
+    ("bad_json", "The message is not valid JSON. Fix the sender, or set the matching `format:` in `.from`."),
+    ("not_object", "The message is JSON, but not an object. Specify in `.from` how to map it to an event."),
+    ("no_type", "The event type cannot be determined. Read the topic with a `.from` of the intended type."),
+    ("bad_event_time", "The event time cannot be parsed. Specify its format in `.from`."),
+    ("bad_field", "A field's value does not match its declared type. Fix the sender or the declaration."),
+    ("future", "The event time is more than a minute in the future. Correct the sender's clock."),
     (
         "late",
-        "It came after its window, sequence or join was closed. Allow more time with `.watermark` or `.allowed_lateness`.",
+        "The event arrived after its window, sequence or join had closed. Allow more lateness with `.watermark` or `.allowed_lateness`.",
     ),
-    ("eval_limit", "An expression reached a limit. Let the program compute less for one event."),
-    ("no_key", "A row of a table has no key. Fix the sender, or the `.key`."),
-    ("no_answer", "An `.enrich` got no answer. Look at its server, or give it a `fallback:`."),
-    ("bad_text", "The message is not UTF-8. Fix the sender."),
-    ("no_array", "The message has no array where `each:` asks for one."),
-    ("too_large", "It is longer than 1 MiB. Send it in parts."),
-    ("bad_line", "The line does not fit the format of its file."),
-    ("undeliverable", "The receiver of a result refused it, or never took it."),
+    ("eval_limit", "An expression exceeded an evaluation limit. Reduce the computation per event."),
+    ("no_key", "A table row has no key. Fix the sender or the `.key`."),
+    ("no_answer", "An `.enrich` request failed. Check its server, or set a `fallback:`."),
+    ("bad_text", "The message is not valid UTF-8. Fix the sender."),
+    ("no_array", "The message has no array where `each:` expects one."),
+    ("too_large", "The message is larger than 1 MiB. Split it into smaller messages."),
+    ("bad_line", "The line does not match the file's format."),
+    ("undeliverable", "The destination rejected the result or never accepted it."),
 ];
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -70,8 +70,8 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
             section.card aria-labelledby="dead-letters" {
                 h2 #dead-letters { "Dead letters" }
                 p.lead {
-                    "Events that the pipeline could not use. It has gone on with the others. Sending one again puts it into this pipeline "
-                    "alone; nothing is published. That helps once its cause is fixed, for example in the program."
+                    "Events that the pipeline could not process and skipped. Replaying one injects it into this pipeline "
+                    "only; it is not republished. Fix the cause first, for example in the program."
                 }
                 (letters)
             }
@@ -103,8 +103,8 @@ fn region(of: &PipelineVisit, asked: ReasonFilter) -> Region {
 fn list(of: &PipelineVisit, asked: &ReasonFilter, found: &LetterList) -> Markup {
     let dropped: u64 = found.dropped.iter().map(|sum| sum.count).sum();
     html! {
-        @for worker in found.silent_workers.iter().flatten() { p.error { "Worker " (worker.worker_id) " does not answer: what it keeps is missing here." } }
-        @if found.total == 0 { (parts::empty("None is kept.")) } @else {
+        @for worker in found.silent_workers.iter().flatten() { p.error { "Worker " (worker.worker_id) " is not responding: its dead letters are not listed." } }
+        @if found.total == 0 { (parts::empty("No dead letters are stored.")) } @else {
             table #reasons.cards {
                 thead { tr {
                     th scope="col" { "Reason" } th.number scope="col" { "Count" } th scope="col" { "First" } th scope="col" { "Last" }
@@ -118,7 +118,7 @@ fn list(of: &PipelineVisit, asked: &ReasonFilter, found: &LetterList) -> Markup 
             }
             ol #entries.letters { @for entry in found.entries.iter().rev() { (letter(of, entry)) } }
         }
-        @if dropped > 0 { p { (dropped) " older ones had to make room." } }
+        @if dropped > 0 { p { (dropped) " older dead letters were evicted." } }
     }
 }
 
@@ -138,9 +138,9 @@ fn reason(of: &PipelineVisit, sum: &ReasonCount) -> Markup {
             td data-label="First" { (time(&sum.first)) }
             td data-label="Last" { (time(&sum.last)) }
             td.wide {
-                @if !can_come_again(&sum.reason) { span.faint { "cannot be sent again" } }
-                @else if of.visit.role < Role::Operator { span.faint { "sending again needs the role operator" } }
-                @else { (button(of, "Send all again", html! { input type="hidden" name="reason" value=(sum.reason); })) }
+                @if !can_come_again(&sum.reason) { span.faint { "cannot be replayed" } }
+                @else if of.visit.role < Role::Operator { span.faint { "replay requires the operator role" } }
+                @else { (button(of, "Replay all", html! { input type="hidden" name="reason" value=(sum.reason); })) }
             }
         }
     }
@@ -160,11 +160,11 @@ fn letter(of: &PipelineVisit, letter: &Letter) -> Markup {
                     @if let Some(connector) = &letter.connector { ", from " (connector) }
                     @if let Some(topic) = &letter.topic { " on " code { (shortened(topic, 200)) } }
                     @if let Some(stream) = &letter.stream { ", at stream " (stream) }
-                    @if letter.raw_hex.is_some() { "; not all of its bytes are text" }
+                    @if letter.raw_hex.is_some() { "; the payload is not valid UTF-8" }
                 }
                 pre { (shortened(&letter.raw, RAW_CHARS)) }
             }
-            @if can_come_again(&letter.reason) && of.visit.role >= Role::Operator { (button(of, "Send again", which)) }
+            @if can_come_again(&letter.reason) && of.visit.role >= Role::Operator { (button(of, "Replay", which)) }
         }
     }
 }

@@ -129,9 +129,9 @@ fn checkpoint(detail: &PipelineDetail) -> Markup {
             (format!("{} old", parts::age(stored.at, detail.at)), format!("{}{copies}", size(Some(stored.bytes))))
         }
         None if detail.is_stateful => {
-            ("none".into(), "nothing is saved: a crash empties its windows and tables".into())
+            ("none".into(), "no state is saved: windows and tables are lost in a crash".into())
         }
-        None => (NOTHING.into(), "not needed: nothing to save".into()),
+        None => (NOTHING.into(), "not needed: the pipeline is stateless".into()),
     };
     activity::tile("Last checkpoint", &value, html! { (meaning) })
 }
@@ -154,7 +154,7 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
             div.columns {
                 section.card aria-labelledby="operators" {
                     h2 #operators { "Graph" }
-                    p.lead { "The steps that its program was compiled to. Events flow from the top down. Choose a step to see what it passes on." }
+                    p.lead { "The operators of the compiled program. Events flow from top to bottom. Select an operator to see its output." }
                     (graph)
                 }
                 div {
@@ -174,15 +174,15 @@ async fn results(of: PipelineVisit) -> RegionContent {
     let mut streams: Vec<_> = streams.iter().collect();
     streams.sort_by_key(|stream| stream.results.is_empty());
     Ok(html! {
-        @if streams.is_empty() { (parts::empty("None: it does not run, or no stream has an `.emit` or a `.to`.")) }
+        @if streams.is_empty() { (parts::empty("No results: the pipeline is not running, or no stream has an `.emit` or a `.to`.")) }
         @for stream in streams.iter().take(STREAMS) {
             h3 { (stream.stream) }
             @let newest: Vec<ShownRecord> = stream.results.iter().rev().map(|line| ShownRecord::of(line)).collect();
-            @if newest.is_empty() { (parts::empty("None since the pipeline began to run here.")) } @else {
+            @if newest.is_empty() { (parts::empty("No results since the pipeline started on its current worker.")) } @else {
                 (records::table(&format!("Results of {}", stream.stream), &newest))
             }
         }
-        @if streams.len() > STREAMS { p { "And " (streams.len() - STREAMS) " more streams: choose them in the graph." } }
+        @if streams.len() > STREAMS { p { "And " (streams.len() - STREAMS) " more streams: select them in the graph." } }
     })
 }
 

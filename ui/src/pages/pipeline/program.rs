@@ -26,7 +26,7 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
             (head) (of.tabs(urls::program))
             section.card aria-labelledby="program" {
                 h2 #program { "Program" }
-                p.lead { "In VPL, the language of rarog. Passwords, tokens and the paths of URLs are shown as " code { "***" } "." }
+                p.lead { "The VPL source. Passwords, tokens and URL paths are redacted as " code { "***" } "." }
                 (program)
             }
         }
@@ -38,7 +38,7 @@ async fn program(of: PipelineVisit) -> RegionContent {
     let ProgramText { source } = of.visit.rest.overview(&format!("/pipelines/{}/program", of.id())).await?;
     let numbers: String = (1..=source.lines().count()).map(|number| format!("{number}\n")).collect();
     Ok(parts::scrolling(
-        "Text of the program",
+        "Program source",
         html! { div.program { pre.faint aria-hidden="true" { (numbers) } pre { code { (coloured(&source)) } } } },
     ))
 }

@@ -46,14 +46,14 @@ impl ResendOutcome {
         html! {
             @if let Some(sent) = self.sent {
                 div #outcome.banner.good[is_well].notice[!is_well] role="status" { p {
-                    @if sent == 0 { "Nothing was sent" @if self.silent.is_none() { ": those dead letters are not kept any more" } "." } @else {
+                    @if sent == 0 { "Nothing was replayed" @if self.silent.is_none() { ": those dead letters are no longer stored" } "." } @else {
                         @if self.dead_again > 0 {
-                            strong { (counted(self.dead_again as usize, "dead letter")) " failed again" } " of the " (sent) " sent. "
-                            "What fails again is listed and counted as a new one: fix the cause first."
-                        } @else { strong { "The pipeline has taken " (counted(sent as usize, "dead letter")) "." } }
-                        @if self.has_more { " There are more: send again to go on." }
+                            strong { (counted(self.dead_again as usize, "dead letter")) " failed again" } " of the " (sent) " replayed. "
+                            "Each failure is listed and counted as a new dead letter: fix the cause first."
+                        } @else { strong { "Replayed " (counted(sent as usize, "dead letter")) "." } }
+                        @if self.has_more { " More remain: replay again to continue." }
                     }
-                    @if let Some(silent) = self.silent { " " (counted(silent, "worker")) " did not answer, and may keep more." }
+                    @if let Some(silent) = self.silent { " " (counted(silent, "worker")) " did not respond and may have more." }
                 } }
             }
         }
@@ -111,7 +111,10 @@ async fn send(of: &PipelineVisit, calls: Vec<ReplayRequest>) -> Result<ResendOut
             let replayed: Replayed =
                 of.visit.rest.post(&of.path("/dlq/replay"), &call).await.map_err(|error| match sent {
                     0 => error,
-                    _ => PageError { message: format!("{sent} were sent again; then: {}", error.message), ..error },
+                    _ => PageError {
+                        message: format!("replay failed after {sent} dead letters: {}", error.message),
+                        ..error
+                    },
                 })?;
             (sent, dead_again) = (sent + replayed.replayed, dead_again + replayed.dead_again);
             if !replayed.has_more {

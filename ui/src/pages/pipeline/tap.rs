@@ -41,10 +41,10 @@ pub fn section(of: &PipelineVisit, asked: &TapRequest, records: Markup) -> Marku
     html! {
         @if let Some(operator) = asked.operator {
             section #passing.card aria-labelledby="passing-title" {
-                div.title { h2 #passing-title { "Records as they pass" } a href=(url) { "Close" } }
+                div.title { h2 #passing-title { "Live records" } a href=(url) { "Close" } }
                 form.search action={ (url) "#passing" } {
                     input type="hidden" name="operator" value=(operator);
-                    label for="where" { "Only where" }
+                    label for="where" { "Condition" }
                     input #where name="where" value=(asked.condition) placeholder="sensor == \"s1\" and celsius > 60" autocapitalize="off" spellcheck="false";
                     button { "Filter" }
                     (parts::freeze())
@@ -124,7 +124,8 @@ impl TapReader {
         let graph: PipelineGraph = rest.get(&self.of.path("/topology")).await?;
         let operator = self.asked.operator.and_then(|id| graph.operators.get(id));
         if operator.is_some_and(|operator| operator.kind.is_none()) {
-            let message = "its worker has an earlier version of rarog, which does not show the records of an operator: upgrade it";
+            let message =
+                "this pipeline's worker runs an older version of rarog that cannot tap operators: upgrade the worker";
             return Err(PageError::new(StatusCode::NOT_IMPLEMENTED, message));
         }
         let operator = operator.map(|operator| shortened(&operator.operation, 400)).unwrap_or_default();
@@ -155,12 +156,12 @@ impl TapReader {
         let waiting = if is_blank(&self.asked.condition) {
             "Waiting for the next record…"
         } else {
-            "No record has passed the filter so far."
+            "No record has matched the filter yet."
         };
         let records = self.seen.records.make_contiguous();
         Ok(html! {
             p { code { (self.operator) } }
-            p.lead { "What this step passes on, the newest first." @if self.seen.has_missed { " More pass than are shown." } }
+            p.lead { "The output of this operator, newest first." @if self.seen.has_missed { " Only a sample is shown." } }
             @if records.is_empty() { (parts::empty(waiting)) } @else { (records::table("Records", records)) }
         })
     }
