@@ -133,7 +133,8 @@ fn start(
     if wiring.sources.is_empty() && !causes::has_timer(&wiring.plan) {
         return Err("nothing comes in: no stream has a .from; give the events with --input FILE".into());
     }
-    let begun = resume::begin(options.checkpoints.as_ref(), &name, &mut wiring, options.several, &context.reporter)?;
+    let begun = resume::begin(options.checkpoints.as_ref(), &name, &mut wiring, options.several, &context.reporter)
+        .map_err(|error| error.to_string())?;
     let (pipeline, job) =
         LivePipeline::open(&name, wiring, begun, context, options).map_err(|error| error.to_string())?;
     let watched = is_watched.then(|| Arc::new(WatchedPipeline::new(pipeline.clone(), source)));

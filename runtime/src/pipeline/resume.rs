@@ -1,10 +1,9 @@
-//! What a live pipeline takes over from a checkpoint: the places of its sources, by their names, and what its connections
-//! had taken in.
+//! Resumes a live pipeline from a checkpoint: restores the positions of its sources by name, and their resume states.
 
 use crate::checkpoint::{
-    self, Checkpoint, CheckpointSettings, CheckpointStorage, Checkpoints, InitialState, InputPosition, LivePosition,
-    NewReplica, PreparedState, RedistributedState, ResumePoint, SeenMessages, SharedContent, SinkOutputs,
-    SourcePosition, StandardOutput, StateFit, StatefulProgram, cut_back,
+    self, Checkpoint, CheckpointError, CheckpointFormatError, CheckpointSettings, CheckpointStorage, Checkpoints,
+    InitialState, InputPosition, LivePosition, NewReplica, PreparedState, RedistributedState, ResumePoint,
+    SeenMessages, SharedContent, SinkOutputs, SourcePosition, StandardOutput, StateFit, StatefulProgram, cut_back,
 };
 use crate::intake::LiveIntake;
 use crate::intake::loading::LoadingSource;
@@ -19,6 +18,29 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// A live pipeline cannot start from, or with, its checkpoints. Retrying does not help.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ResumeError {
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
+    #[error(transparent)]
+    Format(#[from] CheckpointFormatError),
+    #[error(
+        "connector {connector}: delivery exactly_once needs checkpoints: give --checkpoint-dir DIR, or leave delivery out"
+    )]
+    NeedsCheckpoints { connector: Arc<str> },
+    #[error("standard input cannot be read again, so there is nothing to go on from; leave out --checkpoint-dir")]
+    NotRepeatable,
+    #[error("the checkpoints of {pipeline} are those of a run with --input; give another --name or --checkpoint-dir")]
+    FileRun { pipeline: String },
+    #[error("all inputs were read to their ends before; --forget begins anew")]
+    InputsEnded,
+    /// The state to restore was saved after all inputs had ended.
+    #[error("all inputs were read to their ends before it was taken")]
+    SavedAfterEnd,
+}
 
 /// The initial state of a live pipeline.
 #[derive(Default)]
@@ -84,22 +106,16 @@ pub fn begin(
     wiring: &mut Wiring,
     several: bool,
     reporter: &Reporter,
-) -> Result<LiveStart, String> {
+) -> Result<LiveStart, ResumeError> {
     let fresh = LiveStart::fresh(wiring);
     let Some(settings) = settings else {
         let once = wiring.sinks.iter().find(|end| end.setup.delivers_once());
-        return once.map_or(Ok(fresh), |end| {
-            let connector = &end.name.connector;
-            Err(format!(
-                "connector {connector}: delivery exactly_once needs checkpoints: give --checkpoint-dir DIR, or leave delivery out"
-            ))
-        });
+        return once
+            .map_or(Ok(fresh), |end| Err(ResumeError::NeedsCheckpoints { connector: end.name.connector.clone() }));
     };
     let position = fresh.position;
     if wiring.sources.iter().any(|end| !end.setup.is_repeatable()) {
-        return Err(
-            "standard input cannot be read again, so there is nothing to go on from; leave out --checkpoint-dir".into(),
-        );
+        return Err(ResumeError::NotRepeatable);
     }
     let standard = StandardOutput::of_process();
     let (checkpoints, resumed) = Checkpoints::open(settings, name, &wiring.plan, standard.clone(), reporter)?;
@@ -118,7 +134,7 @@ pub fn go_on(
     wiring: &mut Wiring,
     shared: Option<(Arc<dyn CheckpointStorage>, Duration)>,
     reporter: &Reporter,
-) -> Result<LiveStart, String> {
+) -> Result<LiveStart, ResumeError> {
     let (checkpoints, resumed) = Checkpoints::of_cluster((name, incarnation), &wiring.plan, state, shared, reporter)?;
     let fresh = LiveStart { checkpoints: Some(checkpoints), ..LiveStart::fresh(wiring) };
     let mut start = match resumed {
@@ -131,7 +147,7 @@ pub fn go_on(
 
 /// Preloads a state for a pipeline that will soon start from a later one. Returns `None` if the state can only be
 /// loaded at the start.
-pub fn prepare(content: SharedContent, wiring: &Wiring) -> Result<Option<PreparedState>, String> {
+pub fn prepare(content: SharedContent, wiring: &Wiring) -> Result<Option<PreparedState>, ResumeError> {
     let clock_mode = ClockMode { sources: wiring.idle.len(), replay: false };
     let names = wiring.position_names();
     Ok(PreparedState::new(&wiring.plan, content, clock_mode, |saved| numbers(&places(&names, saved)))?)
@@ -144,7 +160,7 @@ pub fn redistribute(
     wiring: &Wiring,
     (replica, division): (usize, ReplicaDivision<'_>),
     (field_before, marker): (Option<&str>, &str),
-) -> Result<Option<RedistributedState>, String> {
+) -> Result<Option<RedistributedState>, ResumeError> {
     let clients = wiring.client_ids().into_iter().filter(|client| !client.is_empty());
     let markers = clients.map(|client| (client, marker.to_owned())).collect();
     let (sources, markers) = (&wiring.position_names()[..], &markers);
@@ -156,13 +172,13 @@ pub fn redistribute(
 ///
 /// The pipeline has run on since the state was saved: brokers do not redeliver what was acknowledged meanwhile, and
 /// output files are not truncated.
-pub fn put_back(state: &[u8], plan: &Plan) -> Result<(Arc<[u8]>, StateFit), String> {
+pub fn put_back(state: &[u8], plan: &Plan) -> Result<(Arc<[u8]>, StateFit), ResumeError> {
     let mut checkpoint = Checkpoint::read(state)?;
     let InputPosition::Live(position) = &mut checkpoint.manifest.input else {
-        return Err("it is one of a run with --input".into());
+        return Err(CheckpointError::NotLive.into());
     };
     if position.ended {
-        return Err("all inputs were read to their ends before it was taken".into());
+        return Err(ResumeError::SavedAfterEnd);
     }
     position.clients.clear();
     // Those that have not come are known to the pipeline.
@@ -179,7 +195,7 @@ pub fn put_back(state: &[u8], plan: &Plan) -> Result<(Arc<[u8]>, StateFit), Stri
 
 /// Rebases a state from [`put_back`] onto the end of this intake and adds the undelivered outputs, so that later
 /// checkpoints are newer than all that the pipeline has stored.
-pub fn go_on_behind(state: &[u8], intake: &LiveIntake, outputs: Vec<SinkOutputs>) -> Result<Arc<[u8]>, String> {
+pub fn go_on_behind(state: &[u8], intake: &LiveIntake, outputs: Vec<SinkOutputs>) -> Result<Arc<[u8]>, ResumeError> {
     let mut checkpoint = Checkpoint::read(state)?;
     checkpoint.manifest.chunk = checkpoint.manifest.chunk.max(intake.next_chunk());
     if let InputPosition::Live(position) = &mut checkpoint.manifest.input {
@@ -205,17 +221,15 @@ fn take_over(
     wiring: &mut Wiring,
     fresh: LiveStart,
     reporter: &Reporter,
-) -> Result<LiveStart, String> {
+) -> Result<LiveStart, ResumeError> {
     let (names, LiveStart { checkpoints, position, standard, .. }) = (wiring.position_names(), fresh);
     let ResumePoint { mut start, input, outputs, seen, sinks, changes } = resumed;
     let InputPosition::Live(saved) = input else {
-        return Err(format!(
-            "the checkpoints of {name} are those of a run with --input; give another --name or --checkpoint-dir"
-        ));
+        return Err(ResumeError::FileRun { pipeline: name.into() });
     };
     let left: usize = sinks.iter().map(|sink| sink.outputs.len()).sum();
     if saved.ended && left == 0 {
-        return Err("all inputs were read to their ends before; --forget begins anew".into());
+        return Err(ResumeError::InputsEnded);
     }
     if saved.ended {
         reporter

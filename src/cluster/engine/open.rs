@@ -102,7 +102,8 @@ pub(super) fn open(
     };
     let to_cluster = super::checkpoints::shared(assignment, &wiring.plan, supervisor_of_checkpoints);
     let state = assignment.state.clone().map(|state| initial_state(state, assignment.prepared.as_ref()));
-    let beginning = resume::go_on(state, (&name, order.incarnation), &mut wiring, to_cluster, &context.reporter)?;
+    let beginning = resume::go_on(state, (&name, order.incarnation), &mut wiring, to_cluster, &context.reporter)
+        .map_err(|error| error.to_string())?;
     if let Some(note) = beginning.changes.clone() {
         shared.tell(EngineEvent::Noted { pipeline: order.pipeline.clone(), epoch: order.epoch, note });
     }
@@ -143,7 +144,9 @@ pub(super) fn prepare(
     state: CheckpointContent,
 ) -> Result<Option<PreparedPlacement>, String> {
     let wiring = wiring(shared, &order, &shared.settings.secrets(), None)?;
-    let Some(prepared) = resume::prepare(shared_content(state), &wiring)? else { return Ok(None) };
+    let Some(prepared) = resume::prepare(shared_content(state), &wiring).map_err(|error| error.to_string())? else {
+        return Ok(None);
+    };
     let segments: Arc<Vec<SegmentId>> =
         Arc::new(prepared.blocks().iter().map(|hash| SegmentId::of_hash(*hash)).collect());
     Ok(Some(PreparedPlacement { order, segments, state: Arc::new(prepared) }))
@@ -162,7 +165,8 @@ pub(super) fn redistribute(
     let field_before = takeover.and_then(|takeover| takeover.partition_key.as_deref());
     let division = ReplicaDivision { replicas: order.replicas.into(), field: order.partition_key.as_deref() };
     let part = (order.pipeline.replica.into(), division);
-    let redistributed = resume::redistribute(states, &wiring, part, (field_before, marker))?;
+    let redistributed =
+        resume::redistribute(states, &wiring, part, (field_before, marker)).map_err(|error| error.to_string())?;
     Ok(redistributed.map(|RedistributedState { chunk, content, note }| RedistributedContent {
         chunk,
         content: stored_content(content),

@@ -33,7 +33,8 @@ impl PipelineStates for LiveEngine {
             let supervisor = supervisor?;
             let closed = || Refused::Cannot("it is not open so far".into());
             let plan = supervisor.pipeline().map(|live| live.plan().clone()).ok_or_else(closed)?;
-            let checked = tokio::task::spawn_blocking(move || put_back(&state, &plan)).await;
+            let checked =
+                tokio::task::spawn_blocking(move || put_back(&state, &plan).map_err(|error| error.to_string())).await;
             let broken = |_| Err("reading it has met an error of rarog itself".into());
             let checked = checked.unwrap_or_else(broken).and_then(|(state, fit)| match force {
                 false => useful(&fit).map(|()| (state, fit)),

@@ -387,7 +387,7 @@ impl PipelineSupervisor {
                 let (intake, outputs) = (open.pipeline.intake(), open.pipeline.left_outputs());
                 match aside(move || go_on_behind(&state, &intake, outputs)).await {
                     Ok(state) => return WatchEnd::Restores(PendingRestore { state, done }),
-                    Err(reason) => break Some(reason),
+                    Err(error) => break Some(error.to_string()),
                 }
             }
             let told = self.state.lock().failure.take();
