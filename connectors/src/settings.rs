@@ -142,7 +142,7 @@ impl ConnectorSettings {
             None => return Ok(None),
             Some(SettingValue::Duration(ns)) => u64::try_from(*ns).ok().map(Duration::from_nanos),
             Some(SettingValue::Integer(seconds)) => u64::try_from(*seconds).ok().map(Duration::from_secs),
-            Some(SettingValue::Text(text)) => duration(text.trim()),
+            Some(SettingValue::Text(text)) => parse_duration(text.trim()),
             Some(_) => None,
         };
         duration.map(Some).ok_or_else(|| self.misfit(name, "a duration such as 30s, or a number of seconds"))
@@ -160,8 +160,8 @@ pub(crate) fn name_in_braces(text: &str) -> Option<&str> {
     })
 }
 
-/// `30`, `30s`, `500ms`, `2m`, `1h`, `7d`.
-fn duration(text: &str) -> Option<Duration> {
+/// Parses `30`, `30s`, `500ms`, `2m`, `1h` or `7d`.
+pub fn parse_duration(text: &str) -> Option<Duration> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let number: u64 = text[..digits].parse().ok()?;
     let seconds = |factor: u64| number.checked_mul(factor).map(Duration::from_secs);

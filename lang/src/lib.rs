@@ -14,6 +14,7 @@ pub mod connector_kind;
 pub mod describe;
 mod describe_tables;
 pub mod diagnostic;
+mod edit_distance;
 pub mod eval;
 pub mod evt;
 mod expand;

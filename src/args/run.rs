@@ -2,10 +2,12 @@
 
 use super::ConnectorArgs;
 use clap::{Args, ValueEnum};
+use rarog_connectors::settings::parse_duration;
 use rarog_dataflow::text::TextFormat;
 use rarog_lang::eval::interpreter::EVAL_STEPS;
 use rarog_lang::plan::Plan;
 use rarog_runtime::results::{ResultFormat, ResultTable};
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -210,21 +212,12 @@ impl From<SimulateArgs> for RunArgs {
     }
 }
 
-/// `5s`, `500ms`, `2m`: the units that a wait has.
+/// Parses a positive timeout or interval in `ms`, `s`, `m` or `h`.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let number = text[..digits].parse::<u32>();
-    let unit = match &text[digits..] {
-        "ms" => Some(Duration::from_millis(1)),
-        "s" => Some(Duration::from_secs(1)),
-        "m" => Some(Duration::from_secs(60)),
-        "h" => Some(Duration::from_secs(3600)),
-        _ => None,
-    };
-    match (number, unit) {
-        (Ok(number), Some(unit)) if number > 0 => Ok(unit * number),
-        _ => Err("a positive duration, such as 5s, 500ms or 2m".into()),
-    }
+    let number = text.strip_suffix("ms").or_else(|| text.strip_suffix(['s', 'm', 'h']));
+    let is_in_range = number.is_some_and(|number| number.parse::<NonZeroU32>().is_ok());
+    let duration = parse_duration(text).filter(|_| is_in_range);
+    duration.ok_or_else(|| "a positive duration, such as 5s, 500ms or 2m".into())
 }
 
 fn table_file(text: &str) -> Result<(String, PathBuf), String> {

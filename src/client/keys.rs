@@ -2,10 +2,10 @@
 //!
 //! Invariant: when the command ends, also by a signal, the terminal is as it was.
 
+use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr};
 use std::io::{self, IsTerminal};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Instant;
 
@@ -31,7 +31,7 @@ impl KeyInput {
         now.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
         now.special_codes[SpecialCodeIndex::VMIN] = 1;
         now.special_codes[SpecialCodeIndex::VTIME] = 0;
-        *BEFORE.lock().unwrap_or_else(PoisonError::into_inner) = Some(before);
+        *BEFORE.lock() = Some(before);
         let keys = KeyInput(());
         tcsetattr(io::stdin(), OptionalActions::Now, &now).ok()?;
         Some(keys)
@@ -68,7 +68,7 @@ impl Drop for KeyInput {
 
 /// Makes the terminal as it was.
 pub fn give_back() {
-    if let Some(before) = BEFORE.lock().unwrap_or_else(PoisonError::into_inner).take() {
+    if let Some(before) = BEFORE.lock().take() {
         // A terminal that is gone needs nothing.
         _ = tcsetattr(io::stdin(), OptionalActions::Now, &before);
     }

@@ -1,6 +1,8 @@
 //! Did-you-mean: what an unknown name is called here if other systems have it, else the known name that is nearest to it, if it
 //! is near enough to have been meant.
 
+use crate::edit_distance::edit_distance;
+
 /// Names longer than this are not compared: nobody mistypes them by a letter, and the work is the product of the lengths.
 const NAME_CHARS: usize = 64;
 /// So many known names are compared with an unknown one.
@@ -73,7 +75,7 @@ pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
         if letters.len() > NAME_CHARS || letters.len().abs_diff(wanted.len()) > limit || candidate == name {
             continue;
         }
-        let distance = distance(&wanted, &letters);
+        let distance = edit_distance(&wanted, &letters);
         // One letter is no ground for proposing another one.
         let shares_a_letter = distance < wanted.len().max(letters.len());
         if distance <= limit && shares_a_letter && best.is_none_or(|(least, _)| distance < least) {
@@ -88,25 +90,6 @@ pub fn did_you_mean<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) ->
     let known: Vec<&str> = known.into_iter().take(COMPARED_NAMES).collect();
     let meant = from_elsewhere(name, &known).or_else(|| nearest(name, known));
     meant.map(|meant| format!("did you mean `{meant}`?"))
-}
-
-/// Edit distance where exchanging two neighbours counts once, without regard to case.
-fn distance(a: &[char], b: &[char]) -> usize {
-    let same = |x: char, y: char| x == y || x.eq_ignore_ascii_case(&y);
-    let mut before: Vec<usize> = Vec::new();
-    let mut above: Vec<usize> = (0..=b.len()).collect();
-    for i in 1..=a.len() {
-        let mut row = vec![i; b.len() + 1];
-        for j in 1..=b.len() {
-            let changed = above[j - 1] + usize::from(!same(a[i - 1], b[j - 1]));
-            row[j] = changed.min(above[j] + 1).min(row[j - 1] + 1);
-            if i > 1 && j > 1 && same(a[i - 1], b[j - 2]) && same(a[i - 2], b[j - 1]) {
-                row[j] = row[j].min(before[j - 2] + 1);
-            }
-        }
-        before = std::mem::replace(&mut above, row);
-    }
-    above[b.len()]
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! what does not fit is E0103 or E0104.
 
 use super::token::TokenKind;
+use crate::eval::time::{parse_duration, unit_ns};
 
 /// Why a text that begins with a digit is no number.
 #[derive(Debug, PartialEq, Eq)]
@@ -12,17 +13,6 @@ pub struct NumberError {
     /// The way out.
     pub help: String,
 }
-
-/// The units of durations in nanoseconds.
-const UNITS: &[(&str, i64)] = &[
-    ("ns", 1),
-    ("us", 1_000),
-    ("ms", 1_000_000),
-    ("s", 1_000_000_000),
-    ("m", 60_000_000_000),
-    ("h", 3_600_000_000_000),
-    ("d", 86_400_000_000_000),
-];
 
 fn digits(bytes: &[u8], from: usize) -> usize {
     from + bytes[from..].iter().take_while(|byte| byte.is_ascii_digit()).count()
@@ -61,7 +51,7 @@ pub fn scan(text: &str) -> (usize, Result<TokenKind, NumberError>) {
     if tail.is_empty() {
         return (end, check(kind, &text[..end]));
     }
-    if kind == TokenKind::Int && UNITS.iter().any(|(unit, _)| *unit == tail) {
+    if kind == TokenKind::Int && unit_ns(tail).is_some() {
         return (stop, duration(&text[..stop]).map(|_| TokenKind::Duration));
     }
     (stop, Err(malformed(&text[..stop], kind, tail)))
@@ -77,7 +67,7 @@ fn check(kind: TokenKind, text: &str) -> Result<TokenKind, NumberError> {
 fn malformed(text: &str, kind: TokenKind, tail: &str) -> NumberError {
     let number =
         |help: &str| NumberError { code: "E0103", message: format!("malformed number {text}"), help: help.into() };
-    let known = UNITS.iter().any(|(unit, _)| *unit == tail);
+    let known = unit_ns(tail).is_some();
     if tail.starts_with('_') {
         return number("write the digits without _");
     }
@@ -130,11 +120,7 @@ pub fn float(text: &str) -> Result<f64, NumberError> {
 
 /// The value of a DUR token in ns.
 pub fn duration(text: &str) -> Result<i64, NumberError> {
-    let unit_at = digits(text.as_bytes(), 0);
-    let (number, unit) = text.split_at(unit_at);
-    let scale = UNITS.iter().find(|(name, _)| *name == unit).map(|(_, scale)| *scale);
-    let value = number.parse::<i64>().ok().zip(scale).and_then(|(number, scale)| number.checked_mul(scale));
-    value.ok_or_else(|| NumberError {
+    parse_duration(text).ok_or_else(|| NumberError {
         code: "E0104",
         message: format!("duration {} is out of range", shortened(text)),
         help: "durations go up to 9223372036854775807ns, about 292 years".into(),

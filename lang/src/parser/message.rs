@@ -1,6 +1,7 @@
 //! The words of syntax errors: what was expected, what was found, and guesses at what was meant.
 
 use crate::diagnostic::Diagnostic;
+use crate::edit_distance::edit_distance;
 use crate::expand::{DECLARATIONS, SOFT_DECLARATIONS};
 use crate::lexer::{Token, TokenKind};
 
@@ -94,27 +95,10 @@ fn nearest<'a>(word: &str, candidates: &[&'a str]) -> Option<&'a str> {
         6..=20 => 2,
         _ => return None,
     };
-    let lower = word.to_ascii_lowercase();
-    let close = candidates.iter().map(|candidate| (distance(lower.as_bytes(), candidate.as_bytes()), *candidate));
+    let chars = |text: &str| text.chars().collect::<Vec<_>>();
+    let word = chars(word);
+    let close = candidates.iter().map(|candidate| (edit_distance(&word, &chars(candidate)), *candidate));
     close.filter(|(distance, _)| *distance <= allowed).min().map(|(_, candidate)| candidate)
-}
-
-/// Edits between two short words, an exchange of neighbours counted once.
-fn distance(a: &[u8], b: &[u8]) -> usize {
-    let mut rows = vec![vec![0; b.len() + 1]; a.len() + 1];
-    for i in 0..=a.len() {
-        for j in 0..=b.len() {
-            rows[i][j] = if i == 0 || j == 0 {
-                i + j
-            } else {
-                let same = usize::from(a[i - 1] != b[j - 1]);
-                let edited = (rows[i - 1][j] + 1).min(rows[i][j - 1] + 1).min(rows[i - 1][j - 1] + same);
-                let swapped = i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1];
-                if swapped { edited.min(rows[i - 2][j - 2] + 1) } else { edited }
-            };
-        }
-    }
-    rows[a.len()][b.len()]
 }
 
 #[cfg(test)]
