@@ -21,6 +21,8 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use rarog_lang::plan::Plan;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -208,10 +210,19 @@ pub(super) async fn remove(
     Ok(Json(Deleted { deleted: true }))
 }
 
+/// Here `vpl` is not an alias of `source`, so a body may have both.
+#[derive(Deserialize)]
+pub(super) struct ReloadBody {
+    #[serde(rename = "vpl")]
+    _vpl: Option<IgnoredAny>,
+    #[serde(flatten)]
+    request: ProgramText,
+}
+
 pub(super) async fn reload(
     State(worker): WorkerState,
     PathParams(id): PathParams<String>,
-    JsonBody(body): JsonBody<ProgramText>,
+    JsonBody(ReloadBody { request: body, .. }): JsonBody<ReloadBody>,
 ) -> Result<Json<PipelineReloaded>, ApiError> {
     let uuid = worker.own(&id)?;
     checked_source(&body.source)?;

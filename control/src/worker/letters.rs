@@ -19,6 +19,8 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use parking_lot::Mutex;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -211,12 +213,21 @@ pub(super) async fn clear(
     Ok(Json(LettersCleared { cleared, silent_workers: None }))
 }
 
+/// Workers accept any value for `worker_id`, which applies to coordinators only.
+#[derive(Default, Deserialize)]
+pub(super) struct WorkerReplayBody {
+    #[serde(rename = "worker_id")]
+    _worker_id: Option<IgnoredAny>,
+    #[serde(flatten)]
+    request: ReplayRequest,
+}
+
 pub(super) async fn replay(
     State(local): LocalState,
     PathParams(id): PathParams<String>,
-    OptionalJsonBody(again): OptionalJsonBody<ReplayRequest, BATCH_BODY_BYTES>,
+    OptionalJsonBody(again): OptionalJsonBody<WorkerReplayBody, BATCH_BODY_BYTES>,
 ) -> Result<Json<Replayed>, ApiError> {
-    let (key, request) = (local.key(&id)?, again.unwrap_or_default());
+    let (key, request) = (local.key(&id)?, again.unwrap_or_default().request);
     if let Some(entries) = request.entries {
         let (replayed, last_id) = (entries.len() as u64, entries.last().map_or(0, |letter| letter.id));
         let dead_again = send(&*local, &key, entries).await?;

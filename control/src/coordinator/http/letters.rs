@@ -21,7 +21,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -156,14 +156,23 @@ pub(super) async fn clear(
     Ok(answer(StatusCode::OK, LettersCleared { cleared, silent_workers: Some(silent) }))
 }
 
+/// Coordinators accept any value for `entries`, which applies to workers only.
+#[derive(Default, Deserialize)]
+pub(super) struct CoordinatorReplayBody {
+    #[serde(rename = "entries")]
+    _entries: Option<IgnoredAny>,
+    #[serde(flatten)]
+    request: ReplayRequest,
+}
+
 /// Takes letters from who keeps them to who runs the pipeline, and clears them when everything is through.
 pub(super) async fn replay(
     State(rest): RestState,
     PathParams(path): PathParams<LetterPath>,
     headers: HeaderMap,
-    OptionalJsonBody(again): OptionalJsonBody<ReplayRequest>,
+    OptionalJsonBody(again): OptionalJsonBody<CoordinatorReplayBody>,
 ) -> Result<Response, ApiError> {
-    let (asked, request) = (LetterQuery::about(path, rest, headers).await?, again.unwrap_or_default());
+    let (asked, request) = (LetterQuery::about(path, rest, headers).await?, again.unwrap_or_default().request);
     let (runs, _turn) = (&asked.placement.worker_id, turn_to_send(asked.placement.pipeline_id).await);
     let (keeper, selection) = (request.worker_id.as_ref().unwrap_or(runs), request.selection());
     let path = asked.path(&format!("?{}", selection.query()));
