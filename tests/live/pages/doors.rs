@@ -88,7 +88,7 @@ fn wrong_addresses_get_a_page_that_says_so_and_every_answer_has_a_policy() {
         ("/ui/pipelines?offset=18446744073709551615&filter=%3Cb%3E", 200, "value=\"&lt;b&gt;\""),
         ("/ui/connectors?offset=18446744073709551615", 200, "No pipeline has a connector"),
         ("/ui/pipelines?sort=colour", 400, "expected one of <code>in</code>"),
-        ("/ui/tables?offset=-1", 400, "invalid query"),
+        ("/ui/tables?offset=-1", 400, "Invalid query string"),
         ("/ui/pipelines/nobody", 404, "no such pipeline"),
         ("/ui/nothing", 404, "no page /ui/nothing"),
         ("/ui/assets/live.js", 200, "EventSource"),
