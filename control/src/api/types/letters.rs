@@ -118,6 +118,8 @@ pub struct ReplayRequest {
     pub worker_id: Option<String>,
     /// Workers only: dead letters from another worker. If omitted, this worker's own are replayed and deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
+    // Coordinators accept any value here.
+    #[schemars(with = "Option<serde_json::Value>")]
     pub entries: Option<Vec<Letter>>,
     /// Only this reason.
     #[serde(skip_serializing_if = "Option::is_none")]
