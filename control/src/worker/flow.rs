@@ -99,7 +99,7 @@ pub(super) async fn tap(
 /// All pipelines that run here, a line each.
 pub(super) async fn flows(State(worker): State<Arc<WorkerApi>>) -> Json<FlowList> {
     let own = worker.standalone.all().into_iter().map(|(id, deployed)| (id, super::standalone::key(id, &deployed)));
-    let placed = worker.membership.placed().into_iter().map(|placed| (placed.id, placed.pipeline));
+    let placed = worker.current().into_iter().map(|placed| (placed.id, placed.pipeline));
     let flows = own.chain(placed).filter_map(|(id, key)| {
         let flow = worker.insight.flow(&key)?;
         Some(FlowCounters {

@@ -15,6 +15,7 @@ use crate::api::types::{
 };
 use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
 use crate::model::redaction;
+use crate::model::state::Phase;
 use crate::wire::PipelineMetrics;
 use axum::Json;
 use axum::extract::State;
@@ -43,8 +44,23 @@ impl WorkerApi {
         if let Some(deployed) = self.standalone.get(uuid) {
             return Ok(FoundPipeline::Own(uuid, deployed));
         }
-        let placed = self.membership.placed().into_iter().find(|placed| placed.id == uuid);
+        let placed = self.current().into_iter().find(|placed| placed.id == uuid);
         placed.map(FoundPipeline::OfCluster).ok_or_else(missing)
+    }
+
+    /// The cluster's pipelines on this worker, one for each id. Around a rescale, several incarnations share an id: the one that
+    /// processes records is chosen, or else the newest.
+    pub(super) fn current(&self) -> Vec<PlacedPipeline> {
+        let mut placed = self.membership.placed();
+        let rank = |it: &PlacedPipeline| {
+            (matches!(it.phase, Phase::Running | Phase::Degraded { .. }), it.pipeline.incarnation)
+        };
+        let mut best = BTreeMap::new();
+        for it in &placed {
+            best.entry(it.id).and_modify(|best| *best = rank(it).max(*best)).or_insert(rank(it));
+        }
+        placed.retain(|it| best[&it.id] == rank(it));
+        placed
     }
 
     /// One that may be changed here.
@@ -154,8 +170,7 @@ pub(super) async fn list(
     QueryParams(page): QueryParams<Page>,
 ) -> Result<Json<LocalPipelineList>, ApiError> {
     let own = worker.standalone.all().into_iter().map(|(id, deployed)| FoundPipeline::Own(id, deployed));
-    let all: Vec<FoundPipeline> =
-        own.chain(worker.membership.placed().into_iter().map(FoundPipeline::OfCluster)).collect();
+    let all: Vec<FoundPipeline> = own.chain(worker.current().into_iter().map(FoundPipeline::OfCluster)).collect();
     let (pipelines, pagination) = page.of(all.iter(), |found| found.described(&worker, &headers))?;
     Ok(Json(LocalPipelineList { pipelines, total: pagination.total, pagination }))
 }

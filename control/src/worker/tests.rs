@@ -22,12 +22,11 @@ use tower::ServiceExt;
 
 const PROGRAM: &str = "stream A = E\n    .where(x > 1)\n";
 
-/// A pipeline of the cluster.
-struct OfCluster(PlacedPipeline);
+struct OfCluster(Vec<PlacedPipeline>);
 
 impl Membership for OfCluster {
     fn placed(&self) -> Vec<PlacedPipeline> {
-        vec![self.0.clone()]
+        self.0.clone()
     }
 
     fn is_connected(&self) -> bool {
@@ -146,9 +145,13 @@ fn worker(disk: Arc<MemoryDisk>, keys: ApiKeys, per_second: u32) -> Router {
 }
 
 fn keeping(letters: Arc<Kept>, disk: Arc<MemoryDisk>, keys: ApiKeys, per_second: u32) -> Router {
+    Arc::new(api(letters, disk, keys, per_second)).routes(RouteTable::default())
+}
+
+fn api(letters: Arc<Kept>, disk: Arc<MemoryDisk>, keys: ApiKeys, per_second: u32) -> WorkerApi {
     let engine = Arc::new(FakeEngine::default());
     let parts = (disk as _, Arc::new(SystemClock) as _, Arc::new(SystemEntropy) as _);
-    let worker = WorkerApi {
+    WorkerApi {
         name: "w".into(),
         engine: engine.clone(),
         outputs: Arc::new(recorded()),
@@ -157,15 +160,14 @@ fn keeping(letters: Arc<Kept>, disk: Arc<MemoryDisk>, keys: ApiKeys, per_second:
         states: Arc::new(IdleEngine),
         standalone: Standalone::open(engine, parts, (2, CopyStore::in_memory()), ConnectorRules::default())
             .expect("the folder can be read"),
-        membership: Arc::new(OfCluster(placed())),
+        membership: Arc::new(OfCluster(vec![placed()])),
         keys,
         rate: Arc::new(RateLimit::new(per_second)),
         origins: PageOrigins::default(),
         queues: Queues::new(3),
         clock: Arc::new(SystemClock),
         started_ms: 0,
-    };
-    Arc::new(worker).routes(RouteTable::default())
+    }
 }
 
 fn open() -> Router {
@@ -198,7 +200,7 @@ async fn a_pipeline_is_deployed_changed_kept_and_deleted() {
     let path = format!("/api/v1/pipelines/{}", made["id"].as_str().expect("it has an id"));
     let other = PROGRAM.replace('1', "2");
     assert_eq!(
-        post(&router, &format!("{path}/reload"), json!({"source": other})).await,
+        post(&router, &format!("{path}/reload"), json!({"source": other, "vpl": 1})).await,
         (200, json!({"reloaded": true}))
     );
     let event = json!({"event_type": "E", "fields": {"x": 3}});
@@ -251,7 +253,7 @@ async fn dead_letters_are_sent_again_once_and_kept_if_they_cannot_be() {
     let router = keeping(kept.clone(), Arc::default(), ApiKeys::none(), 0);
     let path = format!("/api/v1/pipelines/{}/dlq", placed().id);
     let replay = format!("{path}/replay");
-    let (_, sent) = post(&router, &replay, json!({"limit": 2})).await;
+    let (_, sent) = post(&router, &replay, json!({"limit": 2, "worker_id": 7})).await;
     assert_eq!(sent, json!({"replayed": 2, "dead_again": 1, "last_id": 3, "has_more": true}));
     let (_, sent) = post(&router, &replay, json!({"after": 3, "until": 4})).await;
     assert_eq!(sent, json!({"replayed": 1, "dead_again": 0, "last_id": 4, "has_more": false}));
@@ -297,6 +299,27 @@ async fn pipelines_of_one_name_make_one_series_of_each_metric() {
     assert_eq!(page.lines().filter(|line| line.starts_with(its)).count(), 1, "{page}");
     let heads: Vec<&str> = page.lines().filter(|line| line.starts_with("# TYPE")).collect();
     assert_eq!(heads.iter().collect::<BTreeSet<_>>().len(), heads.len(), "{page}");
+}
+
+#[test]
+fn an_id_names_the_running_incarnation_during_a_rescale() {
+    let failed = || Phase::Failed { reason: String::new() };
+    for (phases, expected) in [
+        ([Phase::Running, Phase::Standby], 0),
+        ([Phase::Released, Phase::Standby], 1),
+        ([Phase::Released, Phase::Running], 1),
+        ([failed(), Phase::Running], 1),
+    ] {
+        let incarnation = |(incarnation, phase): (u64, &Phase)| PlacedPipeline {
+            pipeline: PipelineKey { incarnation, ..placed().pipeline },
+            phase: phase.clone(),
+            ..placed()
+        };
+        let membership = Arc::new(OfCluster((0..).zip(&phases).map(incarnation).collect()));
+        let worker = WorkerApi { membership, ..api(Arc::default(), Arc::default(), ApiKeys::none(), 0) };
+        let found = worker.find(&placed().id.to_string()).expect("it is placed here");
+        assert_eq!((found.key().incarnation, worker.current().len()), (expected, 1), "{phases:?}");
+    }
 }
 
 #[tokio::test]
