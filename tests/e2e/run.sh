@@ -37,7 +37,7 @@ while [ $# -gt 0 ]; do
     shift 2
 done
 
-docker version > /dev/null 2>&1 || { echo "No Docker engine answers: start one, or see why with: docker version" >&2; exit 3; }
+docker version > /dev/null 2>&1 || { echo "Cannot reach a Docker engine: start one, or diagnose with: docker version" >&2; exit 3; }
 if docker compose version > /dev/null 2>&1; then
     compose=(docker compose)
 elif command -v docker-compose > /dev/null; then

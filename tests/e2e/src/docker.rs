@@ -152,7 +152,7 @@ impl Docker {
     fn demand(&self, method: &str, path: &str, body: Option<&Value>) -> Answer {
         let answer = self.call(method, path, body);
         let answer = answer.unwrap_or_else(|error| panic!("the Docker engine at {}: {error}", self.socket.display()));
-        assert!(answer.status < 400, "the Docker engine refuses {method} {path}: {answer}");
+        assert!(answer.status < 400, "the Docker engine rejected {method} {path}: {answer}");
         answer
     }
 

@@ -146,8 +146,8 @@ impl Stage {
         let since = |at: Option<Instant>| at.map(|at| at.saturating_duration_since(last).as_millis() as u64);
         let (detected_ms, recovered_ms) = (since(noticed), since(healed));
         self.faults.push(Fault { phase, what: format!("{victim} {what}"), at_s, detected_ms, recovered_ms });
-        assert!(detected_ms.is_some(), "nobody noticed that {victim} was {what}");
-        assert!(recovered_ms.is_some(), "nobody did the work of {victim}, which was {what}");
+        assert!(detected_ms.is_some(), "the cluster did not detect that {victim} was {what}");
+        assert!(recovered_ms.is_some(), "the cluster did not recover after {victim} was {what}");
     }
 
     /// Strikes a worker; over when its pipelines run elsewhere.

@@ -93,7 +93,7 @@ fn broker_away(run: &mut Run, end: fn(&Docker, &str)) -> String {
     run.burst(200);
     let first = run.traffic.ledger().outputs.into_iter().find(|output| output.at > back);
     let after = first.map_or("none".into(), |output| format!("{} ms", (output.at - back).as_millis()));
-    format!("first output after its return: {after}")
+    format!("first output after the broker restarted: {after}")
 }
 
 fn all_coordinators(run: &mut Run) -> String {
@@ -106,7 +106,7 @@ fn all_coordinators(run: &mut Run) -> String {
         stage.wait_whole();
     });
     run.burst(200);
-    "nothing was deployed again".into()
+    "nothing was redeployed".into()
 }
 
 fn rolling_restart(run: &mut Run) -> String {
@@ -128,7 +128,7 @@ fn cold_start(run: &mut Run) -> String {
     all.iter().for_each(|service| run.stage.docker.start(service));
     run.stage.wait_whole();
     run.burst(500);
-    "nothing was deployed again".into()
+    "nothing was redeployed".into()
 }
 
 /// Takes some 290 MiB at once: more than a worker with [`SMALL_MIB`] has, less than others have. One that grew slowly would
@@ -156,7 +156,7 @@ fn out_of_memory(run: &mut Run) -> String {
         let id = id.expect("the group was deployed");
         let answer = rest.delete(&format!("/api/v1/cluster/pipeline-groups/{id}")).expect("the coordinator answers");
         assert_eq!(answer.status, 200, "{answer}");
-        let what = format!("{worker} was ended for its memory");
+        let what = format!("{worker} was OOM-killed");
         wait_until(&what, PATIENCE, || stage.docker.was_killed(&worker).then_some(()));
         stage.docker.limit_memory(&worker, USUAL_MIB);
         stage.docker.start(&worker);
@@ -191,10 +191,10 @@ fn volume_removed(run: &mut Run) -> String {
             let members = metrics["membership"].as_array()?.clone();
             (members.len() == 3 && members.iter().all(|member| member["votes"] == true)).then_some(())
         };
-        wait_until("the coordinator has its vote back", PATIENCE, votes);
+        wait_until("the coordinator is a voter again", PATIENCE, votes);
     });
     run.burst(200);
-    format!("{follower} begins empty")
+    format!("{follower} starts with an empty volume")
 }
 
 /// All containers of the cluster, the broker last.

@@ -83,11 +83,6 @@ impl Run {
     fn last_fault(&self) -> String {
         let Some(fault) = self.stage.faults.last() else { return String::new() };
         let ms = |of: Option<u64>| of.map_or("?".into(), |ms| format!("{ms} ms"));
-        format!(
-            "{}: noticed after {}, done by others after {}",
-            fault.what,
-            ms(fault.detected_ms),
-            ms(fault.recovered_ms)
-        )
+        format!("{}: detected after {}, recovered after {}", fault.what, ms(fault.detected_ms), ms(fault.recovered_ms))
     }
 }

@@ -66,7 +66,7 @@ fn cross_coordinator_migration(run: &mut Run) -> String {
     }
     for input in run.stage.suite.inputs() {
         let worker = run.stage.runs(input);
-        assert!(["worker-3", "worker-4"].contains(&&*worker), "{} is said to run on {worker}", pipeline(input));
+        assert!(["worker-3", "worker-4"].contains(&&*worker), "{} is reported as running on {worker}", pipeline(input));
     }
     run.burst(500);
     run.last_fault()

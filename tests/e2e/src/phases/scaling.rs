@@ -49,7 +49,7 @@ fn worker_failover(run: &mut Run) -> String {
     });
     let log = run.stage.docker.log("coordinator-1");
     let says = |line: &str| line.contains("WebSocket disconnected") && line.contains("worker-1");
-    assert!(log.lines().any(says), "coordinator-1 does not say that the WebSocket of worker-1 disconnected");
+    assert!(log.lines().any(says), "coordinator-1 did not log that the WebSocket of worker-1 disconnected");
     run.burst(500);
     format!("{}, WS: 2->1", run.last_fault())
 }
@@ -74,7 +74,7 @@ fn coordinator_failover(run: &mut Run) -> String {
     for of in ["ws_connections", "status"] {
         assert_eq!(before[of], after[of], "coordinator-2's {of} has changed");
     }
-    "coord-1 down, coord-2 as before".into()
+    "coord-1 down, coord-2 unchanged".into()
 }
 
 fn recovery(run: &mut Run) -> String {

@@ -101,7 +101,7 @@ impl Stateful {
         let path = format!("/api/v1/cluster/pipeline-groups/{}", self.group);
         let answer = stage.calls.coordinator(stage.decider(1)).delete(&path).expect("the coordinator answers");
         assert_eq!(answer.status, 200, "{answer}");
-        format!("{} windows and {} sequences are right; {again} windows came again", wanted.len(), begun.len())
+        format!("{} windows and {} sequences are correct; {again} windows were repeated", wanted.len(), begun.len())
     }
 }
 
@@ -119,7 +119,9 @@ pub(super) fn workers_killed(run: &mut Run) -> String {
                 let place = stage.calls.place(stage.decider(1), name);
                 place.is_some_and(|(on, status)| on != worker && status == "running")
             };
-            wait_until("both run elsewhere", PATIENCE, || ["windows", "pairs"].iter().all(elsewhere).then_some(()));
+            wait_until("both pipelines run on other workers", PATIENCE, || {
+                ["windows", "pairs"].iter().all(elsewhere).then_some(())
+            });
             stage.docker.start(&worker);
             stage.wait_whole();
         }

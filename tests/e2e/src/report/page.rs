@@ -110,7 +110,7 @@ fn table(page: &mut String, report: &Report) {
         )
         .expect("strings take all");
     }
-    page.push_str("</table><table><tr><th>at, s<th>fault<th>noticed, ms<th>done by others, ms</tr>");
+    page.push_str("</table><table><tr><th>at, s<th>fault<th>detected, ms<th>recovered, ms</tr>");
     let ms = |of: Option<u64>| of.map_or("–".into(), |ms| ms.to_string());
     for fault in report.faults {
         let (noticed, healed) = (ms(fault.detected_ms), ms(fault.recovered_ms));

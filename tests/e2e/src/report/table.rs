@@ -27,7 +27,7 @@ pub fn print_table(report: &Report) {
     for ((phase, input), row) in rows.iter().filter(|(_, row)| !row.is_exact()) {
         line(&format!("  {phase}, no. {input}"), row);
     }
-    println!("\n  Faults, ms from the victim's last answer            noticed  done by others");
+    println!("\n  Faults, ms since the victim's last response        detected       recovered");
     let ms = |of: Option<u64>| of.map_or("-".into(), |ms| ms.to_string());
     for fault in report.faults {
         let what = format!("phase {}: {}", fault.phase, fault.what);
