@@ -159,7 +159,7 @@ impl ProgramCompiler {
         let program = self.compile(&spec.source, &state.connectors).map_err(|problems| {
             let first = problems.iter().find(|problem| problem.is_error());
             let why = first.map_or_else(String::new, |e| format!(": {} in line {}: {}", e.code, e.line, e.message));
-            format!("{key} does not compile any more{why}")
+            format!("{key} no longer compiles{why}")
         })?;
         let settings = state.settings_of(key.group, &key.name);
         Ok(InstallOrder {

@@ -104,7 +104,7 @@ pub enum HttpError {
         reason: String,
     },
     /// The request was sent, or part of it; nobody knows what became of it.
-    #[error("{url}: {reason}; what became of the request is unknown")]
+    #[error("{url}: {reason}; the outcome of the request is unknown")]
     Unknown {
         /// Where it went.
         url: String,
@@ -181,7 +181,7 @@ impl HttpClient {
                 Ok(Err(ExchangeError::GivenBack(_, reason))) if is_fresh => return Err(not_sent(reason)),
                 Ok(Err(ExchangeError::GivenBack(again, _))) => request = *again,
                 Ok(Err(ExchangeError::Lost(reason))) => return Err(HttpError::Unknown { url, reason }),
-                Err(_) => return Err(HttpError::Unknown { url, reason: "no answer in time".into() }),
+                Err(_) => return Err(HttpError::Unknown { url, reason: "no response in time".into() }),
             }
         }
     }
@@ -240,7 +240,7 @@ impl HttpClient {
         }
         match tokio::spawn(timeout_at(deadline + Duration::from_millis(LATE_MS), exchanging)).await {
             Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err(ExchangeError::Lost("no answer in time".into())),
+            Ok(Err(_)) => Err(ExchangeError::Lost("no response in time".into())),
             Err(error) => Err(ExchangeError::Lost(error.to_string())),
         }
     }
@@ -316,10 +316,10 @@ async fn exchange(
     };
     let (head, body) = response.into_parts();
     let body = Limited::new(body, limit_bytes).collect().await;
-    let body = body.map_err(|error| ExchangeError::Lost(format!("its answer cannot be read: {error}")))?.to_bytes();
+    let body = body.map_err(|error| ExchangeError::Lost(format!("cannot read the response: {error}")))?.to_bytes();
     // The connection takes the next request only when it has seen the end of the body.
     if let Err(error) = sender.requests.ready().await {
-        tracing::trace!(%error, "a connection is not kept");
+        tracing::trace!(%error, "cannot reuse a connection");
     }
     Ok(HttpResponse { status: head.status, headers: head.headers, body })
 }
@@ -344,8 +344,8 @@ fn build(
     let mut request = Request::builder().method(method).uri(format!("{}{path_and_query}", target.prefix));
     request = request.header(HOST, target.host());
     for (name, value) in headers {
-        let name = HeaderName::try_from(*name).map_err(|_| format!("`{name}` is no name of a header"))?;
-        let value = HeaderValue::try_from(*value).map_err(|_| format!("the value of {name} cannot be sent"))?;
+        let name = HeaderName::try_from(*name).map_err(|_| format!("`{name}` is not a valid header name"))?;
+        let value = HeaderValue::try_from(*value).map_err(|_| format!("the value of header {name} is invalid"))?;
         request = request.header(name, value);
     }
     request.body(Full::new(body)).map_err(|error| error.to_string())
@@ -354,7 +354,7 @@ fn build(
 impl ServerUrl {
     /// Takes a URL apart; the error says what it is to look like.
     pub(crate) fn parse(base_url: &str) -> Result<ServerUrl, String> {
-        let misfit = || "a URL is to look like http://host:port or https://host:port".to_owned();
+        let misfit = || "a URL must have the form http://host:port or https://host:port".to_owned();
         let uri: Uri = base_url.parse().map_err(|_| misfit())?;
         let (secure, default_port) = match uri.scheme_str() {
             Some("http") => (false, 80),

@@ -142,7 +142,7 @@ fn a_coordinator_whose_disk_fails_ends_so_that_it_is_started_again() {
     let scratch = with_shim("coordinator-disk");
     let args = ["coordinator", "--port", "0", "--raft-data-dir", "servers/first"];
     let told = [("FAILING_FILE", "servers/first/raft.log"), ("SYNCED", "synced")];
-    run(&scratch, &args, &told).exits(1).says(&["takes part no more", "Input/output error"]);
+    run(&scratch, &args, &told).exits(1).says(&["no longer participates", "Input/output error"]);
     have_their_names_on_the_disk(&scratch, &["", "servers", "servers/first"]);
 }
 

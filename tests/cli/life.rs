@@ -162,7 +162,7 @@ fn connectors_are_registered_and_changed() {
     }
     let shown = json(&cluster.rarog(&["get", "connector", "plant", "--json"]).exits(0));
     assert_eq!((&shown["params"]["qos"], &shown["params"]["password"]), (&"1".into(), &"***".into()));
-    connectors(&["add", "plant", "mqtt://127.0.0.2"]).exits(4).says(&["other content"]);
+    connectors(&["add", "plant", "mqtt://127.0.0.2"]).exits(4).says(&["different content"]);
     connectors(&["add", "plant", "mqtt://127.0.0.2", "--replace"]).exits(0);
     connectors(&["add", "plant", "ftp://x"]).exits(2).says(&["the kinds are"]);
     connectors(&["rm", "plnat"]).exits(1).says(&["did you mean plant?"]);
@@ -179,10 +179,7 @@ fn connectors_are_registered_and_changed() {
     cluster.rarog(&["deploy", "examples/hot.vpl"]).exits(4).says(&["no worker is ready"]);
     let kept = cluster.rarog(&["apply", "examples/hot.vpl"]).exits(0).stdout;
     assert_eq!(kept, "hot  new  degraded\n", "it runs when there is a worker");
-    cluster
-        .rarog(&["apply", "examples/hot.vpl", "--wait", "--timeout", "1s"])
-        .exits(5)
-        .says(&["no worker can take it"]);
+    cluster.rarog(&["apply", "examples/hot.vpl", "--wait", "--timeout", "1s"]).exits(5).says(&["no worker can run it"]);
 }
 
 #[test]

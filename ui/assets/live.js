@@ -100,7 +100,7 @@ function keepUpToDate() {
   function retry() {
     stop();
     if (new Date() - heard > 3 * RETRY_MS) {
-      say(`This page is not up to date: nothing has come from the server since ${localTime(heard)}. Trying again…`);
+      say(`This page is not up to date: no data from the server since ${localTime(heard)}. Reconnecting…`);
     }
     timer = setTimeout(connect, RETRY_MS);
   }
@@ -136,7 +136,7 @@ function keepUpToDate() {
   function toggle() {
     isFrozen = !isFrozen;
     for (const button of buttons) button.textContent = isFrozen ? "Go live" : "Freeze page";
-    say(isFrozen ? `Frozen at ${localTime(new Date())}. Only this page stands still; pipelines run on.` : "");
+    say(isFrozen ? `Frozen at ${localTime(new Date())}. Only this page is paused; pipelines keep running.` : "");
     connect();
   }
 

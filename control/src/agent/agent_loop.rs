@@ -253,7 +253,7 @@ impl AgentLoop {
                 Ok(()) => {}
                 Err(TrySendError::Closed(_)) => self.frames = None,
                 Err(TrySendError::Full(_)) => {
-                    tracing::warn!("the socket to the coordinator takes no more frames: it is given up");
+                    tracing::warn!("the send queue to the coordinator is full: dropping the connection");
                     // It ends when nobody can send over it any more.
                     self.parts.questions.give_up(frames);
                     self.frames = None;
@@ -300,7 +300,7 @@ impl AgentLoop {
         match self.parts.store.save_aside(self.unsaved.clone()).await {
             Ok(()) => self.unsaved = AssignmentChanges::default(),
             // What is not kept comes again from a coordinator; refusing to run it would be worse.
-            Err(error) => tracing::error!(%error, "the worker's placements cannot be kept on disk"),
+            Err(error) => tracing::error!(%error, "cannot persist the worker's placements"),
         }
     }
 

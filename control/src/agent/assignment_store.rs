@@ -167,7 +167,7 @@ impl AssignmentStore {
                 Ok(cluster)
             }
             Err(why) => {
-                set_aside(&*self.disk, CLUSTER, &bytes, &why, "the worker belongs to the cluster that it calls next");
+                set_aside(&*self.disk, CLUSTER, &bytes, &why, "the worker joins the next cluster that it connects to");
                 Ok(None)
             }
         }
@@ -218,7 +218,7 @@ impl AssignmentStore {
         let count = lines.count();
         if count > epochs.len() {
             let (place, broken) = (self.disk.place(), count - epochs.len());
-            tracing::warn!(broken, "{place}/{EPOCHS} has lines that were not written to their end: they are left out");
+            tracing::warn!(broken, "{place}/{EPOCHS} has incomplete lines: ignoring them");
         }
         self.epoch_lines.store(count, Ordering::Relaxed);
         Ok(epochs)
@@ -251,7 +251,7 @@ impl AssignmentStore {
 }
 
 /// What follows when the file of an assignment cannot be used.
-const COMES_AGAIN: &str = "its pipeline comes again from the cluster";
+const COMES_AGAIN: &str = "the cluster will send its pipeline again";
 
 /// What every file with JSON looks like.
 #[derive(Serialize, Deserialize)]
@@ -292,7 +292,7 @@ fn sealed(content: &impl Serialize) -> io::Result<Vec<u8>> {
 fn unsealed(bytes: &[u8]) -> Result<(u32, String), String> {
     let SealedFile { version, crc, content } = parsed(std::str::from_utf8(bytes).map_err(|error| error.to_string())?)?;
     if crc32fast::hash(content.as_bytes()) != crc {
-        return Err("its checksum is wrong".into());
+        return Err("checksum mismatch".into());
     }
     Ok((version, content))
 }

@@ -152,7 +152,7 @@ impl Assignments {
                 if self.cleanups.ended(now, &session, &result) {
                     self.outbox.push(ToCoordinator::Buried { sessions: vec![session] });
                 } else if let Err(why) = result {
-                    tracing::debug!(session, why, "a session could not be removed at its broker so far");
+                    tracing::debug!(session, why, "cannot remove a broker session yet");
                 }
             }
         }
@@ -164,7 +164,7 @@ impl Assignments {
         self.states.tick(now);
         self.ask_again(now);
         for (key, epoch) in self.endings.overdue(now) {
-            tracing::warn!(pipeline = %key, epoch, "it has not finished in time: its connections are cut");
+            tracing::warn!(pipeline = %key, epoch, "the pipeline did not stop in time: closing its connections");
             if self.engine.stop(&key, epoch, StopMode::Now).is_err() {
                 self.stopped(&key, epoch, now, now_ms);
             }
@@ -197,7 +197,7 @@ impl Assignments {
     ) -> Result<(), String> {
         let newest = self.newest.of(&key);
         if epoch < newest {
-            return Err(format!("epoch {epoch} of {key} is older than {newest}, which was seen already"));
+            return Err(format!("epoch {epoch} of {key} is stale: epoch {newest} has already been seen"));
         }
         Ok(self.states.bring(now, key, epoch, state)?)
     }
@@ -319,7 +319,7 @@ impl Assignments {
                 return self.report(&key);
             }
             Some((of, AssignmentStage::HandingOver)) if of == epoch => {
-                return self.strand(&key, "its move was given up", now_ms);
+                return self.strand(&key, "its migration was aborted", now_ms);
             }
             // It is on its way already, or was refused.
             Some((of, stage)) if of == epoch && *stage != AssignmentStage::Unconfirmed => return,
@@ -356,7 +356,7 @@ impl Assignments {
         match refused {
             None => self.start(&key, now_ms),
             // Either it was overruled, and is told so, or nobody could decide, and it is asked again when that is due.
-            Some(why) => tracing::warn!(pipeline = %key, why, "its sessions could not be recorded"),
+            Some(why) => tracing::warn!(pipeline = %key, why, "cannot record its broker sessions"),
         }
     }
 
@@ -415,11 +415,11 @@ impl Assignments {
         let (epoch, last_run) = (assignment.order.epoch, assignment.order.last_run.as_ref());
         if let Some(run) = last_run.filter(|_| state.is_none() && keeps_state(&assignment.order)) {
             if run.keeps_state {
-                let reason = format!("its state did not come from {}", run.worker);
+                let reason = format!("its state was not received from {}", run.worker);
                 return self.fail(key, reason, now_ms);
             }
             if !run.acknowledges_late {
-                let note = format!("begins with nothing: what it had gathered on {} is lost", run.worker);
+                let note = format!("starts without state: its state on {} is lost", run.worker);
                 tracing::error!(pipeline = %key, epoch, lost = run.epoch, "{note}");
                 assignment.note = Some(note);
             }
@@ -436,7 +436,7 @@ impl Assignments {
     }
 
     fn fail(&mut self, key: &PipelineKey, reason: String, now_ms: u64) {
-        tracing::error!(pipeline = %key, reason, "it cannot be started");
+        tracing::error!(pipeline = %key, reason, "cannot start the pipeline");
         if let Some(assignment) = self.assignments.get_mut(key) {
             assignment.stage = AssignmentStage::Failed;
         }
@@ -466,7 +466,7 @@ impl Assignments {
                 self.begin(key, now, now_ms);
             }
         } else if self.assignments.get(key).is_some_and(|assignment| assignment.is_installed(epoch)) {
-            tracing::info!(pipeline = %key, epoch, "another worker has taken it over");
+            tracing::info!(pipeline = %key, epoch, "another worker has taken over the pipeline");
             self.assignments.remove(key);
             self.changed.insert(key.clone());
         }

@@ -207,7 +207,7 @@ async fn a_placement_whose_state_another_worker_keeps_does_not_begin_without_it(
     let mut bench = AssignmentsBench::new();
     bench.install(after(1, true, order("p", 2)));
     assert!(bench.runs().is_empty());
-    let reason = "its state did not come from w1".to_owned();
+    let reason = "its state was not received from w1".to_owned();
     assert_eq!(reported(&mut bench), [(2, Phase::Failed { reason })]);
 }
 
@@ -217,7 +217,7 @@ async fn a_state_that_is_lost_is_said() {
     bench.install(after(1, false, order("p", 2)));
     assert_eq!(bench.engine.states(), [(2, None)]);
     let note = bench.assignments.held()[0].note.clone().expect("it says so");
-    assert_eq!(note, "begins with nothing: what it had gathered on w1 is lost");
+    assert_eq!(note, "starts without state: its state on w1 is lost");
 }
 
 #[tokio::test]

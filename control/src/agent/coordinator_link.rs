@@ -128,7 +128,7 @@ impl CoordinatorLink {
                 Err(NoSocket::Unreachable(why)) => {
                     without = 0;
                     if attempts.is_power_of_two() || attempts == 0 {
-                        tracing::warn!(why, "no coordinator there");
+                        tracing::warn!(why, "cannot reach the coordinator");
                     }
                     self.backoff(attempts)
                 }
@@ -149,7 +149,7 @@ impl CoordinatorLink {
         tokio::select! {
             result = beats.run(&*self.engine) => match result {
                 Ok(()) => {}
-                Err(why) => tracing::warn!(url, why, "no heartbeats over REST either"),
+                Err(why) => tracing::warn!(url, why, "REST heartbeats failed too"),
             },
             () = is_true(&mut self.stop) => {}
         }
@@ -176,7 +176,7 @@ impl CoordinatorLink {
             // What runs goes on: the coordinators may be the ones that are wrong.
             "foreign_cluster" if self.engine.metrics().pipelines_running == 0 => AgentEnd::ForeignCluster(message),
             _ => {
-                tracing::error!(url, code, message, "the coordinator does not take this worker in");
+                tracing::error!(url, code, message, "the coordinator rejected this worker");
                 return false;
             }
         };
@@ -218,7 +218,7 @@ impl CoordinatorLink {
             let over = self.hold((&mut writer, &mut reader), outgoing, ping, candidates).await;
             if let LinkEnd::Moved(to) = over {
                 candidates.is_at(&to.url);
-                tracing::info!(from = url, to = to.url, reason = to.reason, "the worker moves");
+                tracing::info!(from = url, to = to.url, reason = to.reason, "switching to another coordinator");
                 // The old coordinator sees the other socket either way.
                 tokio::spawn(writer.leave(to.reason));
                 (url, socket) = (to.url, to.socket);
@@ -234,11 +234,11 @@ impl CoordinatorLink {
                     Some(Duration::ZERO)
                 }
                 LinkEnd::Lost(why) => {
-                    tracing::warn!(url, why, "the socket to the coordinator is lost");
+                    tracing::warn!(url, why, "lost the connection to the coordinator");
                     Some(Duration::ZERO)
                 }
                 LinkEnd::Ends => {
-                    writer.leave("the worker stops".into()).await;
+                    writer.leave("the worker is stopping".into()).await;
                     None
                 }
             };
@@ -269,7 +269,7 @@ impl CoordinatorLink {
                         heard = Instant::now();
                         if let ToAgent::Pong { has_quorum: false, .. } = frame {
                             if began.elapsed() > SETTLE && beside.calling.is_none() {
-                                beside.calling = self.call(candidates.another(self.now()), "the other one has no majority");
+                                beside.calling = self.call(candidates.another(self.now()), "the previous coordinator has no quorum");
                             }
                         } else if let Some(over) = self.frame(frame, writer).await {
                             return over;
@@ -280,7 +280,7 @@ impl CoordinatorLink {
                 () = is_some(&mut end) => return LinkEnd::Ends,
                 frame = outgoing.recv() => {
                     let Some(frame) = frame else {
-                        return if *self.stop.borrow() { LinkEnd::Ends } else { LinkEnd::Lost("too many frames wait".into()) };
+                        return if *self.stop.borrow() { LinkEnd::Ends } else { LinkEnd::Lost("the send queue is full".into()) };
                     };
                     if let Err(why) = writer.send(&frame).await {
                         return LinkEnd::Lost(why);
@@ -293,9 +293,9 @@ impl CoordinatorLink {
                     if paused {
                         heard = looked;
                     } else if heard.elapsed() > GIVE_UP {
-                        return LinkEnd::Lost(format!("silent for {} ms", heard.elapsed().as_millis()));
+                        return LinkEnd::Lost(format!("no response for {} ms", heard.elapsed().as_millis()));
                     } else if heard.elapsed() > DEADLINE && beside.calling.is_none() {
-                        beside.calling = self.call(candidates.instead(self.now()), "the other one is silent");
+                        beside.calling = self.call(candidates.instead(self.now()), "the previous coordinator is not responding");
                     }
                     number += 1;
                     if let Err(why) = writer.send(&ToCoordinator::Ping { number }).await {
@@ -305,7 +305,7 @@ impl CoordinatorLink {
                 called = settled(&mut beside.calling) => match called {
                     Ok(to) => return LinkEnd::Moved(Box::new(to)),
                     Err((url, why)) => {
-                        tracing::warn!(url, %why, "the worker cannot move there");
+                        tracing::warn!(url, %why, "cannot switch to that coordinator");
                         if matches!(why, NoSocket::Refused { .. }) {
                             candidates.refuse(&url, self.now());
                         }
@@ -313,7 +313,7 @@ impl CoordinatorLink {
                 },
                 ready = settled(&mut beside.asking) => {
                     if candidates.home_is_ready(ready, self.now()) && beside.calling.is_none() {
-                        beside.calling = self.call(candidates.away_from().map(String::from), "back home");
+                        beside.calling = self.call(candidates.away_from().map(String::from), "the preferred coordinator is available again");
                     }
                 }
                 _ = ask_home.tick(), if candidates.away_from().is_some() && beside.asking.is_none() => {

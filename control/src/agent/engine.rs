@@ -81,7 +81,7 @@ impl CheckpointContent {
     pub async fn store_segments(&self, store: &CopyStore) {
         for (id, bytes) in self.segments.iter().filter_map(|(id, bytes)| Some((*id, bytes.clone()?))) {
             if let Err(error) = store.store_segment(Segment { id, bytes }).await {
-                tracing::error!(%error, "a part of a checkpoint cannot be stored here");
+                tracing::error!(%error, "cannot store a checkpoint segment on this worker");
             }
         }
     }
@@ -220,7 +220,7 @@ impl fmt::Display for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Refused::OldEpoch { given, newest } => {
-                write!(f, "epoch {given} is older than {newest}, which was seen already")
+                write!(f, "epoch {given} is stale: epoch {newest} has already been seen")
             }
             Refused::Unknown(pipeline) => write!(f, "there is no pipeline {pipeline}"),
             Refused::Cannot(reason) | Refused::NotAllowed(reason) => f.write_str(reason),

@@ -96,7 +96,7 @@ impl FromRequestParts<Arc<StateReceiver>> for StateRoom {
 }
 
 fn stopping() -> ApiError {
-    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "stopping", "the worker stops")
+    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "stopping", "the worker is stopping")
 }
 
 async fn arrive(
@@ -108,7 +108,7 @@ async fn arrive(
     RawBody(body): RawBody<STATE_LIMIT_BYTES, STATE_SECONDS>,
 ) -> Result<StatusCode, ApiError> {
     let wrong = |why: &str| ApiError::bad_request(why);
-    let pipeline: PipelineKey = decoded(&pipeline).parse().map_err(|_| wrong("that is no pipeline"))?;
+    let pipeline: PipelineKey = decoded(&pipeline).parse().map_err(|_| wrong("invalid pipeline key"))?;
     let checksum = headers.get(CHECKSUM).and_then(|value| value.to_str().ok()).and_then(|text| text.parse().ok());
     if checksum != Some(crc32fast::hash(&body)) {
         return Err(wrong("the checksum is missing or wrong"));
@@ -126,7 +126,7 @@ async fn arrive(
 /// Brings a state to its successor.
 pub async fn deliver(http: &HttpClient, handover: &Handover) -> Result<(), String> {
     if handover.state.len() > STATE_LIMIT_BYTES {
-        return Err(format!("it has {} bytes, more than the limit of {STATE_LIMIT_BYTES}", handover.state.len()));
+        return Err(format!("the state is {} bytes; the limit is {STATE_LIMIT_BYTES}", handover.state.len()));
     }
     let mut attempt = 1;
     loop {
@@ -160,7 +160,8 @@ async fn send(http: &HttpClient, handover: &Handover) -> Result<(), HandoverErro
     let limit = least + DELIVERY_OF_MIB * (state.len() >> 20) as u32;
     let answer = http.request(&successor.url, Method::PUT, &path, &headers, body, limit).await;
     let answer = answer.map_err(|error| HandoverError::MayPass(error.to_string()))?;
-    let why = || format!("{} answered {}: {}", successor.url, answer.status, String::from_utf8_lossy(&answer.body));
+    let why =
+        || format!("{} responded with {}: {}", successor.url, answer.status, String::from_utf8_lossy(&answer.body));
     match answer.status {
         status if status.is_success() => Ok(()),
         // What arrived was not what was sent.

@@ -77,7 +77,7 @@ pub enum AgentEnd {
     )]
     Superseded(WorkerId),
     /// The coordinators are of another cluster than the placements held here.
-    #[error("{0}; `rarog workers adopt` keeps what this worker holds and joins, `rarog workers reset` forgets it")]
+    #[error("{0}; run `rarog workers adopt` to join with this worker's data, or `rarog workers reset` to discard it")]
     ForeignCluster(String),
 }
 

@@ -113,7 +113,7 @@ async fn prepare_here(
     RawBody(body): RawBody<REQUEST_BYTES>,
 ) -> Result<StatusCode, ApiError> {
     let request = serde_json::from_slice(&body);
-    placements.prepare(request.map_err(|error| ApiError::bad_request(format!("that is no request: {error}")))?).await?;
+    placements.prepare(request.map_err(|error| ApiError::bad_request(format!("invalid request: {error}")))?).await?;
     // A state may be large, and its pipeline may never come.
     tokio::spawn(async move {
         sleep(PREPARED_WAITS).await;
@@ -142,7 +142,7 @@ pub async fn prepare(
     if !answer.status.is_success() {
         // Older workers know nothing of it.
         let why = String::from_utf8_lossy(&answer.body);
-        tracing::debug!(pipeline = %order.pipeline, status = %answer.status, %why, "its successor is not prepared");
+        tracing::debug!(pipeline = %order.pipeline, status = %answer.status, %why, "cannot prepare the migration target");
     }
     Ok(())
 }

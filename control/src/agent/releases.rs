@@ -93,7 +93,7 @@ impl Assignments {
                 self.endings.ask_at(key, epoch, now);
                 self.ask_again(now);
             }
-            Err(why) => tracing::warn!(pipeline = %key, why, "{} does not answer", planned.successor.url),
+            Err(why) => tracing::warn!(pipeline = %key, why, "{} is not responding", planned.successor.url),
         }
     }
 
@@ -136,7 +136,7 @@ impl Assignments {
         let state = match state {
             Ok(state) => state,
             Err(why) => {
-                tracing::debug!(pipeline = %key, why, "it cannot let go now");
+                tracing::debug!(pipeline = %key, why, "cannot release the pipeline yet");
                 return self.endings.ask_later(key, epoch, now);
             }
         };
@@ -159,7 +159,7 @@ impl Assignments {
             }
             ReleasedState::Committed(_) if successor.restores => self.handed_over((key, epoch), Ok(()), now_ms),
             ReleasedState::Committed(_) => {
-                let why = format!("{} is of a version that knows no checkpoints", successor.url);
+                let why = format!("{} runs a version that does not support checkpoints", successor.url);
                 self.handed_over((key, epoch), Err(why), now_ms);
             }
         }
@@ -188,7 +188,7 @@ impl Assignments {
     /// If the successor has the state already, the coordinators decide.
     pub(super) fn strand(&mut self, key: &PipelineKey, reason: &str, now_ms: u64) {
         if self.assignments.get(key).is_some_and(|assignment| !is_told(assignment)) {
-            tracing::warn!(pipeline = %key, reason, "it goes on here");
+            tracing::warn!(pipeline = %key, reason, "the pipeline resumes on this worker");
             self.set_phase(key, Phase::Stranded { reason: reason.into() }, now_ms);
         }
     }

@@ -97,5 +97,5 @@ fn accepted(answer: &HttpResponse) -> Result<(), String> {
     if answer.status.is_success() {
         return Ok(());
     }
-    Err(format!("it answered {}: {}", answer.status, String::from_utf8_lossy(&answer.body)))
+    Err(format!("it responded with {}: {}", answer.status, String::from_utf8_lossy(&answer.body)))
 }

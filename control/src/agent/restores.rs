@@ -112,7 +112,7 @@ async fn commit(
             // The order that says so is on its way.
             CheckpointOutcome::Overruled => return false,
             CheckpointOutcome::Failed(why) => {
-                tracing::warn!(%pipeline, why, "its checkpoint cannot be stored so far");
+                tracing::warn!(%pipeline, why, "cannot store the pipeline's checkpoint yet");
                 sleep(AGAIN).await;
             }
         }
@@ -168,7 +168,7 @@ async fn redistribute(
         match redistributed {
             Ok(redistributed) => break (redistributed, notes),
             Err(refused) if is_wanted() => {
-                waits(format!("the state of the replicas before it cannot be used: {refused}"));
+                waits(format!("cannot use the state of the previous replicas: {refused}"));
                 sleep(REFUSED_AGAIN).await;
             }
             Err(_) => return,

@@ -71,12 +71,12 @@ pub struct Socket {
 
 /// Connects to a coordinator (`http[s]://host:port`) and is let in.
 pub async fn connect(net: &dyn Net, url: &str, hello: Hello) -> Result<Socket, NoSocket> {
-    let late = |_| Err(NoSocket::Unreachable("no answer in time".into()));
+    let late = |_| Err(NoSocket::Unreachable("no response in time".into()));
     let opened = timeout(CONNECT, open(net, url, hello.api_key.as_ref())).await.unwrap_or_else(late);
     let let_in = match opened {
         Ok(socket) => timeout(LET_IN, let_in(socket, hello))
             .await
-            .unwrap_or_else(|_| Err(NoSocket::Unreachable("it does not let this worker in".into()))),
+            .unwrap_or_else(|_| Err(NoSocket::Unreachable("the coordinator did not admit this worker in time".into()))),
         Err(error) => Err(error),
     };
     let_in.map_err(|error| match error {
@@ -103,10 +103,10 @@ async fn open(net: &dyn Net, url: &str, key: Option<&Secret>) -> Result<WebSocke
     match client_async_with_config(request, stream, Some(config)).await {
         Ok((socket, _)) => Ok(socket),
         Err(Error::Http(answer)) if NO_WEBSOCKET.contains(&answer.status()) => {
-            Err(NoSocket::NoWebSocket(format!("it answered {} to a WebSocket", answer.status())))
+            Err(NoSocket::NoWebSocket(format!("it responded to the WebSocket upgrade with {}", answer.status())))
         }
         Err(Error::Http(answer)) if answer.status() == StatusCode::UNAUTHORIZED => {
-            let message = "the key is not one that may register workers".into();
+            let message = "the API key is not authorized to register workers".into();
             Err(NoSocket::Refused { code: "unauthorized".into(), message })
         }
         Err(error) => Err(unreachable(error.to_string())),
@@ -131,7 +131,7 @@ impl SocketWriter {
     pub async fn send(&mut self, frame: &ToCoordinator) -> Result<(), String> {
         let text = serde_json::to_string(frame).map_err(|error| error.to_string())?;
         let sent = timeout(WRITE, self.0.send(Message::text(text))).await;
-        sent.map_err(|_| "it takes no more".to_owned())?.map_err(|error| error.to_string())
+        sent.map_err(|_| "sending to the coordinator timed out".to_owned())?.map_err(|error| error.to_string())
     }
 
     /// Takes leave and closes the socket, as far as that can be done at once.
@@ -151,7 +151,7 @@ impl SocketReader {
                 Some(Err(error)) => return Err(error.to_string()),
                 Some(Ok(Message::Text(text))) => match serde_json::from_str(&text) {
                     Ok(frame) => return Ok(frame),
-                    Err(error) => tracing::warn!(%error, "a frame of the coordinator is not understood"),
+                    Err(error) => tracing::warn!(%error, "cannot decode a frame from the coordinator"),
                 },
                 Some(Ok(_)) => {}
             }

@@ -55,11 +55,11 @@ impl WaitingStates {
         self.left.remove(&(key.clone(), epoch));
         let waiting = || self.left.values().filter(|left| left.until.is_some());
         if waiting().count() >= WAITING_STATES {
-            return Err("too many states wait here already");
+            return Err("too many state handovers are pending on this worker");
         }
         let bytes: usize = waiting().map(|left| left.state.len()).sum();
         if bytes + state.len() > self.limit {
-            return Err("the states that wait here already are too large together");
+            return Err("the pending state handovers on this worker exceed the size limit");
         }
         self.left.insert((key, epoch), WaitingState { state, until: Some(now + STATE_WAITS) });
         Ok(())

@@ -85,13 +85,13 @@ pub enum ApiKeysError {
     )]
     Form(#[from] serde_json::Error),
     /// The key that may do everything is empty.
-    #[error("the key is empty: give it characters, or leave it out, and everybody may do everything")]
+    #[error("the key is empty: set a non-empty key, or omit it to allow unauthenticated access to everything")]
     EmptyAdmin,
     /// A key of a list is empty.
-    #[error("key {0} of the list is empty: give it characters, or take it out")]
+    #[error("key {0} of the list is empty: set a non-empty key, or remove it")]
     Empty(usize),
     /// A list is empty, and there is no other key.
-    #[error("the list has no keys: put one in, or do without the list, and everybody may do everything")]
+    #[error("the list has no keys: add one, or omit the list to allow unauthenticated access to everything")]
     NoKeys,
     /// There are too many.
     #[error("there are {0} keys; the limit is {KEYS}")]
@@ -156,12 +156,12 @@ impl ApiKeys {
         }
         if is_loopback(address) {
             tracing::warn!(
-                "no key is configured: whoever reaches this {server} at {address} may run programs; see --api-key"
+                "no key is configured: any client that can reach this {server} at {address} can run programs; see --api-key"
             );
         } else {
             tracing::error!(
-                "NO KEY IS CONFIGURED, AND OTHER MACHINES REACH {address}: whoever does may run programs with all rights \
-                 of this {server}'s user; give --api-key (RAROG_API_KEY), or --bind 127.0.0.1"
+                "NO KEY IS CONFIGURED, AND OTHER MACHINES CAN REACH {address}: any client can run programs with \
+                 all privileges of this {server}'s user; set --api-key (RAROG_API_KEY), or --bind 127.0.0.1"
             );
         }
     }

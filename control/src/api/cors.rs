@@ -52,7 +52,8 @@ impl PageOrigins {
             return Ok(());
         }
         let origin = String::from_utf8_lossy(origin.as_bytes());
-        let message = format!("web pages of {origin} may change nothing here: allow them with --cors-origins {origin}");
+        let message =
+            format!("cross-origin writes from {origin} are not allowed: allow them with --cors-origins {origin}");
         Err(ApiError::new(StatusCode::FORBIDDEN, "origin_not_allowed", message))
     }
 
@@ -81,8 +82,8 @@ impl PageOrigins {
             return Ok(());
         }
         let message = format!(
-            "without a key web pages may not call this server by the name {host}: use its address, give it a key, or allow the name \
-             with --cors-origins http://{host}"
+            "this server has no key, so web pages may not access it by the host name {host}: use its address, \
+             configure a key, or allow the name with --cors-origins http://{host}"
         );
         Err(ApiError::new(StatusCode::FORBIDDEN, "origin_not_allowed", message))
     }

@@ -70,12 +70,12 @@ impl ApiError {
 
     /// Nothing is there under this path.
     pub fn no_such_path(path: &str) -> ApiError {
-        ApiError::new(StatusCode::NOT_FOUND, "404", format!("there is nothing at {path}"))
+        ApiError::new(StatusCode::NOT_FOUND, "404", format!("there is no endpoint at {path}"))
     }
 
     /// Not with this method.
     pub fn no_such_method(method: &str, path: &str) -> ApiError {
-        ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "405", format!("{method} is not possible at {path}"))
+        ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "405", format!("method {method} is not allowed at {path}"))
     }
 
     /// The product does not offer it.
@@ -90,18 +90,22 @@ impl ApiError {
 
     /// No or a wrong key.
     pub fn unauthorized() -> ApiError {
-        let message = "the header x-api-key is missing or holds no key of this cluster";
+        let message = "the x-api-key header is missing or is not a valid key for this cluster";
         ApiError::new(StatusCode::UNAUTHORIZED, "401", message)
     }
 
     /// A key that does not suffice.
     pub fn forbidden(has: &str, needs: &str) -> ApiError {
-        ApiError::new(StatusCode::FORBIDDEN, "403", format!("the key has the role {has}; this needs {needs}"))
+        ApiError::new(
+            StatusCode::FORBIDDEN,
+            "403",
+            format!("the key has the role {has}; this request requires {needs}"),
+        )
     }
 
     /// Too many requests.
     pub fn rate_limited(wait_s: u64) -> ApiError {
-        let message = format!("too many changes from this address: try again in {wait_s} s");
+        let message = format!("too many write requests from this address: try again in {wait_s} s");
         let mut error = ApiError::new(StatusCode::TOO_MANY_REQUESTS, "rate_limited", message).retry_after(wait_s);
         error.body.retry_after_seconds = Some(wait_s);
         error

@@ -113,7 +113,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Upgrade {
             ApiError::new(
                 error.status(),
                 "websocket_expected",
-                format!("a WebSocket begins here: {}", error.body_text()),
+                format!("this endpoint requires a WebSocket upgrade: {}", error.body_text()),
             )
         };
         WebSocketUpgrade::from_request_parts(parts, state).await.map(Upgrade).map_err(wrong)
@@ -126,7 +126,7 @@ fn check_type(headers: &HeaderMap) -> Result<(), ApiError> {
     if essence == "application/json" || (essence.starts_with("application/") && essence.ends_with("+json")) {
         return Ok(());
     }
-    let message = "the body is to be JSON: send the header content-type: application/json";
+    let message = "the body must be JSON: send the header content-type: application/json";
     Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "415", message))
 }
 
@@ -160,5 +160,5 @@ fn is_length_limit(error: &(dyn Error + 'static)) -> bool {
 }
 
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
-    serde_json::from_slice(bytes).map_err(|error| ApiError::bad_request(format!("the body is wrong: {error}")))
+    serde_json::from_slice(bytes).map_err(|error| ApiError::bad_request(format!("invalid request body: {error}")))
 }

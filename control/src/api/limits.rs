@@ -59,7 +59,7 @@ pub const RATED_ADDRESSES: usize = 10_000;
 pub fn check_name(what: &str, name: &str) -> Result<(), String> {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
     if name.is_empty() || !name.chars().all(fits) {
-        return Err(format!("{what} has a name with other characters than A-Z a-z 0-9 _ . -, or none"));
+        return Err(format!("{what} has an invalid name: use one or more of the characters A-Z a-z 0-9 _ . -"));
     }
     if name.len() > NAME_CHARS {
         return Err(format!("{what} has a name of {} characters; the limit is {NAME_CHARS}", name.len()));

@@ -25,7 +25,7 @@ impl Page {
     ) -> Result<(Vec<E>, Pagination), ApiError> {
         let (limit, offset) = (self.limit.unwrap_or(PAGE_DEFAULT), self.offset.unwrap_or(0));
         if limit == 0 || limit > PAGE_ENTRIES {
-            return Err(ApiError::bad_request(format!("limit is {limit}; it goes from 1 to {PAGE_ENTRIES}")));
+            return Err(ApiError::bad_request(format!("limit is {limit}; it must be between 1 and {PAGE_ENTRIES}")));
         }
         let total = all.len();
         let entries: Vec<E> = all.skip(offset).take(limit).map(entry).collect();

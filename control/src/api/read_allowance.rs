@@ -59,7 +59,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for AllowedReads<S> {
         let read = Pin::new(&mut self.stream).poll_read(cx, &mut part);
         let count = part.filled().len();
         if count > left {
-            let message = "it has sent too much before it has shown a key";
+            let message = "the client sent too much data before authenticating";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, message)));
         }
         buffer.advance(count);

@@ -61,7 +61,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, router: Router, mut stop: wa
                 });
             }
             Err(error) => {
-                tracing::warn!(%error, "a connection could not be taken");
+                tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(Duration::from_millis(ACCEPT_PAUSE_MS)).await;
             }
         }

@@ -52,7 +52,7 @@ impl<S> WriteDeadline<S> {
     fn wait<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
         match self.start().as_mut().poll(cx) {
             Poll::Ready(()) => {
-                Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "it does not read what it is sent")))
+                Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client is not reading the response")))
             }
             Poll::Pending => Poll::Pending,
         }

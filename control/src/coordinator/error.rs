@@ -54,7 +54,7 @@ impl ApiError {
     pub fn not_leader(leader: Option<&str>) -> ApiError {
         let message = match leader {
             Some(address) => format!("this coordinator is not the leader; {address} is"),
-            None => "this coordinator is not the leader, and knows none".into(),
+            None => "this coordinator is not the leader, and no leader is known".into(),
         };
         ApiError::new(StatusCode::MISDIRECTED_REQUEST, "not_leader", message)
     }

@@ -83,9 +83,9 @@ impl LeaderLoop {
                 sleep(Duration::from_millis(AGAIN_MS)).await;
                 continue;
             }
-            tracing::info!(term, "this coordinator leads");
+            tracing::info!(term, "this coordinator is now the leader");
             self.lead(term).await;
-            tracing::info!(term, "this coordinator leads no more");
+            tracing::info!(term, "this coordinator is no longer the leader");
         }
     }
 
@@ -154,7 +154,7 @@ impl LeaderLoop {
                 true
             }
             Err(error) => {
-                tracing::info!(%error, "a decision of this leader did not come about");
+                tracing::info!(%error, "cannot commit a decision of this leader");
                 sleep(Duration::from_millis(AGAIN_MS)).await;
                 false
             }
@@ -175,9 +175,9 @@ fn tell(change: &Change) {
             let reason = reason.as_deref().unwrap_or_default();
             tracing::info!(%worker, ?status, moves = moves.len(), "worker {worker}: {status:?} {reason}");
         }
-        Change::Place { moves } => tracing::info!(moves = moves.len(), "pipelines are placed"),
+        Change::Place { moves } => tracing::info!(moves = moves.len(), "placing pipelines"),
         Change::Release { pipeline, to, reason, .. } => {
-            tracing::info!(%pipeline, %to, ?reason, "a pipeline moves with its state");
+            tracing::info!(%pipeline, %to, ?reason, "migrating a pipeline with its state");
         }
         Change::FailMigration { migration, reason } => tracing::warn!(%migration, "a migration failed: {reason}"),
         other => tracing::debug!(?other, "decided by the leader"),

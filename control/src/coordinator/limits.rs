@@ -74,7 +74,7 @@ pub fn check_address(address: &str) -> Result<(), String> {
         };
         says_how && uri.host().is_some_and(|host| !host.is_empty())
     };
-    if address.parse().is_ok_and(fits) { Ok(()) } else { Err("the address is to look like http://host:port".into()) }
+    if address.parse().is_ok_and(fits) { Ok(()) } else { Err("the address must have the form http://host:port".into()) }
 }
 
 /// What is wrong with a group before its programs are looked at.
@@ -94,14 +94,17 @@ pub fn check_group(spec: &GroupSpec) -> Result<(), String> {
         check_name(&format!("pipeline {} of the group", at + 1), &pipeline.name)?;
         let name = &pipeline.name;
         if spec.pipelines[..at].iter().any(|before| before.name == *name) {
-            return Err(format!("there are two pipelines {name} in the group: give each a name of its own"));
+            return Err(format!("the group has two pipelines named {name}: give each a unique name"));
         }
         if pipeline.source.len() > PROGRAM_BYTES {
             let bytes = pipeline.source.len();
             return Err(format!("the program of {name} has {bytes} bytes; the limit is {PROGRAM_BYTES}"));
         }
         if pipeline.replicas == 0 || pipeline.replicas > REPLICAS {
-            return Err(format!("pipeline {name} has {} replicas; they go from 1 to {REPLICAS}", pipeline.replicas));
+            return Err(format!(
+                "pipeline {name} has {} replicas; the number must be between 1 and {REPLICAS}",
+                pipeline.replicas
+            ));
         }
         let texts = [("worker_affinity", &pipeline.worker_affinity), ("partition_key", &pipeline.partition_key)];
         for (what, text) in texts.into_iter().filter_map(|(what, text)| Some((what, text.as_deref()?))) {
@@ -115,7 +118,7 @@ fn check_routes(spec: &GroupSpec) -> Result<(), String> {
     let exists = |name: &str| spec.pipelines.iter().any(|pipeline| *pipeline.name == *name);
     for route in &spec.routes {
         if !exists(&route.to_pipeline) {
-            return Err(format!("a route goes to pipeline {}, which the group does not have", route.to_pipeline));
+            return Err(format!("a route refers to pipeline {}, which is not in the group", route.to_pipeline));
         }
     }
     Ok(())
@@ -145,14 +148,14 @@ mod tests {
         assert_eq!(group(|_| ()), Ok(()));
         type Change = fn(&mut GroupSpec);
         let cases: [(Change, &str); 9] = [
-            (|g| g.name = "a b".into(), "other characters"),
+            (|g| g.name = "a b".into(), "invalid name"),
             (|g| g.name = "x".repeat(NAME_CHARS + 1), "the limit is 128"),
             (|g| g.pipelines.clear(), "no pipelines"),
             (|g| g.pipelines = vec![g.pipelines[0].clone(); 257], "the limit is 256"),
-            (|g| g.pipelines.push(g.pipelines[0].clone()), "two pipelines p"),
+            (|g| g.pipelines.push(g.pipelines[0].clone()), "two pipelines named p"),
             (|g| g.pipelines[0].source = " ".repeat(PROGRAM_BYTES + 1).into(), "the limit is 1048576"),
-            (|g| g.pipelines[0].replicas = 65, "from 1 to 64"),
-            (|g| g.pipelines[0].replicas = 0, "from 1 to 64"),
+            (|g| g.pipelines[0].replicas = 65, "between 1 and 64"),
+            (|g| g.pipelines[0].replicas = 0, "between 1 and 64"),
             (
                 |g| {
                     g.routes.push(RouteSpec {

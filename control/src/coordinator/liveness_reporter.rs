@@ -136,11 +136,11 @@ impl LivenessReporter {
         match answer {
             Ok(answer) if answer.status == StatusCode::OK => serde_json::from_slice(&answer.body).ok(),
             Ok(answer) => {
-                tracing::debug!(leader, status = %answer.status, "a report was not taken");
+                tracing::debug!(leader, status = %answer.status, "a liveness report was rejected");
                 None
             }
             Err(error) => {
-                tracing::debug!(leader, %error, "a report did not arrive");
+                tracing::debug!(leader, %error, "cannot deliver a liveness report");
                 None
             }
         }
@@ -164,7 +164,7 @@ async fn take(
     };
     let leading = reporter.consensus.watch_leader().borrow().clone();
     if leading.leader != Some(reporter.node) {
-        return refusal(StatusCode::MISDIRECTED_REQUEST, "not_leader", "this coordinator does not lead");
+        return refusal(StatusCode::MISDIRECTED_REQUEST, "not_leader", "this coordinator is not the leader");
     }
     Json(reporter.detector.hear(report, leading.term, Instant::now())).into_response()
 }

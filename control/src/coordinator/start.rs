@@ -99,10 +99,10 @@ pub enum StartError {
         source: io::Error,
     },
     /// There are keys and none of them has the role admin.
-    #[error("no key has the role admin, which coordinators show each other: add one")]
+    #[error("no key has the role admin, which coordinators need to authenticate to each other: add one")]
     NoAdminKey,
     /// A time is zero, or a silence shorter than what it is to be broken by.
-    #[error("{deadline} is to be longer than {interval}")]
+    #[error("{deadline} must be longer than {interval}")]
     Times {
         /// The silence.
         deadline: &'static str,
@@ -225,7 +225,7 @@ impl Coordinator {
         self.consensus.shutdown().await;
         self.stop.send_replace(true);
         if let Err(error) = self.serving.await {
-            tracing::warn!(%error, "the server did not end in order");
+            tracing::warn!(%error, "the server did not shut down cleanly");
         }
         for task in self.loops {
             task.abort();

@@ -91,7 +91,10 @@ async fn one_alone_keeps_what_it_was_told() {
     assert!(raft["state"].as_str().is_some_and(|state| state.contains("Leader")), "{raft}");
     assert_eq!(client.connect("c").await, 201);
     assert_eq!(client.get("/health").await.1["status"], "no_workers");
-    assert_eq!(client.get("/nothing").await, (404, json!({"error": "there is nothing at /nothing", "code": "404"})));
+    assert_eq!(
+        client.get("/nothing").await,
+        (404, json!({"error": "there is no endpoint at /nothing", "code": "404"}))
+    );
     coordinator.shutdown().await;
     let again = start(&config, &folder).await;
     let client = Client::of(again.address(), None);

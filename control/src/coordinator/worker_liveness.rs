@@ -170,17 +170,17 @@ impl WorkerLiveness {
             return Liveness::Unknown;
         }
         if let Some(ms) = silent_ms {
-            return Liveness::Gone(format!("not heard for {ms} ms"));
+            return Liveness::Gone(format!("no heartbeat for {ms} ms"));
         }
         if ended.is_some() {
-            return Liveness::Gone("its socket ended".into());
+            return Liveness::Gone("its connection closed".into());
         }
         if now <= self.since + deadline || self.moving.contains_key(&socket) {
             return Liveness::Unknown;
         }
         match self.registered.get(id) {
             Some((instance, since)) if *instance == worker.instance && now > *since + deadline => {
-                Liveness::Gone("no coordinator has heard of it".into())
+                Liveness::Gone("it is not connected to any coordinator".into())
             }
             _ => Liveness::Unknown,
         }

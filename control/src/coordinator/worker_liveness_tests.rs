@@ -107,7 +107,7 @@ fn a_socket_that_ends_means_gone_at_once() {
     let mut bench = LivenessBench::new();
     bench.report(2, 1, &[contact("w", 1, ContactKind::Agent), contact("old", 1, ContactKind::Frames)]);
     bench.report(2, 1, &[]);
-    assert_eq!(bench.verdict("w"), Liveness::Gone("its socket ended".into()));
+    assert_eq!(bench.verdict("w"), Liveness::Gone("its connection closed".into()));
     assert!(bench.gone("old"));
     bench.report(1, 1, &[contact("w", 1, ContactKind::Agent)]);
     assert_eq!(bench.verdict("w"), Liveness::Alive, "it has come back");
@@ -142,7 +142,7 @@ fn silence_is_what_its_holder_finds() {
     silent.silent = true;
     silent.age_ms = 1050;
     bench.report(2, 1, &[silent.clone()]);
-    assert_eq!(bench.verdict("w"), Liveness::Gone("not heard for 1050 ms".into()));
+    assert_eq!(bench.verdict("w"), Liveness::Gone("no heartbeat for 1050 ms".into()));
     bench.report(3, 1, &[contact("w", 1, ContactKind::Agent)]);
     assert_eq!(bench.verdict("w"), Liveness::Alive, "it came to another coordinator");
 }
@@ -225,7 +225,7 @@ fn what_came_over_rest_before_a_socket_does_not_outlive_it() {
     registration.age_ms += 250;
     bench.report(3, 1, &[registration.clone()]);
     bench.report(2, 1, &[]);
-    assert_eq!(bench.verdict("old"), Liveness::Gone("its socket ended".into()));
+    assert_eq!(bench.verdict("old"), Liveness::Gone("its connection closed".into()));
     bench.now += Duration::from_secs(1);
     bench.liveness.tick(&bench.state, bench.now);
     assert!(bench.gone("old"), "a pause of the leader does not bring it back");

@@ -37,7 +37,7 @@ impl HttpClient {
         let connected = connecting.await.unwrap_or_else(|_| Err("no connection in time".into()));
         let mut sender = connected.map_err(not_sent)?;
         let answer = timeout(patience, sender.requests.send_request(request)).await;
-        let answer = answer.map_err(|_| unknown("no answer in time".into()))?;
+        let answer = answer.map_err(|_| unknown("no response in time".into()))?;
         let (head, body) = answer.map_err(|error| unknown(sender.reason(&error)))?.into_parts();
         Ok(StreamedResponse { status: head.status, url, body, _sender: sender })
     }
@@ -60,7 +60,7 @@ impl StreamedResponse {
     pub async fn whole(self) -> Result<HttpResponse, HttpError> {
         let body = Limited::new(self.body, BODY_LIMIT_BYTES).collect().await;
         let unreadable =
-            |error| HttpError::Unknown { url: self.url, reason: format!("its answer cannot be read: {error}") };
+            |error| HttpError::Unknown { url: self.url, reason: format!("cannot read the response: {error}") };
         Ok(HttpResponse { status: self.status, headers: HeaderMap::new(), body: body.map_err(unreadable)?.to_bytes() })
     }
 }

@@ -246,13 +246,13 @@ pub enum CommandRefusal {
     #[error("there is no connector {0}")]
     UnknownConnector(String),
     /// Another process of that worker is known.
-    #[error("another process of that worker is known: {known}")]
+    #[error("another process of that worker is registered: {known}")]
     OtherInstance {
         /// The one that is known.
         known: Uuid,
     },
     /// A newer placement is known.
-    #[error("epoch {given} is not the newest one, which is {newest}")]
+    #[error("epoch {given} is stale: the newest is {newest}")]
     OldEpoch {
         /// The one that was named.
         given: EpochNumber,
@@ -262,13 +262,13 @@ pub enum CommandRefusal {
     #[error("this process of worker {0} was drained: start a new one")]
     Drained(WorkerId),
     /// There is no such migration that has not ended.
-    #[error("there is no migration {0} under way")]
+    #[error("there is no migration {0} in progress")]
     UnknownMigration(Uuid),
     /// The worker cannot be given pipelines: it is not ready, is full, or does not speak the protocol.
-    #[error("worker {0} cannot take pipelines: it is not ready, is full, or does not speak the protocol")]
+    #[error("worker {0} cannot accept pipelines: it is not ready, is full, or does not support the protocol")]
     NoTarget(WorkerId),
     /// The name is taken by something with other content.
-    #[error("{0} exists with other content: replace it, or take another name")]
+    #[error("{0} already exists with different content: replace it, or choose another name")]
     NameTaken(String),
     /// Groups name the connector.
     #[error("connector {connector} is used by {}: change them first", by.join(", "))]
@@ -278,12 +278,12 @@ pub enum CommandRefusal {
         by: Vec<String>,
     },
     /// The cluster has an identity.
-    #[error("the cluster has an identity: {0}")]
+    #[error("the cluster has already formed, with id {0}")]
     Formed(Uuid),
     /// Anything else, in words.
     #[error("{0}")]
     Invalid(String),
     /// The group is not the one that its maker saw.
-    #[error("group {0} was changed meanwhile: deploy it again")]
+    #[error("group {0} was changed concurrently: deploy it again")]
     ChangedMeanwhile(String),
 }

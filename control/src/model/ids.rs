@@ -86,7 +86,7 @@ impl fmt::Display for PipelineKey {
 
 /// A text that is no pipeline's key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("\"{0}\" is no key of a pipeline: it looks like group-uuid/name@incarnation#replica")]
+#[error("\"{0}\" is not a pipeline key: expected group-uuid/name@incarnation#replica")]
 pub struct NoPipelineKey(String);
 
 impl FromStr for PipelineKey {

@@ -102,7 +102,7 @@ impl TryFrom<String> for CheckpointInterval {
             let [least, most] =
                 [CHECKPOINT_INTERVAL_MIN, CHECKPOINT_INTERVAL_MAX].map(|it| CheckpointInterval(it).into());
             let (least, most): (String, String) = (least, most);
-            format!("{text:?} is no time between checkpoints: give one from {least} to {most}, such as 5s")
+            format!("{text:?} is not a valid checkpoint interval: use a duration from {least} to {most}, such as 5s")
         })
     }
 }
@@ -141,7 +141,7 @@ impl TryFrom<String> for ByteSize {
         });
         size.filter(|size| *size >= SIZE_MIN)
             .map(ByteSize)
-            .ok_or_else(|| format!("{text:?} is no size of a state: give one from 1MB on, such as 512MiB or 2GiB"))
+            .ok_or_else(|| format!("{text:?} is not a valid state size: use at least 1MB, such as 512MiB or 2GiB"))
     }
 }
 

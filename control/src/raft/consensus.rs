@@ -87,7 +87,7 @@ pub enum RaftStartError {
     )]
     NotListed { node: CoordinatorId, peers: Vec<CoordinatorId> },
     /// The timings make no sense.
-    #[error("these timings cannot work: {0}")]
+    #[error("invalid Raft timeouts: {0}")]
     Timings(String),
     /// The log or the snapshot.
     #[error(transparent)]
@@ -298,7 +298,7 @@ impl Consensus {
         let mut leadership = self.inner.leadership.subscribe();
         let is_done = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != metrics.id));
         if tokio::time::timeout(Duration::from_millis(TRANSFER_MS), is_done).await.is_err() {
-            tracing::warn!(node = metrics.id, target, "the lead was not taken over in time");
+            tracing::warn!(node = metrics.id, target, "the leadership transfer timed out");
         }
     }
 }
@@ -336,7 +336,7 @@ impl RaftNode {
         if let Some(raft) = raft
             && let Err(error) = raft.shutdown().await
         {
-            tracing::warn!(node = self.config.node, %error, "raft did not stop in order");
+            tracing::warn!(node = self.config.node, %error, "raft did not shut down cleanly");
         }
     }
 

@@ -109,12 +109,12 @@ async fn stand(inner: &RaftNode, gone: CoordinatorId) {
             node = metrics.id,
             leader = gone,
             attempt,
-            "the leader's process is gone: this node stands for election"
+            "the leader's process has exited: starting an election"
         );
         // What a leader asks of its successor when it goes in order: others need not wait until its lease has run out.
         let request = TransferLeaderRequest::new(metrics.vote, metrics.id, None);
         if let Err(error) = raft.handle_transfer_leader(request).await {
-            tracing::debug!(node = metrics.id, %error, "this coordinator cannot stand for election");
+            tracing::debug!(node = metrics.id, %error, "this coordinator cannot start an election");
         }
         // Longer each time: where elections take long, two that stand at the same time would cut each other short for ever.
         sleep(Duration::from_millis(wait)).await;

@@ -123,11 +123,11 @@ impl FormationRound {
             match call.await {
                 Ok(MemberAnswer::Done(lineage)) => match inner.identity.admit(lineage) {
                     Ok(_) => {
-                        tracing::info!(node = inner.config.node, cluster = %lineage.cluster, "taken in by a cluster");
+                        tracing::info!(node = inner.config.node, cluster = %lineage.cluster, "admitted to a cluster");
                         self.admitted = Some(Instant::now());
                         return;
                     }
-                    Err(error) => inner.peer_client.set_problem(Some(format!("the disk fails: {error}"))),
+                    Err(error) => inner.peer_client.set_problem(Some(format!("disk error: {error}"))),
                 },
                 Ok(MemberAnswer::NotLeader) => {}
                 Ok(MemberAnswer::Refused(reason)) => inner.peer_client.set_problem(Some(reason)),
@@ -201,9 +201,9 @@ fn is_unelected_founder(inner: &RaftNode) -> bool {
 /// Writes the first members into the log, after which nothing can take this node's part in the cluster from it.
 async fn initialize(inner: &RaftNode, cluster: Uuid) -> Result<(), String> {
     if !inner.identity.seal(cluster) {
-        return Err("another node was faster".into());
+        return Err("another node founded the cluster first".into());
     }
-    let raft = inner.raft().ok_or("raft does not run")?;
+    let raft = inner.raft().ok_or("raft is not running")?;
     let mut members: BTreeMap<CoordinatorId, BasicNode> =
         inner.config.peers.iter().map(|(node, url)| (*node, BasicNode { addr: url.clone() })).collect();
     members.entry(inner.config.node).or_insert_with(|| BasicNode { addr: inner.own_url() });
@@ -222,7 +222,7 @@ async fn give_up(inner: &RaftNode, formed: Lineage) {
         inner.peer_client.set_problem(Some(problem));
         return;
     }
-    tracing::warn!(node = inner.config.node, %own, formed = %formed.cluster, "giving up a cluster that has not formed");
+    tracing::warn!(node = inner.config.node, %own, formed = %formed.cluster, "abandoning a cluster that has not formed");
     inner.halt().await;
     let result = async {
         inner.log.clear().await?;
@@ -235,7 +235,7 @@ async fn give_up(inner: &RaftNode, formed: Lineage) {
                 inner.peer_client.set_problem(Some(error.to_string()));
             }
         }
-        Err(error) => inner.peer_client.set_problem(Some(format!("the disk fails: {error}"))),
+        Err(error) => inner.peer_client.set_problem(Some(format!("disk error: {error}"))),
     }
 }
 

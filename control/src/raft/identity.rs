@@ -70,7 +70,7 @@ pub enum IdentityError {
         source: io::Error,
     },
     /// It cannot be read.
-    #[error("{place} cannot be understood: {reason}. Put it back from a copy, or start without this folder")]
+    #[error("cannot parse {place}: {reason}. Restore it from a backup, or start without this folder")]
     Damaged {
         /// The file.
         place: String,
@@ -79,8 +79,8 @@ pub enum IdentityError {
     },
     /// It is another node's.
     #[error(
-        "the folder {place} belongs to coordinator {known}, and this is to be coordinator {given}: give each coordinator a \
-         folder of its own, or use the number {known}"
+        "the folder {place} belongs to coordinator {known}, but this is coordinator {given}: give each \
+         coordinator its own folder, or use the id {known}"
     )]
     OtherNode {
         /// The folder.
@@ -124,7 +124,7 @@ impl NodeIdentity {
         let failed = |source| IdentityError::Io { place: place.clone(), source };
         let damaged = |reason: String| IdentityError::Damaged { place: place.clone(), reason };
         let meta = match disk.read(META).map_err(failed)? {
-            None if !log.is_blank() => return Err(damaged("it is missing, and there is a log beside it".into())),
+            None if !log.is_blank() => return Err(damaged("it is missing, although a Raft log exists".into())),
             None => {
                 let meta = IdentityFile {
                     format: FORMAT,
@@ -139,13 +139,13 @@ impl NodeIdentity {
             Some(bytes) => parsed(&bytes).map_err(damaged)?,
         };
         if meta.format != FORMAT {
-            return Err(damaged(format!("it has format {}, and this version knows {FORMAT}", meta.format)));
+            return Err(damaged(format!("it has format {}, but this version reads {FORMAT}", meta.format)));
         }
         if meta.node != node {
             return Err(IdentityError::OtherNode { place: disk.place(), known: meta.node, given: node });
         }
         if meta.cluster.is_none() && !log.is_blank() {
-            return Err(damaged("it names no cluster, and there is a log beside it".into()));
+            return Err(damaged("it names no cluster, although a Raft log exists".into()));
         }
         let is_sealed = !log.is_blank();
         Ok(NodeIdentity { disk, log, inner: Mutex::new(IdentityState { meta, is_sealed }) })
@@ -266,7 +266,7 @@ fn store(disk: &dyn Disk, meta: &IdentityFile) -> io::Result<()> {
 fn parsed(bytes: &[u8]) -> Result<IdentityFile, String> {
     let SealedIdentity { content, crc } = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
     match crc {
-        Some(crc) if checksum(&content).ok() != Some(crc) => Err("its checksum is wrong".into()),
+        Some(crc) if checksum(&content).ok() != Some(crc) => Err("checksum mismatch".into()),
         _ => Ok(content),
     }
 }
@@ -369,7 +369,7 @@ mod tests {
         vote(&mut log).await;
         disk.remove(META).expect("the disk works");
         let refused = NodeIdentity::open(disk.clone(), log, 2).err().map(|error| error.to_string());
-        assert!(refused.is_some_and(|text| text.contains("there is a log beside it")));
+        assert!(refused.is_some_and(|text| text.contains("although a Raft log exists")));
         disk.replace(META, b"{").expect("the disk works");
         let log = RaftLog::open(disk.clone(), Flush::Inline).expect("it is whole");
         assert!(matches!(NodeIdentity::open(disk, log, 2), Err(IdentityError::Damaged { .. })));

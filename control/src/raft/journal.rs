@@ -56,9 +56,9 @@ pub enum JournalError {
     },
     /// It is not what was written.
     #[error(
-        "{place} is damaged at byte {offset}: {what}. This is no interrupted write, so nothing was changed. Put the file back \
-         from a copy; or, if other coordinators of the cluster are alive, move the whole folder away and start this one \
-         without it: it gets everything from them"
+        "{place} is damaged at byte {offset}: {what}. This is not an interrupted write, so nothing was changed. \
+         Restore the file from a backup; or, if other coordinators of the cluster are running, move the whole \
+         folder away and restart this one: it will replicate the state from them"
     )]
     Damaged {
         /// The file.
@@ -86,7 +86,7 @@ pub(super) fn read(disk: &dyn Disk, name: &str) -> Result<Vec<JournalFrame>, Jou
         return Ok(Vec::new());
     };
     if !bytes.starts_with(MAGIC) {
-        return Err(damaged(0, "it is no log of this version"));
+        return Err(damaged(0, "not a Raft log of this version"));
     }
     let mut frames = Vec::new();
     let mut at = MAGIC.len();
@@ -97,10 +97,10 @@ pub(super) fn read(disk: &dyn Disk, name: &str) -> Result<Vec<JournalFrame>, Jou
                 at += FRAME_HEAD_BYTES + payload.len();
             }
             None if (at + 1..bytes.len()).any(|later| frame_at(&bytes, later).is_some()) => {
-                return Err(damaged(at, "a record is broken, and whole ones follow it"));
+                return Err(damaged(at, "a corrupt record is followed by intact ones"));
             }
             None => {
-                tracing::warn!(file = name, offset = at, bytes = bytes.len() - at, "cutting off an interrupted write");
+                tracing::warn!(file = name, offset = at, bytes = bytes.len() - at, "truncating an interrupted write");
                 disk.truncate(name, at as u64).map_err(failed)?;
                 break;
             }
@@ -182,7 +182,7 @@ impl JournalWriter {
                     sender.send(job)
                     && let Some(done) = done
                 {
-                    done(Err(io::Error::other("the thread that writes the log has ended")));
+                    done(Err(io::Error::other("the log writer thread has exited")));
                 }
             }
         }
@@ -273,7 +273,7 @@ impl JournalFile {
         let result = write(self.name);
         if let Err(error) = &result {
             self.has_failed = true;
-            tracing::error!(file = self.name, %error, "the log cannot be written: this coordinator stops taking part");
+            tracing::error!(file = self.name, %error, "cannot write the Raft log: this coordinator stops participating in the cluster");
         }
         result
     }

@@ -71,7 +71,7 @@ fn look(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) {
         inner.peer_client.set_quorum_heard(None);
         announce(inner, Leadership { term: metrics.current_term, ..Leadership::default() });
         if !matches!(fatal, Fatal::Stopped) {
-            let why = format!("this coordinator takes part no more until it is restarted: {fatal}");
+            let why = format!("this coordinator no longer participates in the cluster until it is restarted: {fatal}");
             inner.peer_client.set_problem(Some(why.clone()));
             inner.given_up.send_if_modified(|known| known.replace(why).is_none());
         }
@@ -121,7 +121,7 @@ pub(super) async fn lead(inner: Arc<RaftNode>) {
         if let Some(raft) = inner.raft() {
             let tending = timeout(Duration::from_millis(STEP_MS), tend(&inner, &raft));
             if tending.await.is_err() {
-                tracing::warn!(node = inner.config.node, "the members cannot be brought in order: no majority answers");
+                tracing::warn!(node = inner.config.node, "cannot update the membership: no quorum is responding");
             }
         }
         sleep(Duration::from_millis(TEND_MS)).await;
@@ -134,21 +134,21 @@ async fn tend(inner: &RaftNode, raft: &RaftHandle) {
     for change in overdue(inner, &metrics) {
         let command = ModelCommand { at_ms: inner.seams.clock.now_ms(), change };
         if let Err(error) = raft.client_write(Proposal(Arc::new(command))).await {
-            tracing::debug!(node = metrics.id, %error, "a change of the cluster itself has to wait");
+            tracing::debug!(node = metrics.id, %error, "deferring a change to the cluster's own configuration");
             return;
         }
     }
     let ready = ready_learners(inner, &metrics);
     if !ready.is_empty() {
-        tracing::info!(node = metrics.id, ?ready, "these coordinators have caught up and get a vote");
+        tracing::info!(node = metrics.id, ?ready, "promoting coordinators that have caught up to voters");
         if let Err(error) = raft.change_membership(ChangeMembers::AddVoterIds(ready), false).await {
-            tracing::warn!(node = metrics.id, %error, "a vote could not be given");
+            tracing::warn!(node = metrics.id, %error, "cannot promote coordinators to voters");
         }
     }
     if inner.log.bytes_after(metrics.snapshot.as_ref()) > LOG_LIMIT_BYTES
         && let Err(error) = raft.trigger().snapshot().await
     {
-        tracing::warn!(node = metrics.id, %error, "no snapshot could be asked for");
+        tracing::warn!(node = metrics.id, %error, "cannot trigger a snapshot");
     }
 }
 

@@ -130,7 +130,7 @@ impl RaftLog {
         // Whoever does not wait any more does not want to know.
         let done: WriteCallback = Box::new(move |result| drop(sender.send(result)));
         change(&mut self.memory(), &self.shared.writer, done)?;
-        receiver.await.unwrap_or_else(|_| Err(io::Error::other("the thread that writes the log has ended")))
+        receiver.await.unwrap_or_else(|_| Err(io::Error::other("the log writer thread has exited")))
     }
 }
 
@@ -143,7 +143,8 @@ impl LogContents {
     fn replay(&mut self, mut payload: &[u8]) -> Result<(), String> {
         while !payload.is_empty() {
             let before = payload.len();
-            let (record, rest) = postcard::take_from_bytes(payload).map_err(|error| format!("no record: {error}"))?;
+            let (record, rest) =
+                postcard::take_from_bytes(payload).map_err(|error| format!("invalid record: {error}"))?;
             payload = rest;
             match record {
                 LogRecord::Entry(entry) => self.push(entry, before - rest.len())?,
@@ -160,7 +161,7 @@ impl LogContents {
         let index = entry.log_id.index;
         let expected = self.last().map_or(0, |last| last.index + 1);
         if index != expected {
-            return Err(format!("entry {index} follows where {expected} is to follow"));
+            return Err(format!("found entry {index} where entry {expected} was expected"));
         }
         self.entries.insert(index, StoredEntry { entry, bytes });
         Ok(())

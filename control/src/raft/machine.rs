@@ -166,5 +166,5 @@ async fn aside<T: Send + 'static>(
     let (sender, receiver) = oneshot::channel();
     // Whoever does not wait any more does not want the result.
     std::thread::Builder::new().name("raft-snapshot".into()).spawn(move || drop(sender.send(work())))?;
-    receiver.await.unwrap_or_else(|_| Err(io::Error::other("the thread that writes the snapshot has ended")))
+    receiver.await.unwrap_or_else(|_| Err(io::Error::other("the snapshot writer thread has exited")))
 }

@@ -87,7 +87,7 @@ pub(super) async fn change(inner: &RaftNode, change: MemberChange) -> Result<(),
                 if let Err(error) = &call
                     && error.may_have_been_taken()
                 {
-                    return Err(MemberError::Refused(format!("what became of it is unknown: {error}")));
+                    return Err(MemberError::Refused(format!("the outcome of the change is unknown: {error}")));
                 }
                 call.ok()
             }
@@ -110,7 +110,11 @@ pub(super) async fn carry_out(inner: &RaftNode, change: MemberChange) -> MemberA
         return MemberAnswer::NotLeader;
     };
     let carrying = timeout(Duration::from_millis(CHANGE_MS), steps(inner, &raft, lineage, change));
-    carrying.await.unwrap_or_else(|_| MemberAnswer::Refused("it takes too long: is a majority reachable?".into()))
+    carrying.await.unwrap_or_else(|_| {
+        MemberAnswer::Refused(
+            "the membership change timed out: check that a majority of the coordinators is reachable".into(),
+        )
+    })
 }
 
 async fn steps(inner: &RaftNode, raft: &RaftHandle, lineage: Lineage, change: MemberChange) -> MemberAnswer {
@@ -137,14 +141,14 @@ async fn steps(inner: &RaftNode, raft: &RaftHandle, lineage: Lineage, change: Me
 async fn join(inner: &RaftNode, raft: &RaftHandle, node: CoordinatorId, url: String) -> Result<(), MemberAnswer> {
     let is_known = raft.metrics().borrow_watched().membership_config.get_node(&node).is_some();
     if !is_known && !inner.config.peers.contains_key(&node) {
-        let reason = format!("coordinator {node} is no member of cluster {}: add it first", lineage_text(inner));
+        let reason = format!("coordinator {node} is not a member of cluster {}: add it first", lineage_text(inner));
         return Err(MemberAnswer::Refused(reason));
     }
     if is_known {
         tracing::warn!(
             node = inner.config.node,
             joins = node,
-            "a member has come back without its log: it starts anew"
+            "a member has returned without its log: it rejoins with empty state"
         );
         remove(raft, node).await?;
     }
@@ -191,7 +195,7 @@ async fn remove(raft: &RaftHandle, node: CoordinatorId) -> Result<(), MemberAnsw
     };
     let nodes = BTreeSet::from([node]);
     if votes && voters.len() == 1 {
-        return Err(MemberAnswer::Refused(format!("coordinator {node} is the only one that votes")));
+        return Err(MemberAnswer::Refused(format!("coordinator {node} is the only voter")));
     }
     if votes {
         changed(raft.change_membership(ChangeMembers::RemoveVoters(nodes), false).await)

@@ -157,5 +157,5 @@ pub(super) fn encode<T: Serialize>(message: &T) -> bytes::Bytes {
 
 /// Decodes a message.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    postcard::from_bytes(bytes).map_err(|error| format!("this is no message of this version: {error}"))
+    postcard::from_bytes(bytes).map_err(|error| format!("not a Raft message of this version: {error}"))
 }

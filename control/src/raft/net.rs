@@ -134,7 +134,7 @@ impl PeerClient {
             }
             None => {
                 problems.remove(&with);
-                tracing::info!(node = self.shared.node, with, "nothing stands in the way any more");
+                tracing::info!(node = self.shared.node, with, "the reported problem is resolved");
             }
         }
     }
@@ -167,7 +167,7 @@ impl PeerClient {
         let answer = self.shared.client.request(url, Method::POST, path, &headers, body, timeout).await?;
         if answer.status != StatusCode::OK {
             let text = String::from_utf8_lossy(&answer.body);
-            let reason = format!("{url}{path} answered {}: {}", answer.status, text.trim());
+            let reason = format!("{url}{path} responded with {}: {}", answer.status, text.trim());
             let is_refused = answer.status.is_client_error();
             return Err(if is_refused { CallError::Refused(reason) } else { CallError::Garbled(reason) });
         }
@@ -205,15 +205,17 @@ impl PeerClient {
                 self.set_problem_with(to, None);
                 Ok(answer)
             }
-            MemberReply::NotReady => Err(CallError::Refused(format!("node {to} at {url} does not take part yet"))),
+            MemberReply::NotReady => {
+                Err(CallError::Refused(format!("node {to} at {url} has not joined the cluster yet")))
+            }
             MemberReply::OtherNode(other) => {
                 Err(CallError::Refused(format!("{url} is node {other}, and not {to}: the lists of peers differ")))
             }
             MemberReply::Foreign(theirs) => {
                 let problem = if theirs.cluster == lineage.cluster {
                     format!(
-                        "node {to} at {url} was left behind when cluster {} was recovered by force: it can come back \
-                         without its old folder only",
+                        "node {to} at {url} was excluded when cluster {} was recovered by force: it can rejoin \
+                         only without its old folder",
                         lineage.cluster
                     )
                 } else {

@@ -105,7 +105,7 @@ async fn check_key(State(inner): NodeState, headers: HeaderMap, request: Request
     if let Some(key) = &inner.config.key {
         let given = headers.get(KEY_HEADER).map_or(&b""[..], |given| given.as_bytes());
         if !bool::from(given.ct_eq(key.expose().as_bytes())) {
-            let text = format!("the calls between coordinators need the cluster's key in {KEY_HEADER}");
+            let text = format!("requests between coordinators require the cluster's key in {KEY_HEADER}");
             return ApiError::new(StatusCode::UNAUTHORIZED, "401", text).into_response();
         }
     }
@@ -152,7 +152,7 @@ fn reply<T, E: std::fmt::Display>(result: Result<T, E>) -> MemberReply<T> {
     match result {
         Ok(answer) => MemberReply::Done(answer),
         Err(error) => {
-            tracing::debug!(%error, "raft does not answer");
+            tracing::debug!(%error, "raft is not responding");
             MemberReply::NotReady
         }
     }
@@ -234,7 +234,7 @@ async fn found(State(inner): NodeState, RawBody(body): MessageBody) -> Response 
             return false;
         }
         inner.identity.bind(&found).unwrap_or_else(|error| {
-            tracing::error!(node = inner.config.node, %error, "the disk fails, so this node cannot found a cluster");
+            tracing::error!(node = inner.config.node, %error, "this node cannot found a cluster because of a disk error");
             false
         })
     })
@@ -251,7 +251,7 @@ async fn init(State(inner): NodeState, JsonBody(init): JsonBody<InitRequest>) ->
         return Json(MembersChanged { status: MembershipOutcome::Ok, error: None, members: None });
     }
     let text =
-        "a cluster forms by itself as soon as its coordinators see each other; to change one, add or remove members";
+        "a cluster forms automatically once its coordinators can reach each other; to change it, add or remove members";
     Json(MembersChanged { status: MembershipOutcome::Error, error: Some(text.into()), members: Some(known) })
 }
 
@@ -266,7 +266,8 @@ async fn change_membership(State(inner): NodeState, JsonBody(change): JsonBody<V
 /// Makes this node a cluster of one: see [`Consensus::recover_force`].
 async fn recover(State(inner): NodeState, JsonBody(asked): JsonBody<RecoverRequest>) -> Response {
     if !asked.force {
-        let text = "this makes one coordinator the whole cluster, with what it knows: say so with {\"force\": true}";
+        let text = "this makes this coordinator the only member of the cluster, using its local state: confirm with \
+         {\"force\": true}";
         return ApiError::new(StatusCode::BAD_REQUEST, "invalid_operation", text).into_response();
     }
     match (Consensus { inner }).recover_force().await {

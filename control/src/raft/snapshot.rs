@@ -63,14 +63,15 @@ pub(super) fn load(disk: &dyn Disk) -> Result<Option<(SnapshotMeta, Bytes)>, Jou
     let read = disk.read(SNAPSHOT).map_err(|source| JournalError::Io { place: place(), source })?;
     let Some(file) = read.map(Bytes::from) else { return Ok(None) };
     let damaged = |what: &str| JournalError::Damaged { place: place(), offset: 0, what: what.into() };
-    let rest = file.strip_prefix(MAGIC).ok_or_else(|| damaged("it is no snapshot of this version"))?;
-    let (crc, rest) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("it is too short"))?;
+    let rest = file.strip_prefix(MAGIC).ok_or_else(|| damaged("not a snapshot of this version"))?;
+    let (crc, rest) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("the snapshot is truncated"))?;
     if crc32fast::hash(rest) != u32::from_le_bytes(*crc) {
-        return Err(damaged("its checksum is wrong"));
+        return Err(damaged("checksum mismatch"));
     }
-    let (length, rest) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("it is too short"))?;
-    let (meta, state) =
-        rest.split_at_checked(u32::from_le_bytes(*length) as usize).ok_or_else(|| damaged("it is too short"))?;
+    let (length, rest) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("the snapshot is truncated"))?;
+    let (meta, state) = rest
+        .split_at_checked(u32::from_le_bytes(*length) as usize)
+        .ok_or_else(|| damaged("the snapshot is truncated"))?;
     let meta = postcard::from_bytes(meta).map_err(|error| damaged(&error.to_string()))?;
     decode(state).map_err(|error| damaged(&error.to_string()))?;
     Ok(Some((meta, file.slice_ref(state))))

@@ -40,10 +40,10 @@ pub enum SubmitError {
     #[error("there is no leader: no majority of the coordinators can be reached; nothing was changed, try again")]
     NoLeader,
     /// Somebody took it, and did not say what became of it.
-    #[error("what became of the change is unknown: look before you try again")]
+    #[error("the outcome of the change is unknown: check whether it was applied before you try again")]
     OutcomeUnknown,
     /// It is larger than a command may be: nothing has changed.
-    #[error("the change has {bytes} bytes, and {COMMAND_LIMIT_BYTES} are allowed: split it")]
+    #[error("the change is {bytes} bytes, but the limit is {COMMAND_LIMIT_BYTES}: split it")]
     TooLarge {
         /// Its size.
         bytes: usize,
@@ -55,7 +55,7 @@ pub enum SubmitError {
 #[non_exhaustive]
 pub enum ReadError {
     /// No leader has confirmed in time that it leads.
-    #[error("no leader could confirm in time that it leads: no majority of the coordinators can be reached")]
+    #[error("no leader confirmed its leadership in time: no majority of the coordinators can be reached")]
     NoLeader,
     /// This node did not get the state in time.
     #[error("this coordinator is behind and did not catch up in time")]
@@ -78,7 +78,11 @@ impl Consensus {
                 SubmitAnswer::Decided { outcome, index } => {
                     let late = Instant::now() + Duration::from_millis(COMMIT_MS);
                     if !self.inner.wait_applied(Some(index), late).await {
-                        tracing::warn!(node = self.node(), index, "a change was decided, and is not seen here yet");
+                        tracing::warn!(
+                            node = self.node(),
+                            index,
+                            "a change was committed, but is not applied here yet"
+                        );
                     }
                     return Ok(outcome);
                 }
@@ -127,7 +131,7 @@ impl Consensus {
         match self.inner.peer_client.call(leader, url, "/raft/submit", submit, patience).await {
             Ok(submitted) => submitted,
             Err(error) if error.may_have_been_taken() => {
-                tracing::warn!(node = self.node(), leader, %error, "nobody knows what became of a change");
+                tracing::warn!(node = self.node(), leader, %error, "the outcome of a change is unknown");
                 SubmitAnswer::Unknown
             }
             Err(_) => SubmitAnswer::NotTaken,
@@ -158,7 +162,7 @@ impl RaftNode {
             Ok(Ok(response)) => SubmitAnswer::Decided { outcome: response.data.0, index: response.log_id.index },
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => SubmitAnswer::NotTaken,
             Ok(Err(error)) => {
-                tracing::warn!(node = self.config.node, %error, "nobody knows what became of a change");
+                tracing::warn!(node = self.config.node, %error, "the outcome of a change is unknown");
                 SubmitAnswer::Unknown
             }
             Err(_) => SubmitAnswer::Unknown,
@@ -171,7 +175,7 @@ impl RaftNode {
         match raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
             Ok(linearizer) => ReadIndex::At(Some(*linearizer.read_log_id().log_id())),
             Err(error) => {
-                tracing::debug!(node = self.config.node, %error, "this node cannot confirm that it leads");
+                tracing::debug!(node = self.config.node, %error, "this node cannot confirm its leadership");
                 ReadIndex::NotLeader
             }
         }

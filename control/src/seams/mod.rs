@@ -43,7 +43,7 @@ pub trait Net: Send + Sync {
     fn connect<'a>(&'a self, address: &'a str) -> Pending<'a, io::Result<BoxStream>>;
     /// The same over TLS, with whoever can prove to be that host.
     fn connect_secure<'a>(&'a self, address: &'a str) -> Pending<'a, io::Result<BoxStream>> {
-        Box::pin(async move { Err(io::Error::other(format!("there is no TLS here, and {address} speaks it"))) })
+        Box::pin(async move { Err(io::Error::other(format!("{address} requires TLS, which is not available here"))) })
     }
     /// Listens on `host:port`; port 0: any.
     fn listen<'a>(&'a self, address: &'a str) -> Pending<'a, io::Result<Box<dyn Listener>>>;

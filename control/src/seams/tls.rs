@@ -108,7 +108,7 @@ async fn answer(mut stream: TcpStream, acceptor: TlsAcceptor) -> io::Result<TlsS
     if stream.peek(&mut first).await? == 1 && first[0] != HANDSHAKE {
         stream.write_all(ADVICE.as_bytes()).await?;
         stream.shutdown().await?;
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "the caller does not speak TLS"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the client does not use TLS"));
     }
     Ok(acceptor.accept(stream).await?.into())
 }

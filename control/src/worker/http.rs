@@ -77,7 +77,7 @@ impl WorkerApi {
         match (&found, epoch) {
             (FoundPipeline::OfCluster(placed), None) => Err(managed(placed)),
             (FoundPipeline::OfCluster(placed), Some(epoch)) if epoch != placed.epoch => {
-                let message = format!("pipeline {} is being placed anew: try again", placed.pipeline.name);
+                let message = format!("pipeline {} is being redeployed: try again", placed.pipeline.name);
                 Err(ApiError::new(StatusCode::CONFLICT, "not_accepted", message))
             }
             _ => Ok(found.key()),
@@ -280,7 +280,7 @@ async fn inject(
     events: Vec<InjectedEvent>,
 ) -> Result<Vec<InjectedRecord>, ApiError> {
     let full = |limit: usize| {
-        let message = format!("{limit} injected events wait for the pipeline, which is the limit: try again");
+        let message = format!("the pipeline's queue of injected events is full ({limit} events): try again");
         ApiError::new(StatusCode::TOO_MANY_REQUESTS, "queue_depth_exceeded", message).retry_after(1)
     };
     let _place = worker.queues.enter(key, events.len()).map_err(full)?;
@@ -341,7 +341,7 @@ pub(super) async fn ready(State(worker): WorkerState) -> Response {
     if worker.membership.is_connected() {
         return Json(Probe { status: "ready", role: ServerRole::Worker }).into_response();
     }
-    let message = "no coordinator is connected; what runs here goes on";
+    let message = "no coordinator is connected; the pipelines on this worker keep running";
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "no_coordinator", message).into_response()
 }
 

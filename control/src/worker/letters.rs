@@ -71,7 +71,7 @@ impl Selection {
     pub fn check(&self) -> Result<(), ApiError> {
         match self.limit {
             Some(limit) if limit > PAGE_ENTRIES => {
-                Err(ApiError::bad_request(format!("limit {limit} is more than {PAGE_ENTRIES}, the most of a page")))
+                Err(ApiError::bad_request(format!("limit {limit} exceeds the maximum page size of {PAGE_ENTRIES}")))
             }
             _ => Ok(()),
         }
@@ -168,7 +168,7 @@ async fn on_disk<T: Send + 'static>(
 ) -> Result<T, ApiError> {
     let local = local.clone();
     let done = tokio::task::spawn_blocking(move || act(local.letters())).await;
-    done.unwrap_or_else(|_| Err(io::Error::other("it has met an error of rarog itself"))).map_err(|error| {
+    done.unwrap_or_else(|_| Err(io::Error::other("internal error in rarog"))).map_err(|error| {
         let message = format!("cannot read or change the dead letters on this worker: {error}");
         ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "storage_error", message)
     })

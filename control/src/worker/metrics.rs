@@ -12,9 +12,9 @@ pub fn text(metrics: &WorkerMetrics, placed: &[PlacedPipeline], connected: bool,
     // Others have the checkpoints of those that make some.
     let at_risk = placed.iter().filter(loses).map(|it| (&*it.group_name, &*it.pipeline.name, it.is_in_memory));
     text += &lost_at_kill(at_risk);
-    let help = "1: there is a socket to a coordinator.";
+    let help = "1 if the worker is connected to a coordinator.";
     text += &gauge("rarog_coordinator_connected", help, u64::min, alone(connected.into()));
-    let help = "How full the fullest queue of injected events is.";
+    let help = "Fill level of the fullest queue of injected events.";
     text + &gauge("varpulis_queue_pressure_ratio", help, f64::max, alone(pressure))
 }
 
@@ -44,20 +44,20 @@ pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) ->
         metrics.pipelines.iter().flat_map(of_pipeline).collect::<Vec<_>>()
     };
     let running = alone(u64::from(metrics.pipelines_running));
-    let letters = "Dead letters: what could not be read, was too late or was refused.";
+    let letters = "Dead letters: events that were unreadable, late or rejected.";
     let connected = by_connector(|of| of.connected.into());
     let sent = by_connector(|of| of.messages_sent);
     let repeated = by_connector(|of| of.messages_maybe_repeated);
-    let of_repeated = "Outputs of delivery exactly_once that may have arrived twice: the broker had lost its session.";
+    let of_repeated = "Exactly-once outputs that may have been delivered twice because the broker lost its session.";
     [
-        counter("varpulis_events_total", "Records taken in.", alone(metrics.events_processed)),
-        gauge("varpulis_active_streams", "Pipelines that run.", u64::max, running),
-        counter("varpulis_events_processed", "Records taken in by a pipeline.", by_pipeline(|of| of.events_in)),
-        counter("varpulis_output_events_total", "Records put out by a pipeline.", by_pipeline(|of| of.events_out)),
+        counter("varpulis_events_total", "Records received.", alone(metrics.events_processed)),
+        gauge("varpulis_active_streams", "Running pipelines.", u64::max, running),
+        counter("varpulis_events_processed", "Records received by a pipeline.", by_pipeline(|of| of.events_in)),
+        counter("varpulis_output_events_total", "Records output by a pipeline.", by_pipeline(|of| of.events_out)),
         counter("varpulis_dlq_events_total", letters, by_pipeline(|of| of.dead_letters)),
         // One replica that is cut off is to be seen.
         gauge("varpulis_connector_health", "1: connected.", u64::min, connected),
-        counter("varpulis_connector_events_sent", "Messages that went out and were confirmed.", sent),
+        counter("varpulis_connector_events_sent", "Messages sent and confirmed.", sent),
         counter("rarog_connector_events_maybe_repeated", of_repeated, repeated),
     ]
     .concat()
@@ -66,7 +66,7 @@ pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) ->
 /// Pipelines that keep state, with their groups, and whether a kill of the process loses it.
 pub fn lost_at_kill<'n>(pipelines: impl Iterator<Item = (&'n str, &'n str, bool)>) -> String {
     let sample = |(group, pipeline, is_lost)| (labels([("group", group), ("pipeline", pipeline)]), u64::from(is_lost));
-    let help = "1: the pipeline keeps state in memory, which a kill of this process loses.";
+    let help = "1 if the pipeline keeps state in memory, which is lost if this process is killed.";
     gauge("rarog_state_lost_at_kill", help, u64::max, pipelines.map(sample))
 }
 

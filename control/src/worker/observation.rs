@@ -16,7 +16,7 @@ pub(super) fn status(phase: Option<&Phase>) -> (PipelineStatus, Option<String>) 
         Some(Phase::Degraded { reason }) => (PipelineStatus::Degraded, Some(reason.clone())),
         Some(Phase::Released | Phase::Stranded { .. }) => (PipelineStatus::Moving, None),
         Some(Phase::Failed { reason }) => (PipelineStatus::Failed, Some(reason.clone())),
-        None => (PipelineStatus::Failed, Some("it has ended; the log says why".into())),
+        None => (PipelineStatus::Failed, Some("the pipeline has stopped; see the log for the reason".into())),
     }
 }
 

@@ -18,27 +18,27 @@ pub fn text(pipelines: &[RunningPipeline]) -> String {
     [
         summary(
             "varpulis_processing_latency_seconds",
-            "Age of a batch when the last operator of a stream is through with it.",
+            "Age of a batch when the last operator of a stream has processed it.",
             pipelines.iter().flat_map(RunningPipeline::ages),
         ),
         summary(
             "varpulis_operator_latency_seconds",
-            "Time that the operators of a kind work on a batch.",
+            "Processing time per batch, by operator kind.",
             pipelines.iter().flat_map(RunningPipeline::work),
         ),
         counter(
             "varpulis_pattern_matches_total",
-            "Matches that the patterns of a stream have found.",
+            "Pattern matches found by a stream.",
             pipelines.iter().flat_map(RunningPipeline::matches),
         ),
         counter(
             "rarog_lookup_misses_total",
-            "Records that lookups have left out, because there was no row for them.",
+            "Records dropped by lookups because no row matched.",
             pipelines.iter().map(|it| (it.labels(&[]), it.flow.lookup_misses)),
         ),
         counter(
             "rarog_enrich_failures_total",
-            "Records for which .enrich has got no answer.",
+            "Records for which .enrich received no response.",
             pipelines.iter().map(|it| (it.labels(&[]), it.flow.enrich_failures)),
         ),
         gauge(
@@ -51,7 +51,7 @@ pub fn text(pipelines: &[RunningPipeline]) -> String {
         ),
         summary_with_quantiles(
             "rarog_checkpoint_pause_seconds",
-            "Time for which a pipeline stands still for a checkpoint.",
+            "Time for which a checkpoint pauses a pipeline.",
             pipelines.iter().filter(|it| it.has_paused()).map(|it| (it.labels(&[]), it.flow.checkpoint_pauses.spent)),
             pipelines.iter().filter(|it| it.has_paused()).flat_map(RunningPipeline::pauses),
         ),

@@ -51,7 +51,9 @@ pub enum DeployError {
     #[error("the program does not compile")]
     Problems(Vec<DiagnosticView>),
     /// There are as many as may be.
-    #[error("this worker runs {0} pipelines, as many as it may; delete one, or start it with a higher --max-pipelines")]
+    #[error(
+        "this worker has reached its limit of {0} pipelines; delete one, or start it with a higher --max-pipelines"
+    )]
     Full(u32),
     /// There is no such pipeline.
     #[error("there is no pipeline {0} that was deployed here directly")]
@@ -60,7 +62,7 @@ pub enum DeployError {
     #[error(transparent)]
     Refused(#[from] Refused),
     /// It cannot be kept.
-    #[error("cannot keep the pipeline on disk: {0}")]
+    #[error("cannot persist the pipeline: {0}")]
     Disk(#[from] io::Error),
 }
 
@@ -96,7 +98,7 @@ impl Standalone {
         };
         for (id, deployed) in &pipelines {
             if let Err(error) = standalone.start(*id, deployed) {
-                tracing::error!(pipeline = %deployed.name, %error, "a pipeline of an earlier start cannot be started");
+                tracing::error!(pipeline = %deployed.name, %error, "cannot restart a previously deployed pipeline");
             }
         }
         let is_gone = |key: &PipelineKey| !pipelines.contains_key(&key.group);
@@ -145,7 +147,7 @@ impl Standalone {
         let runs = stored.and_then(|()| self.run(order));
         if let Err(error) = runs {
             if let Err(error) = standalone_files::put(&*self.disk, id, before) {
-                tracing::error!(pipeline = %deployed.name, %error, "what was refused may run after a restart");
+                tracing::error!(pipeline = %deployed.name, %error, "cannot undo a rejected deployment on disk: it may run after a restart");
             }
             return Err(error);
         }

@@ -29,7 +29,7 @@ impl CheckpointKeeper for LocalCheckpoints {
             match store.store(vec![copy.encode()]).await.map(|verdicts| verdicts.into_iter().next()) {
                 Ok(Some(CopyVerdict::Stored)) => CheckpointOutcome::Committed,
                 Ok(Some(CopyVerdict::Overruled)) => CheckpointOutcome::Overruled,
-                Ok(_) => CheckpointOutcome::Failed("a part of an earlier checkpoint is missing".into()),
+                Ok(_) => CheckpointOutcome::Failed("a segment of an earlier checkpoint is missing".into()),
                 Err(error) => CheckpointOutcome::Failed(error.to_string()),
             }
         })

@@ -20,7 +20,7 @@ const VERSION: u32 = 2;
 /// The file of version 1, which had all of them.
 const ALL_IN_ONE: &str = "standalone.json";
 /// What follows when a file cannot be used.
-const DEPLOY_AGAIN: &str = "deploy again what it had";
+const DEPLOY_AGAIN: &str = "redeploy the pipelines that it contained";
 
 /// What is in a file.
 #[derive(Serialize, Deserialize)]
@@ -88,7 +88,7 @@ fn parsed(bytes: &[u8]) -> Result<StandalonePipeline, String> {
         return Err(format!("its version is {version}, this build reads {VERSION}"));
     }
     match crc {
-        Some(crc) if checksum(&pipeline).ok() != Some(crc) => Err("its checksum is wrong".into()),
+        Some(crc) if checksum(&pipeline).ok() != Some(crc) => Err("checksum mismatch".into()),
         _ => Ok(pipeline),
     }
 }

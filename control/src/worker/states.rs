@@ -40,7 +40,7 @@ impl StateDocument {
 
     /// The state, or why it is none.
     pub fn state(&self) -> Result<Vec<u8>, String> {
-        BASE64.decode(self.state.as_bytes()).map_err(|error| format!("checkpoint.state is no base64: {error}"))
+        BASE64.decode(self.state.as_bytes()).map_err(|error| format!("checkpoint.state is not valid base64: {error}"))
     }
 }
 
@@ -55,7 +55,7 @@ fn refused(refused: Refused) -> ApiError {
 async fn in_time<T>(what: Pending<'static, Result<T, Refused>>) -> Result<T, ApiError> {
     let late = |_| {
         let message = format!(
-            "not within {} s: outputs wait for a confirmation, see the pipeline's connectors",
+            "timed out after {} s: outputs are awaiting confirmation; check the pipeline's connectors",
             STATE_TIMEOUT.as_secs()
         );
         ApiError::new(StatusCode::GATEWAY_TIMEOUT, "timed_out", message)

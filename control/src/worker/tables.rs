@@ -61,13 +61,13 @@ pub fn no_table(name: &str, known: &[TableView]) -> ApiError {
     let mut names: Vec<&str> = known.iter().map(|known| &*known.table).collect();
     names.sort_unstable();
     names.dedup();
-    let all = || format!("there are {}", if names.is_empty() { "none".into() } else { names.join(", ") });
+    let all = || format!("available tables: {}", if names.is_empty() { "none".into() } else { names.join(", ") });
     let way_out = did_you_mean(name, names.iter().copied()).unwrap_or_else(all);
     ApiError::new(StatusCode::NOT_FOUND, "table_not_found", format!("there is no table {name}; {way_out}"))
 }
 
 fn not_running() -> ApiError {
-    ApiError::new(StatusCode::CONFLICT, "not_running", "the pipeline does not run at the moment")
+    ApiError::new(StatusCode::CONFLICT, "not_running", "the pipeline is not running")
 }
 
 fn tables(local: &dyn LocalPipelines, id: &str) -> Result<Vec<TableView>, ApiError> {
@@ -91,7 +91,7 @@ pub(super) async fn rows(
     let table = known.iter().find(|known| *known.table == name).ok_or_else(|| no_table(&name, &known))?;
     let limit = query.limit.unwrap_or(DEFAULT_ROWS);
     if !(1..=MAX_ROWS).contains(&limit) {
-        return Err(ApiError::bad_request(format!("limit is {limit}; it goes from 1 to {MAX_ROWS}")));
+        return Err(ApiError::bad_request(format!("limit is {limit}; it must be between 1 and {MAX_ROWS}")));
     }
     let key = query.key.map(|key| key_parts(key, table.key.len())).unwrap_or_default();
     let request = RowRequest { table: table.table.clone(), key, offset: query.offset.unwrap_or(0), limit };

@@ -74,7 +74,7 @@ fn windows_go_on_from_a_shared_folder_and_from_the_checkpoint_before_a_damaged_o
     damage_newest(&folder);
     kill_worker(&mut scene);
     let note = scene.placement()["note"].to_string();
-    assert!(note.contains("its newest checkpoint is damaged or missing: it goes on from the one before"), "{note}");
+    assert!(note.contains("its newest checkpoint is damaged or missing: resuming from the previous one"), "{note}");
     fs::remove_dir_all(folder).expect("it is ours");
 }
 

@@ -98,7 +98,7 @@ fn wrong_addresses_get_a_page_that_says_so_and_every_answer_has_a_policy() {
         let policy = answer.header("content-security-policy").unwrap_or_default();
         assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"), "{path}: {policy}");
     }
-    assert_eq!(rest.get("/nothing").expect("it answers").json()["error"], "there is nothing at /nothing");
+    assert_eq!(rest.get("/nothing").expect("it answers").json()["error"], "there is no endpoint at /nothing");
     // Without keys, a name that somebody else has bound to this address gets nothing.
     let mut socket = std::net::TcpStream::connect(("127.0.0.1", rest.port)).expect("it listens");
     let rebound = rarog_mqtt_tests::rest::exchange(

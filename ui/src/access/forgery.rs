@@ -22,8 +22,8 @@ pub fn check_origin(origins: &PageOrigins, headers: &HeaderMap) -> Result<(), Pa
     if is_own || origins.allowed.iter().any(|allowed| Some(&**allowed) == origin) {
         return Ok(());
     }
-    let message = "this form was sent by a page of another site, and nothing was done; behind a proxy that changes the header Host, \
-                   name the address of the proxy with --cors-origins";
+    let message = "this form was submitted from another site, so nothing was changed; behind a proxy that rewrites the Host \
+     header, pass the proxy's address to --cors-origins";
     Err(PageError::new(StatusCode::FORBIDDEN, message))
 }
 

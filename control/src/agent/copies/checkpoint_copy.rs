@@ -75,7 +75,7 @@ impl FromStr for SegmentId {
     type Err = String;
 
     fn from_str(text: &str) -> Result<SegmentId, String> {
-        let wrong = || format!("{text:?} is no segment: it has 32 hexadecimal digits");
+        let wrong = || format!("{text:?} is not a segment id: expected 32 hexadecimal digits");
         let is_hex = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         let number = |part: &str| u64::from_str_radix(part, 16).map_err(|_| wrong());
         if is_hex { Ok(SegmentId(number(&text[..16])?, number(&text[16..])?)) } else { Err(wrong()) }
@@ -119,10 +119,10 @@ pub(super) fn sealed(magic: &[u8; 8], content: &impl Serialize) -> Bytes {
 
 /// What was sealed with this mark; otherwise what is wrong with it, for people.
 pub(super) fn opened<T: DeserializeOwned>(magic: &[u8; 8], bytes: &[u8]) -> Result<T, String> {
-    let body = bytes.strip_prefix(magic).ok_or("it is no checkpoint of this version")?;
-    let (crc, body) = body.split_first_chunk::<4>().ok_or("it is cut off")?;
+    let body = bytes.strip_prefix(magic).ok_or("not a checkpoint of this version")?;
+    let (crc, body) = body.split_first_chunk::<4>().ok_or("the checkpoint is truncated")?;
     if crc32fast::hash(body) != u32::from_le_bytes(*crc) {
-        return Err("its checksum is wrong".into());
+        return Err("checksum mismatch".into());
     }
     postcard::from_bytes(body).map_err(|error| error.to_string())
 }

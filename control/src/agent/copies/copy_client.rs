@@ -60,7 +60,7 @@ impl CopyHolder {
             CopyHolder::There(..) => {
                 let body = postcard::to_stdvec(&copies).map_err(|error| error.to_string())?;
                 let answer = self.call(Method::PUT, "/internal/checkpoints", body.into()).await?;
-                decoded(&found(answer)?.ok_or("it takes no copies")?)
+                decoded(&found(answer)?.ok_or("it does not accept checkpoint copies")?)
             }
             CopyHolder::Shared(copies_there) => copies_there.store(copies).await.map_err(|error| error.to_string()),
         }
@@ -74,7 +74,7 @@ impl CopyHolder {
                 let path = format!("/internal/segments/{}", segment.id);
                 found(self.call_within(SEGMENT_PATIENCE, Method::PUT, &path, segment.bytes).await?)?
                     .map(drop)
-                    .ok_or("it takes no segments".into())
+                    .ok_or("it does not accept checkpoint segments".into())
             }
             CopyHolder::Shared(copies) => {
                 copies.store_segment(placement, segment).await.map_err(|error| error.to_string())
@@ -88,7 +88,10 @@ impl CopyHolder {
             CopyHolder::Here(store) => store.find(pipeline.clone(), epoch).await.map_err(|error| error.to_string()),
             CopyHolder::There(..) => {
                 let path = format!("/internal/checkpoints/{}/{epoch}", in_path(pipeline));
-                decoded(&found(self.call(Method::POST, &path, Bytes::new()).await?)?.ok_or("it has no copies")?)
+                decoded(
+                    &found(self.call(Method::POST, &path, Bytes::new()).await?)?
+                        .ok_or("it has no checkpoint copies")?,
+                )
             }
             CopyHolder::Shared(copies) => copies.find(pipeline, epoch).await.map_err(|error| error.to_string()),
         }
@@ -118,7 +121,7 @@ impl CopyHolder {
         let Some(copy) = copy else { return Ok(None) };
         let copy = CheckpointCopy::decode(&copy).map_err(ReadFailure::Damaged)?;
         if (&copy.pipeline, copy.id) != (pipeline, id) {
-            return Err(ReadFailure::Damaged("it is another checkpoint".into()));
+            return Err(ReadFailure::Damaged("received a different checkpoint than requested".into()));
         }
         // What is behind the last of them is new, whatever it looks like.
         let last = known.last().and_then(|last| copy.segments.iter().position(|id| id == last));
@@ -177,7 +180,7 @@ impl CopyHolder {
         path: &str,
         body: Bytes,
     ) -> Result<(StatusCode, Bytes), String> {
-        let CopyHolder::There(http, peer) = self else { return Err("it is here".into()) };
+        let CopyHolder::There(http, peer) = self else { return Err("it is not a remote worker".into()) };
         let headers: Vec<(&str, &str)> = peer.api_key.iter().map(|key| (KEY_HEADER, key.expose())).collect();
         let answer = http.request(&peer.url, method, path, &headers, body, patience).await;
         answer.map(|answer| (answer.status, answer.body)).map_err(|error| error.to_string())
@@ -193,12 +196,12 @@ fn found((status, body): (StatusCode, Bytes)) -> Result<Option<Bytes>, String> {
     match status {
         StatusCode::NOT_FOUND => Ok(None),
         status if status.is_success() => Ok(Some(body)),
-        status => Err(format!("it answered {status}: {}", String::from_utf8_lossy(&body))),
+        status => Err(format!("it responded with {status}: {}", String::from_utf8_lossy(&body))),
     }
 }
 
 fn decoded<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    postcard::from_bytes(bytes).map_err(|error| format!("its answer cannot be understood: {error}"))
+    postcard::from_bytes(bytes).map_err(|error| format!("cannot decode its response: {error}"))
 }
 
 #[cfg(test)]

@@ -57,12 +57,12 @@ pub(super) fn in_path(pipeline: &PipelineKey) -> String {
 
 fn from_path(segment: &str) -> Result<PipelineKey, ApiError> {
     let key = segment.replace('~', "/").replace('$', "#");
-    key.parse().map_err(|_| ApiError::bad_request("that is no pipeline"))
+    key.parse().map_err(|_| ApiError::bad_request("invalid pipeline key"))
 }
 
 fn failed(error: io::Error) -> ApiError {
-    tracing::error!(%error, "copies of checkpoints cannot be stored or read");
-    ApiError::new(StatusCode::INSUFFICIENT_STORAGE, "no_storage", format!("the disk of this worker: {error}"))
+    tracing::error!(%error, "cannot store or read checkpoint copies");
+    ApiError::new(StatusCode::INSUFFICIENT_STORAGE, "no_storage", format!("disk error on this worker: {error}"))
 }
 
 fn encoded(answer: &impl serde::Serialize) -> Bytes {
@@ -75,7 +75,7 @@ async fn store_copies(
     RawBody(body): RawBody<{ BATCH_BYTES + 2 * SEGMENT_BYTES }>,
 ) -> Result<Bytes, ApiError> {
     let copies = postcard::from_bytes::<Vec<Bytes>>(&body);
-    let copies = copies.map_err(|error| ApiError::bad_request(format!("these are no copies: {error}")))?;
+    let copies = copies.map_err(|error| ApiError::bad_request(format!("invalid checkpoint copies: {error}")))?;
     keeper.store.store(copies).await.map(|verdicts| encoded(&verdicts)).map_err(failed)
 }
 
@@ -94,7 +94,7 @@ async fn read_copy(
     PathParams((pipeline, epoch, chunk)): PathParams<(String, EpochNumber, u64)>,
 ) -> Result<Bytes, ApiError> {
     let copy = keeper.store.read(from_path(&pipeline)?, CheckpointId { epoch, chunk }).await.map_err(failed)?;
-    copy.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "no_checkpoint", "it is not here"))
+    copy.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "no_checkpoint", "not found on this worker"))
 }
 
 async fn store_segment(
@@ -105,7 +105,7 @@ async fn store_segment(
 ) -> Result<StatusCode, ApiError> {
     let segment = Segment::new(body);
     if id.parse() != Ok(segment.id) {
-        return Err(ApiError::bad_request("what has arrived is not what was sent"));
+        return Err(ApiError::bad_request("the segment was corrupted in transit"));
     }
     keeper.store.store_segment(segment).await.map(|()| StatusCode::NO_CONTENT).map_err(failed)
 }
@@ -117,5 +117,5 @@ async fn read_segment(
 ) -> Result<Bytes, ApiError> {
     let id: SegmentId = id.parse().map_err(ApiError::bad_request)?;
     let segment = keeper.store.read_segment(id).await.map_err(failed)?;
-    segment.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "no_segment", "it is not here"))
+    segment.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "no_segment", "not found on this worker"))
 }

@@ -188,7 +188,7 @@ impl CopyStore {
             match copy {
                 Ok(copy) => index.add(&copy.pipeline, copy.id, copy.segments),
                 Err(why) => {
-                    tracing::error!(why, "{}/{name} cannot be used: it is removed", disk.place());
+                    tracing::error!(why, "{}/{name} is unusable: removing it", disk.place());
                     disk.remove(name)?;
                 }
             }
@@ -198,7 +198,7 @@ impl CopyStore {
             match read_epoch(&bytes) {
                 Some((pipeline, epoch)) => index.pipelines.entry(pipeline).or_default().since = epoch,
                 // Others know it, too.
-                None => tracing::error!("{}/{name} is damaged: it is left out", disk.place()),
+                None => tracing::error!("{}/{name} is damaged: skipping it", disk.place()),
             }
         }
         Ok(CopyStore { disk, index: Arc::new(Mutex::new(index)), segment_files: Arc::default() })
@@ -222,7 +222,9 @@ impl CopyStore {
         let mut verdicts = self.store_whole(&copies, decoded)?.into_iter();
         // One that is damaged holds up no others.
         let verdict = |read| match read {
-            Ok(_) => verdicts.next().unwrap_or_else(|| CopyVerdict::Failed("nothing is known of it".into())),
+            Ok(_) => verdicts
+                .next()
+                .unwrap_or_else(|| CopyVerdict::Failed("the store returned no result for this copy".into())),
             Err(why) => CopyVerdict::Failed(why),
         };
         Ok(read.into_iter().map(verdict).collect())
@@ -273,7 +275,7 @@ impl CopyStore {
         let Some(_alone) = self.segment_files.try_write() else { return };
         let files = self.index.lock().take_unneeded();
         if let Err(error) = self.disk.replace_all(files) {
-            tracing::error!(%error, "{}: old segments cannot be removed", self.disk.place());
+            tracing::error!(%error, "{}: cannot remove old segments", self.disk.place());
         }
     }
 

@@ -113,7 +113,7 @@ impl CheckpointKeeper for CheckpointReplicator {
         let (waiting, told) = oneshot::channel();
         // If the task is gone, so is the sender.
         _ = self.messages.send(ReplicatorMessage::Keep(pipeline.clone(), id, content, waiting));
-        let ending = || CheckpointOutcome::Failed("the worker ends".into());
+        let ending = || CheckpointOutcome::Failed("the worker is stopping".into());
         Box::pin(async move { told.await.unwrap_or_else(|_| ending()) })
     }
 
@@ -238,11 +238,11 @@ impl ReplicatorLoop {
         tokio::spawn(async move {
             let unneeded = questions.unneeded(sources.store.pipelines()).await;
             if let Err(error) = sources.store.remove_unneeded(unneeded).await {
-                tracing::error!(%error, "checkpoints that are not needed any more cannot be removed");
+                tracing::error!(%error, "cannot remove obsolete checkpoints");
             }
             for copies in sources.objects.all() {
                 if let Err(error) = forget_gone(&questions, copies).await {
-                    tracing::warn!(store = %copies.name(), %error, "checkpoints of pipelines that are gone cannot be removed now");
+                    tracing::warn!(store = %copies.name(), %error, "cannot remove the checkpoints of deleted pipelines yet");
                 }
             }
         });
@@ -425,7 +425,7 @@ impl ReplicatorLoop {
             Err(why) => (None, Some(why)),
         };
         if let Some(why) = trouble.as_ref().filter(|_| lane.said != trouble) {
-            tracing::warn!(worker = %key.0, why, "it cannot store checkpoints now");
+            tracing::warn!(worker = %key.0, why, "this worker or store currently cannot store checkpoints");
         }
         lane.said = trouble;
         let Some(verdicts) = verdicts else {

@@ -117,12 +117,12 @@ pub async fn newest_checkpoint(
                         // Only those that were stored without a leader can be newer than the one that is known.
                         let silent: Vec<&str> = silent.iter().map(|(holder, _)| holder.as_str()).collect();
                         let silent = silent.join(" and ");
-                        tracing::warn!(%pipeline, "{silent} did not say whether there is a newer checkpoint");
+                        tracing::warn!(%pipeline, "{silent} did not respond and may have a newer checkpoint");
                     }
                     return Some(checkpoint);
                 }
                 Err((holder, why)) => {
-                    unread = Some(format!("it waits for its state, which {holder} has and does not give: {why}"));
+                    unread = Some(format!("waiting for its state, which cannot be fetched from {holder}: {why}"));
                 }
             }
         }
@@ -139,12 +139,13 @@ fn missing(known: &CheckpointSource, silent: &[(WorkerId, String)]) -> String {
     let names = |of: Vec<&WorkerId>| of.into_iter().map(WorkerId::as_str).collect::<Vec<_>>().join(" and ");
     match silent {
         [] => format!(
-            "it waits for its state, which {} had and cannot be read there any more: put a copy of it back, or deploy it under another name",
+            "waiting for its state, which was on {} but is no longer readable there: restore it from a backup, or \
+             deploy the pipeline under another name",
             names(known.copies.iter().collect())
         ),
-        [(store, why)] if is_object_store(store) => format!("it waits for its state, which is in {store}: {why}"),
+        [(store, why)] if is_object_store(store) => format!("waiting for its state, which is in {store}: {why}"),
         _ => format!(
-            "it waits for its state, which is on {}: start {}",
+            "waiting for its state, which is on {}: start {}",
             names(silent.iter().map(|(holder, _)| holder).collect()),
             if silent.len() > 1 { "one of them" } else { "that worker" }
         ),
@@ -168,10 +169,10 @@ async fn ask_all(
         let ids = match &holder {
             // Nobody else has it, and its calls end by themselves.
             CopyHolder::Shared(_) => asking.await,
-            _ => timeout(ASK_LIMIT, asking).await.unwrap_or_else(|_| Err("it does not answer".into())),
+            _ => timeout(ASK_LIMIT, asking).await.unwrap_or_else(|_| Err("it is not responding".into())),
         };
         ids.map(|ids| (worker.clone(), holder, ids)).map_err(|why| {
-            tracing::debug!(%pipeline, %worker, why, "a copy cannot be asked for");
+            tracing::debug!(%pipeline, %worker, why, "cannot query a checkpoint copy");
             (worker.clone(), why)
         })
     });
@@ -205,8 +206,9 @@ async fn read_newest(
                 Ok(Some(content)) => {
                     let note = (*id < known).then(|| {
                         format!(
-                            "its newest checkpoint is damaged or missing: it goes on from the one before, chunk {} instead of {}; files \
-                             are read again from there, and brokers do not send again what was acknowledged since",
+                            "its newest checkpoint is damaged or missing: resuming from the previous one, at \
+                             chunk {} instead of {}; files are reread from there, but brokers do not redeliver \
+                             messages acknowledged since then",
                             id.chunk, known.chunk
                         )
                     });
@@ -217,7 +219,7 @@ async fn read_newest(
                     tracing::error!(%pipeline, why, "checkpoint {} of epoch {} cannot be read", id.chunk, id.epoch);
                 }
                 Err(ReadFailure::Unreachable(why)) => {
-                    tracing::warn!(%pipeline, why, "{name} does not give checkpoint {} of epoch {}", id.chunk, id.epoch);
+                    tracing::warn!(%pipeline, why, "cannot fetch checkpoint {} of epoch {} from {name}", id.chunk, id.epoch);
                     unreachable = Some((name.clone(), why));
                 }
             }

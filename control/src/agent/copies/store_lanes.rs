@@ -153,7 +153,7 @@ pub async fn store(
     let encoded = |checkpoint: &Arc<OutgoingCheckpoint>| checkpoint.encoded.clone();
     let mut verdicts = holder.store(batch.iter().map(encoded).collect()).await?;
     if verdicts.len() != batch.len() {
-        return Err("it has answered something else than it was asked".into());
+        return Err("its response does not match the request".into());
     }
     let mut trouble = None;
     for (checkpoint, verdict) in batch.iter().zip(&mut verdicts) {
@@ -179,11 +179,13 @@ async fn complete(
     for id in missing {
         let segment = match checkpoint.segments.iter().find(|segment| segment.id == *id) {
             Some(segment) => segment.clone(),
-            None => find_segment(others, placement.0, *id).await.ok_or_else(|| format!("nobody has segment {id}"))?,
+            None => find_segment(others, placement.0, *id)
+                .await
+                .ok_or_else(|| format!("no copy of segment {id} was found"))?,
         };
         holder.store_segment(placement, segment).await?;
     }
-    holder.store(vec![checkpoint.encoded.clone()]).await?.pop().ok_or_else(|| "it has answered nothing".into())
+    holder.store(vec![checkpoint.encoded.clone()]).await?.pop().ok_or_else(|| "its response is empty".into())
 }
 
 /// A segment that an earlier checkpoint had.

@@ -28,7 +28,7 @@ pub(super) async fn admit(gateway: &WorkerGateway, hello: &Hello) -> Result<Arc<
     check(gateway, hello)?;
     let consensus = &gateway.parts.consensus;
     let patience = Duration::from_millis(REGISTER_MS);
-    let no_leader = || AdmissionError::NotNow("no leader, or no majority".into());
+    let no_leader = || AdmissionError::NotNow("no leader, or no quorum".into());
     let mut state = consensus.watch().borrow().clone();
     if state.workers.get(&hello.worker).is_some_and(|worker| is_registered(worker, hello)) {
         return check_cluster(&state, hello).map(|()| state);
@@ -84,16 +84,19 @@ fn check(gateway: &WorkerGateway, hello: &Hello) -> Result<(), AdmissionError> {
     }
     if hello.protocol != PROTOCOL {
         let message =
-            format!("the worker speaks version {} of the protocol, this coordinator {PROTOCOL}", hello.protocol);
+            format!("the worker uses protocol version {}, but this coordinator uses {PROTOCOL}", hello.protocol);
         return Err(AdmissionError::Refused("protocol", message));
     }
     if !(gateway.config.may_register)(hello.api_key.as_ref().map(|key| key.expose())) {
-        return Err(AdmissionError::Refused("unauthorized", "the key is not one that may register workers".into()));
+        return Err(AdmissionError::Refused(
+            "unauthorized",
+            "the API key is not authorized to register workers".into(),
+        ));
     }
     let name = hello.worker.as_str();
     let is_fit = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
     if name.is_empty() || name.len() > NAME_LIMIT || !name.chars().all(is_fit) {
-        let message = format!("a worker's id is to have 1 to {NAME_LIMIT} of the characters A-Z a-z 0-9 _ . -");
+        let message = format!("a worker id must consist of 1 to {NAME_LIMIT} of the characters A-Z a-z 0-9 _ . -");
         return Err(AdmissionError::Refused("invalid", message));
     }
     Ok(())
@@ -101,11 +104,11 @@ fn check(gateway: &WorkerGateway, hello: &Hello) -> Result<(), AdmissionError> {
 
 fn check_cluster(state: &ClusterState, hello: &Hello) -> Result<(), AdmissionError> {
     match (state.cluster, hello.cluster) {
-        (None, _) => Err(AdmissionError::NotNow("the cluster is not formed so far".into())),
+        (None, _) => Err(AdmissionError::NotNow("the cluster has not formed yet".into())),
         (Some(ours), Some(theirs)) if ours != theirs => {
             let message = format!(
-                "the worker holds pipelines of cluster {theirs}, and this is {ours}: `rarog workers adopt` or \
-                 `rarog workers reset` is the way out"
+                "the worker has pipelines of cluster {theirs}, but this is cluster {ours}: run `rarog workers \
+                 adopt` or `rarog workers reset`"
             );
             Err(AdmissionError::Refused("foreign_cluster", message))
         }

@@ -38,7 +38,7 @@ const LOOKS_PER_DEADLINE: u32 = 20;
 /// Serves a socket to its end.
 pub(super) async fn serve(gateway: Arc<WorkerGateway>, mut socket: WebSocket, allowance: ReadAllowance) {
     let Some(hello) = first_frame(&mut socket).await else {
-        let message = "the first frame is to be a hello, and small without the key in the header x-api-key";
+        let message = "the first frame must be a hello, and must be small unless the x-api-key header has the key";
         let refusal = refused("invalid", message.into());
         end(socket, Some(refusal)).await;
         return;
@@ -173,7 +173,7 @@ impl<'a> AgentSession<'a> {
                     None => Err("the connection ended".into()),
                 },
                 answers = self.requests.next(), if self.requests.is_busy() => self.answer_all(answers),
-                () = self.registration.replaced() => Err("a newer socket of the same worker is here".into()),
+                () = self.registration.replaced() => Err("replaced by a newer connection from the same worker".into()),
                 () = self.gateway.closed() => Err("this coordinator is stopping".into()),
                 changed = states.changed() => match changed {
                     Ok(()) => {
@@ -190,12 +190,12 @@ impl<'a> AgentSession<'a> {
                         }
                         Ok(())
                     }
-                    None => Err("nothing can be sent any more".into()),
+                    None => Err("cannot send on the connection".into()),
                 },
             };
             if let Err(reason) = step {
                 return match self.farewell {
-                    Some(farewell) => format!("{reason}; it said: {farewell}"),
+                    Some(farewell) => format!("{reason}; the worker reported: {farewell}"),
                     None => reason,
                 };
             }
@@ -203,7 +203,7 @@ impl<'a> AgentSession<'a> {
     }
 
     fn welcome(&mut self, state: Arc<ClusterState>) -> Result<(), String> {
-        let cluster = state.cluster.ok_or("the cluster is not formed")?;
+        let cluster = state.cluster.ok_or("the cluster has not formed yet")?;
         self.answer(ToAgent::Welcome {
             cluster,
             node: self.gateway.config.node,
@@ -239,7 +239,7 @@ impl<'a> AgentSession<'a> {
             }
             // It calls again when its socket ends, and is registered anew. One that was drained would not be.
             None if self.state.drained.get(&self.worker) != Some(&self.instance) => {
-                return Err("it was removed while it runs: it may register anew".into());
+                return Err("the worker was removed while running: it may register again".into());
             }
             _ => {}
         }
@@ -288,15 +288,15 @@ impl<'a> AgentSession<'a> {
         let text = match &frame {
             Message::Text(text) => text.as_str(),
             Message::Ping(_) | Message::Pong(_) => return Ok(()),
-            Message::Close(_) => return Err("the worker closed it".into()),
-            Message::Binary(_) => return self.invalid("frames are to be texts"),
+            Message::Close(_) => return Err("the worker closed the connection".into()),
+            Message::Binary(_) => return self.invalid("only text frames are supported"),
         };
         let frame = match serde_json::from_str(text) {
             Ok(frame) => frame,
             Err(error) => return self.invalid(&error.to_string()),
         };
         match frame {
-            ToCoordinator::Hello(_) => return self.invalid("a hello comes once"),
+            ToCoordinator::Hello(_) => return self.invalid("received a second hello"),
             ToCoordinator::Pong { metrics, .. } => {
                 if !metrics.is_brief {
                     self.details.pipelines = metrics.pipelines.len();
@@ -333,7 +333,7 @@ impl<'a> AgentSession<'a> {
 
     fn invalid(&self, why: &str) -> Result<(), String> {
         self.answer(refused("invalid", why.into()))?;
-        Err(format!("it sent what cannot be understood: {why}"))
+        Err(format!("cannot decode a frame from the worker: {why}"))
     }
 
     /// Looks at the silence, and pings when it is time.
@@ -341,7 +341,7 @@ impl<'a> AgentSession<'a> {
         let now = Instant::now();
         self.registration.tick(now);
         if self.registration.age(now) > Duration::from_secs(SILENCE_S) {
-            return Err(format!("nothing was heard for {SILENCE_S} s"));
+            return Err(format!("nothing received for {SILENCE_S} s"));
         }
         let is_due = pinged.is_none_or(|at| now.saturating_duration_since(at) >= self.gateway.config.ping_interval);
         if is_due {
@@ -363,7 +363,7 @@ impl<'a> AgentSession<'a> {
                 match self.gateway.parts.compiler.order(&self.state, &pipeline) {
                     Ok(order) => Some(ToAgent::Install(Box::new(order))),
                     Err(reason) => {
-                        tracing::error!(worker = %self.worker, %pipeline, "a placement cannot be ordered: {reason}");
+                        tracing::error!(worker = %self.worker, %pipeline, "cannot build the order for a placement: {reason}");
                         self.requests.report(HeldPlacement {
                             pipeline,
                             epoch,
@@ -395,7 +395,7 @@ impl<'a> AgentSession<'a> {
     }
 
     fn answer(&self, frame: ToAgent) -> Result<(), String> {
-        self.outbox.answer(&frame).map_err(|OutboxFull| "it does not read what it is sent".into())
+        self.outbox.answer(&frame).map_err(|OutboxFull| "the worker is not reading from the connection".into())
     }
 
     fn answer_all(&self, frames: impl IntoIterator<Item = ToAgent>) -> Result<(), String> {

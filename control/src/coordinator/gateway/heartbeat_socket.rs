@@ -147,14 +147,14 @@ async fn run(
         let frame = tokio::select! {
             biased;
             frame = socket.recv() => frame,
-            () = replaced => return "a newer socket of the same worker is here".into(),
+            () = replaced => return "replaced by a newer connection from the same worker".into(),
             () = gateway.closed() => return "this coordinator is stopping".into(),
             _ = looks.tick() => {
                 let now = Instant::now();
                 match identified {
                     Some(known) => known.registration.tick(now),
                     None if now.saturating_duration_since(opened) > Duration::from_secs(IDENTIFY_S) => {
-                        return "it did not say who it is".into();
+                        return "the worker did not identify itself".into();
                     }
                     None => {}
                 }
@@ -164,7 +164,7 @@ async fn run(
         let then = match frame {
             None => return "the connection ended".into(),
             Some(Err(error)) => return error.to_string(),
-            Some(Ok(Message::Close(_))) => return "the worker closed it".into(),
+            Some(Ok(Message::Close(_))) => return "the worker closed the connection".into(),
             Some(Ok(Message::Ping(_) | Message::Pong(_))) => continue,
             Some(Ok(frame)) => match frame.to_text().ok().map(serde_json::from_str) {
                 Some(Ok(HeartbeatFrame::Identify { worker_id, api_key, instance })) => {
@@ -172,7 +172,7 @@ async fn run(
                 }
                 Some(Ok(HeartbeatFrame::Heartbeat(heartbeat))) => beat(gateway, &heartbeat, identified),
                 Some(Err(error)) => NextStep::Stay(HeartbeatAnswer::Error { message: error.to_string() }),
-                None => NextStep::Stay(error("frames are to be texts")),
+                None => NextStep::Stay(error("only text frames are supported")),
             },
         };
         if identified.is_some() {
@@ -184,9 +184,9 @@ async fn run(
         };
         match timeout(Duration::from_secs(SEND_S), socket.send(text(&answer))).await {
             Ok(Ok(())) if !is_last => {}
-            Ok(Ok(())) => return "it was refused".into(),
+            Ok(Ok(())) => return "the worker was rejected".into(),
             Ok(Err(error)) => return error.to_string(),
-            Err(_) => return format!("it took nothing for {SEND_S} s"),
+            Err(_) => return format!("sending timed out after {SEND_S} s"),
         }
     }
 }
@@ -203,7 +203,7 @@ async fn identify(
     identified: &mut Option<IdentifiedWorker>,
 ) -> NextStep {
     if !(gateway.config.may_register)(api_key) {
-        return NextStep::Leave(error("the key is not one that may register workers"));
+        return NextStep::Leave(error("the API key is not authorized to register workers"));
     }
     let worker = WorkerId::new(name);
     let consensus = &gateway.parts.consensus;
@@ -234,7 +234,7 @@ fn open(gateway: &Arc<WorkerGateway>, worker: &WorkerId, instance: Uuid) -> Sock
 }
 
 fn beat(gateway: &Arc<WorkerGateway>, heartbeat: &Heartbeat, identified: &mut Option<IdentifiedWorker>) -> NextStep {
-    let Some(known) = identified else { return NextStep::Stay(error("Identify comes before Heartbeat")) };
+    let Some(known) = identified else { return NextStep::Stay(error("Identify must be sent before Heartbeat")) };
     // One that names no process is taken for the one that is registered, also when it has registered anew.
     let registered = gateway.parts.consensus.watch().borrow().workers.get(&known.worker).map(|worker| worker.instance);
     match registered {

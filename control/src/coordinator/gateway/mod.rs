@@ -205,7 +205,7 @@ impl WorkerGateway {
         let mut known = self.known.subscribe();
         let waiting = known.wait_for(|known| *known >= revision);
         if timeout(Duration::from_millis(FLUSH_MS), waiting).await.is_err() {
-            tracing::debug!("the leader does not know of a new socket so far");
+            tracing::debug!("the leader has not been notified of a new connection yet");
         }
     }
 }

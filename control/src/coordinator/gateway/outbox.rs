@@ -70,12 +70,12 @@ impl OutboxReader {
             match timeout(Duration::from_secs(FRAME_S), sink.send(frame)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => return error.to_string(),
-                Err(_) => return format!("it took nothing for {FRAME_S} s"),
+                Err(_) => return format!("sending timed out after {FRAME_S} s"),
             }
         }
         match timeout(Duration::from_secs(1), sink.close()).await {
             Ok(Err(error)) => error.to_string(),
-            _ => "closed here".into(),
+            _ => "closed by the coordinator".into(),
         }
     }
 }

@@ -91,7 +91,7 @@ impl WorkerRequests {
             self.reports.insert(held.pipeline.clone(), held);
             self.start_reports();
         } else {
-            tracing::warn!(worker = %self.worker, pipeline = %held.pipeline, "a report is dropped: {REPORTS_LIMIT} wait already");
+            tracing::warn!(worker = %self.worker, pipeline = %held.pipeline, "dropping a report: {REPORTS_LIMIT} are already pending");
         }
     }
 
@@ -114,7 +114,7 @@ impl WorkerRequests {
         clients: BTreeMap<String, ClientSession>,
     ) -> Option<ToAgent> {
         if self.pending_count >= REQUESTS_LIMIT {
-            let refused = Some(format!("{REQUESTS_LIMIT} requests wait already: ask again"));
+            let refused = Some(format!("{REQUESTS_LIMIT} requests are already pending: try again"));
             return Some(ToAgent::Recorded { request, refused });
         }
         self.pending_count += 1;
@@ -163,7 +163,7 @@ impl WorkerRequests {
         let (worker, deciding) = (self.worker.clone(), self.submit(Change::Buried { sessions }));
         self.work.push(Box::pin(async move {
             if let Err(error) = deciding.await {
-                tracing::debug!(%worker, %error, "removed sessions are not recorded so far");
+                tracing::debug!(%worker, %error, "cannot record the removed sessions yet");
             }
             RequestOutcome::Noted
         }));
@@ -217,7 +217,7 @@ impl WorkerRequests {
                 self.reporting.remove(&held.pipeline);
                 match outcome {
                     Ok(CommandOutcome::Refused(why)) => {
-                        tracing::debug!(worker = %self.worker, pipeline = %held.pipeline, held.epoch, ?why, "a report was overruled");
+                        tracing::debug!(worker = %self.worker, pipeline = %held.pipeline, held.epoch, ?why, "a report was rejected");
                     }
                     Ok(_) => {}
                     // A newer one that came meanwhile counts instead.

@@ -59,7 +59,9 @@ pub(super) async fn update(
     JsonBody(update): JsonBody<ConnectorUpdate>,
 ) -> Result<Response, ApiError> {
     if update.name.is_some_and(|other| other != name) {
-        return Err(ApiError::connector("the name in the body is not the one in the path: a connector keeps its name"));
+        return Err(ApiError::connector(
+            "the name in the body differs from the name in the path: a connector cannot be renamed",
+        ));
     }
     let ConnectorUpdate { connector_type, params, description, .. } = update;
     let mut spec = ConnectorSpec { name, connector_type, params, description };
@@ -98,9 +100,9 @@ fn keep_hidden(spec: &mut ConnectorSpec, stored: &ConnectorSpec) -> Result<(), S
         (of.connector_type.clone(), params.collect::<Vec<_>>())
     };
     match kept.first() {
-        Some(name) if place(spec) != place(stored) => {
-            Err(format!("the connector goes to another server, and {name} is hidden: give its value, or leave it out"))
-        }
+        Some(name) if place(spec) != place(stored) => Err(format!(
+            "the connector now points to another server, and {name} is redacted: provide its value, or omit it"
+        )),
         _ => Ok(()),
     }
 }
@@ -116,7 +118,7 @@ fn check_users(compiler: &ProgramCompiler, state: &ClusterState, spec: &Connecto
             if let (Ok(_), Err(problems)) = (admit(&state.connectors), admit(&changed)) {
                 let why = problems.iter().find(|problem| problem.is_error()).map(|problem| &*problem.message);
                 let of = format!("pipeline {} of group {}", pipeline.name, group.spec.name);
-                return Err(format!("{of} could not use it any more: {}", why.unwrap_or_default()));
+                return Err(format!("{of} could no longer use the connector: {}", why.unwrap_or_default()));
             }
         }
     }
@@ -128,7 +130,7 @@ fn check(spec: &ConnectorSpec, compiler: &ProgramCompiler) -> Result<(), String>
     let is_name = spec.name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && spec.name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if !is_name {
-        return Err("the name of a connector is a letter or _, then letters, digits and _".into());
+        return Err("a connector name must start with a letter or _, followed by letters, digits and _".into());
     }
     if spec.name.len() > NAME_CHARS {
         return Err(format!("the name of the connector has {} characters; the limit is {NAME_CHARS}", spec.name.len()));

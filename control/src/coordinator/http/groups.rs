@@ -87,7 +87,7 @@ pub(super) async fn replace(
     let name = &find(&reading.state, &id)?.1.spec.name;
     if *name != request.name {
         return Err(ApiError::invalid(format!(
-            "the group is named {name}, the body says {}: a group keeps its name",
+            "the group is named {name}, but the body has the name {}: a group cannot be renamed",
             request.name
         )));
     }
@@ -237,7 +237,7 @@ fn failed_start(before: &ClusterState, now: &ClusterState, group: Uuid) -> Optio
 async fn go_back(rest: &RestContext, before: &ClusterState, (id, now): (Uuid, &ClusterState), why: &str) -> ApiError {
     let failed = |what: &str| ApiError::new(StatusCode::CONFLICT, "start_failed", format!("{why}; {what}"));
     let (Some(old), Some(new)) = (before.groups.get(&id), now.groups.get(&id)) else {
-        return failed("the group is gone");
+        return failed("the group no longer exists");
     };
     let is_ours = rest.state().groups.get(&id).is_some_and(|group| group.revision == new.revision);
     let settings = |state: &ClusterState| state.settings.get(&id).cloned().unwrap_or_default();
@@ -251,14 +251,15 @@ async fn go_back(rest: &RestContext, before: &ClusterState, (id, now): (Uuid, &C
         let is_left = |name: &str| new.spec.pipelines.iter().any(|it| *it.name == *name);
         let gone: Vec<&str> = old.spec.pipelines.iter().map(|it| &*it.name).filter(|name| !is_left(name)).collect();
         return failed(&match gone[..] {
-            [] => "the group is as it was before".to_owned(),
+            [] => "the group was rolled back".to_owned(),
             _ => format!(
-                "the group is as it was before, but {} had been removed, and begins without state behind what came meanwhile",
+                "the group was rolled back, but {} had been removed: it starts without state and skips the \
+                 messages sent in the meantime",
                 gone.join(", ")
             ),
         });
     }
-    failed("the group was changed meanwhile, or could not be put back: deploy the former programs")
+    failed("the group was changed concurrently, or could not be rolled back: deploy the previous programs")
 }
 
 /// Waits until every pipeline of a group has come to something, or [`DEPLOY_TIMEOUT`] has passed.
@@ -283,7 +284,7 @@ async fn compile(
         match rest.compiler.admit(&pipeline.source, &state.connectors) {
             Ok(program) if program.stateful && pipeline.replicas > 1 && pipeline.partition_key.is_none() => {
                 return Err(ApiError::invalid(format!(
-                    "pipeline {} keeps state and has {} replicas: set partition_key, so that what belongs together meets",
+                    "pipeline {} is stateful and has {} replicas: set partition_key, so that related events reach the same replica",
                     pipeline.name, pipeline.replicas
                 )));
             }

@@ -74,7 +74,7 @@ pub(super) async fn ready(State(rest): RestState) -> Result<Response, ApiError> 
             return Ok(answer(StatusCode::OK, Probe { status: "ready", role: ServerRole::Coordinator }));
         }
         Some(_) => "not ready: the cluster is forming",
-        None => "not ready: no leader with a majority of the coordinators is reached",
+        None => "not ready: cannot reach a leader with a quorum",
     };
     Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "not_ready", message))
 }

@@ -70,7 +70,7 @@ pub(super) async fn inject(
                     result.events_sent += accepted.saturating_sub(copies);
                     if accepted < call.len() {
                         let (count, name) = (call.len() - accepted, &share.placement.pipeline_name);
-                        result.fail(count, format!("pipeline {name} did not take {count} events"));
+                        result.fail(count, format!("pipeline {name} did not accept {count} events"));
                     }
                     result.output_events.extend(said.output_events);
                 }
@@ -131,7 +131,7 @@ async fn share_out(
         }
     }
     if count > 0 && shares.is_empty() {
-        return Err(ApiError::routing(result.errors.pop().unwrap_or_else(|| "no pipeline takes events".into())));
+        return Err(ApiError::routing(result.errors.pop().unwrap_or_else(|| "no pipeline accepts events".into())));
     }
     Ok(shares)
 }
@@ -149,7 +149,7 @@ fn read(line: &str) -> Result<Option<InjectedEvent>, &'static str> {
         None => return Err("not an event: Type { key: value, … }, Type(value, …) or JSON"),
     }
     let mut fields: Map<String, Value> = serde_json::from_str(&written).map_err(|_| "not a JSON object")?;
-    let Some(Value::String(event_type)) = fields.remove("event_type") else { return Err("it has no event_type") };
+    let Some(Value::String(event_type)) = fields.remove("event_type") else { return Err("event_type is missing") };
     // Fields stand beside the type, or below `data`.
     if let Some(Value::Object(_)) = fields.get("data")
         && let Some(Value::Object(data)) = fields.remove("data")

@@ -75,7 +75,7 @@ impl LetterQuery {
         let asked = self.state.workers.iter().map(async |(id, worker)| {
             let answer = match is_there(worker.status) {
                 true => self.ask(id.as_str(), method.clone(), path, Bytes::new()).await.map_err(|it| it.to_string()),
-                false => Err("it is away".into()),
+                false => Err("the worker is unavailable".into()),
             };
             (id.to_string(), answer)
         });
@@ -97,7 +97,7 @@ fn only(state: &ClusterState, group: &str) -> Result<String, ApiError> {
     match names.as_slice() {
         [name] => Ok(name.clone()),
         names => Err(ApiError::bad_request(format!(
-            "group {group} has several pipelines: ask {CLUSTER_BASE}/pipelines/{group}/NAME/dlq, with one of {}",
+            "group {group} has several pipelines: use {CLUSTER_BASE}/pipelines/{group}/NAME/dlq, where NAME is one of {}",
             names.join(", ")
         ))),
     }

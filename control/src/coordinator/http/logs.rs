@@ -45,7 +45,7 @@ async fn follow(rest: &RestContext, (group, name): (String, String), what: &str)
         let said = serde_json::from_slice::<ErrorBody>(&answer.body);
         return Err(match said {
             Ok(body) if status == StatusCode::BAD_REQUEST => ApiError::bad_request(body.error),
-            _ => ApiError::routing(format!("worker {id} answered {}", status.as_u16())),
+            _ => ApiError::routing(format!("worker {id} responded with {}", status.as_u16())),
         });
     }
     // An error is the end of the stream: the client asks again and learns where the pipeline is.

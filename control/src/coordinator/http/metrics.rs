@@ -143,20 +143,20 @@ fn text(rest: &RestContext) -> String {
     out.one(
         "varpulis_cluster_deployments_total",
         "counter",
-        "Deployments that this coordinator was asked for.",
+        "Deployment requests received by this coordinator.",
         deployments,
     );
     let migrations = [("success", &counters.migrations), ("failure", &counters.failed_migrations)];
     let counts = migrations.map(|(result, timed)| (labelled("result", result), timed.count()));
-    out.metric("varpulis_cluster_migrations_total", "counter", "Moves of pipelines that have ended.", counts);
-    out.timed("varpulis_cluster_migration_duration_seconds", "How long moves of pipelines took.", migrations);
+    out.metric("varpulis_cluster_migrations_total", "counter", "Finished pipeline migrations.", counts);
+    out.timed("varpulis_cluster_migration_duration_seconds", "Duration of pipeline migrations.", migrations);
     let deployed = [("success", &counters.deployments), ("failure", &counters.failed_deployments)];
-    out.timed("varpulis_cluster_deploy_duration_seconds", "How long it took to decide on a deployment.", deployed);
+    out.timed("varpulis_cluster_deploy_duration_seconds", "Time taken to accept or reject a deployment.", deployed);
     let sweep = rest.monitor.health().sweep;
     out.metric(
         "varpulis_cluster_health_sweep_duration_seconds",
         "gauge",
-        "How long the leader took to look after the workers, the last time.",
+        "Duration of the leader's last worker health sweep.",
         [(labelled("workers_checked", sweep.checked), sweep.took_us as f64 / 1e6)],
     );
     let role = match raft.state.as_str() {
@@ -165,11 +165,11 @@ fn text(rest: &RestContext) -> String {
         _ => 0,
     };
     out.one("varpulis_cluster_raft_role", "gauge", "0 follower, 1 candidate, 2 leader.", role);
-    out.one("varpulis_cluster_raft_term", "gauge", "Term of the vote.", raft.current_term);
+    out.one("varpulis_cluster_raft_term", "gauge", "Current Raft term.", raft.current_term);
     out.one(
         "varpulis_cluster_raft_commit_index",
         "gauge",
-        "Last entry of the log that is decided.",
+        "Index of the last committed Raft log entry.",
         raft.committed.unwrap_or(0),
     );
     ours(rest, &state, &mut out);
@@ -184,13 +184,13 @@ fn checkpoints(state: &ClusterState, health: &ClusterHealth, now_ms: u64, out: &
     };
     let age = state.checkpoints.iter();
     let age = age.map(|(key, it)| (labels(key), now_ms.saturating_sub(it.at_ms) as f64 / 1e3));
-    let help = "Since the last checkpoint was committed. Without input there are none.";
+    let help = "Time since the last checkpoint was committed. No checkpoints are taken without input.";
     out.metric("rarog_checkpoint_age_seconds", "gauge", help, age);
     let bytes = state.checkpoints.iter().map(|(key, it)| (labels(key), it.bytes));
-    out.metric("rarog_checkpoint_bytes", "gauge", "What the last checkpoint has added.", bytes);
+    out.metric("rarog_checkpoint_bytes", "gauge", "Bytes added by the last checkpoint.", bytes);
     let times = RestoreTimes::of(health);
     let restores = state.checkpoints.keys().filter_map(|key| Some((labels(key), times.get(key)?.seconds)));
-    let help = "How long the next placement takes to go on with the state: measured, or estimated from its size.";
+    let help = "Time that the next placement needs to restore the state: measured, or estimated from its size.";
     out.metric("rarog_restore_seconds", "gauge", help, restores);
 }
 
@@ -200,35 +200,50 @@ fn ours(rest: &RestContext, state: &ClusterState, out: &mut Exposition) {
     out.one(
         "rarog_raft_applied_index",
         "gauge",
-        "Last entry of the log that is applied here.",
+        "Index of the last Raft log entry applied on this coordinator.",
         raft.last_applied.unwrap_or(0),
     );
     let has_leader = u8::from(raft.current_leader.is_some());
-    out.one("rarog_raft_has_leader", "gauge", "1 if a leader is known here.", has_leader);
+    out.one("rarog_raft_has_leader", "gauge", "1 if this coordinator knows a leader.", has_leader);
     let lag = raft.peers.iter().map(|(node, peer)| (labelled("node", node), peer.lag));
-    out.metric("rarog_raft_peer_lag_entries", "gauge", "Entries that a member lacks; the leader knows.", lag);
+    out.metric(
+        "rarog_raft_peer_lag_entries",
+        "gauge",
+        "Log entries by which a member lags. Reported by the leader.",
+        lag,
+    );
     out.one(
         "rarog_worker_sockets",
         "gauge",
-        "Live sockets of workers at this coordinator.",
+        "Live worker connections to this coordinator.",
         rest.monitor.live_sockets(),
     );
-    out.one("rarog_pipelines", "gauge", "Pipelines that are to run, replicas counted.", pipeline_count(state));
+    out.one(
+        "rarog_pipelines",
+        "gauge",
+        "Pipelines that should be running, counting each replica.",
+        pipeline_count(state),
+    );
     let unplaced = state.groups.values().flat_map(|it| it.pipelines.values()).filter(|it| it.placement.is_none());
-    out.one("rarog_pipelines_without_worker", "gauge", "Pipelines that no worker can take.", unplaced.count());
+    out.one(
+        "rarog_pipelines_without_worker",
+        "gauge",
+        "Pipelines that cannot be placed on any worker.",
+        unplaced.count(),
+    );
     let pipelines = rest.counters.pipelines.load(Ordering::Relaxed);
-    out.one("rarog_pipelines_deployed_total", "counter", "Pipelines of deployments that were stored.", pipelines);
+    out.one("rarog_pipelines_deployed_total", "counter", "Pipelines in accepted deployments.", pipelines);
     checkpoints(state, &rest.monitor.health(), rest.clock.now_ms(), out);
     out.one(
         "rarog_sessions_to_remove",
         "gauge",
-        "Sessions at brokers of pipelines that are gone.",
+        "Broker sessions of deleted pipelines that are yet to be removed.",
         state.tombstones.len(),
     );
     out.one(
         "rarog_events_processed",
         "gauge",
-        "Records taken in by the workers that are seen.",
+        "Records received by the workers that are currently visible.",
         events_processed(rest),
     );
 }

@@ -79,7 +79,7 @@ pub(super) async fn migrate(
     let pipeline = &group.pipelines[&key];
     let here = pipeline.placement.as_ref().is_some_and(|placement| placement.worker == to);
     if here {
-        return Err(ApiError::invalid(format!("pipeline {name} is on worker {to} already")));
+        return Err(ApiError::invalid(format!("pipeline {name} is already on worker {to}")));
     }
     let (migration, reason, seen) = (rest.new_id(), MigrationReason::Manual, pipeline.epoch);
     let change = if state.has_state(&key) {

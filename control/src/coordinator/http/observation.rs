@@ -122,8 +122,8 @@ fn moved(id: Uuid, migration: &Migration, state: &ClusterState) -> Option<Observ
     let from = migration.source.as_ref().map(|source| format!(" from {source}")).unwrap_or_default();
     let why = match migration.reason {
         MigrationReason::Failover => "failover",
-        MigrationReason::Rebalance => "to spread the load",
-        MigrationReason::Drain => "the worker is being emptied",
+        MigrationReason::Rebalance => "rebalancing",
+        MigrationReason::Drain => "draining the worker",
         MigrationReason::Manual => "on request",
     };
     let what = match &migration.status {

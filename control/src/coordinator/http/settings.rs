@@ -22,14 +22,14 @@ pub(super) fn check(rest: &RestContext, state: &ClusterState, request: &GroupReq
         }
         let name = &spec.name;
         if settings.checkpoint_interval.is_some() {
-            let message = format!(
-                "pipeline {name} has no checkpoints with state memory: leave out checkpoint_interval, or state"
-            );
+            let message =
+                format!("pipeline {name} takes no checkpoints with state memory: remove checkpoint_interval, or state");
             return Err(ApiError::invalid(message));
         }
         if program(rest, state, spec).is_some_and(|program| program.plan.delivers_once()) {
             let message = format!(
-                "pipeline {name}: delivery exactly_once needs checkpoints, which it has not with state memory: leave one of them out"
+                "pipeline {name}: delivery exactly_once needs checkpoints, which state memory disables: remove \
+                 one of the two settings"
             );
             return Err(ApiError::invalid(message));
         }
@@ -69,8 +69,8 @@ pub(super) fn check_losses(
         return Ok(());
     }
     let message = format!(
-        "nothing was changed: these operators would lose what they hold, and their state is required{lost}\n\
-         To give it up, deploy once with their state set to checkpointed; only then leave out a pipeline that is to go"
+        "nothing was changed: these operators would lose their state, which is set to required{lost}\nTo discard \
+         it, deploy once with state set to checkpointed; a pipeline can be omitted only after that"
     );
     Err(ApiError::new(StatusCode::CONFLICT, "state_required", message))
 }

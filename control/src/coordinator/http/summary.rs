@@ -119,14 +119,14 @@ fn advice(workers: usize, pipelines: usize) -> (ScalingAction, usize, String) {
         return (
             ScalingAction::ScaleUp,
             target,
-            format!("{average:.1} pipelines per worker are more than {SCALE_UP_PIPELINES}"),
+            format!("{average:.1} pipelines per worker is above the threshold of {SCALE_UP_PIPELINES}"),
         );
     }
     if average < SCALE_DOWN_PIPELINES && workers > 1 {
-        let reason = format!("{average:.1} pipelines per worker are less than {SCALE_DOWN_PIPELINES}");
+        let reason = format!("{average:.1} pipelines per worker is below the threshold of {SCALE_DOWN_PIPELINES}");
         return (ScalingAction::ScaleDown, pipelines.max(1), reason);
     }
-    (ScalingAction::Stable, workers, "the number of workers fits".into())
+    (ScalingAction::Stable, workers, "the number of workers matches the load".into())
 }
 
 #[cfg(test)]

@@ -168,8 +168,8 @@ pub fn standing<'s>(
     let waits = pipeline.placement.as_ref().is_none_or(|placement| placement.phase == Phase::Standby);
     if let Some((failed, why)) = state.failed_predecessor(key).filter(|_| waits) {
         let message = format!(
-            "it waits for its former replica {}, which has failed before it had all its messages: {why}; change the number of replicas \
-             back, with what that one lacks",
+            "waiting for previous replica {}, which failed before it had processed all its messages: {why}; \
+             restore the previous number of replicas and fix that failure",
             failed.replica
         );
         return (
@@ -180,11 +180,11 @@ pub fn standing<'s>(
     }
     let Some(placement) = &pipeline.placement else {
         if !state.is_held_back(key) {
-            return (None, PipelineStatus::Degraded, Some("no worker can take it".into()));
+            return (None, PipelineStatus::Degraded, Some("no worker can run it".into()));
         }
         let Some((other, why)) = state.held_back_by(key) else { return (None, PipelineStatus::Deploying, None) };
-        let which = if other.incarnation == key.incarnation { "replica" } else { "its former replica" };
-        let message = format!("it waits for {which} {}: {why}", other.replica);
+        let which = if other.incarnation == key.incarnation { "replica" } else { "previous replica" };
+        let message = format!("waiting for {which} {}: {why}", other.replica);
         return (None, PipelineStatus::Degraded, Some(message));
     };
     let here = Some(&placement.worker);
@@ -192,7 +192,7 @@ pub fn standing<'s>(
     // One that is only watched runs nothing of ours, also if it has the name of one that did.
     let worker = state.workers.get(&placement.worker).filter(|worker| worker.protocol > 0);
     let status = worker.map(|worker| worker.status);
-    let lost = || Some(format!("worker {} is gone, and no other can take it", placement.worker));
+    let lost = || Some(format!("worker {} is unavailable, and no other worker can run it", placement.worker));
     match (&placement.phase, &placement.from) {
         (Phase::Failed { reason }, _) => (here, PipelineStatus::Failed, Some(reason.clone())),
         _ if !matches!(status, Some(WorkerStatus::Ready | WorkerStatus::Draining)) => {
@@ -203,13 +203,16 @@ pub fn standing<'s>(
         (Phase::Running, _) if leaves(key, state) => (here, PipelineStatus::Moving, None),
         (Phase::Running, _) => (here, PipelineStatus::Running, None),
         (Phase::Deploying, _) if is_late => {
-            let message = format!("worker {} has not said for 5 s that it takes records", placement.worker);
+            let message = format!(
+                "worker {} has not reported within 5 s that the pipeline is processing records",
+                placement.worker
+            );
             (here, PipelineStatus::Degraded, Some(message))
         }
         (Phase::Deploying, Some(old)) => (Some(old), PipelineStatus::Moving, None),
         (Phase::Standby, _) if now_ms.saturating_sub(placement.since_ms) > TAKEOVER_PATIENCE_MS => {
-            let message = "it waits for the replicas before it to end, which they do when a message on rarog/marker/# reaches them: \
-                           if the broker forbids that topic, allow it";
+            let message = "waiting for the previous replicas to stop, which they do when they receive a message on \
+             rarog/marker/#: if the broker denies access to that topic, grant it";
             (here, PipelineStatus::Degraded, Some(message.into()))
         }
         (Phase::Deploying, None) | (Phase::Standby, _) => (here, PipelineStatus::Deploying, None),

@@ -65,7 +65,7 @@ impl<'r> WorkerCall<'r> {
     ) -> Result<Result<Value, (StatusCode, String)>, ApiError> {
         let WorkerCall { method, path, headers, body } = self;
         let id = WorkerId::new(worker);
-        let worker = state.workers.get(&id).ok_or_else(|| ApiError::routing(format!("worker {id} is gone")))?;
+        let worker = state.workers.get(&id).ok_or_else(|| ApiError::routing(format!("worker {id} is unavailable")))?;
         let mut sent = vec![("content-type", "application/json")];
         if let Some(key) = &worker.api_key {
             sent.push((KEY_HEADER, key.expose()));
@@ -76,7 +76,7 @@ impl<'r> WorkerCall<'r> {
         let response = rest.http.request(&worker.address, method, path, &sent, body, WORKER_TIMEOUT).await?;
         let parsed = serde_json::from_slice::<Value>(&response.body);
         if response.status.is_success() {
-            let no_json = |_| ApiError::routing(format!("worker {id} answered something that is no JSON"));
+            let no_json = |_| ApiError::routing(format!("the response of worker {id} is not valid JSON"));
             return parsed.map(Ok).map_err(no_json);
         }
         let said = parsed.ok().and_then(|body| serde_json::from_value::<ErrorBody>(body).ok()).map(|body| body.error);
@@ -87,10 +87,10 @@ impl<'r> WorkerCall<'r> {
 /// Deserializes a worker's response. Responses that are only relayed stay JSON, so that no field of another version is lost.
 pub fn parse_response<T: DeserializeOwned>(worker: &str, response: Value) -> Result<T, ApiError> {
     serde_json::from_value(response)
-        .map_err(|error| ApiError::routing(format!("worker {worker} answered something else: {error}")))
+        .map_err(|error| ApiError::routing(format!("unexpected response from worker {worker}: {error}")))
 }
 
 fn strange(worker: &str, status: StatusCode, said: &str) -> ApiError {
     let colon = if said.is_empty() { "" } else { ": " };
-    ApiError::routing(format!("worker {worker} answered {}{colon}{said}", status.as_u16()))
+    ApiError::routing(format!("worker {worker} responded with {}{colon}{said}", status.as_u16()))
 }

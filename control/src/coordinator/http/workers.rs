@@ -48,7 +48,7 @@ pub(super) async fn register(
     let key_text = it.api_key.as_ref().map_or("", |key| key.expose());
     check_text("the api_key", key_text).map_err(ApiError::bad_request)?;
     if it.capacity.cpu_cores == 0 || it.capacity.max_pipelines == 0 {
-        return Err(ApiError::bad_request("the capacity is to have at least one of cpu_cores and of max_pipelines"));
+        return Err(ApiError::bad_request("capacity.cpu_cores and capacity.max_pipelines must be at least 1"));
     }
     let worker = WorkerId::new(&it.worker_id);
     check_free(&rest.read().await.state, &rest.monitor.health(), &worker)?;
@@ -76,7 +76,7 @@ fn check_free(state: &ClusterState, health: &ClusterHealth, worker: &WorkerId) -
         return Ok(());
     }
     let message =
-        format!("a worker {worker} is connected, at {}: register under another name, or remove it", known.address);
+        format!("worker {worker} is already connected at {}: register under another name, or remove it", known.address);
     Err(ApiError::new(StatusCode::CONFLICT, "worker_connected", message))
 }
 

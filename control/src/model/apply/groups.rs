@@ -45,7 +45,7 @@ pub(super) fn deploy(
         Some((id, true)) => return Ok(CommandOutcome::Group { id, existed: true }),
         Some((_, false)) if !replace => return Err(CommandRefusal::NameTaken(spec.name.clone())),
         None if state.groups.contains_key(&id) => {
-            return Err(CommandRefusal::Invalid(format!("there is a group {id} already")));
+            return Err(CommandRefusal::Invalid(format!("group {id} already exists")));
         }
         _ => {}
     }
@@ -115,20 +115,24 @@ fn check(
 ) -> Result<(), CommandRefusal> {
     let invalid = |text: String| Err(CommandRefusal::Invalid(text));
     if spec.pipelines.len() > PIPELINE_LIMIT_COUNT {
-        return invalid(format!("a group has {PIPELINE_LIMIT_COUNT} pipelines at the most"));
+        return invalid(format!("a group can have at most {PIPELINE_LIMIT_COUNT} pipelines"));
     }
     let mut names = BTreeSet::new();
     for pipeline in &spec.pipelines {
         let (name, replicas) = (&pipeline.name, pipeline.replicas);
         if !names.insert(name) {
-            return invalid(format!("two pipelines are called {name}: give each a name of its own"));
+            return invalid(format!("two pipelines are named {name}: give each a unique name"));
         }
         if !(1..=REPLICA_LIMIT_COUNT).contains(&replicas) {
-            return invalid(format!("{name} has {replicas} replicas: 1 to {REPLICA_LIMIT_COUNT} are possible"));
+            return invalid(format!(
+                "{name} has {replicas} replicas: the number must be between 1 and {REPLICA_LIMIT_COUNT}"
+            ));
         }
         let facts = facts.get(name).cloned().unwrap_or_default();
         if facts.stateful && replicas > 1 && pipeline.partition_key.is_none() {
-            return invalid(format!("{name} keeps state: name a partition_key to divide it among {replicas} replicas"));
+            return invalid(format!(
+                "{name} is stateful: set a partition_key to partition its state across {replicas} replicas"
+            ));
         }
         if let Some(unknown) = facts.connectors.iter().find(|it| !state.connectors.contains_key(*it)) {
             return Err(CommandRefusal::UnknownConnector(unknown.clone()));
@@ -279,7 +283,7 @@ pub(super) fn retire(
         let group = state.groups.get(&key.group).filter(|group| group.pipelines.contains_key(key));
         let group = group.ok_or_else(|| CommandRefusal::UnknownPipeline(key.clone()))?;
         if !group.is_retiring(key) {
-            return Err(CommandRefusal::Invalid(format!("{key} is the newest incarnation: it does not retire")));
+            return Err(CommandRefusal::Invalid(format!("{key} is the newest incarnation and cannot be retired")));
         }
     }
     for key in keys {

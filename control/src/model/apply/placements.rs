@@ -82,10 +82,10 @@ pub(super) fn release(
     let source = state.pipeline(key).and_then(|pipeline| pipeline.placement.as_ref());
     let source = source.filter(|it| it.phase != Phase::Released).map(|it| it.worker.clone());
     let Some(source) = source else {
-        return Err(CommandRefusal::Invalid(format!("{key} does not run anywhere: place it")));
+        return Err(CommandRefusal::Invalid(format!("{key} is not running on any worker: place it first")));
     };
     if source == *target {
-        return Err(CommandRefusal::Invalid(format!("{key} runs on {target} already")));
+        return Err(CommandRefusal::Invalid(format!("{key} already runs on {target}")));
     }
     let migration = Migration {
         pipeline: key.clone(),
@@ -247,7 +247,7 @@ fn can_take(state: &ClusterState, id: &WorkerId, key: &PipelineKey) -> Result<()
 /// Writes a migration down; an earlier one of the pipeline that is under way is overruled.
 fn record(state: &mut ClusterState, now_ms: u64, id: Uuid, migration: Migration) -> Result<(), CommandRefusal> {
     if state.migrations.contains_key(&id) {
-        return Err(CommandRefusal::Invalid(format!("there is a migration {id} already")));
+        return Err(CommandRefusal::Invalid(format!("migration {id} already exists")));
     }
     overrule(state, now_ms, &migration.pipeline);
     state.migrations.insert(id, migration);

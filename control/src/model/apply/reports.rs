@@ -98,7 +98,7 @@ pub(super) fn clients(
     }
     if clients.len() > CLIENT_LIMIT_COUNT {
         return Err(CommandRefusal::Invalid(format!(
-            "{key} makes {} sessions at brokers: {CLIENT_LIMIT_COUNT} at the most",
+            "{key} opens {} broker sessions; the limit is {CLIENT_LIMIT_COUNT}",
             clients.len()
         )));
     }

@@ -183,10 +183,10 @@ fn what_cannot_run_is_not_deployed() {
     };
     let stateful = ProgramFacts { stateful: true, ..ProgramFacts::default() };
     let without_key = PipelineSpec { replicas: 2, ..pipeline("a") };
-    assert!(refused(vec![without_key], stateful).to_string().contains("name a partition_key"));
+    assert!(refused(vec![without_key], stateful).to_string().contains("set a partition_key"));
     let none = PipelineSpec { replicas: 0, ..pipeline("a") };
     assert!(refused(vec![none], ProgramFacts::default()).to_string().contains("0 replicas"));
-    assert!(refused(vec![pipeline("a"), pipeline("a")], ProgramFacts::default()).to_string().contains("called a"));
+    assert!(refused(vec![pipeline("a"), pipeline("a")], ProgramFacts::default()).to_string().contains("named a"));
     let names = ProgramFacts { connectors: ["mqtt_1".to_string()].into(), ..ProgramFacts::default() };
     assert_eq!(refused(vec![pipeline("a")], names), CommandRefusal::UnknownConnector("mqtt_1".into()));
 }

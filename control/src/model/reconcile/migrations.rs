@@ -44,11 +44,11 @@ fn failure(pass: &ReconcilePass<'_>, id: Uuid, migration: &Migration) -> Option<
     if migration.status == MigrationStatus::Pending {
         let can_take = pass.state.workers.get(target).is_some_and(|it| it.takes_pipelines());
         if !can_take {
-            return Some(format!("worker {target} cannot take it any more"));
+            return Some(format!("worker {target} can no longer accept it"));
         }
         let source = migration.source.as_ref().filter(|id| pass.observed.why_gone(id).is_some());
         if let Some(source) = source {
-            return Some(format!("worker {source}, which was to hand its state over, is gone"));
+            return Some(format!("worker {source} was lost before it handed over the state"));
         }
         return (age_ms > RELEASE_LIMIT_MS)
             .then(|| format!("its state was not handed over within {} s", RELEASE_LIMIT_MS / 1_000));
@@ -58,7 +58,7 @@ fn failure(pass: &ReconcilePass<'_>, id: Uuid, migration: &Migration) -> Option<
     let is_silent =
         placement.phase == Phase::Deploying && pass.now_ms.saturating_sub(placement.since_ms) > ARRIVAL_LIMIT_MS;
     (is_silent && migration.reason != MigrationReason::Failover)
-        .then(|| format!("worker {target} was silent about it for {} s", ARRIVAL_LIMIT_MS / 1_000))
+        .then(|| format!("worker {target} did not report on it for {} s", ARRIVAL_LIMIT_MS / 1_000))
 }
 
 /// The worker that a pipeline is to go back to, if its move has failed.

@@ -227,5 +227,5 @@ fn a_gap_is_damage() {
     let writer = JournalWriter::new(disk.clone(), LOG, Flush::Inline).expect("no thread is made");
     writer.append(records, Some(Box::new(|result| result.expect("the disk works"))));
     let error = RaftLog::open(disk, Flush::Inline).err().expect("it has a gap").to_string();
-    assert!(error.contains("entry 2 follows where 1 is to follow"), "{error}");
+    assert!(error.contains("found entry 2 where entry 1 was expected"), "{error}");
 }

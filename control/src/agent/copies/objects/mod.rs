@@ -97,7 +97,7 @@ impl ObjectCopies {
     /// The place of an object or folder in the store.
     fn place(&self, name: &str) -> io::Result<String> {
         let cluster = self.0.state.lock().cluster;
-        let cluster = cluster.ok_or_else(|| io::Error::other("this worker has not joined a cluster so far"))?;
+        let cluster = cluster.ok_or_else(|| io::Error::other("this worker has not joined a cluster yet"))?;
         Ok(format!("{cluster}/{name}"))
     }
 
@@ -213,7 +213,7 @@ impl ObjectCopies {
         let StoredObject { uploads, copy: encoded } = opened(MAGIC, &object).map_err(ReadFailure::Damaged)?;
         let copy = CheckpointCopy::decode(&encoded).map_err(ReadFailure::Damaged)?;
         if (&copy.pipeline, copy.id, copy.segments.len()) != (pipeline, id, uploads.len()) {
-            return Err(ReadFailure::Damaged("it is another checkpoint".into()));
+            return Err(ReadFailure::Damaged("received a different checkpoint than requested".into()));
         }
         self.0.state.lock().index.read(&copy, &uploads);
         Ok(Some(encoded))
@@ -293,7 +293,7 @@ impl ObjectCopies {
             let is_known = std::mem::replace(&mut state.is_stuck, cleaned.is_err());
             drop(state);
             if let (Err(error), false) = (cleaned, is_known) {
-                tracing::warn!(store = %copies.0.name, %error, "old checkpoints cannot be removed, so it fills up");
+                tracing::warn!(store = %copies.0.name, %error, "cannot remove old checkpoints, so the store keeps growing");
             }
         });
     }

@@ -43,7 +43,7 @@ async fn hidden_secrets_that_come_back_are_kept() {
         other["params"].as_object_mut().expect("it is one").retain(|_, value| !value.is_null());
         let refused = cluster.call("PUT", "/connectors/mqtt_1", Some(other.clone())).await;
         assert_eq!((refused.status, &refused.body["code"]), (400, &json!("connector_validation")), "{name}: {value}");
-        assert!(refused.text.contains("password is hidden"), "{}", refused.text);
+        assert!(refused.text.contains("password is redacted"), "{}", refused.text);
         assert_eq!(params(&cluster), before);
         other["params"]["password"] = json!("hush-hush");
         let given = cluster.call("PUT", "/connectors/mqtt_1", Some(other)).await;

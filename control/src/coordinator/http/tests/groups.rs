@@ -131,11 +131,11 @@ async fn wrong_specs_are_refused_by_name() {
         spec
     };
     for (body, status, expected) in [
-        (spec(|it| it["name"] = json!("a b")), 400, "other characters"),
+        (spec(|it| it["name"] = json!("a b")), 400, "invalid name"),
         (spec(|it| it["name"] = json!(7)), 400, "invalid type"),
         (spec(|it| it["pipelines"] = json!([])), 400, "no pipelines"),
         (spec(|it| it["pipelines"] = json!("p")), 400, "invalid type"),
-        (spec(|it| it["pipelines"][0]["replicas"] = json!(65)), 400, "from 1 to 64"),
+        (spec(|it| it["pipelines"][0]["replicas"] = json!(65)), 400, "between 1 and 64"),
         (spec(|it| it["pipelines"][0]["replicas"] = json!(-1)), 400, "invalid value"),
         (spec(|it| it["routes"] = json!([{"from_pipeline": "p", "to_pipeline": "q"}])), 400, "pipeline q"),
         (spec(|it| it["pipelines"][0]["source"] = json!("x".repeat(2 << 20))), 413, "1048576 bytes"),

@@ -47,11 +47,7 @@ async fn settings_that_cannot_be_are_refused_with_those_that_can() {
     for (pipeline, settings, expected) in [
         (sums("10s"), json!({"state": "ram"}), "`checkpointed`, `memory`, `required`"),
         (sums("10s"), json!({"checkpoint_interval": "5"}), "from 100ms to 10m, such as 5s"),
-        (
-            sums("10s"),
-            json!({"state": "memory", "checkpoint_interval": "5s"}),
-            "leave out checkpoint_interval, or state",
-        ),
+        (sums("10s"), json!({"state": "memory", "checkpoint_interval": "5s"}), "remove checkpoint_interval, or state"),
         (once, json!({"state": "memory"}), "delivery exactly_once needs checkpoints"),
     ] {
         let answer = cluster.post("/pipeline-groups", with(pipeline, settings)).await;

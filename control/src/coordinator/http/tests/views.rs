@@ -102,7 +102,7 @@ async fn an_entry_names_the_old_worker_while_its_pipeline_moves() {
         worker: WorkerId::new("worker-1"),
         instance: Uuid::from_u128(1),
         status: WorkerStatus::Unhealthy,
-        reason: Some("its socket ended".into()),
+        reason: Some("its connection closed".into()),
         moves: vec![Relocation { pipeline: key.clone(), seen: 1, to: Some(to), migration }],
     });
     assert_eq!(entry(&cluster).await, on("worker-1", "moving"));
