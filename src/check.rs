@@ -128,7 +128,7 @@ pub fn graph(args: &GraphArgs) -> ExitCode {
         return exit_code("graph", client::graph(args));
     }
     if args.cluster.is_named() {
-        say_line!("rarog graph: this draws a program; with --live it asks a cluster what a pipeline does");
+        say_line!("rarog graph: this draws a program; use --live to query a pipeline on a cluster");
         return ExitCode::from(exit::USAGE);
     }
     with_draft(

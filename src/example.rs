@@ -51,9 +51,7 @@ impl Example {
         let paths: Vec<_> = self.0.iter().map(|(name, _)| folder.join(name)).collect();
         if let Some(there) = paths.iter().find(|path| fs::symlink_metadata(path).is_ok()) {
             let there = there.display();
-            return Err(Failure::usage(format!(
-                "there is a {there} here already; move it away, or use another folder"
-            )));
+            return Err(Failure::usage(format!("{there} already exists; move it, or use another directory")));
         }
         for (path, (_, text)) in paths.iter().zip(self.0) {
             let written = path
@@ -72,7 +70,7 @@ pub fn main(args: &ExampleArgs) -> ExitCode {
     let Some(name) = &args.name else {
         let line = |example: &Example| format!("{:<12} {}\n", example.name(), example.comment(0));
         let lines: String = EXAMPLES.iter().map(line).collect();
-        stdout::print(&format!("{lines}\n`rarog example NAME` writes one into this folder.\n"));
+        stdout::print(&format!("{lines}\n`rarog example NAME` writes one into the current directory.\n"));
         return ExitCode::SUCCESS;
     };
     exit_code("example", write(name))

@@ -42,7 +42,7 @@ pub fn read(
 
 /// What is wrong with a connector that is not connected.
 pub fn why_away(away: &ConnectorHealth) -> String {
-    format!("{}: {}", away.connector_name, away.last_error.as_deref().unwrap_or("not connected so far"))
+    format!("{}: {}", away.connector_name, away.last_error.as_deref().unwrap_or("not connected yet"))
 }
 
 /// How connectors are: both ends of one count as one.

@@ -102,7 +102,7 @@ pub fn check_connectors(connectors: &ConnectorArgs, plans: &[&Plan]) -> Result<(
     let Some(name) = names.find(|name| !known.contains(name)) else { return Ok(()) };
     let way_out = match (nearest(name, known.iter().copied()), known.as_slice()) {
         (Some(meant), _) => format!("did you mean {meant}?"),
-        (None, []) => "no connector is named in the text; remove the option".into(),
+        (None, []) => "the program uses no connectors; remove the option".into(),
         (None, known) => format!("there are {}", known.join(", ")),
     };
     Err(format!("--connector {name}: the program has no connector of this name; {way_out}"))
@@ -166,14 +166,14 @@ pub fn connector(text: &str) -> Result<Connector, String> {
     let is_name = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if !is_name {
-        return Err(wrong("before the = stands the connector's name in the program"));
+        return Err(wrong("the part before = must be the connector's name in the program"));
     }
     connector_of_url(name, url).map_err(|why| wrong(&why))
 }
 
 /// The connector that a URL stands for, or what is wrong with that.
 pub fn connector_of_url(name: &str, url: &str) -> Result<Connector, String> {
-    let (scheme, rest) = url.split_once(':').ok_or("the URL has no kind")?;
+    let (scheme, rest) = url.split_once(':').ok_or("the URL has no scheme")?;
     let kind = KINDS.iter().find(|kind| kind.url_schemes().contains(&scheme)).ok_or_else(|| {
         let schemes: Vec<&str> = KINDS.iter().flat_map(|kind| kind.url_schemes()).copied().collect();
         format!("the kinds are {}", schemes.join(", "))

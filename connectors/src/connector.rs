@@ -63,7 +63,7 @@ pub trait ConnectorKind: Sync {
         _warnings: &mut Warnings,
     ) -> Result<Vec<PlannedSource>, ConfigError> {
         let refused = |settings: &ConnectorSettings| {
-            settings.unsupported(format_args!("records cannot come in from {}", self.declaration().name))
+            settings.unsupported(format_args!("{} cannot be used as a source", self.declaration().name))
         };
         subscriptions.first().map_or(Ok(Vec::new()), |settings| Err(refused(settings)))
     }
@@ -85,7 +85,7 @@ pub trait ConnectorKind: Sync {
     fn requests(&self, settings: &ConnectorSettings) -> Result<Box<dyn RequestSetup>, ConfigError> {
         let name = self.declaration().name;
         Err(settings
-            .unsupported(format_args!("{name} cannot be asked for a key; http, database, postgres and redis can")))
+            .unsupported(format_args!("{name} does not support key lookups; http, database, postgres and redis do")))
     }
 
     /// Plans a source that fetches a whole table periodically. Returns `None` if the `.from` is an ordinary source.

@@ -33,7 +33,7 @@ pub enum ConfigError {
     /// The kind of connector does not support this use, whatever its parameters.
     #[error("connector {connector}: {reason}")]
     Unsupported { connector: Arc<str>, reason: String },
-    #[error("port {port}: two connectors use it with another host or token")]
+    #[error("port {port}: two connectors use it with different hosts or tokens")]
     PortConflict { port: u16 },
     #[error(".alert: {0}")]
     WebhookUrl(UrlError),
@@ -64,11 +64,11 @@ pub enum ServerUrlError {
     Host,
     #[error("the port of the url is not a number from 1 to 65535")]
     Port,
-    #[error("within a part of the url write / as %2F, ? as %3F and @ as %40, or give the parameter password")]
+    #[error("in URL components, encode / as %2F, ? as %3F and @ as %40, or use the password parameter")]
     UnescapedDelimiter,
     #[error("%XX in the url is not UTF-8; write % as %25")]
     Encoding,
-    #[error("PostgreSQL is the only database that can be opened: the url must begin with postgres://")]
+    #[error("PostgreSQL is the only supported database: the url must begin with postgres://")]
     UnsupportedDatabase,
 }
 
@@ -143,7 +143,7 @@ pub(crate) enum TransportError {
     /// The server has rejected the login or the request.
     #[error("{0}")]
     Rejected(String),
-    #[error("the answer has more than {} MiB", limit_bytes >> 20)]
+    #[error("the response is larger than {} MiB", limit_bytes >> 20)]
     TooLarge { limit_bytes: usize },
 }
 
@@ -160,6 +160,6 @@ pub(crate) enum LookupError {
     #[error(transparent)]
     Resolver(Arc<io::Error>),
     /// The resolver thread has ended without a result.
-    #[error("the look-up of {host} has failed")]
+    #[error("the DNS lookup of {host} failed")]
     Aborted { host: String },
 }

@@ -52,7 +52,7 @@ pub struct Reply {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     /// The key does not exist.
-    #[error("the server has nothing under this key")]
+    #[error("the server has no entry for this key")]
     NotFound,
     #[error("the server has not answered in time")]
     Timeout,
@@ -67,7 +67,7 @@ pub(crate) const fn concurrency_parameter(default: &'static str) -> Parameter {
         name: "concurrency",
         takes: SettingType::Integer { least: 1, most: 1024 },
         default,
-        description: "`.enrich`: requests under way at a time, each over a connection of its own.",
+        description: "`.enrich`: maximum number of concurrent requests, each on its own connection.",
     }
 }
 

@@ -17,11 +17,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-pub(crate) const PASSWORD: Parameter = Parameter::text("password", "", "Password; it wins over that of the URL.");
+pub(crate) const PASSWORD: Parameter = Parameter::text("password", "", "Password. Overrides the one in the URL.");
 pub(crate) const PASSWORD_FILE: Parameter =
-    Parameter::text("password_file", "", "File with the password, in place of `password`.");
+    Parameter::text("password_file", "", "File that contains the password, instead of `password`.");
 pub(crate) const CA_FILE: Parameter =
-    Parameter::text("ca_file", "the system's", "Authorities that may sign the server's certificate, as PEM.");
+    Parameter::text("ca_file", "system certificates", "CA certificates for verifying the server, as PEM.");
 pub(crate) const CERT_FILE: Parameter =
     Parameter::text("cert_file", "", "Client certificate, as PEM; needs `key_file`.");
 pub(crate) const KEY_FILE: Parameter = Parameter::text("key_file", "", "Private key of `cert_file`, as PEM.");

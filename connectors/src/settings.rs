@@ -83,7 +83,7 @@ impl ConnectorSettings {
             Some(SettingValue::Text(text)) => Some(text.clone()),
             Some(SettingValue::Integer(number)) => Some(number.to_string()),
             Some(SettingValue::Flag(flag)) => Some(flag.to_string()),
-            Some(_) => return Err(self.misfit(name, "a text")),
+            Some(_) => return Err(self.misfit(name, "a string")),
         })
     }
 
@@ -92,7 +92,7 @@ impl ConnectorSettings {
         let Some(SettingValue::List(items)) = self.get(name) else { return self.text(name) };
         let text = |item: &SettingValue| match item {
             SettingValue::Text(text) => Ok(text.clone()),
-            _ => Err(self.misfit(name, "a text or a list of texts")),
+            _ => Err(self.misfit(name, "a string or a list of strings")),
         };
         Ok(Some(items.iter().map(text).collect::<Result<Vec<_>, _>>()?.join(",")))
     }

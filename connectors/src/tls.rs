@@ -49,7 +49,7 @@ pub enum TlsError {
     #[error("{} cannot be used: {why}", path.display())]
     Unusable { path: PathBuf, why: String },
     /// The system has no trusted certificates.
-    #[error("this machine has no certificates to trust{0}; install them or set SSL_CERT_FILE")]
+    #[error("this machine has no trusted root certificates{0}; install them or set SSL_CERT_FILE")]
     NobodyTrusted(String),
 }
 
@@ -60,7 +60,7 @@ impl TlsFiles {
         let identity = match (file("cert_file")?, file("key_file")?) {
             (Some(certificates), Some(key)) => Some(TlsIdentity { certificates, key }),
             (None, None) => None,
-            _ => return Err(settings.invalid("cert_file and key_file go together")),
+            _ => return Err(settings.invalid("cert_file and key_file must be set together")),
         };
         Ok(TlsFiles { ca: file("ca_file")?, identity })
     }
@@ -234,16 +234,16 @@ pub fn failure(error: &(dyn Error + 'static), names: TlsSettingNames) -> Option<
     let TlsSettingNames { ca, identity } = names;
     let text = match error {
         InvalidCertificate(CertificateError::UnknownIssuer) => {
-            format!("nobody who is trusted here has signed its certificate; give the authority that did as {ca}")
+            format!("its certificate is not signed by a trusted CA; specify the CA with {ca}")
         }
         InvalidCertificate(_) => error.to_string(),
         AlertReceived(AlertDescription::CertificateRequired) => {
-            format!("it asks for a client's certificate; give one as {identity}")
+            format!("it requires a client certificate; specify one with {identity}")
         }
         AlertReceived(AlertDescription::UnknownCA) => {
-            format!("it does not trust who has signed our certificate ({identity})")
+            format!("it does not trust the issuer of the client certificate ({identity})")
         }
-        AlertReceived(_) => format!("it refuses us: {error}"),
+        AlertReceived(_) => format!("it rejected the handshake: {error}"),
         InvalidMessage(_) => format!("it does not speak TLS at this port ({error})"),
         _ => error.to_string(),
     };

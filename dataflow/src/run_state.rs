@@ -84,7 +84,7 @@ pub trait Host: Send + Sync {
     fn log(&self, level: &str, line: String);
     /// Starts the request of an `.enrich`. Called in chunk order, and must not block.
     fn enrich(&self, request: EnrichRequest) {
-        request.fail("nobody can be asked here");
+        request.fail("lookups are not available in this run");
     }
 }
 

@@ -322,9 +322,9 @@ fn per(key: &[Key], names: &ExprNames) -> String {
 fn grows(aggregate: &Aggregate) -> Option<&'static str> {
     let keeps = |memory| aggregate.calls.iter().any(|call| call.function.properties().memory == memory);
     if keeps(AggregateMemory::Values) {
-        Some("every value of the window, because an aggregate needs them all: memory grows with its records")
+        Some("every value of the window, because an aggregate needs them all: memory grows with the number of records")
     } else if keeps(AggregateMemory::DistinctValues) {
-        Some("the distinct values of the window: memory grows with them")
+        Some("the distinct values of the window: memory grows with their number")
     } else {
         None
     }
@@ -337,37 +337,38 @@ pub fn state(plan: &Plan, node: &Node) -> Option<String> {
     let what = match &node.op {
         Op::Window { window: bounds, key, aggregate, allowed_lateness, .. } => {
             let content = match aggregate {
-                Some(aggregate) => {
-                    grows(aggregate).unwrap_or("partial results, the same few bytes however many records")
-                }
+                Some(aggregate) => grows(aggregate).unwrap_or("partial results of constant size"),
                 None => "every record of the window, until it is released",
             };
             let until = held(bounds, delay(plan, node), *allowed_lateness);
             format!(".window({}) {}: {content}; {until}", window(bounds), per(key, &names))
         }
         Op::AggregateRunning { key, .. } => {
-            format!(".aggregate {}: partial results for ever, at most 1000000 keys (max_keys)", per(key, &names))
+            format!(
+                ".aggregate {}: partial results, kept indefinitely, at most 1000000 keys (max_keys)",
+                per(key, &names)
+            )
         }
         Op::Distinct { per_window: true, .. } => return None,
         Op::Distinct { corrected: Some(lateness), .. } => {
-            format!(".distinct: the values that passed in each window, until {} behind its end", duration(*lateness))
+            format!(".distinct: the values seen in each window, until {} after its end", duration(*lateness))
         }
         Op::Distinct { within: Some(within), .. } => {
-            format!(".distinct: the values that passed in the last {} of event time and a while", duration(*within))
+            format!(".distinct: the values seen in the last {} of event time, and slightly longer", duration(*within))
         }
-        Op::Distinct { forgets: true, .. } => ".distinct: the last 1000000 values that passed (max_keys)".into(),
-        Op::Distinct { .. } => ".distinct: every value that ever passed, at most 1000000 (max_keys)".into(),
+        Op::Distinct { forgets: true, .. } => ".distinct: the last 1000000 values seen (max_keys)".into(),
+        Op::Distinct { .. } => ".distinct: every value ever seen, at most 1000000 (max_keys)".into(),
         Op::Limit(_) => ".limit: a counter".into(),
         Op::Timer { .. } => "timer: the time of its next record".into(),
         Op::Join(join) => {
             let span = join.window.saturating_add(delay(plan, node));
             let keys = join.equalities.iter().map(|group| composed::equality(plan, node, group));
             let found = match keys.collect::<Vec<_>>().as_slice() {
-                [] => "every record is tried with every other, as no equality is asked".to_string(),
-                keys => format!("found by {}", keys.join(" and ")),
+                [] => "every record is compared with every other, because there is no equality condition".to_string(),
+                keys => format!("indexed by {}", keys.join(" and ")),
             };
             format!(
-                "join: the records of the last {} of every input, {found}; freed behind the watermark",
+                "join: the records of the last {} of every input, {found}; freed as the watermark advances",
                 duration(span)
             )
         }
@@ -388,7 +389,7 @@ fn held(bounds: &Window, delay: i64, lateness: i64) -> String {
     let kept = |span: i64, what: &str| {
         let span = duration(span.saturating_add(delay).saturating_add(lateness));
         format!(
-            "of the keys of the last {span} of event time ({what}), freed behind the watermark, whether they come again or not"
+            "for the keys of the last {span} of event time ({what}), freed as the watermark advances, even if a key never recurs"
         )
     };
     let mut what = vec!["its size"];
@@ -397,7 +398,7 @@ fn held(bounds: &Window, delay: i64, lateness: i64) -> String {
     let what = what.join(" + ");
     let timed = |period: Period| match period {
         Period::Time { size, slide } if size != slide => {
-            format!("{}; once, however many windows overlap", kept(size, &what))
+            format!("{}; stored once, however many windows overlap", kept(size, &what))
         }
         period => kept(period.length().1, &what),
     };
@@ -405,7 +406,7 @@ fn held(bounds: &Window, delay: i64, lateness: i64) -> String {
         Window::Time { size, slide } => timed(Period::Time { size: *size, slide: *slide }),
         Window::Calendar(calendar) => timed(calendar.period),
         Window::Session { gap } => {
-            format!("of each open session, freed when the watermark is {} behind its last record", duration(*gap))
+            format!("for each open session, freed when the watermark is {} past its last record", duration(*gap))
         }
         Window::Count { size, slide } if size == slide => {
             "freed when it is full; at most 1000000 keys (max_keys)".into()
@@ -423,16 +424,16 @@ fn delay(plan: &Plan, node: &Node) -> i64 {
 /// What a sequence keeps.
 fn runs(plan: &Plan, node: &Node, sequence: &Sequence) -> String {
     let per = match sequence.key.as_slice() {
-        [] => "in all".to_string(),
+        [] => "in total".to_string(),
         keys => format!("per {}", keys.iter().map(|key| key.name.to_string()).collect::<Vec<_>>().join(", ")),
     };
     let until = match sequence.within {
         Some(within) => {
             let span = duration(within.saturating_add(delay(plan, node)));
-            format!("each until it matches or is broken, at the latest {span} of event time after its first event")
+            format!("each until it matches or fails, at most {span} of event time after its first event")
         }
-        None if sequence.key.is_empty() => "each until it matches or is broken, perhaps for ever".to_string(),
-        None => "without a bound in time, at most 1000000 keys (max_keys)".to_string(),
+        None if sequence.key.is_empty() => "each until it matches or fails, possibly forever".to_string(),
+        None => "with no time limit, at most 1000000 keys (max_keys)".to_string(),
     };
     format!("sequence: at most {} open runs {per} (max_runs), {until}", sequence.max_runs)
 }

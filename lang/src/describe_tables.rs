@@ -106,16 +106,16 @@ pub fn state(op: &Op, delay: i64) -> Option<String> {
             let least = table.history.map_or_else(|| format!(", {PAST_VERSIONS} at least"), |_| String::new());
             let history = duration(table.history.unwrap_or(HISTORY_NS));
             format!(
-                "table: a row per key, {until}; for lookups earlier versions until {history} behind the watermark{least}"
+                "table: a row per key, {until}; earlier versions for lookups, until they are {history} older than the watermark{least}"
             )
         }
-        Op::View(_) => "view: what it joins and aggregates of each row; computed anew after a restart".into(),
+        Op::View(_) => "view: the joined and aggregated data of each row; recomputed after a restart".into(),
         Op::Lookup(Lookup { wait: LookupWait::Watermark, .. }) => {
-            format!(".lookup: the records of the last {}, which wait for rows that are late", duration(delay))
+            format!(".lookup: the records of the last {}, which wait for late rows", duration(delay))
         }
         Op::Changes(Changes { every: Some(every), .. }) => format!(".every: the changes of {}", duration(*every)),
         Op::Enrich(enrich) if enrich.cache_ttl > 0 => {
-            format!(".enrich: at most {CACHED_ANSWERS} answers, each for {}", duration(enrich.cache_ttl))
+            format!(".enrich: at most {CACHED_ANSWERS} cached responses, each for {}", duration(enrich.cache_ttl))
         }
         _ => return None,
     })

@@ -14,12 +14,12 @@ pub(crate) const IDLE_NS: i64 = 10_000_000_000;
 /// Explains a plan. The descriptions of connectors come from `kinds`.
 pub fn explain(plan: &Plan, kinds: &[ConnectorKindInfo]) -> String {
     let mut text = String::new();
-    section(&mut text, "What is read", inputs_read(plan).flat_map(|input| read(plan, input, kinds)));
+    section(&mut text, "Inputs", inputs_read(plan).flat_map(|input| read(plan, input, kinds)));
     section(&mut text, "Streams", steps(plan));
     section(&mut text, "Time and order", time(plan));
-    section(&mut text, "What is kept", kept(plan));
-    section(&mut text, "What sinks promise", promises(plan, kinds));
-    section(&mut text, "What a kill loses", losses(plan));
+    section(&mut text, "State", kept(plan));
+    section(&mut text, "Delivery guarantees", promises(plan, kinds));
+    section(&mut text, "Lost in a crash", losses(plan));
     text
 }
 
@@ -53,11 +53,11 @@ fn read(plan: &Plan, input: &Input, kinds: &[ConnectorKindInfo]) -> Vec<String> 
         .collect();
     let fields = match (input.whole, fields.as_slice()) {
         (true, _) => "the whole record".to_string(),
-        (false, []) => "no field, only that the record is there".to_string(),
+        (false, []) => "no fields, only the record's presence".to_string(),
         (false, fields) => format!("only {}", fields.join(", ")),
     };
     let checked = match &input.declared {
-        Some(declared) => format!("; {} declared fields are checked, a misfit is a dead letter", declared.len()),
+        Some(declared) => format!("; {} declared fields are checked, a mismatch is a dead letter", declared.len()),
         None => "; not declared, nothing is checked".to_string(),
     };
     let mut lines = vec![format!("{}: {fields}{checked}", input.event)];
@@ -72,7 +72,7 @@ fn read(plan: &Plan, input: &Input, kinds: &[ConnectorKindInfo]) -> Vec<String> 
     let read = input.times.parameters().map(|parameters| format!(" ({parameters})")).unwrap_or_default();
     lines.push(match &input.time_field {
         Some(field) => format!("  event time: the field {field}{read}"),
-        None => format!("  event time: @timestamp, timestamp or ts of the record{read}, else its arrival"),
+        None => format!("  event time: @timestamp, timestamp or ts of the record{read}, otherwise its arrival time"),
     });
     lines
 }
@@ -104,7 +104,9 @@ fn steps(plan: &Plan) -> Vec<String> {
 fn time(plan: &Plan) -> Vec<String> {
     let mut lines = vec![
         "results depend on event time only; a record's effects come before the next record's".to_string(),
-        "out of order by more than out_of_order is late at windows, sequences and joins; it goes to the dead letters, counted".to_string(),
+        "a record that is out of order by more than out_of_order is late for windows, sequences and joins; it is \
+         counted and becomes a dead letter"
+            .to_string(),
     ];
     for stream in plan.streams.iter().filter(|stream| stream.clock.iter().any(|term| term.delay > 0)) {
         let delay = stream.clock.iter().map(|term| term.delay).max().unwrap_or(0);
@@ -113,11 +115,14 @@ fn time(plan: &Plan) -> Vec<String> {
     for operator in plan.key_clocks.iter().flat_map(|clock| &clock.operators) {
         let stream = &plan.streams[plan.nodes[operator.node as usize].stream as usize];
         let idle = duration(operator.idle);
-        lines.push(format!("{}: each key has a clock of its own; silent for {idle}, it runs on", stream.name));
+        lines.push(format!(
+            "{}: each key has its own clock, which advances by itself after {idle} without records",
+            stream.name
+        ));
     }
     for subscription in &plan.subscriptions {
         let idle = duration(subscription.idle.unwrap_or(IDLE_NS));
-        lines.push(format!("{}: silent for {idle}, it no longer holds the watermark back", subscription.event));
+        lines.push(format!("{}: once idle for {idle}, it no longer holds the watermark back", subscription.event));
     }
     lines
 }
@@ -125,7 +130,7 @@ fn time(plan: &Plan) -> Vec<String> {
 fn kept(plan: &Plan) -> Vec<String> {
     let mut lines: Vec<String> = plan.nodes.iter().filter_map(|node| describe::state(plan, node)).collect();
     if lines.is_empty() {
-        lines.push("nothing: every operator forgets a record when it has passed".into());
+        lines.push("none: all operators are stateless".into());
     }
     lines
 }
@@ -148,7 +153,9 @@ fn promises(plan: &Plan, kinds: &[ConnectorKindInfo]) -> Vec<String> {
             Op::Alert { webhook: Some(url), .. } => lines.push(format!(
                 "{stream} alerts {url}: at least once, then a dead letter; with --input counted and not posted"
             )),
-            Op::Alert { webhook: None, .. } => lines.push(format!("{stream} alerts: counted, as there is no webhook")),
+            Op::Alert { webhook: None, .. } => {
+                lines.push(format!("{stream} alerts: only counted, because there is no webhook"))
+            }
             _ => {}
         }
     }
@@ -161,7 +168,7 @@ fn promises(plan: &Plan, kinds: &[ConnectorKindInfo]) -> Vec<String> {
 /// What holds for records that go to a connector.
 fn promise(connector: &Connector, params: &[(Arc<str>, Value)], kinds: &[ConnectorKindInfo]) -> &'static str {
     let kind = kinds.iter().find(|kind| *kind.name == *connector.kind);
-    kind.and_then(|kind| kind.holds(&kind.sink, params, connector)).unwrap_or("nothing is known of this kind")
+    kind.and_then(|kind| kind.holds(&kind.sink, params, connector)).unwrap_or("unknown for this connector kind")
 }
 
 fn losses(plan: &Plan) -> Vec<String> {
@@ -173,17 +180,16 @@ fn losses(plan: &Plan) -> Vec<String> {
         .collect();
     names.dedup();
     let mut lines = vec![
-        "no input: a message is acknowledged only when what it caused is safe; after a kill it comes again".to_string(),
+        "no input: a message is acknowledged only once its effects are durable; otherwise it is redelivered after a crash".to_string(),
     ];
     if !names.is_empty() {
         lines.push(format!(
-            "the state of {}: without --checkpoint-dir what was open (windows, counters, seen values) starts empty again; with it \
-             nothing is lost",
+            "the state of {}: without --checkpoint-dir, windows, counters and seen values restart empty; with it nothing is lost",
             names.join(", ")
         ));
     }
     if plan.nodes.iter().any(|node| matches!(node.op, Op::Timer { .. })) {
-        lines.push("a timer starts again from its initial delay, unless --checkpoint-dir keeps its place".into());
+        lines.push("a timer restarts from its initial delay, unless --checkpoint-dir preserves its schedule".into());
     }
     lines
 }

@@ -133,7 +133,7 @@ impl DeadFile {
 
     /// Truncates the file to its length at a checkpoint.
     pub fn cut_back(&self, to: &OutputPosition) -> Result<(), TruncationError> {
-        self.lock().map_or(Ok(()), |open| cut_back(open.out.get_ref(), "the file of dead letters", to))
+        self.lock().map_or(Ok(()), |open| cut_back(open.out.get_ref(), "the dead letter file", to))
     }
 
     /// Flushes buffered letters to the operating system. Returns the first error since the start.
@@ -286,8 +286,11 @@ fn sample(record: &DeadRecord, place: &RecordOrigin, count: u64) -> String {
     let of =
         |word: &str, name: &Option<Arc<str>>| name.as_ref().map(|name| format!(" {word} {name}")).unwrap_or_default();
     let at = format!("{}{}", of("from", &place.topic), of("at", &record.stream));
-    let more =
-        if count == SAMPLES_PER_REASON { " (more of this reason are only counted; see --dead-letters)" } else { "" };
+    let more = if count == SAMPLES_PER_REASON {
+        " (further ones with this reason are only counted; see --dead-letters)"
+    } else {
+        ""
+    };
     on_one_line(&format!("dead letter {}{at}: {}: {shown}{more}", record.reason, record.detail)).into_owned()
 }
 

@@ -111,7 +111,7 @@ pub enum TextError {
     #[error("{0}")]
     UnsupportedFormat(String),
     /// A table's text has records, but all were rejected; holds the reason for the first.
-    #[error("none of its records is a row: {0}")]
+    #[error("none of its records is a valid row: {0}")]
     NoRows(String),
 }
 
@@ -121,15 +121,15 @@ pub enum TextError {
 pub enum InputError {
     #[error("{}", files::cannot_read(path, error))]
     File { path: PathBuf, error: io::Error },
-    #[error("{}; --table {table}=FILE says where its rows are", files::cannot_read(path, error))]
+    #[error("{}; supply its rows with --table {table}=FILE", files::cannot_read(path, error))]
     TableFile { table: String, path: PathBuf, error: io::Error },
     #[error("cannot read {name}: {error}")]
     Text { name: String, error: TextError },
-    #[error("{} cannot be read again, so checkpoints are of no use; give a file", .0.display())]
+    #[error("{} cannot be reread, so it cannot be checkpointed; use a file", .0.display())]
     NotSeekable(PathBuf),
-    #[error("{}, line {line}: this is no answer: {error}", path.display())]
+    #[error("{}, line {line}: invalid recorded response: {error}", path.display())]
     RecordedAnswer { path: PathBuf, line: u64, error: serde_json::Error },
-    #[error("the program computes its rows, so --table cannot give them; give what they are made of")]
+    #[error("the program computes its rows, so --table cannot supply them; supply its inputs instead")]
     ComputedTable,
 }
 

@@ -14,7 +14,7 @@ pub fn cannot_read(path: &Path, error: &io::Error) -> String {
     let shown = path.display();
     match error.kind() {
         ErrorKind::NotFound => format!("cannot read {shown}: there is no such file{}", instead(path)),
-        ErrorKind::IsADirectory => format!("cannot read {shown}: it is a folder; give a file in it"),
+        ErrorKind::IsADirectory => format!("cannot read {shown}: it is a directory; specify a file in it"),
         ErrorKind::PermissionDenied => {
             format!("cannot read {shown}: permission denied; chmod u+r {shown}, if it is yours")
         }
@@ -27,10 +27,10 @@ pub fn cannot_write(path: &Path, error: &io::Error) -> String {
     let shown = path.display();
     match error.kind() {
         ErrorKind::NotFound => match path.parent() {
-            Some(folder) => format!("cannot write {shown}: there is no folder {0}; mkdir -p {0}", folder.display()),
+            Some(folder) => format!("cannot write {shown}: there is no directory {0}; mkdir -p {0}", folder.display()),
             None => format!("cannot write {shown}: {error}"),
         },
-        ErrorKind::IsADirectory => format!("cannot write {shown}: it is a folder; give a file name"),
+        ErrorKind::IsADirectory => format!("cannot write {shown}: it is a directory; specify a file name"),
         _ => format!("cannot write {shown}: {error}"),
     }
 }
@@ -42,7 +42,7 @@ fn instead(path: &Path) -> String {
         _ => Path::new("."),
     };
     let Ok(entries) = fs::read_dir(folder) else {
-        return format!("; there is no folder {} either", folder.display());
+        return format!("; there is no directory {} either", folder.display());
     };
     let names: Vec<String> = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect();
     let wanted = path.file_name().map(|name| name.to_string_lossy()).unwrap_or_default();

@@ -150,7 +150,7 @@ impl RunReport {
             line(format!("{kind} {name}: {rows} {}", if rows == 1 { "row" } else { "rows" }));
         }
         if count(&counters.no_row) > 0 {
-            line(format!("{} left out by a lookup that found no row; outer: true keeps them", count(&counters.no_row)));
+            line(format!("{} dropped by a lookup that found no row; outer: true keeps them", count(&counters.no_row)));
         }
         if count(&counters.run_dropped) > 0 {
             line(format!("{} runs dropped (max_runs)", count(&counters.run_dropped)));

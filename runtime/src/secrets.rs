@@ -42,7 +42,7 @@ pub enum SecretError {
     Unset(String),
     #[error("the variable {0} is not UTF-8")]
     NotUnicode(String),
-    #[error("programs on a worker cannot read the variable {0}, but only those that begin with {WORKER_PREFIX}")]
+    #[error("programs on a worker cannot read the variable {0}, only those that begin with {WORKER_PREFIX}")]
     NotForWorkers(String),
     #[error("cannot use the file {path}: {error}")]
     Unreadable { path: String, error: io::Error },
@@ -50,11 +50,11 @@ pub enum SecretError {
     TooLarge(String),
     #[error("cannot use the file {0}: it is empty")]
     Empty(String),
-    #[error("this worker was started without --secrets-dir, so it reads no files with secrets")]
+    #[error("this worker was started without --secrets-dir, so it cannot read secret files")]
     NoSecretsDir,
-    #[error("there is no file {0} below the folder that --secrets-dir names on this worker")]
+    #[error("there is no file {0} under this worker's --secrets-dir")]
     OutsideSecretsDir(String),
-    #[error("{secret} and {file} are given; leave one of them out")]
+    #[error("both {secret} and {file} are set; remove one of them")]
     Conflict { secret: &'static str, file: &'static str },
     #[error("{name}: {error}")]
     InParameter { name: Arc<str>, error: Box<SecretError> },
@@ -342,7 +342,7 @@ mod tests {
         assert!(
             Secrets::of_check(false)
                 .params("mqtt", &both)
-                .is_err_and(|why| why.to_string().contains("leave one of them out"))
+                .is_err_and(|why| why.to_string().contains("remove one of them"))
         );
         fs::remove_dir_all(folder).expect("it is there");
     }

@@ -69,7 +69,7 @@ impl TableText {
             self.batch = batch_offset_behind(&part.text, self.batch);
         }
         self.has_rows |= decoded.records > decoded.no_reader;
-        let of_type = || (decoded.no_reader > 0).then(|| "they are of other event types".to_owned());
+        let of_type = || (decoded.no_reader > 0).then(|| "they have other event types".to_owned());
         self.complaint =
             self.complaint.take().or_else(|| decoded.dead.first().map(|dead| dead.detail.clone())).or_else(of_type);
         decoded

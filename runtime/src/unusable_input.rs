@@ -19,9 +19,9 @@ pub struct UnusableRecord {
 
 /// Formats the error for `count` unusable records. `example` has the most frequent reason.
 pub fn message(plan: &Plan, count: u64, example: &UnusableRecord) -> String {
-    let what = if count == 1 { "the event that came".into() } else { format!("any of the {count} events that came") };
+    let what = if count == 1 { "the event received".into() } else { format!("any of the {count} events received") };
     let (detail, text) = (&example.detail, in_one_line(&example.text));
-    format!("cannot use {what}: {detail}\n  came:     {text}\n  expected: {}", expected(plan))
+    format!("cannot use {what}: {detail}\n  received: {text}\n  expected: {}", expected(plan))
 }
 
 fn in_one_line(text: &str) -> String {
@@ -78,7 +78,7 @@ mod tests {
         let example = UnusableRecord { detail: "it is no object".into(), text: "[\n1]".into() };
         let said = message(&plan, 2, &example);
         assert!(
-            said.starts_with("cannot use any of the 2 events that came: it is no object\n") && said.contains(r"[\n1]"),
+            said.starts_with("cannot use any of the 2 events received: it is no object\n") && said.contains(r"[\n1]"),
             "{said}"
         );
     }

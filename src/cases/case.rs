@@ -119,7 +119,7 @@ impl Case {
         let got = run_on(&self.program(), input, connectors).map_err(CaseError::only)?;
         let would_be = || vec![(OUTPUTS, got.printed.clone()), (DEAD, dead_text(&got.dead))];
         let Some(expected) = self.read(OUTPUTS)? else {
-            let message = format!("there is no {OUTPUTS}: rarog test --bless writes what came out");
+            let message = format!("there is no {OUTPUTS}: rarog test --bless writes it from the actual output");
             return Err(CaseError { message, difference: unified("", &got.text()), would_be: would_be() });
         };
         let unreadable =
@@ -129,8 +129,8 @@ impl Case {
         let dead = dead.map_err(|why| unreadable(DEAD, why))?;
         let message = match (got.outputs.compare(&outputs), got.dead == dead) {
             (Ok(()), true) => return Ok(()),
-            (Ok(()), false) => "other records than expected could not be used".into(),
-            (Err(_), _) => "other outputs than expected".into(),
+            (Ok(()), false) => "the dead letters differ from the expected ones".into(),
+            (Err(_), _) => "the outputs differ from the expected ones".into(),
         };
         let difference = unified(&(outputs.text() + &dead_text(&dead)), &got.text());
         Err(CaseError { message, difference, would_be: would_be() })
@@ -150,7 +150,7 @@ impl Case {
             return Ok(());
         }
         let (difference, would_be) = (unified(&text(&expected), &text(&got)), vec![(ERRORS, text(&got))]);
-        Err(CaseError { message: "other errors than expected".into(), difference, would_be })
+        Err(CaseError { message: "the errors differ from the expected ones".into(), difference, would_be })
     }
 
     fn read(&self, name: &str) -> Result<Option<String>, CaseError> {

@@ -73,7 +73,7 @@ fn compare_type(got: &[(String, Json)], wanted: &[(String, Json)]) -> Result<(),
                 ));
             }
             Some((other, got)) if other != time => {
-                return Err(format!("result {} should have time {time} and has {other}: {}", index + 1, got[0]));
+                return Err(format!("result {} should have time {time} but has {other}: {}", index + 1, got[0]));
             }
             Some((_, got)) => compare_run(got, wanted).map_err(|message| format!("at {time}: {message}"))?,
         }

@@ -148,7 +148,7 @@ impl<'de> Visitor<'de> for JsonVisitor {
         let mut members = BTreeMap::new();
         while let Some((key, value)) = access.next_entry::<String, Json>()? {
             if members.contains_key(&key) {
-                return Err(A::Error::custom(format!("the key {key} stands twice")));
+                return Err(A::Error::custom(format!("duplicate key {key}")));
             }
             members.insert(key, value);
         }

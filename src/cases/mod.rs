@@ -25,7 +25,7 @@ pub fn test(args: &TestArgs) -> Result<bool, Failure> {
     for folder in &args.folders {
         let found = case::below(folder)?;
         if found.is_empty() {
-            let message = format!("there are no cases in {}; rarog test --help says what a case is", folder.display());
+            let message = format!("there are no cases in {}; see rarog test --help", folder.display());
             return Err(Failure::usage(message));
         }
         cases.extend(found);

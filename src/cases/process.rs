@@ -61,7 +61,7 @@ pub fn errors_of(program: &Path) -> Result<Vec<(String, i128)>, String> {
 }
 
 fn rarog() -> Result<Command, String> {
-    env::current_exe().map(Command::new).map_err(|error| format!("cannot find the program that runs: {error}"))
+    env::current_exe().map(Command::new).map_err(|error| format!("cannot find the current executable: {error}"))
 }
 
 /// An option for each connector that the program names and does not declare: as it was given, or one to nowhere, because the

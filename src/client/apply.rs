@@ -71,7 +71,7 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
 fn after_connectors(Failure { code, mut message }: Failure, connectors: &[ConnectorDiff]) -> Failure {
     if !connectors.is_empty() {
         let names: Vec<&str> = connectors.iter().map(|it| &*it.connector).collect();
-        message += &format!("\nchanged before that: connector {}", names.join(", "));
+        message += &format!("\nalready changed: connector {}", names.join(", "));
     }
     Failure { code, message }
 }
@@ -85,8 +85,8 @@ fn check_settings(request: &GroupRequest, group: &GroupView) -> Result<(), Failu
             && (asked.checkpoint_interval, asked.max_state) == (now.checkpoint_interval, now.max_state);
         if !is_taken {
             let message = format!(
-                "{}/{} runs without its settings (state, checkpoint_interval, max_state): coordinators of an earlier version do not \
-                 know them; upgrade all coordinators, then apply again",
+                "{}/{} runs without its settings (state, checkpoint_interval, max_state): coordinators of an \
+                 earlier version do not support them; upgrade all coordinators, then apply again",
                 request.name, spec.name
             );
             return Err(Failure::failed(message));
@@ -105,14 +105,13 @@ fn refuse(losses: &[String], keep_state: bool) -> Result<(), Failure> {
         return Ok(());
     }
     let (why, way_out) = if keep_state {
-        ("--keep-state", "leave out --keep-state")
+        ("--keep-state", "remove --keep-state")
     } else {
-        let way_out =
-            "apply once with state = \"checkpointed\" for the pipeline; only then leave it out, if it is to go";
+        let way_out = "first apply with state = \"checkpointed\" for the pipeline; after that you can remove it";
         ("state = \"required\"", way_out)
     };
     let message = format!(
-        "nothing was changed: no operator may lose what it holds ({why}), and these would{}\nto give that up, {way_out}",
+        "nothing was changed: no operator may lose its state ({why}), but these would{}\nto discard the state, {way_out}",
         losses.concat()
     );
     Err(Failure::failed(message))
@@ -132,7 +131,8 @@ fn on_worker(client: &ClusterClient, projects: &[DeployGroup], keep_state: bool)
     let mut losses = Vec::new();
     for project in projects {
         if let Some(connector) = project.connectors.first() {
-            let message = format!("a worker alone has no connectors: declare {} in the programs", connector.name);
+            let message =
+                format!("a standalone worker has no registered connectors: declare {} in the programs", connector.name);
             return Err(Failure::usage(message));
         }
         let required = |it: &&PipelineRequest| it.settings.state == Some(StateSetting::Required);
@@ -149,7 +149,7 @@ fn on_worker(client: &ClusterClient, projects: &[DeployGroup], keep_state: bool)
         let (name, source) = (&*spec.name, &*spec.source);
         if settings.checkpoint_interval.is_some() || settings.max_state.is_some() {
             say_line!(
-                "{name}: a worker alone has no checkpoint_interval and no max_state; --max-memory bounds it as a whole"
+                "{name}: a standalone worker does not support checkpoint_interval or max_state; --max-memory limits the whole worker"
             );
         }
         let done = match own(name) {

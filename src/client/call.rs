@@ -131,7 +131,7 @@ impl ClusterClient {
     fn check(&self, path: &str) -> Result<(), Failure> {
         if self.target.is_worker && path.starts_with(OF_CLUSTERS) {
             return Err(Failure::usage(
-                "this asks a cluster, and --server is one worker alone; name it with --coordinator",
+                "this command needs a cluster, but --server is a single worker; use --coordinator",
             ));
         }
         Ok(())
@@ -160,8 +160,8 @@ impl ClusterClient {
     fn unreachable(&self, failures: &[String]) -> Failure {
         let mut message = failures.join("\n  ");
         if self.target.servers == [LOCAL] {
-            message += "\n  a cluster begins with `rarog coordinator`; --coordinator names one elsewhere, --server one worker alone \
-                        (what `rarog run` does is seen with its --metrics)";
+            message += "\n  start a cluster with `rarog coordinator`; use --coordinator for one elsewhere, or \
+                --server for a standalone worker (to monitor `rarog run`, use its --metrics)";
         }
         Failure { code: exit::UNREACHABLE, message }
     }
@@ -195,7 +195,7 @@ impl ClusterClient {
             is_late |= error.may_have_been_sent() && began.elapsed() >= self.timeout;
             if !repeatable && error.may_have_been_sent() {
                 let code = if is_late { exit::TIMED_OUT } else { exit::UNREACHABLE };
-                return Err(Failure { code, message: format!("{error}; look with `rarog ls` before you repeat it") });
+                return Err(Failure { code, message: format!("{error}; check with `rarog ls` before you retry") });
             }
             failures.push(error.to_string());
         }
@@ -225,7 +225,7 @@ pub fn segment(name: &str) -> String {
 
 fn parse<T: DeserializeOwned>(answer: Value) -> Result<T, Failure> {
     serde_json::from_value(answer).map_err(|error| {
-        let message = format!("the answer is not what this version expects ({error}): is the server of another one?");
+        let message = format!("unexpected response ({error}): is the server running a different version?");
         Failure::failed(message)
     })
 }
@@ -248,7 +248,7 @@ fn refusal(server: &str, answer: &HttpResponse) -> Failure {
         diagnostics: None,
     });
     let hint = match answer.status.as_u16() {
-        401 => "; give a key with --api-key, RAROG_API_KEY or `rarog context set`",
+        401 => "; pass a key with --api-key, RAROG_API_KEY or `rarog context set`",
         403 => "; the key's role does not allow it",
         _ => "",
     };

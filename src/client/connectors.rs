@@ -26,7 +26,7 @@ fn add(args: &AddConnectorArgs) -> Result<(), Failure> {
     let known = args.replace && client.find::<Value>(&path(&spec.name))?.is_some();
     let (method, path) = if known { (Method::PUT, path(&spec.name)) } else { (Method::POST, CONNECTORS.into()) };
     client.ensure::<Value>(method, &path, Some(&json!(spec)))?;
-    stdout::print(&format!("programs may name {} now\n", spec.name));
+    stdout::print(&format!("programs can now use {}\n", spec.name));
     Ok(())
 }
 
@@ -59,6 +59,6 @@ fn remove(name: &str, cluster: &Cluster) -> Result<(), Failure> {
         return Err(names::unknown("connector", name, all.iter().map(|it| it.name.as_str())));
     }
     client.ensure::<Value>(Method::DELETE, &path(name), None)?;
-    stdout::print(&format!("forgot {name}\n"));
+    stdout::print(&format!("removed {name}\n"));
     Ok(())
 }

@@ -31,7 +31,7 @@ pub fn context(args: &ContextArgs) -> Result<(), Failure> {
             known.named(name)?;
             known.contexts.remove(name);
             known.current.take_if(|current| current == name);
-            format!("forgot {name}\n")
+            format!("removed {name}\n")
         }
     };
     known.store()?;
@@ -42,7 +42,7 @@ pub fn context(args: &ContextArgs) -> Result<(), Failure> {
 fn set(known: &mut Contexts, name: &str, coordinators: &[String], key: Option<&str>) -> Result<String, Failure> {
     let is_new = !known.contexts.contains_key(name);
     if is_new && coordinators.is_empty() {
-        return Err(Failure::usage(format!("there is no context {name} so far: say where it is with --coordinator")));
+        return Err(Failure::usage(format!("there is no context {name} yet: specify its address with --coordinator")));
     }
     let key = match key {
         Some("-") => Some(key_on_stdin()?),
@@ -56,7 +56,7 @@ fn set(known: &mut Contexts, name: &str, coordinators: &[String], key: Option<&s
         context.api_key = Some(key).filter(|key| !key.is_empty());
     }
     let current = known.current.get_or_insert_with(|| name.into());
-    let done = if is_new { "made" } else { "changed" };
+    let done = if is_new { "created" } else { "changed" };
     Ok(if current == name { format!("{done} {name}, which is in use\n") } else { format!("{done} {name}\n") })
 }
 

@@ -48,14 +48,16 @@ impl Contexts {
         };
         serde_json::from_slice(&text).map_err(|error| {
             let shown = path.display();
-            Failure::usage(format!("{shown} does not hold contexts ({error}); repair it, or remove it and begin anew"))
+            Failure::usage(format!(
+                "{shown} is not a valid contexts file ({error}); repair it, or remove it and start over"
+            ))
         })
     }
 
     /// Writes the file of this user.
     pub fn store(&self) -> Result<(), Failure> {
         let path = place().ok_or_else(|| {
-            Failure::usage(format!("there is no home directory to keep contexts in; name a file with {VARIABLE}"))
+            Failure::usage(format!("there is no home directory to store contexts in; specify a file with {VARIABLE}"))
         })?;
         self.write(&path).map_err(|error| Failure::usage(files::cannot_write(&path, &error)))
     }

@@ -94,10 +94,10 @@ fn state(wanted: &PipelineSpecView) -> String {
     }
     let place = match wanted.state {
         StateSetting::Checkpointed => "yes",
-        StateSetting::Memory => "yes, in the memory of its worker alone",
-        StateSetting::Required => "yes, and no deployment may take it",
+        StateSetting::Memory => "yes, only in its worker's memory",
+        StateSetting::Required => "yes, and no deployment may discard it",
     };
-    let interval = wanted.checkpoint_interval.map(|it| format!(", stored every {}", String::from(it)));
+    let interval = wanted.checkpoint_interval.map(|it| format!(", checkpointed every {}", String::from(it)));
     let limit = wanted.max_state.map(|it| format!(", at most {}", String::from(it)));
     format!("{place}{}{}", interval.unwrap_or_default(), limit.unwrap_or_default())
 }
@@ -107,8 +107,8 @@ fn restore(placements: &[PlacementView]) -> String {
     let restores = placements.iter().filter_map(|placement| placement.checkpoint.as_ref()?.restore);
     let longest = restores.max_by(|a, b| a.seconds.total_cmp(&b.seconds));
     longest.map_or_else(String::new, |RestoreTime { seconds, is_estimate }| {
-        let source = if is_estimate { "estimated from its size" } else { "as the last time" };
-        format!("{seconds:.1} s until it goes on with its state if its worker dies, {source}")
+        let source = if is_estimate { "estimated from its size" } else { "as measured last time" };
+        format!("{seconds:.1} s to resume with its state if its worker dies, {source}")
     })
 }
 
@@ -117,7 +117,7 @@ impl Document for PipelineRow {
 
     fn text(&self, style: Style) -> String {
         let PipelineSpecView { name, replicas: count, partition_key, worker_affinity, connectors, .. } = &self.wanted;
-        let key = partition_key.as_ref().map(|key| format!(", divided by {key}")).unwrap_or_default();
+        let key = partition_key.as_ref().map(|key| format!(", partitioned by {key}")).unwrap_or_default();
         let head = facts([
             ("pipeline", style.strong(&format!("{}/{name}", self.group))),
             ("replicas", format!("{count}{key}")),

@@ -48,7 +48,7 @@ struct LiveOperator {
 /// Shows it, once or until Ctrl-C.
 pub fn graph(args: &GraphArgs) -> Result<(), Failure> {
     let client = ClusterClient::of(&args.cluster)?;
-    let name = args.program.to_str().ok_or_else(|| Failure::usage("the name of the pipeline is no text"))?;
+    let name = args.program.to_str().ok_or_else(|| Failure::usage("the pipeline name is not valid UTF-8"))?;
     let looks = RateSampler::new(args.every);
     let read = || read(&client, name, &looks);
     match args.shape() {
@@ -66,7 +66,7 @@ fn read(client: &ClusterClient, name: &str, looks: &RateSampler<PipelineGraph>) 
     let PipelineUrl { path, pipeline, worker, status, .. } = names::place(client, name)?;
     let (before, now) = looks.next(|| client.get(&format!("{path}/topology")))?;
     let Some(at_ns) = now.at_ns else {
-        return Err(Failure::failed(format!("{pipeline} does not run at the moment: it is {status}")));
+        return Err(Failure::failed(format!("{pipeline} is not running: it is {status}")));
     };
     let passed_ns = growth(before.at_ns.unwrap_or(0), at_ns).max(1.0);
     let earlier = |index: usize| before.operators.get(index).and_then(|it| it.metrics).unwrap_or_default();

@@ -21,7 +21,7 @@ use serde_json::json;
 use std::io::{self, BufRead, IsTerminal};
 
 fn missing(worker: &SilentWorker, style: Style) -> String {
-    format!("what worker {} keeps is missing here: {}\n", style.bad(&worker.worker_id), worker.reason)
+    format!("dead letters on worker {} are missing from this list: {}\n", style.bad(&worker.worker_id), worker.reason)
 }
 
 /// Where the dead letters of a pipeline are.
@@ -87,7 +87,7 @@ impl Document for LetterCounts {
         };
         for ReasonCount { reason, count, last, .. } in &self.dropped {
             let count = style.uneasy(&count.to_string());
-            text += &format!("{count} older ones ({reason}, until {last}) made room and are gone\n");
+            text += &format!("{count} older ones ({reason}, until {last}) were evicted to free space\n");
         }
         text.extend(self.silent_workers.iter().map(|silent| missing(silent, style)));
         text
@@ -164,8 +164,7 @@ fn replay(folder: &LetterFolder, reason: Option<&str>, limit: Option<u64>, as_js
     if let Some(reason) = reason {
         known(reason, &found.reasons)?;
         if !can_come_again(reason) {
-            let message =
-                format!("records with the reason {reason} are not sent again; rarog dlq replay --help says why");
+            let message = format!("records with the reason {reason} cannot be replayed; see rarog dlq replay --help");
             return Err(Failure { code: exit::REFUSED, message });
         }
     }
@@ -207,14 +206,14 @@ impl Document for ResentLetters {
     fn text(&self, style: Style) -> String {
         let records = counted(usize::try_from(self.replayed).unwrap_or(usize::MAX), "record");
         let mut text = match self.dead_again {
-            0 => format!("{}: {records} sent again\n", self.pipeline),
+            0 => format!("{}: {records} replayed\n", self.pipeline),
             dead => {
                 let dead = style.bad(&format!("{dead} new dead letters"));
-                format!("{}: {records} sent again, {dead}; rarog dlq show says why\n", self.pipeline)
+                format!("{}: {records} replayed, {dead}; see rarog dlq show\n", self.pipeline)
             }
         };
         for ReasonCount { reason, count, .. } in &self.left {
-            text += &format!("{count} with the reason {reason} are not sent again and stay\n");
+            text += &format!("{count} with the reason {reason} cannot be replayed and are kept\n");
         }
         text.extend(self.silent_workers.iter().map(|silent| missing(silent, style)));
         text
@@ -253,7 +252,7 @@ fn purge(folder: &LetterFolder, reason: Option<String>, yes: bool) -> Result<(),
 /// Asks whoever sits at the terminal.
 fn is_confirmed(question: &str) -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
-        return Err(Failure::usage(format!("{question} Nobody can be asked here: say --yes")));
+        return Err(Failure::usage(format!("{question} Cannot prompt without a terminal: pass --yes")));
     }
     say!("{question} [y/N] ");
     let mut answer = String::new();

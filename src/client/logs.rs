@@ -50,7 +50,7 @@ fn follow(cluster: &Cluster, pipeline: &str, what: &str, (limit, as_json): (Opti
             Ok(mut stream) => {
                 has_run = true;
                 let Some(why) = show_all(|| client.wait_for(stream.chunk()), &mut left, as_json) else { return Ok(()) };
-                say_line!("rarog: {why}; what goes by until {pipeline} is found again is not shown");
+                say_line!("rarog: {why}; records are not shown until {pipeline} is found again");
             }
             Err(failure) if has_run && failure.code == exit::UNREACHABLE => {}
             Err(failure) => return Err(failure),
@@ -69,7 +69,7 @@ fn show_all(
     loop {
         let chunk = match next() {
             Ok(Some(chunk)) => chunk,
-            Ok(None) => return Some("it has ended where it ran".into()),
+            Ok(None) => return Some("it has stopped on its worker".into()),
             Err(HttpError::Unknown { url, reason }) => return Some(format!("{url}: {reason}")),
             Err(error) => return Some(error.to_string()),
         };
@@ -86,7 +86,7 @@ fn show_all(
 fn show(event: &ServerSentEvent, as_json: bool) -> bool {
     if event.kind == MISSED {
         let missed: Value = serde_json::from_str(&event.data).unwrap_or_default();
-        say_line!("rarog: {} records went by too fast to be shown", missed["missed"]);
+        say_line!("rarog: {} records were skipped because they arrived too fast", missed["missed"]);
         return true;
     }
     if as_json {

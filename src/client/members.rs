@@ -14,16 +14,16 @@ pub fn members(args: &MembersArgs) -> Result<bool, Failure> {
     let Some(MembersAction::Recover { force, cluster }) = &args.action else { return list::members(&args.reading) };
     if !force {
         return Err(Failure::usage(
-            "this makes one coordinator the whole cluster, with what it knows; what only the lost ones knew is gone: say \
-             so with --force, and name the coordinator with --coordinator",
+            "this turns one coordinator into the whole cluster, with its own data; data that only the lost \
+             coordinators had is gone: confirm with --force, and specify the coordinator with --coordinator",
         ));
     }
     let client = ClusterClient::of(cluster)?;
     let [server] = client.servers() else {
-        return Err(Failure::usage("name the one coordinator that the cluster goes on from with --coordinator"));
+        return Err(Failure::usage("specify the one coordinator to recover the cluster from with --coordinator"));
     };
     client.change::<Value>(Method::POST, "/raft/recover", Some(&json!(RecoverRequest { force: true })))?;
-    stdout::print(&format!("{server} is a cluster of one now; start the others with empty data folders\n"));
+    stdout::print(&format!("{server} is a cluster of one now; start the others with empty data directories\n"));
     Ok(true)
 }
 

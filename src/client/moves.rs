@@ -47,7 +47,7 @@ fn until_moved(client: &ClusterClient, cluster: &Cluster, migration: Uuid) -> Re
         match it.status {
             MigrationProgress::Completed => Ok(PollResult::Done(it)),
             MigrationProgress::Failed => {
-                let why = because(it.error.as_deref().or(Some("nobody said why")));
+                let why = because(it.error.as_deref().or(Some("no reason was reported")));
                 Err(Failure::failed(format!("{name} has not moved to {target}{why}")))
             }
             _ => Ok(PollResult::NotYet(format!("{name} is still moving to {target}"))),
@@ -80,7 +80,7 @@ pub fn rebalance(args: &RebalanceArgs) -> Result<(), Failure> {
     let Rebalanced { migration_ids, .. } =
         client.change(Method::POST, "/api/v1/cluster/rebalance", Some(&json!({})))?;
     if migration_ids.is_empty() {
-        stdout::print("nothing to move: the pipelines are spread already\n");
+        stdout::print("nothing to move: the pipelines are already balanced\n");
         return Ok(());
     }
     for id in migration_ids {
@@ -109,7 +109,7 @@ pub fn drain(args: &DrainArgs) -> Result<(), Failure> {
     if !args.changing.wait {
         let count = worker.assigned_pipelines.len();
         stdout::print(&format!(
-            "{} is being drained of {count} pipelines; rarog status says when it is done\n",
+            "{} is being drained of {count} pipelines; rarog status shows the progress\n",
             worker.id
         ));
         return Ok(());
@@ -133,6 +133,6 @@ pub fn forget(name: &str, cluster: &Cluster) -> Result<(), Failure> {
     let client = ClusterClient::of(cluster)?;
     let worker = names::worker(&client, name)?;
     client.ensure::<Value>(Method::DELETE, &format!("{WORKERS}/{}", segment(&worker.id)), None)?;
-    stdout::print(&format!("forgot {}\n", worker.id));
+    stdout::print(&format!("removed {}\n", worker.id));
     Ok(())
 }

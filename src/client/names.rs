@@ -55,7 +55,7 @@ impl PipelineName {
             [placement] => Ok(placement),
             all => {
                 let names: Vec<&str> = all.iter().map(|placement| placement.pipeline_name.as_str()).collect();
-                Err(Failure::usage(format!("{} has several replicas: say which of {}", self.name, names.join(", "))))
+                Err(Failure::usage(format!("{} has several replicas: specify one of {}", self.name, names.join(", "))))
             }
         }
     }
@@ -118,7 +118,7 @@ pub fn pipeline(client: &ClusterClient, text: &str) -> Result<PipelineName, Fail
     }
     if found.len() > 1 {
         let names: Vec<String> = found.iter().map(|named| format!("{}/{name}", named.group.name)).collect();
-        return Err(Failure::usage(format!("{name} is in several groups: say which of {}", names.join(", "))));
+        return Err(Failure::usage(format!("{name} is in several groups: specify one of {}", names.join(", "))));
     }
     found.pop().ok_or_else(|| {
         let known = groups.iter().flat_map(|group| &group.placements);

@@ -132,7 +132,7 @@ fn meant(client: &ClusterClient, text: &str) -> Result<ListedTable, Failure> {
     found.dedup_by(|a, b| a.path == b.path);
     if found.len() > 1 {
         let names: Vec<_> = found.iter().map(|of| format!("{}/{name}", of.group)).collect();
-        return Err(Failure::usage(format!("there are several tables {name}: say which of {}", names.join(", "))));
+        return Err(Failure::usage(format!("there are several tables {name}: specify one of {}", names.join(", "))));
     }
     found.pop().ok_or_else(|| {
         names::unknown("table or view", name, others.iter().map(|of| of.table.as_str()).collect::<BTreeSet<_>>())

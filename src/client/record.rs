@@ -53,19 +53,20 @@ pub fn record(args: &RecordArgs) -> Result<bool, Failure> {
         _ = fs::remove_file(path);
         _ = fs::remove_file(program);
         _ = fs::remove_dir(&args.output);
-        return Err(ended.err().unwrap_or_else(|| Failure::failed(format!("nothing came into {pipeline}"))));
+        return Err(ended.err().unwrap_or_else(|| Failure::failed(format!("{pipeline} received no records"))));
     }
     written?;
     ended?;
     let outputs = cases::expect(&args.output)?;
     let (folder, records) = (args.output.display(), counted(records as usize, "record"));
-    stdout::print(&format!("{records} of {pipeline} in {folder}, which cause {}\n", counted(outputs, "output")));
+    stdout::print(&format!("{records} of {pipeline} in {folder}, which produce {}\n", counted(outputs, "output")));
     if missed > 0 {
-        say_line!("rarog record: {missed} records went by too fast and are missing; the input says where");
+        say_line!("rarog record: {missed} records arrived too fast and are missing; the input file marks the gaps");
     }
     if breaks > 0 {
         say_line!(
-            "rarog record: the pipeline was away {breaks} times, and what came then is missing; the input says where"
+            "rarog record: the pipeline was unavailable {breaks} times, and records from those periods are missing; \
+             the input file marks the gaps"
         );
     }
     Ok(missed + breaks == 0)
@@ -75,13 +76,13 @@ impl Recording {
     fn begin(args: &RecordArgs, pipeline: &str) -> Result<Recording, Failure> {
         let (folder, path) = (&args.output, args.output.join("input.evt"));
         if fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some()) {
-            let message = format!("there is something in {} already; give a new folder", folder.display());
+            let message = format!("{} is not empty; specify a new directory", folder.display());
             return Err(Failure::usage(message));
         }
         let cannot = |path: &Path, error: &io::Error| Failure::usage(files::cannot_write(path, error));
         fs::create_dir_all(folder).map_err(|error| cannot(folder, &error))?;
         let mut input = BufWriter::new(File::create(&path).map_err(|error| cannot(&path, &error))?);
-        writeln!(input, "# what came into {pipeline}").map_err(|error| cannot(&path, &error))?;
+        writeln!(input, "# input of {pipeline}").map_err(|error| cannot(&path, &error))?;
         let stopped = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
             let listening = flag::register(signal, stopped.clone());
@@ -104,9 +105,9 @@ impl Recording {
                 Ok(stream) => {
                     if has_run {
                         self.breaks += 1;
-                        self.write("# the pipeline was away: what came meanwhile is missing")?;
+                        self.write("# the pipeline was unavailable: records from that period are missing")?;
                     } else {
-                        say_line!("rarog record: recording; Ctrl-C ends it");
+                        say_line!("rarog record: recording; press Ctrl-C to stop");
                     }
                     has_run = true;
                     self.take_all(client, stream)?;
@@ -142,7 +143,7 @@ impl Recording {
             let missed: Value = serde_json::from_str(&event.data).unwrap_or_default();
             let missed = missed["missed"].as_u64().unwrap_or(0);
             self.missed += missed;
-            return self.write(&format!("# {missed} records are missing here: they went by too fast"));
+            return self.write(&format!("# {missed} records are missing here: they arrived too fast"));
         }
         if !event.data.starts_with('#') {
             self.records += 1;

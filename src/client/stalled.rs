@@ -41,21 +41,21 @@ fn describe(clock: &StreamClock, style: Style) -> String {
     let name = style.strong(&clock.stream);
     let watermark = match &clock.watermark {
         Some(watermark) => format!("is at {watermark}, {} behind", span(clock.lag_ms)),
-        None => "has no event time so far".into(),
+        None => "has no event time yet".into(),
     };
     let Some(input) = &clock.held_by else {
-        return format!("{name} {watermark}: all its inputs are silent, and it goes on with the time of day\n");
+        return format!("{name} {watermark}: all its inputs are idle, so it advances with the wall clock\n");
     };
     if !is_held(clock) {
-        return format!("{name} {watermark}, and moves; the slowest input is {input}\n");
+        return format!("{name} {watermark}, and is advancing; the slowest input is {input}\n");
     }
     let since = clock.since.as_deref().unwrap_or("its start");
     let held = span(i64::try_from(clock.held_ms).ok());
     let silence = if clock.silent_ms > PATIENCE_MS {
         let idle = span(i64::try_from(clock.idle_ms).ok());
-        format!("nothing comes from it; after {idle} of silence it does not count (.watermark(idle: …))")
+        format!("it delivers no records; after {idle} of silence it is ignored (.watermark(idle: …))")
     } else {
-        "records come from it, but none with a later time: look at their timestamps".into()
+        "it delivers records, but none with a later time: check their timestamps".into()
     };
     format!("{name} {watermark}\n  held by {} since {since} ({held}): {silence}\n", style.bad(input))
 }
@@ -71,7 +71,7 @@ impl Document for StalledStreams {
         };
         text.extend(self.event_times.iter().map(|time| describe(time, style)));
         if text.is_empty() {
-            text = format!("{} does not wait for event time: nothing holds it\n", self.pipeline);
+            text = format!("{} does not wait for event time, so it cannot stall\n", self.pipeline);
         }
         text
     }

@@ -37,14 +37,14 @@ pub fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let PipelineUrl { path, pipeline, .. } = names::place(&client, &args.pipeline)?;
     let body = json!(RestoreRequest { checkpoint: StateDocument::of(&state), force: args.force });
     let restored: RestoreReport = client.ensure(Method::POST, &format!("{path}/restore"), Some(&body))?;
-    stdout::print(&format!("{pipeline} goes on from {}\n{}", args.file.display(), operators(&restored.operators)));
+    stdout::print(&format!("{pipeline} resumes from {}\n{}", args.file.display(), operators(&restored.operators)));
     Ok(())
 }
 
 /// What became of each operator with state, in the words of `rarog run`.
 fn operators(restored: &RestoredOperators) -> String {
     let RestoredOperators { kept, new, dropped } = restored;
-    let became = [("kept", kept), ("new, begins without anything", new), ("dropped with its state", dropped)];
+    let became = [("kept", kept), ("new, starts without state", new), ("dropped with its state", dropped)];
     let lines = became.iter().flat_map(|(what, all)| all.iter().map(move |operator| format!("  {what}: {operator}\n")));
     lines.collect()
 }

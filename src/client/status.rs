@@ -209,12 +209,12 @@ impl Document for ClusterStatus {
             text += &format!("\n{}\n{since}  {to_do}\n", style.strong(what));
         }
         if !self.under_way.is_empty() {
-            text += &format!("\nunder way: {}\n", self.under_way.join(", "));
+            text += &format!("\nin progress: {}\n", self.under_way.join(", "));
         }
         if !self.without_key.is_empty() {
             let open = self.without_key.join(", ");
             text += if self.problems.is_empty() && self.under_way.is_empty() { "" } else { "\n" };
-            text += &format!("no key protects {open}: whoever gets there may run programs; see --api-key\n");
+            text += &format!("no key protects {open}: anyone with network access can run programs; see --api-key\n");
         }
         text
     }
@@ -282,7 +282,7 @@ mod tests {
                 raft(Some(1), true),
                 json!([worker("ready"), worker("unhealthy")]),
                 json!([]),
-                "worker w is unhealthy: its socket closed\n  since 2026-01-01T00:00:00Z\n  start it again",
+                "worker w is unhealthy: its socket closed\n  since 2026-01-01T00:00:00Z\n  restart it",
             ),
             (raft(Some(1), true), json!([worker("ready")]), json!([pipeline("failed")]), "pipeline g/p has failed"),
         ] {
@@ -331,6 +331,6 @@ mod tests {
     fn what_is_under_way_is_no_problem() {
         let moving = judged(raft(Some(1), true), json!([worker("ready")]), json!([pipeline("moving")]));
         assert!(moving.is_well());
-        assert!(moving.text(Style::default()).ends_with("\nunder way: pipeline g/p is moving\n"));
+        assert!(moving.text(Style::default()).ends_with("\nin progress: pipeline g/p is moving\n"));
     }
 }

@@ -35,7 +35,7 @@ pub fn until<T>(args: &Cluster, mut look: impl FnMut() -> Result<PollResult<T>, 
             Err(failure) => return Err(failure),
         };
         if Instant::now() >= deadline {
-            let message = format!("after {patience:?} {why}; it may still happen: look with `rarog status`");
+            let message = format!("after {patience:?} {why}; it may still complete: check with `rarog status`");
             return Err(Failure { code: exit::TIMED_OUT, message });
         }
         thread::sleep(PAUSE);

@@ -77,12 +77,12 @@ struct StoreAddress {
 
 impl StoreAddress {
     fn parse(text: &str) -> Result<StoreAddress, String> {
-        let examples = "it is a URL such as file:///srv/checkpoints or s3://bucket/folder";
+        let examples = "expected a URL such as file:///srv/checkpoints or s3://bucket/folder";
         let url = Url::parse(text).map_err(|error| format!("{examples} ({error})"))?;
         let has_key = url.password().is_some() || url.query().is_some();
         if has_key {
             // Names are shown to everybody who may look at the cluster.
-            return Err("keys do not belong into its URL: give them in the environment, as for other tools".into());
+            return Err("credentials do not belong in the URL: set them in the environment, as for other tools".into());
         }
         let (scheme, prefix) = ObjectStoreScheme::parse(&url).map_err(|_| format!("{text}: {examples}"))?;
         Ok(StoreAddress { name: text.trim_end_matches('/').to_owned(), url, scheme, prefix })
@@ -108,7 +108,7 @@ impl StoreAddress {
             }
             _ => {
                 return Err(Failure::usage(
-                    "checkpoints go to a folder (file:), to S3 and its like (s3:), Google (gs:) or Azure (az:)",
+                    "the supported stores are a directory (file:), S3 or a compatible service (s3:), Google (gs:) and Azure (az:)",
                 ));
             }
         };
@@ -116,10 +116,11 @@ impl StoreAddress {
     }
 
     fn open_folder(&self) -> Result<OpenStore, Failure> {
-        let folder = self.url.to_file_path().map_err(|()| Failure::usage("that is no folder of this machine"))?;
+        let folder = self.url.to_file_path().map_err(|()| Failure::usage("not a local directory"))?;
         // A disk may be mounted late: whoever started the worker is to try again.
-        let store = LocalFileSystem::new_with_prefix(&folder)
-            .map_err(|error| Failure::failed(format!("{error}; make that folder, on a disk that all workers share")))?;
+        let store = LocalFileSystem::new_with_prefix(&folder).map_err(|error| {
+            Failure::failed(format!("{error}; create that directory on a disk that all workers share"))
+        })?;
         let store = store.with_fsync(true).with_automatic_cleanup(true);
         Ok(OpenStore { store: Arc::new(store), prefix: ObjectPath::default(), folder: Some(folder) })
     }
@@ -163,7 +164,7 @@ impl OpenStore {
 fn is_folder(folder: &Path) -> io::Result<()> {
     match folder.is_dir() {
         true => Ok(()),
-        false => Err(io::Error::new(io::ErrorKind::NotFound, format!("the folder {} is missing", folder.display()))),
+        false => Err(io::Error::new(io::ErrorKind::NotFound, format!("the directory {} is missing", folder.display()))),
     }
 }
 
@@ -246,10 +247,11 @@ impl OwnService {
         if scheme != "https" && !self.allows_http {
             return Err(wrong("its address begins with http://, which has to be allowed: AWS_ALLOW_HTTP=true"));
         }
-        let base = format!("{scheme}://{}", server.ok_or_else(|| wrong("its address names no server"))?);
+        let base = format!("{scheme}://{}", server.ok_or_else(|| wrong("its address has no host"))?);
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
         let texts = head.headers.iter().map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
-        let headers = texts.collect::<Option<Vec<(&str, &str)>>>().ok_or_else(|| wrong("a header is no text"))?;
+        let headers =
+            texts.collect::<Option<Vec<(&str, &str)>>>().ok_or_else(|| wrong("a header is not valid text"))?;
         let body = body.collect().await?.to_bytes();
         let answer = self.http.0.request(&base, head.method, path, &headers, body, REQUEST_LIMIT).await;
         // Without the URL: there may be a key in it.
@@ -312,7 +314,7 @@ mod tests {
         };
         let late = opened(format!("file://{}", missing.display()));
         assert_eq!(late.code, crate::exit::FAILED);
-        assert!(late.message.contains("make that folder"), "{}", late.message);
+        assert!(late.message.contains("create that directory"), "{}", late.message);
         assert_eq!(opened("memory:///".into()).code, crate::exit::USAGE);
     }
 }

@@ -23,7 +23,7 @@ const THREADS: usize = 4;
 /// Runs a coordinator until it is stopped.
 pub fn run(args: &CoordinatorArgs) -> Result<(), Failure> {
     if let Some(option) = args.unsupported.given() {
-        return Err(Failure::usage(format!("{option} is not supported by this build; leave it out")));
+        return Err(Failure::usage(format!("{option} is not supported by this build; remove it")));
     }
     logging::start(args.log_format).map_err(Failure::usage)?;
     let config = config(args)?;
@@ -49,7 +49,7 @@ async fn until_stopped(args: &CoordinatorArgs, config: CoordinatorConfig) -> Res
         why = coordinator.until_given_up() => Some(why),
     };
     if timeout(GRACE, coordinator.shutdown()).await.is_err() {
-        tracing::warn!("not everything ended in time");
+        tracing::warn!("shutdown timed out");
     }
     // Whoever supervises the process starts it again.
     given_up.map_or(Ok(()), |why| Err(Failure::failed(why)))
@@ -91,7 +91,7 @@ fn peers(args: &CoordinatorArgs) -> Result<BTreeMap<CoordinatorId, String>, Fail
         let (node, url) = match text.split_once('=') {
             Some((node, url)) => match node.parse() {
                 Ok(node) => (node, url),
-                Err(_) => return Err(Failure::usage(format!("--raft-peers {text}: {node} is no node id"))),
+                Err(_) => return Err(Failure::usage(format!("--raft-peers {text}: {node} is not a node id"))),
             },
             None => (place, text.as_str()),
         };
@@ -109,7 +109,7 @@ fn peers(args: &CoordinatorArgs) -> Result<BTreeMap<CoordinatorId, String>, Fail
         let count = peers.len();
         let node = args.raft_node_id;
         return Err(Failure::usage(format!(
-            "--raft-node-id {node}: --raft-peers names {count} coordinators, not this one"
+            "--raft-node-id {node}: --raft-peers lists {count} coordinators, and this is not one of them"
         )));
     }
     Ok(peers)

@@ -45,7 +45,7 @@ const CONTROL_THREADS: usize = 2;
 /// Runs a worker until it is stopped or superseded.
 pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     if let Some(option) = args.unsupported.given() {
-        return Err(Failure::usage(format!("{option} is not supported by this build; leave it out")));
+        return Err(Failure::usage(format!("{option} is not supported by this build; remove it")));
     }
     logging::start(args.log_format).map_err(Failure::usage)?;
     if let Some(folder) = &args.workdir {
@@ -167,12 +167,12 @@ fn join(
     if coordinators.is_empty() {
         if !args.checkpoint_store.is_empty() {
             let message =
-                "--checkpoint-store is for the workers of a cluster: name its coordinators with --coordinator";
+                "--checkpoint-store is for the workers of a cluster: specify its coordinators with --coordinator";
             return Err(Failure::usage(message));
         }
         engine.listen(Box::new(|event| {
             if let EngineEvent::Phase { pipeline, phase, .. } = event {
-                tracing::info!(pipeline = %pipeline.name, ?phase, "a pipeline is in another phase");
+                tracing::info!(pipeline = %pipeline.name, ?phase, "pipeline phase changed");
             }
         }));
         return Ok(None);

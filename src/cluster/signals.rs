@@ -9,7 +9,7 @@ pub fn first() -> Result<Arc<Notify>, String> {
     let notify = Arc::new(Notify::new());
     let of_thread = notify.clone();
     on_first(move || {
-        tracing::info!("stopping: once more ends at once");
+        tracing::info!("stopping: a second signal exits immediately");
         of_thread.notify_one();
     })?;
     Ok(notify)

@@ -12,7 +12,7 @@ pub fn adopt(folder: &Path) -> Result<(), Failure> {
     let stored = store.load().map_err(cannot)?;
     let of = stored.cluster.map_or_else(|| "no cluster".to_owned(), |cluster| format!("cluster {cluster}"));
     store.save_cluster(None).map_err(cannot)?;
-    stdout::print(&format!("{} was of {of} and may join any now\n", folder.display()));
+    stdout::print(&format!("{} belonged to {of} and can now join any cluster\n", folder.display()));
     Ok(())
 }
 
@@ -25,7 +25,10 @@ pub fn reset(folder: &Path) -> Result<(), Failure> {
 
 fn open(folder: &Path) -> Result<AssignmentStore, Failure> {
     if !folder.is_dir() {
-        return Err(Failure::usage(format!("there is no folder {}; give the worker's --state-dir", folder.display())));
+        return Err(Failure::usage(format!(
+            "there is no directory {}; specify the worker's --state-dir",
+            folder.display()
+        )));
     }
     let seams = real::seams(folder).map_err(|error| Failure::usage(error.to_string()))?;
     Ok(AssignmentStore::new(seams.disk))

@@ -122,7 +122,7 @@ impl Certificates for CertificateFiles {
     }
 
     fn server(&self) -> io::Result<Arc<ServerConfig>> {
-        self.server.as_ref().ok_or_else(|| io::Error::other("there is no certificate to show"))?.get()
+        self.server.as_ref().ok_or_else(|| io::Error::other("there is no certificate to present"))?.get()
     }
 
     fn are_shown(&self) -> bool {
@@ -175,7 +175,7 @@ impl<T> FileBacked<T> {
             before => match ((self.make)(), before) {
                 (Ok(new), _) => Arc::new(new),
                 (Err(error), Some(made)) => {
-                    tracing::warn!(%error, "changed certificates cannot be used: those from before stay");
+                    tracing::warn!(%error, "cannot use the changed certificates: keeping the previous ones");
                     made.kept
                 }
                 (Err(error), None) => return Err(io::Error::other(error.to_string())),

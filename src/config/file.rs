@@ -49,9 +49,7 @@ impl File {
         for (name, item) in document.as_table() {
             let place = reader.place(document.as_table(), name);
             let Some(table) = item.as_table_like() else {
-                return Err(format!(
-                    "{place}: {name} stands above all tables; put it below [{ALL}] or below a command"
-                ));
+                return Err(format!("{place}: {name} is outside any table; put it under [{ALL}] or under a command"));
             };
             if name == ALL {
                 reader.options(ALL, &options(command, true), table)?;
@@ -106,7 +104,7 @@ impl ConfigParser<'_> {
                 ));
             }
             let said = said(item)
-                .ok_or_else(|| format!("{place}: {name} is to be a text, a number, true, false or a list"))?;
+                .ok_or_else(|| format!("{place}: {name} must be a string, a number, true, false or a list"))?;
             self.tables.entry(command.into()).or_default().insert(option, FileOption { said, place });
         }
         let below = table.iter().find(|(name, item)| item.is_table() && !self.has(command, name));
@@ -164,10 +162,10 @@ mod tests {
         for (text, said) in [
             ("[coordinator]\nprot = 1", "f:2: there is no option prot of rarog coordinator; did you mean port?"),
             ("[cordinator]\nport = 1", "f:1: there is no command cordinator; did you mean coordinator?"),
-            ("port = 1", "f:1: port stands above all tables; put it below [all] or below a command"),
+            ("port = 1", "f:1: port is outside any table; put it under [all] or under a command"),
             ("[all]\ntimeuot = 1", "f:2: there is no option timeuot of any command; did you mean timeout?"),
             ("[connectors.ad]\nreplace = true", "f:1: there is no command connectors ad"),
-            ("[server]\nport = 1979-05-27", "f:2: port is to be a text, a number, true, false or a list"),
+            ("[server]\nport = 1979-05-27", "f:2: port must be a string, a number, true, false or a list"),
             ("[server]\nhelp = true", "f:2: there is no option help of rarog server"),
         ] {
             let why = read(text).expect_err(text);

@@ -60,7 +60,7 @@ pub fn start() -> Result<u16, String> {
 /// Serves a client until it goes; what it does wrong is said.
 fn serve(client: u64, stream: TcpStream, subscriptions: &Subscriptions) {
     if let Err(error) = converse(client, stream, subscriptions) {
-        say_line!("rarog demo: the broker ends a connection: {error}");
+        say_line!("rarog demo: the broker closed a connection: {error}");
     }
     subscriptions.0.lock().retain(|subscription| subscription.client != client);
 }
@@ -69,7 +69,7 @@ fn converse(client: u64, stream: TcpStream, subscriptions: &Subscriptions) -> io
     stream.set_nodelay(true)?;
     let mut packets = Packets { stream: stream.try_clone()?, buffer: BytesMut::new() };
     let Some(Packet::Connect(connect, ..)) = packets.next()? else {
-        return Err(io::Error::other("it does not begin with CONNECT of MQTT 5"));
+        return Err(io::Error::other("the first packet is not an MQTT 5 CONNECT"));
     };
     let most = connect.properties.and_then(|properties| properties.receive_maximum).unwrap_or(u16::MAX);
     let (queue, queued) = sync_channel(QUEUE);
@@ -110,7 +110,7 @@ fn converse(client: u64, stream: TcpStream, subscriptions: &Subscriptions) -> io
             }
             Packet::PingReq(_) => send(Packet::PingResp(PingResp))?,
             Packet::Disconnect(_) => break,
-            other => return Err(io::Error::other(format!("it does not understand {other:?}"))),
+            other => return Err(io::Error::other(format!("unsupported packet {other:?}"))),
         }
     }
     Ok(())
@@ -175,7 +175,7 @@ impl Packets {
                 Err(PacketError::InsufficientBytes(_)) => {}
                 // A DISCONNECT without a reason has no more than its header.
                 Err(PacketError::PayloadRequired) => return Ok(None),
-                Err(error) => return Err(io::Error::other(format!("it sends no packet of MQTT 5: {error:?}"))),
+                Err(error) => return Err(io::Error::other(format!("invalid MQTT 5 packet: {error:?}"))),
             }
             let filled = self.buffer.len();
             self.buffer.resize(filled + READ_BYTES, 0);

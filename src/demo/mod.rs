@@ -78,7 +78,7 @@ fn run(args: &DemoArgs) -> Result<(), Failure> {
     };
     let pipelines = PROGRAMS.into_iter().map(compile).collect::<Result<Vec<_>, Failure>>()?;
     let ui = UiListener::listen("rarog demo", args.ui_address.as_deref(), None)?;
-    say_line!("broker on 127.0.0.1:{port}, {} readings/s on {INPUT}; Ctrl-C ends", args.rate.unwrap_or(RATE));
+    say_line!("broker on 127.0.0.1:{port}, {} readings/s on {INPUT}; press Ctrl-C to stop", args.rate.unwrap_or(RATE));
     let (output, dead) = (ResultFormat::None, DeadFile::default());
     let context = RunContext { output, dead, reporter: on_stderr(), stop: Arc::default(), secrets: Secrets::of_run() };
     signals::stop_by(&context.stop, &context.reporter)?;

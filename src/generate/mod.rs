@@ -21,7 +21,7 @@ const BUFFER_BYTES: usize = 1 << 20;
 pub fn main(args: &GenerateArgs) -> ExitCode {
     if args.set != Set::Readings && (args.rate.is_some() || args.keys.is_some()) {
         say_line!(
-            "rarog generate: --rate and --keys belong to the set readings; the others are fixed by --count and --seed"
+            "rarog generate: --rate and --keys apply only to the set readings; the others are determined by --count and --seed"
         );
         return ExitCode::from(exit::USAGE);
     }

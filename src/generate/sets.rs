@@ -15,17 +15,17 @@ const START_MS: u64 = 1_767_225_600_000;
 /// Which set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Set {
-    /// Readings without end if need be, a few keys; takes --keys and --rate
+    /// Sensor readings with a few keys, optionally unbounded; accepts --keys and --rate
     Readings,
     /// SensorReading: 1000 sensors, temperatures from 0 to 100
     Sensors,
-    /// StockTick: 100 symbols, prices that walk, volumes
+    /// StockTick: 100 symbols, random-walk prices, volumes
     Ticks,
-    /// Login, Transfer, PwChange and Logout of 20000 users
+    /// Login, Transfer, PwChange and Logout: 20000 users
     Auth,
     /// Click: 5000 users, values
     Clicks,
-    /// Order, and a Payment of each some seconds later
+    /// Order, each followed by its Payment a few seconds later
     Orders,
 }
 

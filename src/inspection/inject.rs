@@ -75,14 +75,17 @@ pub fn send_again(pipeline: &LivePipeline, tap: &Arc<Tap>, letters: Vec<Letter>)
 /// How many dead letters those that were sent again have become, when all is through.
 pub fn dead_again(answer: Result<CausedAnswer, Refused>) -> Pending<'static, Result<u64, Refused>> {
     Box::pin(async move {
-        let ended = |_| Refused::Cannot("it has ended before all was through".into());
+        let ended = |_| Refused::Cannot("it stopped before all events were processed".into());
         answer?.await.map(|caused| caused.dead).map_err(ended)
     })
 }
 
 fn let_in(intake: &LiveIntake, tap: &Arc<Tap>, messages: Vec<ReinjectedMessage>) -> Result<CausedAnswer, Refused> {
     if messages.len() > CHUNK_ROWS {
-        return Err(Refused::Cannot(format!("{} events at a time are too many; give {CHUNK_ROWS}", messages.len())));
+        return Err(Refused::Cannot(format!(
+            "{} events at a time are too many; send at most {CHUNK_ROWS}",
+            messages.len()
+        )));
     }
     let (answer, receiver) = oneshot::channel();
     if messages.is_empty() {
@@ -96,7 +99,7 @@ fn let_in(intake: &LiveIntake, tap: &Arc<Tap>, messages: Vec<ReinjectedMessage>)
     let bodies = ways.into_iter().enumerate().map(|(index, way)| (way.inlet, body(way, index, &collected, tap)));
     match intake.inject(bodies.collect()) {
         true => Ok(receiver),
-        false => Err(Refused::Cannot("it takes nothing in at the moment".into())),
+        false => Err(Refused::Cannot("it is not accepting input at the moment".into())),
     }
 }
 

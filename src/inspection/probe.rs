@@ -177,7 +177,7 @@ fn conditions(text: &str, layout: &Layout) -> Result<Vec<RecordCondition>, Strin
     let compiled = compile(&format!("stream Shown = Passing\n    .where({text}\n)\n"), &CompileOptions::default());
     let wrong = || {
         let problem = compiled.diagnostics.iter().find(|problem| problem.code.starts_with('E'));
-        let why = problem.map_or("it is more than a condition", |problem| &problem.message);
+        let why = problem.map_or("it is not a single condition", |problem| &problem.message);
         let why = if why.ends_with("found `)`") && !text.contains(')') { "it is not complete" } else { why };
         format!("the condition {text} cannot be used: {why}; write it like `sensor == \"s1\" and celsius > 60`")
     };
@@ -196,10 +196,15 @@ fn conditions(text: &str, layout: &Layout) -> Result<Vec<RecordCondition>, Strin
             let known = layout.columns.iter().filter(|column| !column.hidden).map(|column| &*column.name);
             let known: Vec<&str> = known.collect();
             let other = || {
-                format!("a text needs quotes, as in \"{name}\", and fields that the program does not read are left out")
+                format!(
+                    "a string needs quotes, as in \"{name}\", and fields that the program does not read are omitted"
+                )
             };
             let way_out = did_you_mean(name, known.iter().copied()).unwrap_or_else(other);
-            format!("the name {name} is no field that the pipeline has there; it has {}; {way_out}", known.join(", "))
+            format!(
+                "{name} is not a field at that point of the pipeline; the fields are {}; {way_out}",
+                known.join(", ")
+            )
         };
         let columns = own.columns.iter().map(|column| place(&column.name).ok_or_else(|| missing(&column.name)));
         let columns = columns.collect::<Result<_, String>>()?;
@@ -410,9 +415,9 @@ mod tests {
         for (glance, said) in [
             (glance(Some("Hto"), None, None), "it has Hot, Reading"),
             (RecordFilter { operator: Some(99), ..RecordFilter::default() }, "no operator 99"),
-            (glance(None, Some("x > 1"), None), "x is no field"),
+            (glance(None, Some("x > 1"), None), "x is not a field"),
             (glance(None, Some("t >"), None), "cannot be used: it is not complete"),
-            (glance(None, Some("t == hot"), None), "a text needs quotes, as in \"hot\""),
+            (glance(None, Some("t == hot"), None), "a string needs quotes, as in \"hot\""),
             (glance(None, Some("t > 1).limit(3"), None), "cannot be used"),
         ] {
             let message = look(&plan, &gauges, &glance).err().unwrap_or_default();

@@ -69,7 +69,7 @@ pub fn main(args: &LookArgs) -> Result<(), Failure> {
     }
     view.end(&seen);
     if seen.count == 0 {
-        return Err(Failure::failed(format!("nothing has come from {}", looked_at.name)));
+        return Err(Failure::failed(format!("nothing was received from {}", looked_at.name)));
     }
     let found = FoundEvents { connector: &looked_at.connector, events: seen.events() };
     stdout::print(&program::write(&found, args.program));

@@ -45,7 +45,7 @@ pub fn write(found: &FoundEvents<'_>, whole: bool) -> String {
     for event in &found.events {
         if let Some(named) = event.named.as_ref().filter(|named| !is_name(named)) {
             let count = event.records.count;
-            _ = write!(text, "\n# {count} records of the type {}: no event can be called so\n", quoted(named));
+            _ = write!(text, "\n# {count} records of the type {}: not a valid event name\n", quoted(named));
             continue;
         }
         let name = free(event.name(), &mut names);
@@ -165,7 +165,7 @@ impl FoundEvent {
             return format!("event {name} {{ }}\n");
         }
         if self.records.shape.has_more {
-            text += "    # and more fields, which can be read all the same\n";
+            text += "    # and more fields, which can still be read\n";
         }
         text
     }

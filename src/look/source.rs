@@ -49,11 +49,11 @@ pub fn open(args: &LookArgs, wake: SyncSender<()>) -> Result<(LookedAt, OpenConn
         (true, []) => vec![ALL_TOPICS.to_owned()],
         (true, topics) => topics.to_vec(),
         (false, []) => Vec::new(),
-        (false, _) => return Err(Failure::usage(format!("{} has no topics; leave them out", args.source))),
+        (false, _) => return Err(Failure::usage(format!("{} has no topics; omit them", args.source))),
     };
     if let Some(shared) = filters.iter().find(|filter| filter.starts_with("$share/")) {
         let own = shared.splitn(3, '/').nth(2).unwrap_or(ALL_TOPICS);
-        let message = format!("{shared} would take messages from the others that share it; look at {own}");
+        let message = format!("{shared} would take messages from the other subscribers that share it; look at {own}");
         return Err(Failure::usage(message));
     }
     let text = |text: &str| Value::Str(text.into());
@@ -108,7 +108,7 @@ fn hooks(what: String, failure: &Arc<Mutex<Option<Failure>>>, wake: SyncSender<(
         // Whoever looks wants to see messages, whatever becomes of the others.
         notice: Arc::new(|_| ()),
         lost: Box::new(|lost| {
-            say_line!("{} messages came faster than they can be shown, and are not counted", lost.count)
+            say_line!("{} messages arrived faster than they can be shown, and are not counted", lost.count)
         }),
         // A wake that finds another one waiting says nothing new.
         wake: Arc::new(move || _ = wake.try_send(())),
@@ -137,7 +137,7 @@ fn connector(source: &str) -> Result<Connector, String> {
 
 /// Devices post to this machine: the URL says where it listens.
 fn served(url: &str) -> Result<Connector, String> {
-    let way_out = "rarog listens for what others post; give an address of this machine with a port, such as http://localhost:8080/events";
+    let way_out = "rarog listens for requests from clients; specify a local address with a port, such as http://localhost:8080/events";
     let rest = url.strip_prefix("http://").ok_or_else(|| format!("{url}: {way_out}"))?;
     let (address, path) = rest.split_once('/').unwrap_or((rest, ""));
     let (host, port) = address.rsplit_once(':').ok_or_else(|| format!("{url} has no port: {way_out}"))?;

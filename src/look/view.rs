@@ -52,7 +52,7 @@ impl LiveView {
     pub fn end(&mut self, seen: &SeenRecords) {
         self.draw(seen);
         if seen.others > 0 {
-            say_line!("{} records came at more topics than are told apart", seen.others);
+            say_line!("{} records arrived on topics beyond the tracking limit", seen.others);
         }
     }
 }

@@ -30,7 +30,7 @@ impl RunListener {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::failed(format!("cannot start: {error}")))?;
         let listener = runtime.block_on(TcpNet.listen(&whole)).map_err(|error| {
-            Failure::usage(format!("cannot listen on {whole}: {error}; give {option} another port, or HOST:PORT"))
+            Failure::usage(format!("cannot listen on {whole}: {error}; pass another port or HOST:PORT to {option}"))
         })?;
         let address = listener.address().map_err(|error| Failure::failed(error.to_string()))?;
         Ok(RunListener { runtime, listener, address })

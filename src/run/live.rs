@@ -43,7 +43,7 @@ pub fn run(
     if args.checkpoint_dir.is_none() {
         for pipeline in pipelines.iter().filter(|pipeline| pipeline.plan.remembers_records()) {
             context.reporter.report(&format!(
-                "{}: a kill loses what its windows and other operators hold; --checkpoint-dir keeps it",
+                "{}: a crash loses the state of its windows and other operators; --checkpoint-dir preserves it",
                 pipeline.name
             ));
         }
@@ -131,7 +131,7 @@ fn start(
     let client = ClientIdentity { successor: options.successor.clone(), ..ClientIdentity::of_run(&name) };
     let mut wiring = wire(&client, &context.secrets, &plan).map_err(|error| error.to_string())?;
     if wiring.sources.is_empty() && !causes::has_timer(&wiring.plan) {
-        return Err("nothing comes in: no stream has a .from; give the events with --input FILE".into());
+        return Err("no input: no stream has a .from; supply events with --input FILE".into());
     }
     let begun = resume::begin(options.checkpoints.as_ref(), &name, &mut wiring, options.several, &context.reporter)
         .map_err(|error| error.to_string())?;

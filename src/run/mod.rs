@@ -36,7 +36,7 @@ pub fn main(args: &RunArgs) -> ExitCode {
     let programs: Vec<PathBuf> = args.file.iter().chain(&args.programs).cloned().collect();
     let on_stdin = programs.iter().chain(&args.input).filter(|path| files::is_stdin(path)).count();
     if on_stdin > 1 {
-        say_line!("rarog run: only one thing can come on standard input; put the others into files");
+        say_line!("rarog run: only one input can be read from standard input; put the others into files");
         return ExitCode::from(exit::USAGE);
     }
     let named = spare(args, &programs).and_then(|()| names(args, &programs));
@@ -89,7 +89,7 @@ fn spare(args: &RunArgs, programs: &[PathBuf]) -> Result<(), Failure> {
     {
         Some(read) if dead.is_file() => {
             let message =
-                format!("--dead-letters would overwrite {}, which is read; give another file", read.display());
+                format!("--dead-letters would overwrite {}, which is an input; choose another file", read.display());
             Err(Failure::usage(message))
         }
         _ => Ok(()),
@@ -100,7 +100,9 @@ fn spare(args: &RunArgs, programs: &[PathBuf]) -> Result<(), Failure> {
 fn names(args: &RunArgs, programs: &[PathBuf]) -> Result<Vec<String>, Failure> {
     if let Some(name) = &args.name {
         if programs.len() > 1 {
-            return Err(Failure::usage("--name is for one program; several go by their file names"));
+            return Err(Failure::usage(
+                "--name applies to a single program; several programs are named after their files",
+            ));
         }
         return Ok(vec![name.clone()]);
     }
@@ -112,7 +114,7 @@ fn names(args: &RunArgs, programs: &[PathBuf]) -> Result<Vec<String>, Failure> {
     let names: Vec<String> = programs.iter().map(name).collect();
     for (index, name) in names.iter().enumerate() {
         if names[..index].contains(name) {
-            let way_out = if args.input.is_some() { "" } else { ", or run them apart with --name" };
+            let way_out = if args.input.is_some() { "" } else { ", or run them separately with --name" };
             let message = format!("two programs have the name {name}; rename one{way_out}");
             return Err(Failure::usage(message));
         }

@@ -56,7 +56,7 @@ pub fn run(args: &RunArgs, input: &Path, pipelines: Vec<NamedPlan>) -> Result<()
     let reporter = bar.reporter();
     if args.forget && args.checkpoint_dir.is_none() {
         return Err(Failure::usage(
-            "--forget with --input is for checkpoints; say where they are with --checkpoint-dir",
+            "--forget with --input deletes checkpoints; specify their location with --checkpoint-dir",
         ));
     }
     known_tables(args, &pipelines)?;
@@ -118,7 +118,8 @@ fn begin(
         return Ok(pipelines.into_iter().map(begun).collect());
     };
     if files::is_stdin(input) {
-        let message = "standard input cannot be read again, so there is nothing to go on from; give a file, or no --checkpoint-dir";
+        let message =
+            "standard input cannot be reread, so a run cannot resume from it; use a file, or remove --checkpoint-dir";
         return Err(Failure::usage(message));
     }
     let alone = pipelines.len() == 1;
@@ -129,15 +130,17 @@ fn begin(
         if let Some(resumed) = &resumed {
             let InputPosition::File(at) = &resumed.input else {
                 let message = format!(
-                    "the checkpoints of {} are those of a live run; give another --name or --checkpoint-dir",
+                    "the checkpoints of {} belong to a live run; use a different --name or --checkpoint-dir",
                     pipeline.name
                 );
                 return Err(Failure::usage(message));
             };
             at.check(input).map_err(Failure::usage)?;
             if at.ended {
-                reporter
-                    .report(&format!("{}: the input was read to its end before; --forget begins anew", pipeline.name));
+                reporter.report(&format!(
+                    "{}: the input was already read to the end; use --forget to start over",
+                    pipeline.name
+                ));
                 continue;
             }
             if let Some(Err(note)) = resumed.output("").filter(|_| alone).map(|to| standard.cut_back(to)) {

@@ -144,11 +144,11 @@ pub fn hold(
         let is_rival = |other: &&HeldSession| other.session == own.session && !other.file.is(own.file);
         if let Some(other) = others.iter().filter(|_| is_default).find(is_rival) {
             let way_out = match pipelines {
-                [_] => "give this one a name of its own with --name",
-                _ => "rename this one, or run it apart with --name",
+                [_] => "give this one a different name with --name",
+                _ => "rename this one, or run it separately with --name",
             };
             let message = format!(
-                "process {} runs another program that is called {name}, and at {server} they would take each other's messages; {way_out}",
+                "process {} runs another program named {name}, and at {server} they would take each other's messages; {way_out}",
                 other.pid
             );
             return Err(Failure { code: exit::TAKEN_OVER, message: secrets.hidden(&message) });

@@ -37,7 +37,7 @@ pub fn ended(name: &str, ended: Result<(), RunError>, stop: &Stop, reporter: &Re
     match ended {
         Err(RunError::Dropped) if stop.is_requested() => {
             let seconds = (GRACE + LAST).as_secs();
-            reporter.report(&format!("{name}: still at work after {seconds} s; what was under way has no results"));
+            reporter.report(&format!("{name}: still busy after {seconds} s; input in progress produced no results"));
             Ok(())
         }
         ended => ended.map_err(|error| Failure::failed(format!("{name}: {error}"))),
@@ -48,7 +48,7 @@ pub fn ended(name: &str, ended: Result<(), RunError>, stop: &Stop, reporter: &Re
 pub fn stop_by(stop: &Arc<Stop>, reporter: &Reporter) -> Result<(), Failure> {
     let (stop, reporter) = (stop.clone(), reporter.clone());
     let ask = move || {
-        reporter.report("stopping: what is under way is finished; once more ends at once");
+        reporter.report("stopping: finishing work in progress; a second signal exits immediately");
         stop.request();
     };
     signals::on_first(ask).map_err(Failure::failed)

@@ -97,7 +97,7 @@ fn what_did_not_reach_the_disk_is_covered_by_no_checkpoint_and_written_again() {
         let args = [args, &more].concat();
         scratch.file("out", "");
         scratch.file("dead", "");
-        let message = if failing == "out" { "cannot bring standard output to the disk" } else { "cannot write dead" };
+        let message = if failing == "out" { "cannot sync standard output to disk" } else { "cannot write dead" };
         run(&scratch, &args, &[("FAILING_FILE", failing)]).exits(2).says(&[message, "Input/output error"]);
         run(&scratch, &args, &[]).exits(0);
         let mut results: Vec<String> = scratch.read("out").lines().map(String::from).collect();

@@ -108,7 +108,7 @@ fn json_need_not_be_one_record_per_line() {
         assert_eq!(finished.stdout, wanted, "{name}: {}", finished.stderr);
     }
     let comma = scratch.file("comma.jsonl", "{\"type\":\"Reading\",\"sensor\":\"s1\",}\n");
-    rarog(&["run", &program, "--input", &comma]).exits(1).says(&["a comma behind the last value"]);
+    rarog(&["run", &program, "--input", &comma]).exits(1).says(&["a trailing comma"]);
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn what_is_no_table_is_refused_at_once() {
     for (name, bytes, why) in [
         ("a.csv.gz", &b"\x1f\x8b\x08\0\0"[..], "unpack it with gunzip"),
         ("a.xlsx", b"PK\x03\x04\x14\0", "save the sheet as CSV"),
-        ("bare.csv", b"Reading,2026-01-01T08:00:00Z,s1,20\n", "add a line with the names above it"),
+        ("bare.csv", b"Reading,2026-01-01T08:00:00Z,s1,20\n", "add a header line above it"),
     ] {
         let finished = rarog(&["run", &program, "--input", &scratch.file(name, bytes)]).exits(2).says(&[name, why]);
         assert_eq!(finished.stdout, "");
@@ -142,7 +142,7 @@ fn dead_letters_show_the_row_and_where_it_stands() {
             scratch.read("dead.jsonl").lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
         assert_eq!(letters.len(), 3, "{letters:?}");
         for (letter, (row, why)) in
-            letters.iter().zip(rows.iter().zip(["came as \"warm\"", "7 fields", "do not close"]))
+            letters.iter().zip(rows.iter().zip(["but received \"warm\"", "7 fields", "is not at its end"]))
         {
             assert_eq!(letter["raw"], *row);
             assert!(letter["detail"].as_str().is_some_and(|detail| detail.contains(why)), "{letter}");
@@ -241,5 +241,5 @@ fn a_program_reads_tables_by_itself() {
     assert_eq!(finished.stdout.lines().count(), 3);
     let bare = scratch.file("bare.csv", "1,2\n3,4\n");
     let program = scratch.file("q.vpl", format!("connector table = file(path: \"{bare}\")\n{declared}"));
-    rarog(&["run", &program]).exits(2).says(&["cannot read", "bare.csv", "names of columns"]);
+    rarog(&["run", &program]).exits(2).says(&["cannot read", "bare.csv", "column names"]);
 }

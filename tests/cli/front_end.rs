@@ -121,7 +121,7 @@ fn a_connector_that_no_program_has_is_an_error() {
     run("spare=console:").exits(0);
     for command in ["check", "explain", "graph"] {
         rarog(&[command, &program, "--connector", "x=console:"]).exits(2).says(&["--connector x"]);
-        rarog(&[command, HOT, "--connector", "x=console:"]).exits(2).says(&["no connector is named"]);
+        rarog(&[command, HOT, "--connector", "x=console:"]).exits(2).says(&["the program uses no connectors"]);
     }
 }
 
@@ -131,7 +131,12 @@ fn ends_that_cannot_be_opened_have_their_places() {
                 stream S = A\n    .from(b, topic: \"a/#/b\")\n    .to(b, topic: \"x/+\")\n\
                 stream T = A\n    .from(out)\n    .emit(v)\n";
     let finished = rarog_with(&["check", "-"], text).exits(1);
-    finished.says(&["`a/#/b` is no filter", "topic `x/+`", "<stdin>:7:6", "records cannot come in from console"]);
+    finished.says(&[
+        "`a/#/b` is not a valid topic filter",
+        "topic `x/+`",
+        "<stdin>:7:6",
+        "console cannot be used as a source",
+    ]);
     rarog_with(&["run", "-", "--input", "examples/hot.jsonl"], text).exits(0);
 }
 
@@ -219,7 +224,7 @@ fn explain_says_what_an_old_protocol_costs() {
                 stream S = E\n    .from(B, topic: \"in\")\n    .to(B, topic: \"out\")\n";
     let new = rarog_with(&["explain", "-"], &text.replace("3.1.1", "5")).exits(0).stdout;
     let old = rarog_with(&["explain", "-"], text).exits(0).stdout;
-    for cost in ["no place for a rarog-id", "retained messages at each start"] {
+    for cost in ["cannot carry a rarog-id", "retained messages at each start"] {
         assert!(old.contains(cost) && !new.contains(cost), "{old}");
     }
 }

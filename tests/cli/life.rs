@@ -132,7 +132,7 @@ fn pipelines_move_and_multiply() {
     cluster.rarog(&["migrate", "hot", "--to", "worker-9"]).exits(1).says(&["there is no worker worker-9"]);
     // What a generator makes cannot be divided: the old replica runs on until the new ones do.
     let refused = cluster.rarog(&["rescale", "sums", "--replicas", "2", "--wait"]).exits(1);
-    assert!(refused.stderr.contains("sums#1") && refused.stderr.contains("give one replica"), "{refused:?}");
+    assert!(refused.stderr.contains("sums#1") && refused.stderr.contains("use one replica"), "{refused:?}");
     cluster.rarog(&["migrate", "sums", "--to", "worker-1"]).exits(2).says(&["sums#0, sums#1"]);
     cluster.rarog(&["rescale", "sums", "--replicas", "1", "--wait"]).exits(0);
 

@@ -25,7 +25,7 @@ fn a_pipeline_that_outgrows_the_memory_ends_alone() {
     }
     until(|| {
         let status = cluster.rarog(&["status"]).stdout;
-        if status.matches("it has outgrown the memory").count() == 2 { Ok(()) } else { Err(status) }
+        if status.matches("it ran out of memory").count() == 2 { Ok(()) } else { Err(status) }
     });
     cluster.rarog(&["logs", "modest", "--count", "3"]).exits(0);
     let listed = cluster.rarog(&["ls"]).exits(0).stdout;
@@ -46,7 +46,7 @@ fn a_pipeline_that_takes_long_for_an_event_is_named() {
         cluster.rarog(&["apply", &program, "--wait"]).exits(0);
     }
     let is_named = |status: String| {
-        if status.contains("stream Slow has been at work on one part") { Ok(()) } else { Err(status) }
+        if status.contains("stream Slow has been processing one chunk") { Ok(()) } else { Err(status) }
     };
     until(|| is_named(cluster.rarog(&["status"]).stdout));
     cluster.rarog(&["logs", "modest", "--count", "3"]).exits(0);
@@ -72,7 +72,7 @@ fn a_worker_ends_in_time_whatever_its_pipelines_do() {
     }
     until(|| {
         let status = cluster.rarog(&["status"]).stdout;
-        if status.matches("stream Busy has been at work").count() == 2 { Ok(()) } else { Err(status) }
+        if status.matches("stream Busy has been processing").count() == 2 { Ok(()) } else { Err(status) }
     });
     cluster.rarog(&["delete", "deleted"]).exits(0);
     assert!(cluster.stops(1, Duration::from_secs(30)), "it is still there after 30 s");

@@ -28,7 +28,7 @@ fn it_ends_after_a_count_and_says_when_nothing_came() {
     let looked = rarog_with(&["look", "-"], records).exits(0);
     assert!(looked.stdout.contains("event A:\n    x: int\n    y: float\n"), "{}", looked.stdout);
     assert!(!looked.stderr.contains('\u{1b}'), "{}", looked.stderr);
-    rarog_with(&["look", "-"], "").exits(1).says(&["nothing has come"]);
+    rarog_with(&["look", "-"], "").exits(1).says(&["nothing was received"]);
 }
 
 #[test]

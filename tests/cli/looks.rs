@@ -102,7 +102,7 @@ fn pipelines_can_be_looked_into_while_they_run() {
     assert!(held.contains("Sums is at") && held.contains("held by SensorReading from slow since"), "{held}");
     check("json/why-stalled.txt", &members(&alone(&["why-stalled", "held", "--json"]).exits(1).stdout));
     let free = cluster.rarog(&["why-stalled", "free"]).exits(0).stdout;
-    assert_eq!(free, "free/free does not wait for event time: nothing holds it\n");
+    assert_eq!(free, "free/free does not wait for event time, so it cannot stall\n");
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn records_are_shown_as_they_pass() {
     };
     assert!(some.len() == 3 && some.iter().all(fits), "{some:?}");
     cluster.rarog(&["tap", "held", "Hto"]).exits(4).says(&["no stream Hto", "Hot, Sums, SensorReading"]);
-    cluster.rarog(&["tap", "held", "Hot", "--where", "x > 1"]).exits(4).says(&["x is no field", "sensor_id"]);
+    cluster.rarog(&["tap", "held", "Hot", "--where", "x > 1"]).exits(4).says(&["x is not a field", "sensor_id"]);
 }
 
 /// Counts by a field that `HELD` does not read.
@@ -139,9 +139,9 @@ fn what_comes_in_is_recorded_as_a_case() {
     cluster.rarog(&["apply", &program, "--wait"]).exits(0);
     let (first, second) = (cluster.scratch.path("cases/first"), cluster.scratch.path("cases/second"));
     let said = cluster.rarog(&["record", "held", "--limit", "50", "-o", &first]).exits(0).stdout;
-    assert!(said.starts_with("50 records of held/held in ") && said.contains("which cause "), "{said}");
+    assert!(said.starts_with("50 records of held/held in ") && said.contains("which produce "), "{said}");
     rarog(&["record", "held", "--for", "1s", "-o", &second, "--server", &cluster.workers[0]]).exits(0);
-    cluster.rarog(&["record", "held", "-o", &second]).exits(2).says(&["something in", "already"]);
+    cluster.rarog(&["record", "held", "-o", &second]).exits(2).says(&["is not empty", "new directory"]);
     let input = std::fs::read_to_string(format!("{first}/input.evt")).expect("it is there");
     let records: Vec<Value> = input.lines().filter(|line| !line.starts_with('#')).map(json).collect();
     assert!(

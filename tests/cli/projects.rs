@@ -32,7 +32,7 @@ fn cases_are_blessed_and_judged() {
     assert_eq!(test(&[]).exits(0).stdout, "1 passed, 0 failed\n");
     scratch.file("hot.vpl", PROGRAM.replace("50", "54"));
     let failed = test(&[]).exits(1).stdout;
-    assert!(failed.contains("cases/hot") && failed.contains("other outputs than expected"), "{failed}");
+    assert!(failed.contains("cases/hot") && failed.contains("the outputs differ from the expected ones"), "{failed}");
     assert!(failed.contains("\n-Reading 2026-01-01T08:00:51Z "), "{failed}");
     assert!(!failed.contains('\x1b'), "no colours without a terminal: {failed}");
     let json: serde_json::Value = serde_json::from_str(&test(&["--json"]).exits(1).stdout).expect("it is JSON");

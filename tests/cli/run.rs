@@ -145,7 +145,7 @@ fn a_run_that_could_use_nothing_says_what_came_and_what_it_expected() {
     let said = ["any of the 3 events", "celsius", wrong.trim_end(), "Reading with at: timestamp, sensor: str"];
     rarog(&["run", HOT, "--input", &input(&format!("[1]\n{wrong}{wrong}"))]).exits(1).says(&said);
     let export = "Time;Room;Temperature\n1;oven;20,5\n";
-    rarog(&["run", HOT, "--input", &input(export), "-o", "none"]).exits(1).says(&["came:     Time;Room", "expected: "]);
+    rarog(&["run", HOT, "--input", &input(export), "-o", "none"]).exits(1).says(&["received: Time;Room", "expected: "]);
     // Something came that can be read, or nothing at all.
     for fine in [
         format!("{wrong}{{\"type\":\"Reading\",\"celsius\":1}}\n"),
@@ -171,7 +171,9 @@ fn dead_letters_say_why_a_line_is_no_json() {
     let input = scratch.file("in.jsonl", events);
     rarog(&["run", HOT, "--input", &input, "--dead-letters", &dead]).exits(1).says(&["dead 3"]);
     let letters = lines(&scratch.read("dead.jsonl"));
-    for (letter, why) in letters.iter().zip(["not UTF-8: its byte 24", "surrogate", "nested deeper than 64"]) {
+    for (letter, why) in
+        letters.iter().zip(["not UTF-8: invalid byte at position 24", "surrogate", "nested deeper than 64"])
+    {
         assert_eq!(letter["reason"], "bad_json");
         assert!(letter["detail"].as_str().is_some_and(|detail| detail.contains(why)), "{letter}");
     }
@@ -209,7 +211,10 @@ fn a_time_that_cannot_be_read_and_does_not_matter_is_said_once() {
     let input = ["2023-08-20T11:09:07Z", "2023-08-20T11:09:07", "11:09"].map(line).concat();
     fs::write(scratch.path("in.jsonl"), input).expect("a scratch file");
     let finished = rarog(&["run", &scratch.path("p.vpl"), "--input", &scratch.path("in.jsonl")]).exits(0);
-    let said = format!("warn: a record from {}, byte 58: timestamp of Meter came as", scratch.path("in.jsonl"));
+    let said = format!(
+        "warn: a record from {}, byte 58: field timestamp of Meter has the invalid timestamp",
+        scratch.path("in.jsonl")
+    );
     assert_eq!(finished.stderr.matches(&said).count(), 1, "{}", finished.stderr);
     assert_eq!(finished.stderr.matches("a record from").count(), 1, "{}", finished.stderr);
     assert_eq!(lines(&finished.stdout).len(), 3, "{}", finished.stdout);
@@ -220,7 +225,7 @@ fn programs_of_one_name_are_told_what_can_be_done() {
     let scratch = Scratch::new("names");
     fs::create_dir_all(scratch.path("a")).expect("the folder is writable");
     let (first, second) = (scratch.file("p.vpl", ""), scratch.file("a/p.vpl", ""));
-    rarog(&["run", &first, &second]).exits(2).says(&["rename one, or run them apart with --name"]);
+    rarog(&["run", &first, &second]).exits(2).says(&["rename one, or run them separately with --name"]);
     let finished = rarog(&["run", &first, &second, "--input", CLICKS]).exits(2).says(&["rename one"]);
     assert!(!finished.stderr.contains("--name"), "{}", finished.stderr);
 }
@@ -332,7 +337,7 @@ fn live_events_that_no_stream_reads_are_told_once_and_counted() {
     let lines = |types: &[&str]| -> String {
         types.iter().map(|of| format!("{{\"type\":\"{of}\",\"v\":1,\"ts\":1700000000000}}\n")).collect()
     };
-    let warning = "whose type no stream reads; read are Reading";
+    let warning = "of a type that no stream reads; the streams read Reading";
     let finished = rarog_with(&["run", &program], &lines(&["kitchen", "kitchen", "Reading"])).exits(0);
     assert_eq!(
         (finished.stdout.lines().count(), finished.stderr.matches(warning).count()),

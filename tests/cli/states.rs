@@ -24,12 +24,12 @@ fn a_checkpoint_of_another_pipeline_is_refused() {
     cluster.rarog(&["checkpoint", "sums", "-o", &file]).exits(0);
     let back = cluster.rarog(&["restore", "sums", &file]).exits(0).stdout;
     let lines: Vec<&str> = back.lines().collect();
-    assert!(lines.len() == 2 && lines[0].ends_with(&format!("goes on from {file}")), "{back}");
+    assert!(lines.len() == 2 && lines[0].ends_with(&format!("resumes from {file}")), "{back}");
     assert!(lines[1].starts_with("  kept: stream Out: ") && lines[1].contains("count()"), "{back}");
     let other = ["restore", "highs", &file];
     cluster.rarog(&other).exits(4).says(&["nothing has changed", "another one", "max(temperature)", "--force"]);
     let forced = cluster.rarog(&[&other[..], &["--force"]].concat()).exits(0).stdout;
-    assert!(forced.contains("\n  new, begins without anything: stream Out: "), "{forced}");
+    assert!(forced.contains("\n  new, starts without state: stream Out: "), "{forced}");
     assert!(forced.contains("\n  dropped with its state: stream Out: "), "{forced}");
 }
 

@@ -58,7 +58,7 @@ fn a_run_on_a_file_goes_on_behind_its_checkpoint() {
     let runs = [("operators.vpl", "on-file"), ("tables.vpl", "on-file-tables"), ("tables.vpl", "0.2.0/on-file-tables")];
     for (program, folder) in runs {
         let command = ["run", program, "--input", "input.jsonl", "--checkpoint-dir", folder];
-        let finished = rarog_in(&scratch, &command).exits(0).says(&["goes on from checkpoint"]);
+        let finished = rarog_in(&scratch, &command).exits(0).says(&["resuming from checkpoint"]);
         assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
         assert_eq!(finished.stdout, scratch.read(&format!("{folder}/rest.jsonl")));
     }
@@ -68,7 +68,7 @@ fn a_run_on_a_file_goes_on_behind_its_checkpoint() {
 fn a_live_run_goes_on_behind_its_checkpoint() {
     let scratch = stored("stored-live");
     let command = ["run", "live.vpl", "--checkpoint-dir", "from-file"];
-    let finished = rarog_in(&scratch, &command).exits(0).says(&["goes on from checkpoint"]);
+    let finished = rarog_in(&scratch, &command).exits(0).says(&["resuming from checkpoint"]);
     assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
     assert_eq!(finished.stdout, scratch.read("from-file/rest.jsonl"));
 }
@@ -153,7 +153,7 @@ fn a_cluster_shows_its_groups_and_takes_its_pipelines_up_again() {
 fn assignments_of_a_worker_are_kept_when_it_is_adopted() {
     let scratch = stored("stored-worker");
     let finished = rarog_in(&scratch, &["workers", "adopt", "--state-dir", "cluster/worker"]).exits(0);
-    assert!(finished.stdout.contains(" was of cluster "), "{}", finished.stdout);
+    assert!(finished.stdout.contains(" belonged to cluster "), "{}", finished.stdout);
 }
 
 #[test]

@@ -100,7 +100,7 @@ fn a_signal_ends_a_run_that_is_in_a_long_evaluation() {
     }
     signal(&child, &["TERM"]);
     let stdout = drain(child.stdout.take().expect("stdout is piped"));
-    finish(child, "run", &stdout, &drain(said)).expect("it ends").exits(0).says(&["long: still at work after 7 s"]);
+    finish(child, "run", &stdout, &drain(said)).expect("it ends").exits(0).says(&["long: still busy after 7 s"]);
 }
 
 /// Sends signals to a process, one behind the other.
@@ -131,7 +131,7 @@ fn signals_that_come_together_are_one() {
     let mut log = BufReader::new(server.stdout.take().expect("stdout is piped"));
     log.read_line(&mut String::new()).expect("it says that it is up");
     let stderr = server.stderr.take().expect("stderr is piped");
-    ends_in_order(server, log, stderr, "once more ends at once");
+    ends_in_order(server, log, stderr, "a second signal exits immediately");
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn a_later_signal_ends_a_run_at_once() {
     };
     wait_for("trying again");
     signal(&child, &["TERM"]);
-    wait_for("once more ends at once");
+    wait_for("a second signal exits immediately");
     let deadline = Instant::now() + LIMIT;
     while child.try_wait().expect("it was started").is_none() {
         assert!(Instant::now() < deadline, "it does not end");

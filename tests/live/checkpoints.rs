@@ -56,7 +56,7 @@ fn windows_are_right_whenever_the_run_is_killed() {
         wait_for_a_checkpoint(&broker);
         process.kill();
         process = start(&broker, &format!("run-{kill}"), &path);
-        assert!(process.stderr().contains("goes on from checkpoint"), "{}", process.stderr());
+        assert!(process.stderr().contains("resuming from checkpoint"), "{}", process.stderr());
     }
     assert_eq!(load.join().expect("the load is published"), 0, "no reading is published twice");
     let wanted = expected(COUNT);

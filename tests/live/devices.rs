@@ -117,7 +117,7 @@ fn devices_are_told_apart_by_their_topics() {
     assert_eq!(wait_for(&process, "Seen", 3), seen, "fields of the topic go out with the record");
     process.wait_for_stderr("no stream reads", PATIENCE);
     let said = process.stderr();
-    assert!(said.contains(r#"a message at sensors/a/reading is a "reading""#), "{said}");
+    assert!(said.contains(r#"a message at sensors/a/reading has the type "reading""#), "{said}");
     assert!(said.contains(r#".from(broker, topic: "sensors/{device}/reading")"#), "{said}");
     stop(process);
     // All of it is acknowledged: nothing comes again.

@@ -145,7 +145,7 @@ fn each_output_arrives_once_however_often_the_run_is_killed() {
     let (got, repeats) = windows(&sums);
     assert_eq!((got, repeats), (of_windows, 0), "{said}");
     assert!(more > wanted.len(), "no kill has hit anything");
-    assert!(!said.contains("does not send back"), "{said}");
+    assert!(!said.contains("does not echo"), "{said}");
 }
 
 #[test]
@@ -213,7 +213,10 @@ fn a_program_that_has_changed_delivers_what_is_left_or_puts_it_on_record() {
     let mut process = run("third", path(&text));
     process.wait_for_stderr(CONNECTED, PATIENCE);
     let letters = std::fs::read_to_string(&letters).expect("there is a file");
-    assert!(letters.contains("undeliverable") && letters.contains("no such output to connector broker"), "{letters}");
+    assert!(
+        letters.contains("undeliverable") && letters.contains("no longer has this output to connector broker"),
+        "{letters}"
+    );
 }
 
 #[test]
@@ -277,7 +280,7 @@ fn a_file_that_is_read_to_its_end_is_delivered_by_the_next_run() {
     observer.wait_for(COUNT as usize / 2, PATIENCE);
     let mut third = start(&broker, "third", &path, "100ms");
     assert_eq!(third.wait(PATIENCE).code(), Some(2), "{}", third.stderr());
-    assert!(third.stderr().contains("--forget begins anew"), "{}", third.stderr());
+    assert!(third.stderr().contains("use --forget to start over"), "{}", third.stderr());
     observer.settle(Duration::from_millis(300));
     let wanted: Vec<u64> = (0..COUNT).filter(|v| v % 2 == 0).collect();
     assert_eq!(difference(&numbers(&observer.seen(), "out"), &wanted), None);
@@ -295,7 +298,7 @@ fn a_pipeline_that_may_not_read_what_it_writes_says_so() {
     let mut process = started(&broker, "run", &path, NEVER);
     let mut publisher = Publisher::connect(&broker.uri(), "load");
     publisher.publish("in", 1, reading(2));
-    process.wait_for_stderr("the broker does not send back all outputs", PATIENCE);
+    process.wait_for_stderr("the broker does not echo all outputs", PATIENCE);
     std::fs::remove_dir_all(directory).expect("it is ours");
 }
 
@@ -306,5 +309,5 @@ fn a_run_without_checkpoints_is_refused_with_the_way_out() {
     let mut process = Process::rarog(broker.directory(), "run", &["run", path.to_str().expect("text")]);
     assert_eq!(process.wait(PATIENCE).code(), Some(2));
     let said = process.stderr();
-    assert!(said.contains("delivery exactly_once needs checkpoints: give --checkpoint-dir"), "{said}");
+    assert!(said.contains("delivery exactly_once needs checkpoints: pass --checkpoint-dir"), "{said}");
 }

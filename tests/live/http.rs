@@ -88,7 +88,10 @@ fn what_is_posted_is_answered_when_its_outputs_are() {
     assert!(answer.first.contains("400") && answer.body.contains("not JSON"), "{answer:?}");
     let said = stop(process);
     assert!(said.contains("in 4, out 2, late 0, dead 1") && said.contains("dead letter bad_field from /in"), "{said}");
-    assert!(said.contains("trying again: the server answered 503") && said.contains("requests pass again"), "{said}");
+    assert!(
+        said.contains("trying again: the server answered 503") && said.contains("requests succeed again"),
+        "{said}"
+    );
 }
 
 #[test]
@@ -208,7 +211,7 @@ fn requests_go_over_tls_to_servers_that_can_be_proven() {
     };
     let mut process = run("doubting", &tls_file("stranger.pem"));
     publish(&broker, std::iter::once(reading(1, 60)));
-    process.wait_for_stderr("give the authority that did as SSL_CERT_FILE", PATIENCE);
+    process.wait_for_stderr("specify the CA with SSL_CERT_FILE", PATIENCE);
     process.kill();
     assert!(web.requests().is_empty(), "nothing is said to somebody who cannot be proven");
     let process = run("trusting", &tls_file("ca.pem"));

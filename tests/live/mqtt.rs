@@ -229,12 +229,15 @@ fn a_doubtful_time_is_named_once_with_the_message_that_has_it() {
         publisher.publish(topic, 1, message);
     }
     publisher.finish();
-    process.wait_for_stderr("a record from plant, tele/bath/Meter: timestamp of Meter came as", PATIENCE);
+    process.wait_for_stderr(
+        "a record from plant, tele/bath/Meter: field timestamp of Meter has the invalid timestamp",
+        PATIENCE,
+    );
     wait_until("all are put out", PATIENCE, || (process.stdout().lines().count() == 5).then_some(()));
     let years: Vec<String> = process.stdout().lines().map(|line| line[line.len() - 7..line.len() - 3].into()).collect();
     assert_eq!((&years[0][..], &years[1][..], &years[4][..]), ("2023", "1970", "1970"));
     let said = stop(process);
-    assert!(said.contains("a record from plant, tele/kitchen/Meter: ts of Meter came as 123456"), "{said}");
+    assert!(said.contains("a record from plant, tele/kitchen/Meter: field ts of Meter is 123456"), "{said}");
     assert_eq!(said.matches("a record from").count(), 2, "{said}");
 }
 
@@ -329,7 +332,7 @@ fn a_stop_finishes_what_is_under_way_and_keeps_the_rest_at_the_broker() {
         assert!(more, "run {runs} adds nothing to {} outputs:\n{}", seen.len(), process.stderr());
         let said = stop(process);
         // A machine may be too busy to finish in the time that a stop has. Then the run says what it has left.
-        left += ["outputs are not confirmed", "messages are not acknowledged"]
+        left += ["outputs are not confirmed", "messages were processed but not acknowledged"]
             .map(|what| number_before(&said, what))
             .iter()
             .sum::<usize>();

@@ -160,7 +160,7 @@ fn timers_follow_the_wall_clock() {
     assert!(taken >= Duration::from_millis(450), "ten ticks in {taken:?}");
     println!("ten ticks of 50 ms, with the start of the process, in {taken:?}");
     let said = stop(process);
-    assert!(!said.contains("a kill loses"), "no record has left anything in a timer: {said}");
+    assert!(!said.contains("a crash loses"), "no record has left anything in a timer: {said}");
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn messages_of_an_earlier_runs_subscription_are_acknowledged_and_counted() {
     publisher.finish();
     observer.wait_for(1, PATIENCE);
     let said = stop(process);
-    assert!(said.contains("in 1, out 1") && said.contains("10 messages of subscriptions"), "{said}");
+    assert!(said.contains("in 1, out 1") && said.contains("10 messages came from subscriptions"), "{said}");
     let said = stop(run(&broker, &text("old"), &[]));
     assert!(said.contains("in 0, "), "{said}");
 }
@@ -326,7 +326,7 @@ stream Hot = SensorReading
     let last = results.last().expect("there are results");
     assert_eq!((&last["event_type"], &last["data"]["seq"]), (&Value::from("Hot"), &Value::from(77)));
     let said = stop(process);
-    assert!(said.contains("with qos 0 messages that are on their way"), "{said}");
+    assert!(said.contains("with qos 0 in-flight messages are lost"), "{said}");
 }
 
 #[test]

@@ -26,7 +26,7 @@ fn windows_that_were_open_when_it_was_stored_are_right() {
     let options = ["run", &program, "--connector", &connector, "--checkpoint-dir", &folder];
     let mut run = Process::rarog(broker.directory(), "run", &options);
     run.wait_for_stderr("(in): connected", PATIENCE);
-    assert!(run.stderr().contains("goes on from checkpoint"), "{}", run.stderr());
+    assert!(run.stderr().contains("resuming from checkpoint"), "{}", run.stderr());
 
     // The checkpoint stands behind reading 1499; the last reading closes the window of the others.
     let mut publisher = Publisher::connect(&broker.uri(), "load");

@@ -110,7 +110,7 @@ fn what_cannot_be_trusted_is_named_with_the_way_out() {
     };
     for protocol in [Protocol::V5, Protocol::V311] {
         for (port, secure, tls, expected) in [
-            (right, true, trusting("stranger.pem"), "give the authority that did as ca_file"),
+            (right, true, trusting("stranger.pem"), "specify the CA with ca_file"),
             (elsewhere, true, trusting("ca.pem"), "elsewhere.example"),
             (expired, true, trusting("ca.pem"), "expired"),
             (demanding, true, trusting("ca.pem"), "cert_file and key_file"),

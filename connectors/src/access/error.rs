@@ -10,14 +10,14 @@ use std::path::PathBuf;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AccessError {
-    #[error("the file {} is not allowed on this worker: it is in no folder that {FILES} names", .0.display())]
+    #[error("the file {} is not allowed on this worker: it is outside the directories listed in {FILES}", .0.display())]
     File(PathBuf),
-    #[error("calling {}:{port} is not allowed on this worker: {HOSTS} does not name it", UrlHost(host))]
+    #[error("connecting to {}:{port} is not allowed on this worker: it is not listed in {HOSTS}", UrlHost(host))]
     Server { host: String, port: u16 },
     /// The host name resolves only to addresses outside the allowed ranges.
-    #[error("{host} is at {ip}, and calling that is not allowed on this worker: {HOSTS} names neither")]
+    #[error("{host} resolves to {ip}, which is not allowed on this worker: neither is listed in {HOSTS}")]
     Address { host: String, ip: IpAddr },
-    #[error("listening on port {0} is not allowed on this worker: {LISTEN} does not name it")]
+    #[error("listening on port {0} is not allowed on this worker: it is not listed in {LISTEN}")]
     Port(u16),
 }
 
@@ -28,8 +28,8 @@ pub enum PolicyError {
     #[error("{FILES} {}: {error}; `{NONE}` alone allows nothing", path.display())]
     Folder { path: PathBuf, error: io::Error },
     #[error(
-        "{HOSTS} `{0}`: expected a host such as broker.example, *.plant.example or 10.0.0.0/8, perhaps with :PORT; \
-         `{NONE}` alone allows nothing"
+        "{HOSTS} `{0}`: expected a host such as broker.example, *.plant.example or 10.0.0.0/8, optionally with \
+         :PORT; `{NONE}` alone allows nothing"
     )]
     Host(String),
     #[error("{LISTEN} `{0}`: expected a port, or a range such as 9000-9010; `{NONE}` alone allows nothing")]

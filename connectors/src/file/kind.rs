@@ -22,14 +22,14 @@ use std::path::{Path, PathBuf};
 pub(crate) const FORMAT: Parameter = Parameter {
     name: "format",
     takes: SettingType::Text,
-    default: "by the file's extension, else by its content",
+    default: "detected from the file's extension or content",
     description: "`.from`: `jsonl`, `csv` or `evt`. Outputs are always JSON lines.",
 };
 
 /// What holds for records that are written to a file or a stream.
 pub(crate) const WRITTEN: &[Guarantee] = &[Guarantee {
     when: &[],
-    text: "at least once: after a kill the outputs of input that was not acknowledged are written again",
+    text: "at least once: after a crash, the outputs of unacknowledged input are written again",
 }];
 
 /// Leads to whatever the process was given as standard input.
@@ -46,7 +46,7 @@ static FILE: KindDeclaration = KindDeclaration {
             name: "path",
             takes: SettingType::Text,
             default: "",
-            description: "The file, relative to the folder in which rarog was started.",
+            description: "Path of the file, relative to rarog's working directory.",
         },
         FORMAT,
     ],
@@ -114,7 +114,7 @@ impl ConnectorKind for FileKind {
         for (number, settings) in uses.iter().enumerate() {
             let path = path(settings)?;
             if let Some(name) = name_in_braces(&path.to_string_lossy()) {
-                let text = format!("{{{name}}} is not filled in: all outputs go to the file {}", path.display());
+                let text = format!("{{{name}}} is not substituted: all outputs go to the file {}", path.display());
                 warnings.add(settings.warning(text));
             }
             let destination = (number, lines_destination(settings)?);
@@ -188,7 +188,7 @@ pub(crate) fn line_format(settings: &ConnectorSettings) -> Result<Option<LineFor
         Some("evt") => Ok(Some(LineFormat::Evt)),
         Some("json" | "jsonl" | "ndjson") => Ok(Some(LineFormat::Jsonl)),
         Some("csv") => Ok(Some(LineFormat::Csv)),
-        Some(other) => Err(settings.invalid(format_args!("format {other} is not known; use jsonl, csv or evt"))),
+        Some(other) => Err(settings.invalid(format_args!("unknown format {other}; use jsonl, csv or evt"))),
     }
 }
 

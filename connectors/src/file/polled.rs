@@ -102,7 +102,7 @@ fn stamp(path: &Path) -> io::Result<FileStamp> {
         return Err(io::Error::other("a table needs a regular file"));
     }
     if found.len() > TEXT_LIMIT_BYTES as u64 {
-        return Err(io::Error::other(format!("the file of a table has at most {} MiB", TEXT_LIMIT_BYTES >> 20)));
+        return Err(io::Error::other(format!("a table's file must not exceed {} MiB", TEXT_LIMIT_BYTES >> 20)));
     }
     Ok(FileStamp {
         modified: found.modified()?,

@@ -76,7 +76,7 @@ impl PieceReader {
     /// Reads from a blocking reader on a dedicated thread.
     pub fn pipe(input: impl Read + Send + 'static, offset: u64) -> io::Result<Self> {
         if offset != 0 {
-            return Err(io::Error::new(io::ErrorKind::Unsupported, "a pipe cannot be read from a position"));
+            return Err(io::Error::new(io::ErrorKind::Unsupported, "cannot seek in a pipe"));
         }
         let (sender, receiver) = sync_channel(PIPE_QUEUE);
         // Detached: a read that blocks cannot be ended from outside; the thread ends with its

@@ -15,37 +15,37 @@ pub struct GeneratorKind;
 
 static GENERATOR: KindDeclaration = KindDeclaration {
     name: "generator",
-    summary: "Generates sensor readings out of a seed, for trying things out and for load.",
+    summary: "Generates sensor readings from a seed, for experiments and load tests.",
     parameters: &[
         Parameter {
             name: "rate",
             takes: SettingType::Number,
-            default: "0: as fast as they are taken",
+            default: "0: as fast as they are consumed",
             description: "Readings per second.",
         },
         Parameter {
             name: "count",
             takes: SettingType::Integer { least: 1, most: i64::MAX },
-            default: "without end",
-            description: "How many readings there are in all.",
+            default: "unlimited",
+            description: "Total number of readings.",
         },
         Parameter {
             name: "keys",
             takes: SettingType::Integer { least: 1, most: i64::MAX },
             default: "100",
-            description: "How many sensors there are.",
+            description: "Number of sensors.",
         },
         Parameter {
             name: "seed",
             takes: SettingType::Integer { least: 0, most: i64::MAX },
             default: "0",
-            description: "The same seed gives the same readings.",
+            description: "Random seed. The same seed produces the same readings.",
         },
         Parameter {
             name: "interval",
             takes: SettingType::Duration,
             default: "1ms",
-            description: "Event time between two readings. If it is given and `rate` is not, it is also their pace.",
+            description: "Event time between two readings. If `rate` is not set, this also sets the pace.",
         },
     ],
     one_of: &[],

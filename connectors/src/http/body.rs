@@ -31,7 +31,7 @@ impl fmt::Display for BodyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             BodyError::Bad(why) => f.write_str(why),
-            BodyError::Unpacked => write!(f, "the body is larger than {BODY_LIMIT_BYTES} bytes when it is unpacked"),
+            BodyError::Unpacked => write!(f, "the body is larger than {BODY_LIMIT_BYTES} bytes after decompression"),
             BodyError::TooLarge => write!(f, "an object is larger than {MESSAGE_LIMIT_BYTES} bytes (message_bytes)"),
         }
     }
@@ -99,7 +99,7 @@ pub(crate) fn unpacked(body: Bytes) -> Result<Bytes, BodyError> {
     match read {
         Ok(length) if length > BODY_LIMIT_BYTES => Err(BodyError::Unpacked),
         Ok(_) => Ok(text.into()),
-        Err(error) => Err(BodyError::Bad(format!("the body cannot be unpacked: {error}"))),
+        Err(error) => Err(BodyError::Bad(format!("cannot decompress the body: {error}"))),
     }
 }
 

@@ -95,13 +95,13 @@ impl fmt::Debug for HttpTarget {
 pub enum TargetError {
     #[error("method {0} cannot send records; use POST, PUT or PATCH")]
     Method(String),
-    #[error("`{0}` is not the name of a header")]
+    #[error("`{0}` is not a valid header name")]
     HeaderName(String),
-    #[error("header {0} has a value that cannot be sent")]
+    #[error("header {0} has an invalid value")]
     HeaderValue(String),
-    #[error("header {0} is set by the connection; leave it out")]
+    #[error("header {0} is set automatically; remove it")]
     ReservedHeader(String),
-    #[error("the token has characters that cannot be sent")]
+    #[error("the token contains characters that are invalid in a header")]
     Token,
 }
 

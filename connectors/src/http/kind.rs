@@ -38,33 +38,38 @@ const fn text(name: &'static str, default: &'static str, description: &'static s
 
 static DECLARATION: KindDeclaration = KindDeclaration {
     name: "http",
-    summary: "Posts records to a server, also over TLS, and takes records that others post.",
+    summary: "Posts records to a server and accepts records that clients post. Outgoing requests can use TLS.",
     parameters: &[
-        text("url", "", "The URL that outputs are posted to, that `.enrich` asks, or that a table is fetched from."),
-        text("base_url", "", "The same as `url`."),
-        text("method", "POST", "`.to`: `POST`, `PUT` or `PATCH`. `.enrich`: `GET` unless `POST` is given."),
+        text("url", "", "The URL that outputs are posted to, that `.enrich` queries, or that a table is fetched from."),
+        text("base_url", "", "Alias of `url`."),
+        text("method", "POST", "`.to`: `POST`, `PUT` or `PATCH`. `.enrich`: `GET` (default) or `POST`."),
         Parameter {
             name: "headers",
             takes: SettingType::Any,
             default: "",
-            description: "Further headers of requests, as a map: `{ \"X-Team\": \"red\" }`; in registered connectors as lines of `Name: value`.",
+            description: "Additional request headers, as a map: `{ \"X-Team\": \"red\" }`. Registered connectors \
+                use lines of `Name: value`.",
         },
-        text("token", "", "Sent as `Authorization: Bearer …`. Where rarog listens, requests must carry it."),
-        text("token_file", "", "File with the token, in place of `token`."),
+        text("token", "", "Sent as `Authorization: Bearer …`. When rarog listens, requests must include it."),
+        text("token_file", "", "File that contains the token, instead of `token`."),
         Parameter {
             name: "timeout",
             takes: SettingType::Duration,
             default: "10s",
-            description: "`.to`: how long a request may take, including the time to connect. Tables: the same, by default 1m.",
+            description: "`.to`: request timeout, including the time to connect. Tables: the same, by default 1m.",
         },
-        text("host", DEFAULT_HOST, "`.from`: the address to listen on; `0.0.0.0` lets other machines in."),
+        text(
+            "host",
+            DEFAULT_HOST,
+            "`.from`: the address to listen on; `0.0.0.0` accepts connections from other machines.",
+        ),
         Parameter {
             name: "port",
             takes: SettingType::Integer { least: 1, most: u16::MAX as i64 },
             default: "",
-            description: "`.from`: the port to listen on. Several `.from` of one port share a server.",
+            description: "`.from`: the port to listen on. Sources with the same port share a server.",
         },
-        text("format", "json", "`.from`: what a request holds; see [formats](language.md#formats)."),
+        text("format", "json", "`.from`: the format of the request body; see [formats](language.md#formats)."),
         text(
             "path",
             DEFAULT_PATH,
@@ -80,7 +85,7 @@ static DECLARATION: KindDeclaration = KindDeclaration {
     source: &[],
     sink: &[Guarantee {
         when: &[],
-        text: "at least once: repeated until it is answered; a repeated output carries the same header rarog-id",
+        text: "at least once: retried until the server responds; a duplicate has the same rarog-id header",
     }],
 };
 
@@ -161,7 +166,8 @@ fn target(settings: &ConnectorSettings) -> Result<HttpTarget, ConfigError> {
     let url = url(settings, |error| error.to_string())?;
     if let Some(name) = name_in_braces(url.target()) {
         return Err(settings.invalid(format_args!(
-            "{{{name}}} is not filled in: all outputs go to one URL, and fields belong into them; text in braces is written %7B{name}%7D"
+            "{{{name}}} is not substituted: all outputs go to one URL, so put fields in the output; write literal \
+             braces as %7B{name}%7D"
         )));
     }
     let mut target = HttpTarget::new(url);
@@ -175,7 +181,7 @@ fn target(settings: &ConnectorSettings) -> Result<HttpTarget, ConfigError> {
 fn fetched_target(settings: &ConnectorSettings, method: Option<String>) -> Result<HttpTarget, ConfigError> {
     let url = url(settings, |error| format!("the url cannot be used: {}", error.why))?;
     if let Some(name) = name_in_braces(url.target()) {
-        return Err(settings.invalid(format_args!("{{{name}}} is not filled in; .enrich sends its key as ?key=…")));
+        return Err(settings.invalid(format_args!("{{{name}}} is not substituted; .enrich sends its key as ?key=…")));
     }
     let method = method.map_or("GET".into(), |method| method.to_ascii_uppercase());
     if !matches!(&*method, "GET" | "POST") {
@@ -196,7 +202,7 @@ fn url(settings: &ConnectorSettings, shown: fn(UrlError) -> String) -> Result<Ur
         Some(url) => Some(url),
         None => settings.text("base_url")?,
     };
-    let url = url.ok_or_else(|| settings.invalid("give the server as url: \"http://host/path\""))?;
+    let url = url.ok_or_else(|| settings.invalid("specify the server as url: \"http://host/path\""))?;
     let mut url = Url::parse(&url).map_err(|error| settings.invalid(shown(error)))?;
     // The connector's own path is where it listens, if it does.
     if let Some(path) = settings.text_of_use("path")? {
@@ -274,7 +280,7 @@ fn served_ports(subscriptions: &[ConnectorSettings]) -> Result<Vec<ServedPort<'_
 fn server(settings: &ConnectorSettings) -> Result<HttpSourceConfig, ConfigError> {
     let host = settings.text("host")?.unwrap_or_else(|| DEFAULT_HOST.into());
     let port = settings.integer("port")?.and_then(|port| u16::try_from(port).ok());
-    let port = port.ok_or_else(|| settings.invalid("give the port to listen on"))?;
+    let port = port.ok_or_else(|| settings.invalid("specify the port to listen on"))?;
     let path = settings.text("path")?.unwrap_or_else(|| DEFAULT_PATH.into());
     let path = if path.starts_with('/') { path } else { format!("/{path}") };
     let is_whole = matches!(settings.text("format")?.as_deref(), Some("text" | "csv" | "hex"));

@@ -102,7 +102,7 @@ fn discard(mut body: Incoming, closing: &watch::Sender<bool>) {
 fn check(config: &HttpSourceConfig, head: &Parts, body: &Incoming, path: &str) -> Result<(), RequestRefusal> {
     if !config.paths.iter().any(|served| served == path) {
         let served = config.paths.join(", ");
-        return Err(RequestRefusal::new(StatusCode::NOT_FOUND, format!("nothing is taken in at {path}; try {served}")));
+        return Err(RequestRefusal::new(StatusCode::NOT_FOUND, format!("no source listens at {path}; try {served}")));
     }
     if !matches!(head.method, Method::POST | Method::PUT) {
         let refusal = RequestRefusal::new(StatusCode::METHOD_NOT_ALLOWED, "send events with POST");
@@ -125,7 +125,7 @@ fn check_encoding(headers: &HeaderMap) -> Result<(), RequestRefusal> {
     let Some(other) = given.find(|name| !taken.iter().any(|taken| name.eq_ignore_ascii_case(taken))) else {
         return Ok(());
     };
-    let text = format!("a body with Content-Encoding: {other} is not taken; send it as it is, or with gzip");
+    let text = format!("Content-Encoding: {other} is not supported; send the body uncompressed or with gzip");
     let refusal = RequestRefusal::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text);
     Err(RequestRefusal { header: Some((ACCEPT_ENCODING, "gzip, deflate")), ..refusal })
 }
@@ -149,6 +149,6 @@ async fn collect(body: &mut Incoming) -> Result<Bytes, RequestRefusal> {
         Ok(Err(error)) => {
             Err(RequestRefusal::new(StatusCode::BAD_REQUEST, format!("the body cannot be read: {error}")))
         }
-        Err(_) => Err(RequestRefusal::new(StatusCode::REQUEST_TIMEOUT, "the body did not come in time")),
+        Err(_) => Err(RequestRefusal::new(StatusCode::REQUEST_TIMEOUT, "timed out reading the body")),
     }
 }

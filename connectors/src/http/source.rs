@@ -251,7 +251,7 @@ impl SharedRequestInbox {
         let bytes: usize = objects.iter().map(cost).sum();
         // One request is always taken by an empty inbox.
         if inner.inbox_bytes + bytes > self.config.inbox_limit_bytes && !inner.inbox.is_empty() {
-            return Err(RequestRefusal::unavailable("the pipeline is behind; send it again later"));
+            return Err(RequestRefusal::unavailable("the pipeline is overloaded; retry later"));
         }
         let (answer, told) = oneshot::channel();
         let (first, empty) = (inner.last_receipt + 1, inner.inbox.is_empty());
@@ -366,8 +366,8 @@ async fn answer(shared: &SharedRequestInbox, request: Request<Incoming>) -> Resu
     let told = shared.take_in(&path, objects)?;
     match tokio::time::timeout(ANSWER_TIMEOUT, told).await {
         Ok(Ok(())) => Ok(count),
-        _ => {
-            Err(RequestRefusal::unavailable("it was taken in, but its effects are not safe yet; it may be sent again"))
-        }
+        _ => Err(RequestRefusal::unavailable(
+            "the request was accepted, but its effects are not durable yet; it can be retried",
+        )),
     }
 }

@@ -11,7 +11,7 @@ use tokio_rustls::client::TlsStream;
 
 /// How authorities are given here; a client has no certificate.
 const NAMES: TlsSettingNames =
-    TlsSettingNames { ca: "SSL_CERT_FILE", identity: "a certificate, which requests do not have" };
+    TlsSettingNames { ca: "SSL_CERT_FILE", identity: "a client certificate, which HTTP requests do not support" };
 
 /// The configuration of all connections; the error says why there is none.
 fn config() -> Result<Arc<ClientConfig>, TlsError> {

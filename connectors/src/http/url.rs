@@ -34,7 +34,7 @@ impl Url {
         let end = rest.find(['/', '?']).unwrap_or(rest.len());
         let (authority, target) = rest.split_at(end);
         if authority.contains('@') {
-            return fail("user and password are not taken from it; use token or headers");
+            return fail("a user and password in the URL are not supported; use token or headers");
         }
         if !text.bytes().all(|byte| byte.is_ascii_graphic()) || target.contains('#') {
             return fail("it has characters that must be written as %XX");
@@ -55,7 +55,10 @@ impl Url {
         let (own, query) = self.target.split_at(self.target.find('?').unwrap_or(self.target.len()));
         let target = format!("{}/{}{query}", own.trim_end_matches('/'), path.trim_start_matches('/'));
         if !target.bytes().all(|byte| byte.is_ascii_graphic()) || path.contains(['#', '?']) {
-            return Err(UrlError { text: path.to_owned(), why: "a path has neither `?` nor `#`, and blanks as %20" });
+            return Err(UrlError {
+                text: path.to_owned(),
+                why: "a path must not contain `?` or `#`, and spaces must be written as %20",
+            });
         }
         Ok(Url { target, ..self.clone() })
     }

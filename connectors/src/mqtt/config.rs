@@ -49,7 +49,7 @@ impl Address {
         let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
         let addresses: Vec<_> = items.map(|item| Self::parse(item, port, secure)).collect::<Result<_, _>>()?;
         if addresses.is_empty() {
-            return Err(AddressError::new(text, "no address in it"));
+            return Err(AddressError::new(text, "it contains no address"));
         }
         Ok(addresses)
     }
@@ -68,7 +68,7 @@ impl Address {
         };
         let rest = rest.trim_end_matches('/');
         if rest.contains(['/', '@', ' ']) {
-            return fail("expected host:port; give user and password as parameters");
+            return fail("expected host:port; pass the user and password as parameters");
         }
         let (host, rest) = host_port::split_or_bare_ipv6(rest);
         if !rest.is_empty() && !rest.starts_with(':') {

@@ -48,7 +48,7 @@ pub(crate) async fn connect(options: ClientOptions, queue: usize) -> Result<Conn
             connect_to_any(&options, &addresses, queue).await
         }
         Ok(Err(error)) => Err(ConnectionLoss::other(format!("I/O: {error}"))),
-        Err(_) => Err(ConnectionLoss::other(format!("nobody tells the address of {host}"))),
+        Err(_) => Err(ConnectionLoss::other(format!("cannot resolve {host}"))),
     }
 }
 
@@ -83,7 +83,7 @@ async fn connect_to_any(
             timeout(CONNACK_LIMIT, open(&options, Some(address.ip()), queue)).await
         }
     };
-    let silent = || format!("it takes connections, but has not answered CONNECT within {} s", CONNACK_LIMIT.as_secs());
+    let silent = || format!("it accepts connections, but did not answer CONNECT within {} s", CONNACK_LIMIT.as_secs());
     ended.unwrap_or_else(|_| Err(ConnectionLoss::other(silent())))
 }
 

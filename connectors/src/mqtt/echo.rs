@@ -98,8 +98,8 @@ pub(super) async fn open(
     if let Some(kept) = accepted.session_expiry.filter(|kept| *kept < config.session_expiry) {
         let (kept, asked) = (kept.as_secs(), config.session_expiry.as_secs());
         status.note(format!(
-            "the broker keeps the session {} for {kept} s and not for {asked} s, as asked for (session_expiry): outputs may \
-             arrive twice if the pipeline is away for longer",
+            "the broker keeps the session {} for {kept} s instead of the requested {asked} s (session_expiry): \
+             outputs may be duplicated if the pipeline is disconnected for longer",
             config.client_id
         ));
     }
@@ -144,7 +144,7 @@ impl EchoRequests {
         };
         let late = |_| {
             let (topic, limit) = (&marker.topic, CATCH_UP_LIMIT.as_secs());
-            ConnectionLoss::other(format!("a message to {topic} has not come back within {limit} s"))
+            ConnectionLoss::other(format!("a message to {topic} was not echoed within {limit} s"))
         };
         timeout(CATCH_UP_LIMIT, caught_up).await.map_err(late)
     }
@@ -173,8 +173,9 @@ impl EchoRequests {
                 send_marker(&self.client, &self.marker, &self.signals).await;
                 if shared.inner.lock().give_up_echoes(&missing) > 0 {
                     status.note(
-                        "the broker does not send back all outputs: they may arrive twice after a fault. The pipeline needs the \
-                         right to read the topics that it writes, and the broker room for 20 000 messages in a queue"
+                        "the broker does not echo all outputs, so they may be duplicated after a failure. The \
+                         pipeline needs permission to read the topics that it writes, and the broker must be able \
+                         to queue 20 000 messages"
                             .into(),
                     );
                 }
@@ -236,7 +237,7 @@ impl EchoConnection {
         if self.subscriptions.are_complete() {
             self.signals.subscribed.notify_one();
         }
-        less.first().map(|filter| format!("the broker grants QoS 0 for {filter} and not QoS 1"))
+        less.first().map(|filter| format!("the broker grants QoS 0 for {filter} instead of QoS 1"))
     }
 
     fn take(&self, message: ReceivedMessage, shared: &SharedOutputQueue) {

@@ -22,7 +22,7 @@ use crate::random::SplitMix64;
 /// callback.
 pub fn forget(config: &MqttConfig, timeout: Duration) -> Result<(), MqttError> {
     if config.addresses.is_empty() {
-        return Err(MqttError::Config("no broker address; give host or url".into()));
+        return Err(MqttError::Config("no broker address; set host or url".into()));
     }
     let result = io_threads::block_on(try_until(config, timeout));
     result.map_err(|error| MqttError::Thread(error.to_string()))?

@@ -47,9 +47,9 @@ const fn text(name: &'static str, default: &'static str, description: &'static s
 
 static DECLARATION: KindDeclaration = KindDeclaration {
     name: "mqtt",
-    summary: "Subscribes to topics of an MQTT broker and publishes to them, with version 5 or 3.1.1, also over TLS.",
+    summary: "Subscribes and publishes to topics of an MQTT broker. Supports MQTT 5, MQTT 3.1.1 and TLS.",
     parameters: &[
-        text("host", "", "Name or address of the broker; several are separated by commas."),
+        text("host", "", "Host name or address of the broker. Separate several with commas."),
         text("url", "", "The broker as `mqtt://host:port`, or `mqtts://` for TLS."),
         Parameter {
             name: "brokers",
@@ -57,22 +57,22 @@ static DECLARATION: KindDeclaration = KindDeclaration {
             default: "",
             description: "Several brokers, which are tried in turn. They must share their sessions.",
         },
-        Parameter { name: "servers", takes: SettingType::Texts, default: "", description: "The same as `brokers`." },
+        Parameter { name: "servers", takes: SettingType::Texts, default: "", description: "Alias of `brokers`." },
         Parameter {
             name: "port",
             takes: SettingType::Integer { least: 1, most: u16::MAX as i64 },
             default: "1883, with TLS 8883",
             description: "Port for addresses without one.",
         },
-        text("client_id", "", "Prefix of the client ids, which are made from the pipeline's name."),
+        text("client_id", "", "Prefix of the client ids, which are derived from the pipeline's name."),
         text("username", "", "User name at the broker."),
         text("password", "", "Password of that user."),
-        text("password_file", "", "File with the password, in place of `password`."),
+        text("password_file", "", "File that contains the password, instead of `password`."),
         Parameter {
             name: "qos",
             takes: SettingType::Integer { least: 0, most: 2 },
             default: "1",
-            description: "0: at most once, faster. 1: at least once. 2 is used as 1.",
+            description: "0: at most once, faster. 1: at least once. 2 is treated as 1.",
         },
         text(
             "topic",
@@ -83,19 +83,20 @@ static DECLARATION: KindDeclaration = KindDeclaration {
             name: "retain",
             takes: SettingType::Flag,
             default: "false",
-            description: "`.to`: the broker keeps the last output of a topic for later subscribers.",
+            description: "`.to`: the broker retains the last output of a topic for later subscribers.",
         },
         Parameter {
             name: "delivery",
             takes: SettingType::OneOf(&[AT_LEAST_ONCE, EXACTLY_ONCE]),
             default: AT_LEAST_ONCE,
-            description: "`.to`: whether outputs may arrive twice after a fault. [`exactly_once`](operations.md#exactly-once-over-mqtt) needs checkpoints.",
+            description: "`.to`: whether outputs may be duplicated after a failure. \
+                [`exactly_once`](operations.md#exactly-once-over-mqtt) needs checkpoints.",
         },
         Parameter {
             name: "client_id_mode",
             takes: SettingType::Any,
             default: "",
-            description: "Accepted for programs written for Varpulis, without effect: client ids are always stable.",
+            description: "Accepted for compatibility with Varpulis and ignored: client ids are always stable.",
         },
         Parameter {
             name: "session_expiry",
@@ -107,7 +108,7 @@ static DECLARATION: KindDeclaration = KindDeclaration {
             name: "protocol",
             takes: SettingType::OneOf(&["5", "3.1.1", "5.0"]),
             default: "5",
-            description: "Version of MQTT.",
+            description: "MQTT protocol version.",
         },
         Parameter {
             name: "tls",
@@ -115,14 +116,14 @@ static DECLARATION: KindDeclaration = KindDeclaration {
             default: "true with `mqtts://` or a certificate",
             description: "Encrypts connections.",
         },
-        text("ca_file", "the system's", "Authorities that may sign the broker's certificate, as PEM."),
+        text("ca_file", "system certificates", "CA certificates for verifying the broker, as PEM."),
         text("cert_file", "", "Client certificate, as PEM; needs `key_file`."),
         text("key_file", "", "Private key of `cert_file`, as PEM."),
         Parameter {
             name: "keep_alive",
             takes: SettingType::Duration,
             default: "30s",
-            description: "Time between pings, at least 5s.",
+            description: "Interval between pings, at least 5s.",
         },
     ],
     one_of: &["host", "url", "brokers", "servers"],
@@ -133,27 +134,28 @@ static DECLARATION: KindDeclaration = KindDeclaration {
     source: &[
         Guarantee {
             when: &[("qos", "0")],
-            text: "QoS 0: what the broker does not deliver is lost, also while the pipeline is down",
+            text: "QoS 0: undelivered messages are lost, including those published while the pipeline is down",
         },
         Guarantee {
             when: &[("protocol", "3.1.1")],
-            text: "QoS 1, persistent session: the broker keeps what is not acknowledged, and sends retained messages at each start",
+            text: "QoS 1, persistent session: the broker keeps unacknowledged messages, and sends retained messages at each start",
         },
-        Guarantee { when: &[], text: "QoS 1, persistent session: the broker keeps what is not acknowledged" },
+        Guarantee { when: &[], text: "QoS 1, persistent session: the broker keeps unacknowledged messages" },
     ],
     sink: &[
         Guarantee {
             when: &[("delivery", EXACTLY_ONCE)],
-            text: "QoS 1, checkpoints, and the broker is asked after a break: exactly once, while it keeps its sessions",
+            text: "QoS 1, checkpoints, and a check with the broker after a disconnect: exactly once, as long as the \
+                broker keeps its sessions",
         },
-        Guarantee { when: &[("qos", "0")], text: "QoS 0: at most once; an output that the network loses is lost" },
+        Guarantee { when: &[("qos", "0")], text: "QoS 0: at most once; an output lost in transit is not resent" },
         Guarantee {
             when: &[("protocol", "3.1.1")],
-            text: "QoS 1: at least once; repeats cannot be told, as protocol 3.1.1 has no place for a rarog-id",
+            text: "QoS 1: at least once; duplicates cannot be detected, because protocol 3.1.1 cannot carry a rarog-id",
         },
         Guarantee {
             when: &[],
-            text: "QoS 1: at least once; a repeated output carries the same rarog-id, by which it can be dropped",
+            text: "QoS 1: at least once; a duplicate carries the same rarog-id, so consumers can drop it",
         },
     ],
 };
@@ -209,7 +211,7 @@ impl ConnectorKind for MqttKind {
     ) -> Result<Vec<PlannedSink>, ConfigError> {
         let mut connections: Vec<PublishingConnection> = Vec::new();
         for (number, settings) in uses.iter().enumerate() {
-            let cost = "outputs that are on their way when a connection breaks are lost";
+            let cost = "in-flight outputs are lost when a connection breaks";
             let qos = qos(settings, warnings, cost)?;
             let destination = destination(settings, qos)?;
             let echo = echo(client, settings, &destination)?;
@@ -277,12 +279,13 @@ fn subscribed_connections<'s>(
     let (mut known, mut known_routes) = (HashMap::new(), HashMap::new());
     for (number, settings) in subscriptions.iter().enumerate() {
         let filter = filter(client, settings)?;
-        let cost = "messages that are on their way when a connection breaks are lost";
+        let cost = "in-flight messages are lost when a connection breaks";
         let qos = qos(settings, warnings, cost)?;
         let mqtt = connection(client, settings, ConnectionEnd::Source)?;
         let expiry = settings.duration("session_expiry")?;
         if expiry.is_some() && mqtt.protocol == Protocol::V311 {
-            let text = "with protocol 3.1.1 the broker alone decides how long it keeps sessions, not session_expiry";
+            let text =
+                "with protocol 3.1.1 session_expiry has no effect: the broker decides how long it keeps sessions";
             warnings.add(settings.warning(text));
         }
         let route = Route {
@@ -347,11 +350,11 @@ fn mark_tables(config: &mut SourceConfig, routes: &[Route], uses: &[ConnectorSet
 fn filter(client: &ClientIdentity, settings: &ConnectorSettings) -> Result<String, ConfigError> {
     let filter = settings.text("topic")?.unwrap_or_else(|| DEFAULT_TOPIC.into());
     if !is_filter(&filter) {
-        return Err(settings.invalid(format_args!("`{filter}` is no filter for topics")));
+        return Err(settings.invalid(format_args!("`{filter}` is not a valid topic filter")));
     }
     if is_for_table(settings) && filter.starts_with(topic::SHARED) {
         return Err(
-            settings.invalid("a table needs all rows, and a shared subscription gets a part: leave $share/… out")
+            settings.invalid("a table needs all rows, but a shared subscription receives only some: remove $share/…")
         );
     }
     Ok(match &client.share {
@@ -365,7 +368,7 @@ fn filter(client: &ClientIdentity, settings: &ConnectorSettings) -> Result<Strin
 fn destination(settings: &ConnectorSettings, qos: Qos) -> Result<Destination, ConfigError> {
     let topic = settings.text("topic")?.unwrap_or_else(|| format!("{}-output", settings.connector));
     if !is_filter(&topic) || topic.contains(['+', '#']) {
-        let why = if topic.is_empty() { "it is empty" } else { "only what is read may be a filter" };
+        let why = if topic.is_empty() { "it is empty" } else { "wildcards are allowed only in subscriptions" };
         return Err(settings.invalid(format_args!("records cannot be sent to topic `{topic}`: {why}")));
     }
     let options = PublishOptions { qos, retain: settings.flag("retain")? };
@@ -388,15 +391,17 @@ fn echo(
     }
     let wrong = |why: &str| Err(settings.invalid(format_args!("delivery {EXACTLY_ONCE} {why}")));
     if PublishOptions::from(*options).qos == Qos::AtMostOnce {
-        return wrong("needs qos 1: leave qos out");
+        return wrong("needs qos 1: remove the qos parameter");
     }
     let MqttConfig { client_id, protocol, .. } = connection(client, settings, ConnectionEnd::Echo)?;
     if protocol == Protocol::V311 {
-        return wrong("needs protocol 5, because 3.1.1 has no place for what outputs are recognised by");
+        return wrong("needs protocol 5, because 3.1.1 cannot carry output ids");
     }
     let filter = topic::covering(topic);
     if filter == "#" {
-        return wrong("reads the topics that it writes, and these may be all: begin the topic with text of its own");
+        return wrong(
+            "subscribes to the topics that it writes, which here could be all topics: start the topic with a fixed prefix",
+        );
     }
     let unwanted = client.subscribed.get(&client_id).cloned().unwrap_or_default();
     let session_expiry = settings.duration("session_expiry")?.unwrap_or(client.session_expiry);
@@ -438,7 +443,9 @@ fn warn_of_overlaps(topics: &[(String, Qos)], warnings: &mut Warnings) {
                 return warnings.add(format!("more than {OVERLAPS} pairs of topics overlap"));
             }
             let other = &topics[other].0;
-            warnings.add(format!("topics {other} and {filter} overlap: brokers may send what both match twice"));
+            warnings.add(format!(
+                "topics {other} and {filter} overlap: brokers may deliver a message that matches both twice"
+            ));
             said += 1;
         }
         earlier.insert(number, filter);
@@ -467,10 +474,10 @@ fn qos(settings: &ConnectorSettings, warnings: &mut Warnings, cost: &str) -> Res
         }
         Some(2) => {
             let repeats = match protocol(settings)? {
-                Protocol::V5 => "repeats carry the same rarog-id",
-                Protocol::V311 => "repeats cannot be told, as protocol 3.1.1 has no place for a rarog-id",
+                Protocol::V5 => "duplicates carry the same rarog-id",
+                Protocol::V311 => "duplicates cannot be detected, because protocol 3.1.1 cannot carry a rarog-id",
             };
-            warnings.add(settings.warning(format_args!("qos 2 is used as qos 1; {repeats}")));
+            warnings.add(settings.warning(format_args!("qos 2 is treated as qos 1; {repeats}")));
             Qos::AtLeastOnce
         }
         _ => Qos::AtLeastOnce,
@@ -507,7 +514,7 @@ fn addresses(settings: &ConnectorSettings) -> Result<Vec<Address>, ConfigError> 
         .into_iter()
         .flatten()
         .next()
-        .ok_or_else(|| settings.invalid("give the broker as host, url, brokers or servers"))?;
+        .ok_or_else(|| settings.invalid("specify the broker with host, url, brokers or servers"))?;
     let said = settings.get("tls").is_some().then(|| settings.flag("tls")).transpose()?;
     let certified = ["ca_file", "cert_file", "key_file"].into_iter().find(|name| settings.get(name).is_some());
     let addresses = Address::parse_list(&given, port, said.unwrap_or(certified.is_some()));
@@ -515,9 +522,7 @@ fn addresses(settings: &ConnectorSettings) -> Result<Vec<Address>, ConfigError> 
     if said == Some(false) {
         let secure = addresses.iter().find(|address| address.secure).map(|address| format!("mqtts:// of {address}"));
         if let Some(contrary) = secure.or(certified.map(str::to_owned)) {
-            return Err(
-                settings.invalid(format_args!("tls is false, and {contrary} asks for it; leave one of them out"))
-            );
+            return Err(settings.invalid(format_args!("tls is false, but {contrary} requires TLS; remove one of them")));
         }
     }
     Ok(addresses)
@@ -625,8 +630,8 @@ mod tests {
         for (more, why) in [
             (("qos", "0"), "needs qos 1"),
             (("protocol", "3.1.1"), "needs protocol 5"),
-            (("topic", "{path...}"), "begin the topic with text"),
-            (("topic", "{path...}/x"), "begin the topic with text"),
+            (("topic", "{path...}"), "start the topic with a fixed prefix"),
+            (("topic", "{path...}/x"), "start the topic with a fixed prefix"),
         ] {
             let refused = sinks(&[settings(BROKER, &[("delivery", EXACTLY_ONCE), more])]).expect_err(why).to_string();
             assert!(refused.contains("connector broker: delivery exactly_once") && refused.contains(why), "{refused}");

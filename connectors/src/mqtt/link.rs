@@ -70,7 +70,7 @@ impl Link {
     /// Begins to connect.
     pub(crate) fn start(config: MqttConfig, status: Arc<LinkWatch>, session: impl Session) -> Result<Self, MqttError> {
         if config.addresses.is_empty() {
-            return Err(MqttError::Config("no broker address; give host or url".into()));
+            return Err(MqttError::Config("no broker address; set host or url".into()));
         }
         if config.client_id.is_empty() {
             return Err(MqttError::Config("the client id is empty".into()));
@@ -176,7 +176,7 @@ impl<S: Session> ConnectionLoop<S> {
             if let Some(pause) = self.watch.pause() {
                 // The jitter keeps two clients from being back at the same time.
                 delay = pause + delay;
-                reason = format!("{reason}, again and again: {}", self.advice());
+                reason = format!("{reason}, repeatedly: {}", self.advice());
             }
             self.status.set(LinkState::Disconnected { reason });
             tokio::time::sleep(delay).await;
@@ -200,8 +200,8 @@ impl<S: Session> ConnectionLoop<S> {
     /// What may be behind connections that are closed without a reason.
     fn advice(&self) -> String {
         format!(
-            "if another client uses the client id `{}`, such as a run of this name on another machine, stop one of them or \
-             choose another name; otherwise the broker's log says why",
+            "if another client uses the client id `{}`, such as a run of this name on another machine, stop one of \
+             them or choose another name; otherwise see the broker's log",
             self.config.client_id
         )
     }
@@ -245,7 +245,7 @@ impl<S: Session> Drop for ConnectionLoop<S> {
     fn drop(&mut self) {
         // Without effect if the end was set. It was not if the connection was cut, or if something panicked.
         let end = match thread::panicking() {
-            true => LinkState::Failed(MqttError::Thread("it ended by a panic".into())),
+            true => LinkState::Failed(MqttError::Thread("it panicked".into())),
             false => LinkState::Closed,
         };
         // A callback that panics again must not end the process.

@@ -60,7 +60,7 @@ impl ConnectionLoss {
             true => Self { reason: format!("{CLOSED} without a reason"), kind: EndKind::Silent },
             false => Self {
                 reason: format!(
-                    "{CLOSED} before it had accepted it: it may expect TLS there (tls), a certificate of ours (cert_file and \
+                    "{CLOSED} before accepting it: it may expect TLS (tls), a client certificate (cert_file and \
                      key_file), or another protocol"
                 ),
                 kind: EndKind::Refused,

@@ -13,17 +13,17 @@ const TOPIC_LEVELS: usize = 200;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TopicError {
-    #[error("a topic cannot have {0:?}")]
+    #[error("a topic cannot contain {0:?}")]
     Character(char),
-    #[error("`/` begins another level of the topic; `...` behind the field's name allows that")]
+    #[error("`/` starts a new topic level; add `...` after the field name to allow that")]
     Separator,
     #[error("the topic is empty")]
     Empty,
-    #[error("the topic has {bytes} bytes, and {TOPIC_BYTES} are allowed")]
+    #[error("the topic has {bytes} bytes; the limit is {TOPIC_BYTES}")]
     TooLong { bytes: usize },
-    #[error("the topic has {levels} levels, and {TOPIC_LEVELS} are allowed")]
+    #[error("the topic has {levels} levels; the limit is {TOPIC_LEVELS}")]
     TooDeep { levels: usize },
-    #[error("topics that begin with `$` are the broker's own")]
+    #[error("topics that begin with `$` are reserved for the broker")]
     Reserved,
 }
 

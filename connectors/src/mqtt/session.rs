@@ -156,7 +156,8 @@ impl MessageSource for MqttSource {
 
     fn best_effort_row_warning(&self, topic: &str) -> Option<String> {
         Some(format!(
-            "a row on {topic:?} came with QoS 0: while the pipeline is away, its table misses what is removed or not retained; publish rows with QoS 1"
+            "a row on {topic:?} arrived with QoS 0: while the pipeline is disconnected, its table misses deletions \
+             and rows that are not retained; publish rows with QoS 1"
         ))
     }
 

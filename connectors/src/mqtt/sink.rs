@@ -503,7 +503,7 @@ impl SinkSession {
             outcomes.extend(self.shared.outcome_of(&mut event));
             if refused.is_some_and(|packet_id| connection.blocks_at(packet_id)) {
                 return SessionEnd::Lost(ConnectionLoss::other(
-                    "the broker refused a publish whose packet id the next one waits for",
+                    "the broker refused a publish whose packet id is needed for the next one",
                 ));
             }
             if connection.is_drained() || outcomes.len() >= OUTCOME_BATCH {
@@ -519,15 +519,11 @@ fn permitted(output: Output, limits: PublishLimits, status: &LinkWatch) -> Outpu
     let mut options = PublishOptions::from(output.options);
     if limits.only_qos_0 && options.qos != Qos::AtMostOnce {
         options.qos = Qos::AtMostOnce;
-        status.note(
-            "the broker takes outputs with QoS 0 only: those under way are lost when the connection breaks".into(),
-        );
+        status.note("the broker supports only QoS 0: in-flight outputs are lost when the connection breaks".into());
     }
     if limits.no_retain && options.retain {
         options.retain = false;
-        status.note(
-            "the broker takes no retained messages: outputs go to those who are subscribed, and are not kept".into(),
-        );
+        status.note("the broker does not support retained messages: outputs reach only current subscribers".into());
     }
     Output { options: options.into(), ..output }
 }

@@ -429,8 +429,8 @@ impl Session for SourceSession {
         if let Some(kept) = accepted.session_expiry.filter(|kept| *kept < self.config.session_expiry) {
             let asked = self.config.session_expiry.as_secs();
             self.status.note(format!(
-                "the broker keeps the session for {} s and not for {asked} s, as asked for (session_expiry): messages are \
-                 lost if the pipeline is away for longer",
+                "the broker keeps the session for {} s instead of the requested {asked} s (session_expiry): \
+                 messages are lost if the pipeline is disconnected for longer",
                 kept.as_secs()
             ));
         }
@@ -492,8 +492,8 @@ impl SourceSession {
     fn granted(&mut self, wanted: &mut Subscriptions, granted: &[Qos], session_present: bool) {
         for filter in wanted.granted(granted) {
             self.status.note(format!(
-                "the broker grants QoS 0 for {filter} and not QoS 1, as asked for: messages are lost when the connection \
-                 breaks, and while the pipeline is away"
+                "the broker grants QoS 0 for {filter} instead of the requested QoS 1: messages are lost when the \
+                 connection breaks, and while the pipeline is disconnected"
             ));
         }
         if wanted.are_complete() {
@@ -561,7 +561,7 @@ impl SourceSession {
                     // Some brokers refuse by closing the connection, each time; others may just have been gone.
                     self.marker_losses += 1;
                     if self.marker_losses >= MARKER_LOSSES {
-                        self.do_without_markers("the connection ended each time");
+                        self.do_without_markers("the connection closed on every attempt");
                     }
                     return SessionEnd::Lost(loss);
                 }

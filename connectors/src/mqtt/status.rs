@@ -201,7 +201,7 @@ impl LinkWatch {
             LinkState::Connected { .. } => Ok(()),
             LinkState::Failed(error) => Err(error),
             LinkState::Closed => Err(MqttError::Closed),
-            LinkState::Connecting => timed_out("no answer so far".into()),
+            LinkState::Connecting => timed_out("no answer yet".into()),
             LinkState::Disconnected { reason } => timed_out(reason),
         }
     }

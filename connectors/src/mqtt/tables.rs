@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 /// What is said where a broker may have dropped rows.
 pub(super) const QUEUE_ADVICE: &str =
-    "a table lacks rows unless the broker's queue has room for all retained messages (mosquitto: max_queued_messages)";
+    "a table will miss rows unless the broker can queue all retained messages (mosquitto: max_queued_messages)";
 
 /// Of the filters that are subscribed, those by which the messages of these come: they themselves, or what covers them.
 pub(super) fn feeding<'f>(config: &SourceConfig, of_tables: impl Iterator<Item = &'f str>) -> BTreeSet<String> {

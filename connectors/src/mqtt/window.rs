@@ -240,8 +240,7 @@ impl OutputWindow {
         }
         let Some(output) = self.finish(ticket) else { return Ok(None) };
         self.closes.remember(output.topic.clone(), output.packet_bytes(), now);
-        let reason =
-            format!("{why}, each time that this was sent: it may forbid the topic or the size; its log says more");
+        let reason = format!("{why}, each time this output was sent: it may forbid the topic or the size; see its log");
         Ok(Some(Outcome::Failed(Box::new(RefusedOutput { ticket: Ticket(ticket), output, reason }))))
     }
 
@@ -261,9 +260,9 @@ impl OutputWindow {
         let slot = self.slots.get_mut((ticket - self.base) as usize).expect("next_ticket gives tickets of the list");
         let output = slot.output.clone().expect("only finished slots have no output");
         let reason = if output.packet_bytes() > packet_limit {
-            Some(format!("the broker takes packets of at most {packet_limit} bytes"))
+            Some(format!("the broker accepts packets of at most {packet_limit} bytes"))
         } else if self.closes.is_refused(&output.topic, output.packet_bytes(), now) {
-            Some("not sent: within the last minute the broker closed the connection for one like this".to_owned())
+            Some("not sent: a similar output made the broker close the connection within the last minute".to_owned())
         } else {
             None
         };

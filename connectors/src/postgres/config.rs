@@ -9,7 +9,8 @@ use std::fmt;
 
 const DEFAULT_PORT: u16 = 5432;
 const DEFAULT_USER: &str = "postgres";
-const KNOWN_OPTIONS: &str = "behind its ? the url takes only sslmode, sslrootcert, application_name and options";
+const KNOWN_OPTIONS: &str =
+    "the url supports only the query parameters sslmode, sslrootcert, application_name and options";
 
 /// Whether TLS is spoken. If it is, the certificate and its name are proven.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -77,7 +77,7 @@ impl PostgresConnection {
             match self.receive().await {
                 Ok(Message::RowDescription(columns)) => writer = RowWriter::new(&columns)?,
                 Ok(Message::DataRow(row)) => writer.write(&row, &mut lines)?,
-                Ok(Message::NoData) => refused = Some("the query gives no rows; write a SELECT".to_owned()),
+                Ok(Message::NoData) => refused = Some("the query does not return rows; use a SELECT".to_owned()),
                 Ok(Message::ErrorResponse(error)) => refused = Some(refusal(&error)),
                 Ok(Message::ReadyForQuery(_)) => break,
                 Ok(_) => {}
@@ -135,5 +135,5 @@ pub(super) fn refusal(error: &ErrorResponseBody) -> String {
 }
 
 pub(super) fn not_postgres() -> io::Error {
-    io::Error::other("the server does not answer as PostgreSQL does; check the port")
+    io::Error::other("the server does not speak the PostgreSQL protocol; check the port")
 }

@@ -19,27 +19,23 @@ pub struct PostgresKind(pub &'static KindDeclaration);
 
 pub static POSTGRES: KindDeclaration = KindDeclaration {
     name: "postgres",
-    summary: "Asks PostgreSQL for the row of a key, or for all rows of a table, also over TLS.",
+    summary: "Queries PostgreSQL for the row of a key, or for all rows of a table. Supports TLS.",
     parameters: &[
         Parameter::text(
             "url",
             "",
             "`postgres://user:password@host:5432/database?sslmode=require`; only the host is needed.",
         ),
-        Parameter::text("query", "", "`.enrich`: SQL with `$1` for the key. Tables: SQL that gives all rows."),
-        Parameter::text(
-            "table",
-            "",
-            "Tables: `name` or `schema.name`, in place of `query`; upper and lower case count.",
-        ),
+        Parameter::text("query", "", "`.enrich`: SQL with `$1` for the key. Tables: SQL that returns all rows."),
+        Parameter::text("table", "", "Tables: `name` or `schema.name`, instead of `query`. Case-sensitive."),
         concurrency_parameter("8"),
         Parameter {
             name: "timeout",
             takes: SettingType::Duration,
             default: "1m",
-            description: "Tables: how long a fetch may take, including the time to connect.",
+            description: "Tables: fetch timeout, including the time to connect.",
         },
-        Parameter::text("username", "postgres", "User; it wins over that of the URL."),
+        Parameter::text("username", "postgres", "User name. Overrides the one in the URL."),
         PASSWORD,
         PASSWORD_FILE,
         CA_FILE,
@@ -113,9 +109,9 @@ fn table_query(settings: &ConnectorSettings) -> Result<Box<dyn PollSetup>, Confi
         (None, Some(table)) => {
             format!("SELECT * FROM {}", table.split('.').map(escape_identifier).collect::<Vec<_>>().join("."))
         }
-        (Some(_), Some(_)) => return Err(settings.invalid("query and table are given; leave one of them out")),
+        (Some(_), Some(_)) => return Err(settings.invalid("both query and table are set; remove one of them")),
         (None, None) => {
-            return Err(settings.invalid("give .from the rows as table: \"devices\", or as a query without $1"));
+            return Err(settings.invalid(".from needs table: \"devices\", or a query without $1"));
         }
     };
     Ok(Box::new(TableQuery { config, sql, time_limit: settings.duration("timeout")?.unwrap_or(FETCH_TIMEOUT) }))

@@ -35,7 +35,7 @@ pub(super) async fn connect(config: &PostgresConfig, limit_bytes: usize) -> Resu
     }
     if config.ssl_mode == SslMode::Require {
         return Err(TransportError::Handshake(
-            "the server does not offer TLS; sslmode=disable in the url does without".into(),
+            "the server does not offer TLS; set sslmode=disable in the url to connect without it".into(),
         ));
     }
     let address = stream.peer_addr().map_err(transport_error)?;
@@ -63,7 +63,7 @@ async fn log_in(
     mut connection: PostgresConnection,
     may_show_password: bool,
 ) -> io::Result<PostgresConnection> {
-    let missing = || io::Error::other("the server asks for a password; give it in the url or as password");
+    let missing = || io::Error::other("the server asks for a password; set it in the url or in the password parameter");
     let password = || config.login.password.as_deref().map(str::as_bytes).ok_or_else(missing);
     connection.send(|out| frontend::startup_message(config.startup(), out)).await?;
     loop {
@@ -84,7 +84,11 @@ async fn log_in(
             Message::AuthenticationOk => {}
             Message::BackendKeyData(key) => connection.cancel_key = Some((key.process_id(), key.secret_key())),
             Message::ReadyForQuery(_) => return Ok(connection),
-            _ => return Err(io::Error::other("the server asks for another login than by password or certificate")),
+            _ => {
+                return Err(io::Error::other(
+                    "the server requires an authentication method other than password or certificate",
+                ));
+            }
         }
     }
 }

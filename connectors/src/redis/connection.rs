@@ -75,5 +75,5 @@ impl RedisConnection {
 }
 
 fn not_redis() -> io::Error {
-    io::Error::other("the server does not answer as Redis does; check the port, and whether it needs rediss://")
+    io::Error::other("the server does not speak the Redis protocol; check the port, and whether it needs rediss://")
 }

@@ -15,16 +15,16 @@ pub struct RedisKind;
 
 static DECLARATION: KindDeclaration = KindDeclaration {
     name: "redis",
-    summary: "Asks Redis for the hash or the JSON under a key, also over TLS.",
+    summary: "Queries Redis for the hash or JSON value of a key. Supports TLS.",
     parameters: &[
         Parameter::text(
             "url",
             "",
             "`redis://user:password@host:6379/0`, or `rediss://` for TLS; only the host is needed.",
         ),
-        Parameter::text("key_prefix", "", "Put before each key, as it is: `\"user:\"`."),
+        Parameter::text("key_prefix", "", "Prepended verbatim to each key: `\"user:\"`."),
         concurrency_parameter("16"),
-        Parameter::text("username", "", "User; it wins over that of the URL."),
+        Parameter::text("username", "", "User name. Overrides the one in the URL."),
         PASSWORD,
         PASSWORD_FILE,
         CA_FILE,

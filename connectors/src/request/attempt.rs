@@ -67,7 +67,7 @@ pub(crate) fn json_object(answer: &[u8]) -> KeyAnswer {
         // A copy, so that an answer in a cache does not hold on to the buffer of a connection.
         Ok(json) if json.starts_with('{') => Ok(Bytes::copy_from_slice(json.as_bytes())),
         Ok("null") => Err(RequestError::NotFound),
-        Ok(_) => Err(RequestError::Failed("the answer is JSON, but no object".into())),
-        Err(error) => Err(RequestError::Failed(format!("the answer is not JSON: {error}"))),
+        Ok(_) => Err(RequestError::Failed("the response is not a JSON object".into())),
+        Err(error) => Err(RequestError::Failed(format!("the response is not JSON: {error}"))),
     }
 }

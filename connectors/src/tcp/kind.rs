@@ -23,7 +23,7 @@ pub struct TcpKind;
 
 static DECLARATION: KindDeclaration = KindDeclaration {
     name: "tcp",
-    summary: "Takes JSON lines from those who connect, and sends JSON lines to a server.",
+    summary: "Receives JSON lines from clients, and sends JSON lines to a server.",
     parameters: &[
         Parameter {
             name: "host",
@@ -45,11 +45,11 @@ static DECLARATION: KindDeclaration = KindDeclaration {
     has_wildcards: false,
     source: &[Guarantee {
         when: &[],
-        text: "at most once: what is on its way when rarog or the connection ends is lost",
+        text: "at most once: in-flight data is lost when rarog stops or the connection closes",
     }],
     sink: &[Guarantee {
         when: &[],
-        text: "at most once: an output is done with when the network has it; while there is no connection it waits",
+        text: "at most once: an output is confirmed once it is written to the socket, and waits while there is no connection",
     }],
 };
 
@@ -140,7 +140,7 @@ impl std::fmt::Display for TcpAddress {
 fn address(settings: &ConnectorSettings) -> Result<TcpAddress, ConfigError> {
     let host = settings.text("host")?.unwrap_or_else(|| DEFAULT_HOST.into());
     let port = settings.integer("port")?.and_then(|port| u16::try_from(port).ok());
-    let port = port.ok_or_else(|| settings.invalid("give the port"))?;
+    let port = port.ok_or_else(|| settings.invalid("specify the port"))?;
     Ok(TcpAddress { host, port, limit: AddressLimit::default() })
 }
 

@@ -51,9 +51,9 @@ fn only_an_object_is_an_answer() {
     let client = |answer: String| Client::new("http", &[("url", &serve(move |_| answer.clone()))]);
     assert_eq!(client(response("404 No", "{}")).ask("k"), Err(RequestError::NotFound));
     client(response("500 No", "hush")).assert_fails("k", "500");
-    client(response("200 OK", "[]")).assert_fails("k", "no object");
+    client(response("200 OK", "[]")).assert_fails("k", "not a JSON object");
     client(response("200 OK", "{")).assert_fails("k", "not JSON");
-    client(response("200 OK", &" ".repeat(2 << 20))).assert_fails("k", "more than 1 MiB");
+    client(response("200 OK", &" ".repeat(2 << 20))).assert_fails("k", "larger than 1 MiB");
 }
 
 #[test]

@@ -55,7 +55,7 @@ fn keys_are_values_and_never_sql(server: &Postgres) {
     assert_eq!(rows.ask("200"), Err(RequestError::NotFound));
     server.sql("ALTER TABLE t ADD b bool");
     assert_eq!(rows.ask("1").as_deref(), Ok(r#"{"id":1,"b":null}"#));
-    client(&server.url(), "SELECT repeat('a', $1)").assert_fails("2000000", "more than 1 MiB");
+    client(&server.url(), "SELECT repeat('a', $1)").assert_fails("2000000", "larger than 1 MiB");
 }
 
 fn few_connections_are_enough(server: &Postgres) {

@@ -16,7 +16,7 @@ fn hashes_and_json_are_answers_also_after_a_restart() {
     assert_eq!(client.ask("a\r\nb").as_deref(), Ok(r#"{"age":"007","name":"\"Ä\"\r\n"}"#));
     client.assert_fails("empty", "not JSON");
     client.assert_fails("list", "WRONGTYPE");
-    client.assert_fails("large", "more than 1 MiB");
+    client.assert_fails("large", "larger than 1 MiB");
     assert!(client.ask_all(1000).iter().all(|answer| *answer == Err(RequestError::NotFound)));
     server.stop();
     server.start_again();

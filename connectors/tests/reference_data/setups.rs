@@ -22,14 +22,14 @@ fn refusals_say_why_and_have_no_secrets() {
     for (kind, url, reason) in [
         ("database", "mysql://u:hush@h/d", "PostgreSQL is the only"),
         ("database", "sqlite::memory:", "PostgreSQL is the only"),
-        ("postgres", "postgres://h?password=hush", "takes only"),
+        ("postgres", "postgres://h?password=hush", "supports only"),
         ("postgres", "postgres://h?sslmode=hush", "sslmode must"),
         ("postgres", "postgres://u:hush/x@h", "%2F"),
         ("postgres", "postgres://h", "$1"),
         ("redis", "redis://h/hush", "NUMBER"),
         ("http", "http://u:hush@h", "token"),
         ("http", "http://h/{id}", "?key="),
-        ("mqtt", "mqtt://h", "redis can"),
+        ("mqtt", "mqtt://h", "redis do"),
     ] {
         let why = requests(kind, &[("url", url)]).expect_err(url).to_string();
         assert!(why.contains(reason) && !why.contains("hush"), "{why}");

@@ -105,7 +105,7 @@ fn a_session_that_is_kept_for_less_than_asked_is_said() {
     let _source = source(config);
     let _wire = accept(&listener, &SESSION_EXPIRY_5_S);
     let notice = notices.recv_timeout(PATIENCE).expect("it is said");
-    assert!(notice.contains("for 5 s and not for 3600 s"), "{notice}");
+    assert!(notice.contains("for 5 s instead of the requested 3600 s"), "{notice}");
 }
 
 #[test]

@@ -65,7 +65,7 @@ impl Problem {
 
     /// A worker is gone, hangs or is cut off. `because`: `: reason`, or nothing.
     pub fn worker_unhealthy(id: &str, because: &str) -> Problem {
-        let to_do = format!("start it again; if it will not come back: rarog workers rm {id}");
+        let to_do = format!("restart it; to remove it permanently: rarog workers rm {id}");
         Problem::new(format!("worker {id} is unhealthy"), because, to_do)
     }
 
@@ -77,9 +77,10 @@ impl Problem {
     /// A pipeline has a status in which it does not work. `because`: `: reason`, or nothing.
     pub fn of_pipeline(name: &str, status: &str, because: &str) -> Problem {
         let (is, to_do) = match status {
-            "failed" => {
-                ("has failed".into(), "change its program: `rarog get pipeline` shows it, `rarog apply` replaces it")
-            }
+            "failed" => (
+                "has failed".into(),
+                "fix its program: view it with `rarog get pipeline`, replace it with `rarog apply`",
+            ),
             _ => (format!("is {status}"), "it resumes automatically when the cause is resolved"),
         };
         Problem::new(format!("pipeline {name} {is}"), because, to_do)

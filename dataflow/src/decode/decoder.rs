@@ -77,7 +77,7 @@ impl InvalidRecord {
     fn explained(mut self, invalid: Option<&Vec<u8>>) -> InvalidRecord {
         let error = invalid.and_then(|raw| std::str::from_utf8(raw).err());
         if let (Reason::BadJson, Some(error)) = (self.decode_error.reason, error) {
-            self.decode_error.detail = format!("not UTF-8: its byte {} begins no character", error.valid_up_to() + 1);
+            self.decode_error.detail = format!("not UTF-8: invalid byte at position {}", error.valid_up_to() + 1);
         }
         self
     }

@@ -113,7 +113,7 @@ impl<'t> RowBuilder<'t> {
         let (event, times) =
             (self.table(record).map_or("", |table| &table.event), self.tables.times(record.recipe.input));
         let why = read_time(field.json, times).err().map(|problem| times.explain(problem)).unwrap_or_default();
-        format!("{} of {event} came as {}: {why}", field.name, shown(field.json))
+        format!("field {} of {event} has the invalid timestamp {}: {why}", field.name, shown(field.json))
     }
 
     #[cold]
@@ -136,14 +136,14 @@ impl<'t> RowBuilder<'t> {
             let mut text = self.complaint(record, &field);
             let problem = read_time(field.json, self.tables.times(record.recipe.input));
             if !is_else && matches!(problem, Err(TimeProblem::Kind | TimeProblem::Form)) {
-                text += &format!("; if it is no time, declare it: event {}: {}: any", table.event, field.name);
+                text += &format!("; if it is not a timestamp, declare it: event {}: {}: any", table.event, field.name);
             }
             text
         };
         if table.needs_time && !is_else {
             return Err(decode_error(Reason::BadEventTime, complaint()));
         }
-        let text = || format!("{}. So it passes for a record without a time", complaint());
+        let text = || format!("{}. The record is treated as having no timestamp", complaint());
         let remark = said_once(&table.said.unreadable, table, record, text);
         self.remarks.extend(remark);
         Ok(())
@@ -161,11 +161,11 @@ impl<'t> RowBuilder<'t> {
     #[cold]
     fn say_untimed(&mut self, record: ScannedRecord<'_>, table: &'t InputTable) {
         let time = match self.arrival {
-            DefaultTime::At(_) => "the time of its arrival",
-            DefaultTime::Before(_) => "that of the record before",
+            DefaultTime::At(_) => "its arrival time",
+            DefaultTime::Before(_) => "the time of the previous record",
         };
         let name = table.time_name.as_deref().unwrap_or_default();
-        let text = || format!("a record of {} has no {name}, which tells its time: it gets {time}", table.event);
+        let text = || format!("a record of {} has no timestamp field {name}: it gets {time}", table.event);
         self.remarks.extend(said_once(&table.said.untimed, table, record, text));
     }
 
@@ -182,8 +182,8 @@ impl<'t> RowBuilder<'t> {
         };
         let text = || {
             format!(
-                "{} of {} came as {}, which is read as {}. If it has another unit, name that: .from(…, time_unit: \"s\"); if it is no time \
-                 of day, name the field that is: .from(…, timestamp: …)",
+                "field {} of {} is {}, which is read as {}. If it has another unit, specify it: .from(…, time_unit: \
+                 \"s\"); if it is not a timestamp, specify the field that is: .from(…, timestamp: …)",
                 field.name,
                 table.event,
                 shown(field.json),

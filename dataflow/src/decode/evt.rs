@@ -60,7 +60,7 @@ pub(super) fn translate(
             }
             Some(JsonEvent { too_deep: true }) => {
                 to.text.truncate(start);
-                refuse(Reason::BadLine, "arrays nested deeper than 64, the record counted");
+                refuse(Reason::BadLine, "arrays nested deeper than 64, including the record");
             }
             None => {
                 to.text.truncate(start);

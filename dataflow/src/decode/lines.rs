@@ -145,8 +145,7 @@ pub(super) fn take<const LINES: bool>(
 
 #[cold]
 fn no_type() -> Box<DecodeError> {
-    let detail = "neither event_type nor type is a text, and the program reads several event types; run --event says which \
-                  one it is";
+    let detail = "neither event_type nor type is a string, and the program reads several event types; choose one with run --event";
     decode_error(Reason::NoType, detail)
 }
 
@@ -181,12 +180,12 @@ fn why_not_json(bytes: &[u8]) -> String {
         let before = bytes[..error.column().saturating_sub(1).min(bytes.len())].trim_ascii_end();
         let closes = bytes.get(error.column().saturating_sub(1)).is_some_and(|byte| matches!(byte, b'}' | b']'));
         return match closes && before.ends_with(b",") {
-            true => format!("a comma behind the last value, before column {}", error.column()),
+            true => format!("a trailing comma before column {}", error.column()),
             false => error.to_string(),
         };
     }
     match serde_json::from_slice::<serde_json::Value>(bytes) {
-        Err(error) => format!("an escape \\u that is no character, such as half of a surrogate pair: {error}"),
+        Err(error) => format!("a \\u escape that is not a valid character, such as half of a surrogate pair: {error}"),
         Ok(_) => "not a JSON document on one line".into(),
     }
 }

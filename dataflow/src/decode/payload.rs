@@ -79,7 +79,7 @@ fn take_special<'m>(
     match &reading.form.format {
         MessageFormat::Text if !is_record() => {
             let Ok(text) = std::str::from_utf8(&payload) else {
-                return Err((Reason::BadText, "not UTF-8; format: \"hex\" takes any bytes".into()));
+                return Err((Reason::BadText, "not UTF-8; format: \"hex\" accepts any bytes".into()));
             };
             buffer
                 .push(place, reading, MessagePart::Whole, |bytes| value_object(bytes, |out| scalar(out, text.trim())));
@@ -254,7 +254,7 @@ fn object<'m>(
     let elements = array.and_then(|array| serde_json::from_str::<Vec<&RawValue>>(array.get()).ok());
     let Some(elements) = elements else {
         let came = array.map_or_else(|| "nothing".into(), |array| array.get().chars().take(40).collect::<String>());
-        return Err((Reason::NoArray, format!("each: {each} asks for an array, and {came} came as {each}")));
+        return Err((Reason::NoArray, format!("each: {each} requires an array, but found {came} in {each}")));
     };
     let start = buffer.bytes.len();
     for element in elements {
@@ -321,7 +321,7 @@ fn members<'t>(members: impl Iterator<Item = (&'t String, &'t &'t RawValue)>) ->
 fn within_limit(buffer: &RecordBuffer<'_>, start: usize, message: &str) -> Result<(), Refusal> {
     let limit = (TAKEN_APART_TIMES * message.len()).clamp(TAKEN_APART_LEAST_BYTES, TAKEN_APART_MOST_BYTES);
     match buffer.bytes.len() - start > limit {
-        true => Err((Reason::TooLarge, format!("its elements take more than {limit} bytes together"))),
+        true => Err((Reason::TooLarge, format!("its elements exceed {limit} bytes in total"))),
         false => Ok(()),
     }
 }

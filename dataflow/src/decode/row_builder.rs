@@ -239,8 +239,8 @@ impl<'t> RowBuilder<'t> {
         match time.is_some_and(|time| time > self.latest) && !has_own_clock(record.recipe.input) {
             true => Err(decode_error(
                 Reason::Future,
-                "its time is more than a minute ahead of the clock. If it is local time, name the zone: .from(…, time_zone: …); if windows \
-                 are to go by the clocks of devices: .watermark(per: …)",
+                "its timestamp is more than a minute ahead of the clock. If it is local time, specify the zone: \
+                 .from(…, time_zone: …); to use each device's own clock for windows: .watermark(per: …)",
             )),
             false => Ok(time),
         }
@@ -352,7 +352,7 @@ impl<'t> RowBuilder<'t> {
         let table = &self.tables.inputs[input as usize];
         let field = &table.fields[step.field as usize];
         let (ty, json) = (rarog_lang::check::types::name(&field.ty), token.json(self.texts.text));
-        let mut detail = format!("{} of {} is declared {ty} and came as {}", field.name, table.event, shown(json));
+        let mut detail = format!("{} of {} is declared {ty} but received {}", field.name, table.event, shown(json));
         let times = self.tables.times(Some(input));
         if let (Type::Time, Err(problem)) = (&field.ty, read_time(json, times)) {
             detail += ": ";

@@ -62,7 +62,7 @@ pub(super) fn translate(
         if record.len() > MESSAGE_BYTES || to.text.len() > TRANSLATED_BYTES {
             refuse(
                 Reason::TooLarge,
-                "what begins here has more than 1 MiB; perhaps a bracket or a quote does not close",
+                "the record that starts here exceeds 1 MiB; check for an unclosed bracket or quote",
             );
             continue;
         }

@@ -23,7 +23,7 @@ pub(super) fn unpacked(payload: &[u8]) -> Result<Cow<'_, [u8]>, String> {
 fn inflated(packed: impl Read) -> Result<Option<Vec<u8>>, String> {
     let mut plain = Vec::new();
     match packed.take(MESSAGE_BYTES as u64 + 1).read_to_end(&mut plain) {
-        Ok(length) if length > MESSAGE_BYTES => Err(format!("more than {MESSAGE_BYTES} bytes when it is unpacked")),
+        Ok(length) if length > MESSAGE_BYTES => Err(format!("more than {MESSAGE_BYTES} bytes after decompression")),
         Ok(_) => Ok(Some(plain)),
         Err(_) => Ok(None),
     }
@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn little_that_becomes_much_is_refused() {
         let error = unpacked(&gzip(&vec![b' '; MESSAGE_BYTES + 1])).expect_err("it is over the limit");
-        assert!(error.contains("when it is unpacked"), "{error}");
+        assert!(error.contains("after decompression"), "{error}");
         assert!(unpacked(&gzip(&vec![b' '; MESSAGE_BYTES])).is_ok());
     }
 }

@@ -157,7 +157,7 @@ impl Groups {
         if fits && pairs.all(|(states, saved)| states.restore(slot, saved)) {
             return Ok(());
         }
-        Err(SnapshotError::Misfit("it is of other aggregate functions".into()))
+        Err(SnapshotError::Misfit("it was written for different aggregate functions".into()))
     }
 
     /// Adds rows, the i-th to the group in `slots[i]`.

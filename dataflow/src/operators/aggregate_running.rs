@@ -71,7 +71,7 @@ impl Operator for AggregateRunning {
             results.push(&self.calls, rows.pos[row], &group);
         }
         if self.table.len() > MAX_KEYS {
-            context.too_many_keys(".aggregate without a window", "give it a .window");
+            context.too_many_keys(".aggregate without a window", "add a .window");
         }
         results.rows(&mut self.calls, chunk, context)
     }

@@ -347,7 +347,7 @@ impl Operator for CountWindow {
             moved.keep(&mut self.contents);
         }
         if self.table.len() > MAX_KEYS {
-            context.too_many_keys(".window of a number of records", "give it a key with fewer values");
+            context.too_many_keys(".window of a number of records", "use a key with fewer distinct values");
         }
         let rows = match (&mut self.calls, results) {
             (Some(calls), Some(results)) => results.rows(calls, chunk, context),

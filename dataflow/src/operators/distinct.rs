@@ -234,7 +234,7 @@ impl Operator for Distinct {
         self.forget(self.watermark.now());
         self.give_back(rows.as_ref().map_or(0, Rows::len));
         if self.remembered().is_none() && self.passed.len() > MAX_KEYS {
-            context.too_many_keys(".distinct", "give it a within:, or on_full: \"forget\"");
+            context.too_many_keys(".distinct", "add within:, or on_full: \"forget\"");
         }
         rows?.select(&selected?)
     }

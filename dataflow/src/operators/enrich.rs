@@ -58,7 +58,7 @@ impl EnrichAnswer {
         let text =
             std::str::from_utf8(json).ok().filter(|text| serde_json::from_str::<serde_json::Value>(text).is_ok());
         let Some(Value::Map(all)) = text.map(|text| decode::read(text.trim())) else {
-            return EnrichAnswer::error("the answer is no JSON object");
+            return EnrichAnswer::error("the response is not a JSON object");
         };
         let fields = wanted.iter().filter_map(|name| Some((name.clone(), all.get(name)?.clone()))).collect();
         EnrichAnswer { status: AnswerStatus::Ok, latency_ms: 0, fields: Ok(Arc::new(fields)) }
@@ -145,7 +145,7 @@ impl StatelessOperator for Enrich {
             match (&answer.fields, &fallback) {
                 (Err(why), None) => {
                     let connector = &context.plan().connectors[self.plan.connector as usize].name;
-                    let detail = format!("{connector}: {why}; with fallback: such a record goes on");
+                    let detail = format!("{connector}: {why}; set fallback: to keep such records");
                     context.dead(("no_answer", detail), chunk, (&rows, context.input_layout(0)), row);
                 }
                 _ => kept.push(row as u32),

@@ -32,7 +32,7 @@ impl Grid {
     /// The grid of a calendar; an error if its zone is unknown here.
     pub fn of_calendar(calendar: &Calendar) -> Result<Grid, String> {
         let zone = match &calendar.time_zone {
-            Some(name) => time_zone::find(name).ok_or_else(|| format!("this build knows no time zone {name:?}"))?,
+            Some(name) => time_zone::find(name).ok_or_else(|| format!("unknown time zone {name:?} in this build"))?,
             None => TimeZone::UTC,
         };
         if let (Some((size, slide, first)), Ok(ahead)) = (calendar.period.even(), zone.to_fixed_offset()) {

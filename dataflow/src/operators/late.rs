@@ -134,11 +134,11 @@ impl OperatorContext {
 
     /// Why a record was late, and what helps.
     fn why_late(&self, chunk: &Chunk, index: usize, time: i64) -> String {
-        let read = "late(…) of the stream reads what comes too late";
+        let read = "late(…) of the stream receives the late records";
         let Some(movers) = &self.late.movers else {
             return format!(
-                "all that it could have changed has fired for its key; .watermark(out_of_order: d) waits longer, and idle: d for \
-                 who is silent; {read}"
+                "everything it could affect has already fired for its key; .watermark(out_of_order: d) waits \
+                 longer, as does idle: d for idle keys; {read}"
             );
         };
         let moved = match movers.borrow().of_late(chunk, index, time, self.plan()) {
@@ -146,8 +146,8 @@ impl OperatorContext {
             None => String::new(),
         };
         format!(
-            "all that it could have changed is closed{moved}; .watermark(out_of_order: d) waits longer, with per: each \
-             device has a clock of its own, and {read}"
+            "everything it could affect is already closed{moved}; .watermark(out_of_order: d) waits longer, per: \
+             gives each device its own clock, and {read}"
         )
     }
 }

@@ -120,7 +120,7 @@ impl Lookup {
         self.has_warned = true;
         let (stream, time) = (context.stream(), Value::Time(*time));
         let text = format!(
-            "stream {stream}: an event of {} is older than what its table remembers, and gets the oldest row that is left; \
+            "stream {stream}: an event of {} is older than its table's history, and gets the oldest remaining row; \
              .history(d) on the table keeps more",
             to_text(&time)
         );

@@ -70,7 +70,7 @@ pub const MAX_KEYS: usize = 1_000_000;
 /// What an evaluation made that ran into a limit.
 fn limits() -> String {
     let steps = eval_steps();
-    format!("more than {CALL_DEPTH} nested calls, or more than {steps} calls and turns of loops (--eval-steps)")
+    format!("more than {CALL_DEPTH} nested calls, or more than {steps} calls and loop iterations (--eval-steps)")
 }
 
 /// The environment of an operator.
@@ -202,7 +202,7 @@ impl OperatorContext {
             index,
             position: None,
             stream: Some(self.stream()),
-            detail: format!("an item of the aggregate made {}; it is null", limits()),
+            detail: format!("an item of the aggregate hit a limit: {}; its value is null", limits()),
             raw: Vec::new(),
         });
     }
@@ -234,7 +234,7 @@ impl OperatorContext {
     /// Reports records of a layout whose evaluation ran into a limit.
     fn limit_hits_over(&self, layout: &Layout, chunk: &Chunk, rows: &Rows, hits: &[u32]) {
         for &row in hits {
-            let detail = format!("an expression made {}; its value is null", limits());
+            let detail = format!("an expression hit a limit: {}; its value is null", limits());
             self.dead(("eval_limit", detail), chunk, (rows, layout), row as usize);
         }
     }
@@ -400,7 +400,7 @@ fn build_operator(context: &OperatorContext) -> Result<Box<dyn Operator + Send>,
 
 fn build_window(op: &Op, context: &OperatorContext) -> Result<Box<dyn Operator + Send>, String> {
     let Op::Window { window, key, aggregate, allowed_lateness, releases_again } = op else {
-        return Err(format!("operator {} of the plan is no window", context.node));
+        return Err(format!("operator {} of the plan is not a window", context.node));
     };
     let aggregate = aggregate.as_ref();
     let grid = match window {

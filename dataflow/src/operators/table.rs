@@ -110,9 +110,9 @@ impl Table {
                 command.is_none() && counts.as_ref().is_some_and(|counts| counts.get(record) != Value::Bool(true));
             let detail = missing.filter(|_| !is_ignored).and_then(|(part, _)| match command {
                 Some(TableCommand::Begin | TableCommand::End | TableCommand::Merge) => None,
-                Some(TableCommand::Delete) => {
-                    Some(format!("an empty message removes a row if its topic gives the key: topic: \"…/{{{part}}}\""))
-                }
+                Some(TableCommand::Delete) => Some(format!(
+                    "an empty message deletes a row only if its topic contains the key: topic: \"…/{{{part}}}\""
+                )),
                 Some(TableCommand::Update) | None => {
                     Some(format!("{part} is missing, and it is the key of table {table}"))
                 }
@@ -168,7 +168,7 @@ impl Updates {
                 (Some(end @ (TableCommand::End | TableCommand::Merge)), _) => match refresh.take() {
                     Some(OpenRefresh { has_keys: Some(false) }) => {
                         let text = format!(
-                            "table {}: no record that was fetched has its key; no row is removed",
+                            "table {}: none of the fetched records has the table's key; no row is removed",
                             context.stream()
                         );
                         context.shared.host.log("warn", text);

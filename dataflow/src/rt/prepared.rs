@@ -55,8 +55,8 @@ impl PreparedOperators {
             let built = nodes.map(|(id, _)| Ok((id, built(&shared, id, clock_mode, &start.states)?)));
             built.collect::<Result<OperatorsByNode, String>>()
         };
-        let operators = shared.guard(|| "taking a state over".into(), prepare);
-        let operators = operators.unwrap_or_else(|| Err("its state cannot be taken over".into()))?;
+        let operators = shared.guard(|| "restoring state".into(), prepare);
+        let operators = operators.unwrap_or_else(|| Err("its state cannot be restored".into()))?;
         Ok(PreparedOperators {
             shared,
             clock_mode,
@@ -84,8 +84,8 @@ impl PreparedOperators {
             }
             Ok(())
         };
-        let followed = self.shared.guard(|| "taking a state over".into(), follow);
-        followed.unwrap_or_else(|| Err("its state cannot be taken over".into()))
+        let followed = self.shared.guard(|| "restoring state".into(), follow);
+        followed.unwrap_or_else(|| Err("its state cannot be restored".into()))
     }
 
     /// The states of these operators, written down anew with their watermarks at the lowest time of a span.
@@ -98,8 +98,8 @@ impl PreparedOperators {
             operator.snapshot(&mut state, &OperatorContext::new(self.shared.clone(), *id, self.clock_mode));
             Some((*id, OperatorState::of(vec![state])))
         };
-        let states = self.shared.guard(|| "writing a state down".into(), || spans.iter().filter_map(written).collect());
-        states.ok_or_else(|| "its state cannot be written down".into())
+        let states = self.shared.guard(|| "serializing state".into(), || spans.iter().filter_map(written).collect());
+        states.ok_or_else(|| "its state cannot be serialized".into())
     }
 
     /// Returns whether an operator can apply incremental changes to its state.
@@ -147,5 +147,5 @@ pub(super) fn restore(
 ) -> Result<(), String> {
     let restored = from.check_version(operator.state_version(), |version| operator.reads_version(version));
     let restored = restored.and_then(|()| operator.restore(from, context));
-    restored.map_err(|error| format!("stream {}: its state cannot be taken over: {error}", context.stream()))
+    restored.map_err(|error| format!("stream {}: its state cannot be restored: {error}", context.stream()))
 }

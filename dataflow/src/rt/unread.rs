@@ -16,7 +16,10 @@ pub fn explain_unread(plan: &Plan, record: Option<&UnreadRecord>) -> String {
         let is_type = record.is_some_and(|record| record.told_by == TypeOrigin::Type);
         let event = names.split(", ").next().filter(|event| is_type && !event.is_empty());
         let way_out = event.map(|event| format!("; if \"type\" is a field, declare it in the event {event}"));
-        return format!("events come in whose type no stream reads; read are {names}{}", way_out.unwrap_or_default());
+        return format!(
+            "received events of a type that no stream reads; the streams read {names}{}",
+            way_out.unwrap_or_default()
+        );
     };
     let of_topic = |of: &&Subscription| of.topic.as_ref().is_some_and(|pattern| pattern.matches(topic));
     let subscription = plan.subscriptions.iter().find(of_topic);
@@ -30,7 +33,9 @@ pub fn explain_unread(plan: &Plan, record: Option<&UnreadRecord>) -> String {
         _ => String::new(),
     };
     let (event, topic) = (shown(event), shown(topic));
-    format!("a message at {topic} is a \"{event}\", which no stream reads from there; read are {names}{way_out}")
+    format!(
+        "a message at {topic} has the type \"{event}\", which no stream reads from there; the streams read {names}{way_out}"
+    )
 }
 
 /// Text from outside, on one line.

@@ -11,7 +11,7 @@ pub enum SnapshotError {
     #[error("it has version {found}, and this build reads version {wanted}")]
     Version { found: u32, wanted: u32 },
     /// The bytes are corrupt.
-    #[error("it is damaged")]
+    #[error("it is corrupt")]
     Damaged,
     /// The state is intact but incompatible with the operator.
     #[error("{0}")]

@@ -126,7 +126,7 @@ fn meanings(part: &TableField, text: &str) -> Result<Vec<Packed>, String> {
     meant.dedup();
     if meant.is_empty() {
         return Err(format!(
-            "{text:?} is no {}, which the key {} is",
+            "{text:?} is not a valid {}, the type of the key {}",
             rarog_lang::check::types::name(&part.ty),
             part.name
         ));

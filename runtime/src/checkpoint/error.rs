@@ -11,41 +11,41 @@ use std::sync::Arc;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CheckpointFormatError {
-    #[error("it is no checkpoint")]
+    #[error("it is not a checkpoint")]
     NotACheckpoint,
     #[error("it has format {0}, this build reads formats {FORMAT} and {FORMAT_WITH_OUTPUTS}")]
     UnknownFormat(u32),
-    #[error("it is cut off")]
+    #[error("it is truncated")]
     Truncated,
-    #[error("something follows its end")]
+    #[error("it has trailing data")]
     TrailingBytes,
-    #[error("its manifest is damaged")]
+    #[error("its manifest is corrupt")]
     DamagedManifest,
     /// The manifest has the right checksum but cannot be parsed.
     #[error("its manifest: {0}")]
     InvalidManifest(String),
-    #[error("the state of stream {stream} is damaged")]
+    #[error("the state of stream {stream} is corrupt")]
     DamagedState { stream: String },
-    #[error("an attachment is damaged")]
+    #[error("an attachment is corrupt")]
     DamagedAttachment,
     #[error("its outputs are missing")]
     MissingOutputs,
-    #[error("its outputs are damaged")]
+    #[error("its outputs are corrupt")]
     DamagedOutputs,
     #[error("parts of it are missing")]
     MissingBlocks,
-    #[error("its head is damaged")]
+    #[error("its header is corrupt")]
     DamagedHead,
-    #[error("its states behind chunk {chunk} are damaged")]
+    #[error("its states after chunk {chunk} are corrupt")]
     DamagedLink { chunk: u64 },
     /// A link has the right checksum but cannot be parsed.
-    #[error("a state in it is damaged")]
+    #[error("a state in it is corrupt")]
     InvalidLink,
-    #[error("it has something that belongs to nothing")]
+    #[error("it contains unreferenced data")]
     UnreferencedBytes,
 }
 
-const OTHER_INPUT: &str = "give that file, or begin anew with --forget";
+const OTHER_INPUT: &str = "use the original file, or start over with --forget";
 
 /// Why checkpoints cannot be opened, resumed or redistributed.
 #[derive(Debug, thiserror::Error)]
@@ -55,31 +55,31 @@ pub enum CheckpointError {
     Read { path: PathBuf, error: io::Error },
     #[error("{}", files::cannot_write(path, error))]
     Write { path: PathBuf, error: io::Error },
-    #[error("another run has the checkpoints of {pipeline} in {}; end it, or give this one another --checkpoint-dir", dir.display())]
+    #[error("another run is using the checkpoints of {pipeline} in {}; stop it, or use a different --checkpoint-dir", dir.display())]
     Locked { pipeline: String, dir: PathBuf },
     /// The folder has checkpoints, but all are damaged. Holds one line for each.
-    #[error("{}\nnone is left; put one back from a copy, or begin anew with --forget", .0.join("\n"))]
+    #[error("{}\nno usable checkpoint is left; restore one from a backup, or start over with --forget", .0.join("\n"))]
     AllDamaged(Vec<String>),
     #[error(transparent)]
     Format(#[from] CheckpointFormatError),
     #[error(transparent)]
     Storage(#[from] StorageError),
-    #[error("the checkpoint was written by rarog {build}, which hashes keys in another way; begin anew with --forget")]
+    #[error("the checkpoint was written by rarog {build}, which hashes keys differently; start over with --forget")]
     OtherKeyHash { build: String },
-    #[error("the checkpoint of {pipeline} says chunk {chunk}, which no run reaches")]
+    #[error("the checkpoint of {pipeline} has the impossible chunk number {chunk}")]
     ChunkOutOfRange { pipeline: String, chunk: u64 },
     /// The operators have rejected their states.
     #[error("{0}")]
     Operators(String),
     #[error("replicas have written {operator} in different versions")]
     MixedVersions { operator: String },
-    #[error("it is one of a run with --input")]
+    #[error("it belongs to a run with --input")]
     NotLive,
     #[error("{} is shorter than the {offset} bytes of {original} that were read; {OTHER_INPUT}", input.display())]
     InputTruncated { input: PathBuf, offset: u64, original: String },
-    #[error("{} has changed, and its BATCH offsets go back, so the order is another one; {OTHER_INPUT}", input.display())]
+    #[error("{} has changed, and its BATCH offsets decrease, so the event order differs; {OTHER_INPUT}", input.display())]
     InputReordered { input: PathBuf },
-    #[error("{} is not the file that the checkpoint was made of ({original}); {OTHER_INPUT}", input.display())]
+    #[error("{} is not the input file of the checkpoint ({original}); {OTHER_INPUT}", input.display())]
     InputReplaced { input: PathBuf, original: String },
     /// Another error, prefixed with what it concerns.
     #[error("{subject}: {error}")]
@@ -126,11 +126,11 @@ pub enum StorageError {
 pub enum OutputLoss {
     #[error("cannot write outputs: {0}")]
     Write(String),
-    #[error("cannot bring outputs to the disk: {0}")]
+    #[error("cannot sync outputs to disk: {0}")]
     File(io::Error),
     #[error(
-        "cannot bring standard output to the disk: {0}; what was written behind the last checkpoint may be missing there. \
-         When the disk is well, start the run again: it goes on from that checkpoint"
+        "cannot sync standard output to disk: {0}; output written after the last checkpoint may be missing. Fix the \
+         disk and restart the run to resume from that checkpoint"
     )]
     StandardOutput(Arc<io::Error>),
     #[error(transparent)]
@@ -141,15 +141,15 @@ pub enum OutputLoss {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TruncationError {
-    #[error("results that were written behind the checkpoint are written again")]
+    #[error("results that were written after the checkpoint are written again")]
     NotAFile,
-    #[error("cannot look at {what}: {error}")]
+    #[error("cannot read the metadata of {what}: {error}")]
     Metadata { what: String, error: io::Error },
-    #[error("{what} is another file than then: what was written behind the checkpoint is written again")]
+    #[error("{what} is a different file than at the checkpoint: output written after the checkpoint is written again")]
     Replaced { what: String },
-    #[error("{what} was emptied: the {length} bytes up to the checkpoint are not in it; append to it (>>)")]
+    #[error("{what} was emptied: the {length} bytes up to the checkpoint are missing; append to it (>>)")]
     Emptied { what: String, length: u64 },
-    #[error("cannot cut {what} back to the checkpoint: {error}")]
+    #[error("cannot truncate {what} to the checkpoint: {error}")]
     Truncate { what: String, error: io::Error },
 }
 

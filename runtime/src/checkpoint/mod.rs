@@ -162,10 +162,13 @@ impl Checkpoints {
         found
             .damaged
             .iter()
-            .for_each(|line| reporter.report(&format!("{pipeline}: {line}; going back to the one before")));
+            .for_each(|line| reporter.report(&format!("{pipeline}: {line}; falling back to the previous one")));
         let resumed = match found.checkpoint {
             None => {
-                reporter.report(&format!("{pipeline}: no checkpoint in {}: begins anew", store.folder().display()));
+                reporter.report(&format!(
+                    "{pipeline}: no checkpoint in {}: starting without state",
+                    store.folder().display()
+                ));
                 None
             }
             Some(checkpoint) => {
@@ -324,7 +327,7 @@ impl Checkpoints {
         while machine.is_storing() {
             match deadline.filter(|_| self.storage.is_incremental()) {
                 Some(deadline) if Instant::now() >= deadline => {
-                    return Err(PipelineError::Failed("its last checkpoint is not stored in time".into()));
+                    return Err(PipelineError::Failed("its final checkpoint was not stored in time".into()));
                 }
                 Some(deadline) => _ = self.settled.wait_until(&mut machine, deadline),
                 None => self.settled.wait(&mut machine),
@@ -659,6 +662,6 @@ mod tests {
         let start = resumed(7).expect("it is one").1.expect("it says where").start;
         assert_eq!(start.chunk, 8);
         let refused = resumed(u64::MAX).err().expect("none follows it").to_string();
-        assert!(refused.contains("says chunk 18446744073709551615"), "{refused}");
+        assert!(refused.contains("impossible chunk number 18446744073709551615"), "{refused}");
     }
 }

@@ -123,7 +123,7 @@ pub fn redistribute(
     checkpoint.add_outputs(unsent(outputs));
     let note = (!lost.is_empty()).then(|| {
         let lost: Vec<String> = lost.into_iter().collect();
-        format!("what some replicas held is lost, because it cannot be divided: {}", lost.join("; "))
+        format!("the state of some replicas is lost, because it cannot be redistributed: {}", lost.join("; "))
     });
     Ok(Some(RedistributedState { chunk, content: CheckpointChain::default().extend(checkpoint), note }))
 }

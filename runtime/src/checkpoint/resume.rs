@@ -89,19 +89,19 @@ impl StatefulProgram {
                         lines.push(format!("kept: {what}"));
                     }
                 }
-                None => lines.push(format!("new, begins without anything: {what}")),
+                None => lines.push(format!("new, starts without state: {what}")),
             }
         }
         for (operator, _) in stored.values() {
             lines.push(format!("dropped with its state: {}", what(operator)));
         }
         if changed {
-            let some = if lines.is_empty() { "; no operator with state" } else { "" };
-            lines.insert(0, format!("the program has changed since{some}"));
+            let some = if lines.is_empty() { "; it has no stateful operators" } else { "" };
+            lines.insert(0, format!("the program has changed since the checkpoint{some}"));
         }
         let brief = (changed && !lines.is_empty()).then(|| {
             let (kept, new, dropped) = (taken.len(), of_program - taken.len(), stored.len());
-            format!("the program has changed; operators with state: {kept} kept, {new} new, {dropped} dropped")
+            format!("the program has changed; stateful operators: {kept} kept, {new} new, {dropped} dropped")
         });
         Ok((taken, ResumeReport { lines, brief }))
     }

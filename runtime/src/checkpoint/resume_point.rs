@@ -43,10 +43,10 @@ pub fn resume(
     let age = Duration::from_nanos(wall_clock().saturating_sub(manifest.written).max(0).unsigned_abs());
     let place = match &manifest.input {
         InputPosition::File(at) => format!("{} from byte {}", at.path, at.offset),
-        InputPosition::Live(_) => "behind the messages that it covers".into(),
+        InputPosition::Live(_) => "after the messages that it covers".into(),
     };
     let seen = checkpoint.attachments.iter().cloned().map(SeenMessages::from_bytes).collect();
-    reporter.report(&format!("{pipeline}: goes on from checkpoint {}, {} old: {place}", manifest.chunk, shown(age)));
+    reporter.report(&format!("{pipeline}: resuming from checkpoint {}, {} old: {place}", manifest.chunk, shown(age)));
     let (states, account) =
         program.take_over(checkpoint).map_err(|error| CheckpointError::concerning(pipeline, error))?;
     account.lines.iter().for_each(|line| reporter.report(&format!("{pipeline}:   {line}")));

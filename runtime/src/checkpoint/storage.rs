@@ -54,7 +54,7 @@ pub trait CheckpointStorage: Send + Sync {
     }
 }
 
-const NEEDS_ROOM: &str = "its folder must have room";
+const NEEDS_ROOM: &str = "its directory needs free space";
 
 /// Writes whole checkpoints to the files of a folder.
 pub struct FolderStorage {

@@ -89,11 +89,11 @@ impl Enrichment {
             let say = move |report: TroubleReport| match report {
                 TroubleReport::Failing { reason, .. } => {
                     let reason = secrets.hidden(reason);
-                    reporter.report(&format!("{} (out): requests of .enrich fail: {reason}", name.connector));
+                    reporter.report(&format!("{} (out): requests from .enrich are failing: {reason}", name.connector));
                     told.lock().state = ConnectionState::Disconnected(reason);
                 }
                 TroubleReport::Over => {
-                    reporter.report(&format!("{} (out): requests pass again", name.connector));
+                    reporter.report(&format!("{} (out): requests succeed again", name.connector));
                     told.lock().state = ConnectionState::Connected;
                 }
             };

@@ -36,7 +36,8 @@ impl LiveIntake {
             state.position.sources[source.source as usize].is_loading = false;
             if !is_loaded {
                 (self.parts.say)(&format!(
-                    "warning: table {} is not loaded after {:?}: lookups go on with the rows that it has; .from(…, load: d) waits longer",
+                    "warning: table {} is not loaded after {:?}: lookups continue with the rows loaded so far; \
+                     .from(…, load: d) waits longer",
                     source.table, source.limit
                 ));
             }

@@ -348,7 +348,7 @@ impl LivePipeline {
         let (node, _) = self.gauges().turn().filter(|(_, age)| *age > limit)?;
         let stream = self.plan.streams.get(self.plan.nodes.get(node as usize)?.stream as usize)?;
         Some(format!(
-            "stream {} has been at work on one part of its input for more than {} s: what it computes for an event takes long",
+            "stream {} has been processing one chunk of its input for more than {} s: its computation per event is slow",
             stream.name,
             limit.as_secs()
         ))
@@ -579,29 +579,27 @@ impl LivePipeline {
             say(format!("sent {sent}"));
         }
         if unconfirmed > 0 {
-            say(format!("{unconfirmed} outputs are not confirmed; what caused them comes again at the next start"));
+            say(format!("{unconfirmed} outputs are not confirmed; their input is redelivered at the next start"));
         }
         let pending: usize = self.sinks.iter().flat_map(|open| &open.outbox).map(|outbox| outbox.pending()).sum();
         if pending > 0 {
             say(format!("{pending} outputs are not confirmed; the next start sends those that have not arrived"));
         }
         if due > 0 {
-            say(format!(
-                "{due} messages are not acknowledged although they are done; they come again at the next start"
-            ));
+            say(format!("{due} messages were processed but not acknowledged; they are redelivered at the next start"));
         }
         if let Some(first) = counts.iter().find(|counts| counts.lost.count > 0) {
             let lost = LostMessages { count: sum(|counts| counts.lost.count), ..first.lost };
-            say(format!("{lost} lost: there was no room for them"));
+            say(format!("{lost} lost: the buffer was full"));
         }
         if passed_over > 0 {
-            say(format!("{passed_over} messages found no room and were fetched from the broker again"));
+            say(format!("{passed_over} messages did not fit in the buffer and were fetched from the broker again"));
         }
         if recognised > 0 {
-            say(format!("{recognised} messages came again over a new connection and were not processed again"));
+            say(format!("{recognised} messages were redelivered after a reconnect and deduplicated"));
         }
         if leftovers > 0 {
-            say(format!("{leftovers} messages of subscriptions that an earlier run of {} made", self.name));
+            say(format!("{leftovers} messages came from subscriptions left by an earlier run of {}", self.name));
         }
     }
 }

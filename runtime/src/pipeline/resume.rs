@@ -28,17 +28,17 @@ pub enum ResumeError {
     #[error(transparent)]
     Format(#[from] CheckpointFormatError),
     #[error(
-        "connector {connector}: delivery exactly_once needs checkpoints: give --checkpoint-dir DIR, or leave delivery out"
+        "connector {connector}: delivery exactly_once needs checkpoints: pass --checkpoint-dir DIR, or remove delivery"
     )]
     NeedsCheckpoints { connector: Arc<str> },
-    #[error("standard input cannot be read again, so there is nothing to go on from; leave out --checkpoint-dir")]
+    #[error("standard input cannot be reread, so a run cannot resume from it; remove --checkpoint-dir")]
     NotRepeatable,
-    #[error("the checkpoints of {pipeline} are those of a run with --input; give another --name or --checkpoint-dir")]
+    #[error("the checkpoints of {pipeline} belong to a run with --input; use a different --name or --checkpoint-dir")]
     FileRun { pipeline: String },
-    #[error("all inputs were read to their ends before; --forget begins anew")]
+    #[error("all inputs were already read to the end; use --forget to start over")]
     InputsEnded,
     /// The state to restore was saved after all inputs had ended.
-    #[error("all inputs were read to their ends before it was taken")]
+    #[error("all inputs were read to the end before it was taken")]
     SavedAfterEnd,
 }
 
@@ -233,16 +233,16 @@ fn take_over(
     }
     if saved.ended {
         reporter
-            .report(&format!("  all inputs were read to their ends before; {left} outputs are still to be confirmed"));
+            .report(&format!("  all inputs were already read to the end; {left} outputs are still to be confirmed"));
     }
     let places = places(&names, &saved);
     for (name, place) in names.iter().zip(&places) {
         if place.is_none() {
-            reporter.report(&format!("  new source, read from where it stands: {name}"));
+            reporter.report(&format!("  new source, read from its current position: {name}"));
         }
     }
     for source in saved.sources.iter().filter(|source| !names.contains(&source.name)) {
-        reporter.report(&format!("  a source that is not read any more: {}", source.name));
+        reporter.report(&format!("  source no longer read: {}", source.name));
     }
     start.sources = Some(Arc::new(numbers(&places)));
     let sources = places.iter().zip(position.sources);

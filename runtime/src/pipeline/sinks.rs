@@ -77,7 +77,7 @@ fn taken_over(sinks: &mut [SinkEndpoint], left: Vec<SinkOutputs>, reports: &Sink
                 refused
             }
         };
-        let reason = format!("the program has no such output to connector {} any more", sink.connector);
+        let reason = format!("the program no longer has this output to connector {}", sink.connector);
         refused.iter().for_each(|output| _ = (reports.undeliverable)(output, &reason));
     }
     of_sinks
@@ -96,7 +96,7 @@ fn outbox(
     }
     let Some(checkpoints) = checkpoints.filter(|checkpoints| !checkpoints.is_at_end() || !holds) else {
         return Err(PipelineError::Unusable(format!(
-            "connector {connector}: delivery exactly_once needs checkpoints, and nobody stores those of this pipeline"
+            "connector {connector}: delivery exactly_once needs checkpoints, but this pipeline is not checkpointed"
         )));
     };
     let sink = SinkManifest { client: client_id(setup), connector: connector.to_string(), next: left.sink.next };

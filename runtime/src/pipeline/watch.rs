@@ -115,7 +115,8 @@ impl ConnectionWatch {
     pub fn losses(&self, what: &str) -> Box<dyn Fn(LostMessages) + Send + Sync> {
         let (label, reporter, what) = (self.label.clone(), self.reporter.clone(), what.to_owned());
         Box::new(move |lost| {
-            reporter.report(&format!("{label}{what} (in): {lost} lost so far: they come faster than they are used"));
+            reporter
+                .report(&format!("{label}{what} (in): {lost} lost so far: they arrive faster than they are processed"));
         })
     }
 
@@ -129,7 +130,7 @@ impl ConnectionWatch {
             TroubleReport::Failing { reason, attempts } => {
                 reporter.report(&format!("{label}{what}: trying again, {attempts} more requests failed: {reason}"));
             }
-            TroubleReport::Over => reporter.report(&format!("{label}{what}: requests pass again")),
+            TroubleReport::Over => reporter.report(&format!("{label}{what}: requests succeed again")),
         };
         Box::new(move |report| {
             say(report);

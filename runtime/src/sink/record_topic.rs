@@ -20,7 +20,7 @@ const SHOWN_CHARS: usize = 80;
 pub enum RecordTopicError {
     #[error("{field} is null")]
     Null { field: String },
-    #[error("{field} is {value}, and not one value")]
+    #[error("{field} is {value}, not a single value")]
     NotScalar { field: String, value: String },
     #[error("{field} is {value}: {error}")]
     Value { field: String, value: String, error: TopicError },

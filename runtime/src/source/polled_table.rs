@@ -92,7 +92,7 @@ impl PolledTable {
                 return None;
             }
             if text.bytes.trim_ascii().is_empty() {
-                self.say_incomplete("it is empty (a header alone, or [], says that there are no rows)");
+                self.say_incomplete("it is empty (to indicate no rows, use a header alone or [])");
                 return None;
             }
             // Lines of `.evt`, and so recordings, have milliseconds.
@@ -112,7 +112,7 @@ impl PolledTable {
         let why = part
             .err()
             .map(|error| error.to_string())
-            .or_else(|| Some(format!("a record is no row: {}", text.complaint()?)));
+            .or_else(|| Some(format!("a record is not a valid row: {}", text.complaint()?)));
         self.text = None;
         why.iter().for_each(|why| self.say_incomplete(why));
         self.command(if why.is_some() { TableCommand::Merge } else { TableCommand::End })

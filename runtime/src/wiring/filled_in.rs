@@ -59,7 +59,7 @@ pub fn warn_of_misspelt_variables(plan: &Plan, warnings: &mut Warnings) {
     for Connector { name, params, .. } in &plan.connectors {
         let is_odd = |value: &Value| matches!(value, Value::Str(text) if outside(text).contains("${"));
         for (param, _) in params.iter().filter(|(_, value)| is_odd(value)) {
-            let why = "has `${` without the name of a variable and `}` behind it, and is taken as it is written";
+            let why = "contains `${` that is not followed by a variable name and `}`, and is used literally";
             warnings.add(format!("connector {name}: {param} {why}"));
         }
     }

@@ -54,7 +54,7 @@ pub fn poll_setup(plan: &Plan, of: &Subscription) -> Result<Option<Box<dyn PollS
     let given = of.params.iter().map(|(name, _)| &**name).find(|name| matches!(*name, "query" | "table"));
     let in_vain = given.filter(|name| kind.declaration().parameter(name).is_none());
     match in_vain.or(table.refresh.filter(|_| setup.is_none()).map(|_| "refresh")) {
-        Some(name) => Err(settings.invalid(format_args!("{name}: means nothing for this source; leave it out")).into()),
+        Some(name) => Err(settings.invalid(format_args!("{name}: does not apply to this source; remove it")).into()),
         None => Ok(setup),
     }
 }
@@ -114,7 +114,7 @@ impl Wiring {
         });
         let why = |table| {
             format!(
-                "each replica gets all messages of table {table}, and a stream reads these, too; give the table topics of its own"
+                "each replica gets all messages of table {table}, and a stream reads these, too; use separate topics for the table"
             )
         };
         self.plan.why_tables_need_one_replica().or_else(|| shared.map(why))

@@ -158,7 +158,7 @@ fn variables_are_filled_in_for_the_ends_alone() {
     assert!(!session.client_id.contains("PATH"), "{}", session.client_id);
     let output = wiring.sending[0].as_ref().expect("it sends");
     assert_eq!(&*output.destination.topic, "a/${PATH}");
-    assert!(wiring.warnings.iter().any(|warning| warning.contains("password has `${`")), "{:?}", wiring.warnings);
+    assert!(wiring.warnings.iter().any(|warning| warning.contains("password contains `${`")), "{:?}", wiring.warnings);
 }
 
 #[test]
@@ -211,16 +211,16 @@ fn all_that_a_program_uses_is_held_against_the_policy_of_a_worker() {
     assert_eq!(
         refusals.collect::<Vec<_>>(),
         [
-            "connector broker: calling b:8883",
+            "connector broker: connecting to b:8883",
             "connector broker: the file /ca",
             "connector broker: the file /cert",
             "connector broker: the file /key",
             "connector web: listening on port 8080",
             "connector wire: listening on port 8081",
             "connector disk: the file /in",
-            ".alert: calling hook:443",
-            "connector web: calling [::1]:81",
-            "connector wire: calling w:8081",
+            ".alert: connecting to hook:443",
+            "connector web: connecting to [::1]:81",
+            "connector wire: connecting to w:8081",
         ]
     );
 }

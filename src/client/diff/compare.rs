@@ -150,7 +150,7 @@ fn started(new: &PipelineSpec) -> PipelineDiff {
     PipelineDiff {
         pipeline: new.name.to_string(),
         change: PipelineChange::New,
-        effects: vec!["starts on the worker that has least to do".into()],
+        effects: vec!["starts on the least loaded worker".into()],
         operators: Vec::new(),
         program: unified("", &new.source),
         is_required: false,
@@ -159,7 +159,7 @@ fn started(new: &PipelineSpec) -> PipelineDiff {
 
 fn removed(old: RunningVersion, planned: impl Fn(&str) -> Plan) -> PipelineDiff {
     PipelineDiff {
-        effects: vec![format!("ends on {}, and its sessions at brokers are removed", old.on)],
+        effects: vec![format!("stops on {}, and its broker sessions are removed", old.on)],
         operators: state_changes::of_program(&planned(&old.source), &Plan::default()),
         program: unified(&old.source, ""),
         is_required: old.wanted.state == StateSetting::Required,
@@ -202,13 +202,13 @@ fn effects(old: &RunningVersion, PipelineRequest { spec: new, settings }: &Pipel
     let is_divided_anew = !old.spec().divides_like(new);
     if is_divided_anew {
         let key = new.partition_key.as_ref().filter(|_| new.replicas > 1);
-        let key = key.map(|key| format!(" divided by {key}")).unwrap_or_default();
+        let key = key.map(|key| format!(" partitioned by {key}")).unwrap_or_default();
         let (now, before) = (counted(new.replicas.into(), "new replica"), wanted.replicas);
         effects.push(format!("{now}{key} instead of {before} on {on}"));
     } else if !old.runs(&new.source) {
-        effects.push(format!("restarts on {on} with the new program; what brokers get meanwhile waits there"));
+        effects.push(format!("restarts on {on} with the new program; brokers queue its messages meanwhile"));
     } else if other_key {
-        effects.push("the partition key counts when there are several replicas".into());
+        effects.push("the partition key takes effect only with several replicas".into());
     }
     if !is_divided_anew && old.runs(&new.source) && !settings_before.runs_like(&settings) {
         effects.push(format!("restarts on {on} with its state"));
@@ -219,15 +219,15 @@ fn effects(old: &RunningVersion, PipelineRequest { spec: new, settings }: &Pipel
     if settings_before.checkpoint_interval != settings.checkpoint_interval && !settings.is_in_memory() {
         let interval = settings.checkpoint_interval.map(|it| String::from(CheckpointInterval(it)));
         effects.push(match interval {
-            Some(interval) => format!("its state is stored every {interval}"),
-            None => "its state is stored as often as by default".into(),
+            Some(interval) => format!("its state is checkpointed every {interval}"),
+            None => "its state is checkpointed at the default interval".into(),
         });
     }
     if settings_before.max_state != settings.max_state {
         let limit = settings.max_state.map(|it| String::from(ByteSize(it)));
         effects.push(match limit {
-            Some(limit) => format!("its state may take {limit}"),
-            None => "its state may take what its worker has".into(),
+            Some(limit) => format!("its state is limited to {limit}"),
+            None => "its state is limited only by its worker's memory".into(),
         });
     }
     if wanted.worker_affinity != new.worker_affinity {
@@ -239,9 +239,9 @@ fn effects(old: &RunningVersion, PipelineRequest { spec: new, settings }: &Pipel
 
 fn of_state(state: StateSetting) -> &'static str {
     match state {
-        StateSetting::Checkpointed => "its state is in checkpoints on the cluster from now on",
-        StateSetting::Memory => "its state is in the memory of its worker alone from now on, and lost with that",
-        StateSetting::Required => "no deployment may take its state from now on",
+        StateSetting::Checkpointed => "its state is checkpointed on the cluster from now on",
+        StateSetting::Memory => "its state is only in its worker's memory from now on, and is lost if the worker fails",
+        StateSetting::Required => "no deployment may discard its state from now on",
     }
 }
 
@@ -289,10 +289,10 @@ mod tests {
         assert_eq!(effects(&running(1, None), &new(1, None, "a", None)), Vec::<String>::new());
         for (old, new, said) in [
             (running(1, None), new(1, None, "b", None), "restarts on w with the new program"),
-            (running(1, None), new(2, Some("k"), "a", None), "2 new replicas divided by k instead of 1 on w"),
-            (running(2, Some("k")), new(2, Some("l"), "a", None), "2 new replicas divided by l instead of 2 on w"),
+            (running(1, None), new(2, Some("k"), "a", None), "2 new replicas partitioned by k instead of 1 on w"),
+            (running(2, Some("k")), new(2, Some("l"), "a", None), "2 new replicas partitioned by l instead of 2 on w"),
             (running(2, Some("k")), new(1, Some("k"), "b", None), "1 new replica instead of 2 on w"),
-            (running(1, None), new(1, Some("k"), "a", None), "counts when there are several"),
+            (running(1, None), new(1, Some("k"), "a", None), "takes effect only with several"),
             (running(1, None), new(1, None, "a", Some("v")), "prefers v from its next placement on"),
         ] {
             let effects = effects(&old, &new);
@@ -312,10 +312,10 @@ mod tests {
         let restarts = "restarts on w with its state";
         for (new, expected) in [
             (given(Some(StateSetting::Checkpointed), None), vec![]),
-            (given(Some(StateSetting::Required), None), vec!["no deployment may take its state from now on"]),
+            (given(Some(StateSetting::Required), None), vec!["no deployment may discard its state from now on"]),
             (given(Some(StateSetting::Memory), None), vec![restarts, of_state(StateSetting::Memory)]),
-            (given(None, Some(5)), vec![restarts, "its state is stored every 5s"]),
-            (bounded, vec![restarts, "its state may take 5GiB"]),
+            (given(None, Some(5)), vec![restarts, "its state is checkpointed every 5s"]),
+            (bounded, vec![restarts, "its state is limited to 5GiB"]),
         ] {
             assert_eq!(effects(&running(1, None), &new), expected);
         }

@@ -58,8 +58,7 @@ impl Document for Diff {
                 text += "  routes of injected events: changed\n";
             }
             for ConnectorDiff { connector, change } in &group.connectors {
-                let users =
-                    if *change == PipelineChange::Changed { "; pipelines that name it connect anew" } else { "" };
+                let users = if *change == PipelineChange::Changed { "; pipelines that use it reconnect" } else { "" };
                 text += &format!("  connector {connector}: {}{users}\n", word(*change, style));
             }
             text += &group.pipelines.iter().map(|pipeline| of_pipeline(pipeline, style)).collect::<String>();
@@ -79,9 +78,11 @@ fn word(change: PipelineChange, style: Style) -> String {
 fn of_operator(operator: &StatefulOperator, style: Style) -> String {
     let state = match operator.state {
         StateChange::Kept => style.good("keeps its state"),
-        StateChange::Lost => style.bad("goes, and what it holds is lost"),
-        StateChange::Split => style.bad("cannot be divided among the replicas, so its next results may be incomplete"),
-        StateChange::New => "is new and begins without state".into(),
+        StateChange::Lost => style.bad("is removed, and its state is lost"),
+        StateChange::Split => {
+            style.bad("cannot be redistributed among the replicas, so its next results may be incomplete")
+        }
+        StateChange::New => "is new and starts without state".into(),
     };
     format!("{} {state}", operator.name())
 }

@@ -63,7 +63,7 @@ pub fn read<'p>(paths: impl Iterator<Item = &'p PathBuf>) -> Result<Vec<DeployGr
     match projects.iter().find(|project| !names.insert(&project.group.name)) {
         None => Ok(projects),
         Some(twice) => Err(Failure::usage(format!(
-            "two groups are called {}: put their programs into one folder, or name them in a group.toml each",
+            "two groups are named {}: put their programs into one directory, or name each in a group.toml",
             twice.group.name
         ))),
     }
@@ -82,7 +82,7 @@ fn folders(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
         }
     }
     if found.is_empty() {
-        let message = format!("there are no programs (*.vpl) in {0}, nor in the folders in it", folder.display());
+        let message = format!("there are no programs (*.vpl) in {0} or its subdirectories", folder.display());
         return Err(Failure::usage(message));
     }
     Ok(found)

@@ -92,7 +92,7 @@ impl ProjectFile {
             let text = |(param, value): (&String, &ProjectParameter)| {
                 let value = resolve(value, &variable).map_err(|missing| {
                     let message = format!(
-                        "{}: {param} of connector {name} is to come from ${missing}, which is not set",
+                        "{}: {param} of connector {name} refers to ${missing}, which is not set",
                         self.file.display()
                     );
                     Failure::usage(message)

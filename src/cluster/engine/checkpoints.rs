@@ -89,9 +89,9 @@ impl CheckpointStorage for PlacementCheckpoints {
 
     fn needs(&self) -> String {
         match self.keeper.object_store() {
-            Some(store) => format!("{store} must be reachable and take it; the log of its worker says why it does not"),
-            None => "a majority of the workers that are to store it must be reachable and have room on their disks; the log of its worker \
-                     says which do not take it"
+            Some(store) => format!("{store} must be reachable and writable; see the worker's log for the cause"),
+            None => "a majority of the workers that store it must be reachable and have free disk space; the \
+                worker's log shows which ones fail"
                 .into(),
         }
     }

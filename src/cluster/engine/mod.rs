@@ -180,7 +180,7 @@ impl LiveEngine {
         let mut held = self.0.held();
         self.0.emptied.wait_while_for(&mut held, is_running, left);
         for pipeline in std::mem::take(&mut held.supervisors).into_keys() {
-            tracing::warn!(%pipeline, "pipeline {} is still at work: it ends with the process", pipeline.name);
+            tracing::warn!(%pipeline, "pipeline {} is still busy: it stops when the process exits", pipeline.name);
         }
     }
 
@@ -214,7 +214,7 @@ impl Engine for LiveEngine {
             let _turn = shared.preparing.lock().await;
             let of_task = shared.clone();
             let prepared = tokio::task::spawn_blocking(move || open::prepare(&of_task, order, state)).await;
-            let broken = |_| Err("reading it has met an error of rarog itself".into());
+            let broken = |_| Err("internal error while reading it".into());
             prepared.unwrap_or_else(broken).map_err(Refused::Cannot)
         })
     }
@@ -227,7 +227,7 @@ impl Engine for LiveEngine {
         let shared = self.0.clone();
         Box::pin(async move {
             let divided = tokio::task::spawn_blocking(move || open::redistribute(&shared, &order, states)).await;
-            let broken = |_| Err("dividing it has met an error of rarog itself".into());
+            let broken = |_| Err("internal error while redistributing it".into());
             divided.unwrap_or_else(broken).map_err(Refused::Cannot)
         })
     }
@@ -280,7 +280,7 @@ impl Engine for LiveEngine {
         // Whoever waits holds nothing of the pipeline, which may end meanwhile.
         let answer = supervisor.and_then(|supervisor| supervisor.inject(events));
         Box::pin(async move {
-            let ended = |_| Refused::Cannot("it has ended before all was through".into());
+            let ended = |_| Refused::Cannot("it stopped before all events were processed".into());
             answer?.await.map(|caused| caused.outputs).map_err(ended)
         })
     }

@@ -34,15 +34,13 @@ pub(super) async fn watch(shared: Weak<EngineShared>, limit: MemoryLimit) {
         let states: Vec<u64> = supervisors.iter().map(|supervisor| state_bytes(supervisor)).collect();
         if let Some(largest) = memory.judge(used, &states) {
             let used = (used * 100.0).round();
-            let why = format!(
-                "the worker uses {used} % of the memory that it may, and of all states this one is the largest"
-            );
+            let why = format!("the worker uses {used} % of its memory limit, and this pipeline has the largest state");
             if supervisors[largest].bound_state(states[largest], why.clone()) {
                 continue;
             }
             let reason = format!(
-                "it has outgrown the memory: {why}, {} MiB as it is stored; \
-                 give the worker more memory (--max-memory says how much it may use) or the program shorter windows",
+                "it ran out of memory: {why}, {} MiB when serialized; give the worker more memory (--max-memory \
+                 sets its limit) or use shorter windows",
                 states[largest] >> 20
             );
             supervisors[largest].fail(reason);

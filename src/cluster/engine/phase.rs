@@ -23,8 +23,7 @@ pub fn phase(ends: &[EndpointStatus], before: &Phase, age: Duration) -> Phase {
         ConnectionState::Failed(error) => Some(error.to_string()),
         ConnectionState::Connecting | ConnectionState::Connected => None,
     });
-    let waits =
-        reason(|state| (*state == ConnectionState::Connecting).then(|| "it is not connected so far".to_owned()));
+    let waits = reason(|state| (*state == ConnectionState::Connecting).then(|| "it is not connected yet".to_owned()));
     match broken.or(waits) {
         None => Phase::Running,
         Some(_) if *before == Phase::Deploying && age < CONNECT_LIMIT => Phase::Deploying,
@@ -71,7 +70,7 @@ mod tests {
             (vec![], Phase::Deploying, young, Phase::Running),
             (vec![ConnectionState::Connected, ConnectionState::Connected], Phase::Deploying, young, Phase::Running),
             (vec![ConnectionState::Connected, ConnectionState::Connecting], Phase::Deploying, young, Phase::Deploying),
-            (vec![ConnectionState::Connecting], Phase::Deploying, old, degraded("c (in): it is not connected so far")),
+            (vec![ConnectionState::Connecting], Phase::Deploying, old, degraded("c (in): it is not connected yet")),
             (vec![refused()], Phase::Deploying, young, Phase::Deploying),
             (vec![ConnectionState::Connecting, refused()], Phase::Deploying, old, degraded("c (in): refused")),
             (vec![refused()], Phase::Running, young, degraded("c (in): refused")),

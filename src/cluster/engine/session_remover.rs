@@ -57,7 +57,7 @@ pub(super) fn remove(shared: &Arc<EngineShared>, session: &str, tombstone: &Tomb
             return;
         }
         if sessions.waiting.len() >= QUEUE_LIMIT {
-            Some(format!("{QUEUE_LIMIT} sessions wait to be removed already"))
+            Some(format!("{QUEUE_LIMIT} sessions are already waiting to be removed"))
         } else {
             sessions.known.insert(session.to_owned());
             sessions.waiting.push_back((session.to_owned(), tombstone.clone()));
@@ -104,7 +104,7 @@ fn remove_session(
         policy: &settings.policy,
     };
     if !kind.remove_session(&connector, &session)? {
-        tracing::info!(session = name, "its pipeline is at this broker still, under another name: nothing to remove");
+        tracing::info!(session = name, "its pipeline still uses this broker under another name: nothing to remove");
     }
     Ok(())
 }

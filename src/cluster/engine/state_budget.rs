@@ -124,24 +124,24 @@ impl StateBudget {
         let rests_since = *self.rests_since.get_or_insert(now);
         let taken = match &source {
             LimitSource::Setting => {
-                format!("its state takes {} and may take {} (max_state)", megabytes(sizes.all), megabytes(limit))
+                format!("its state uses {} and is limited to {} (max_state)", megabytes(sizes.all), megabytes(limit))
             }
-            LimitSource::Worker(why) => format!("{why}; its state takes {}", megabytes(sizes.all)),
+            LimitSource::Worker(why) => format!("{why}; its state uses {}", megabytes(sizes.all)),
         };
         let is_settled = now.saturating_duration_since(rests_since) >= SETTLING;
         if is_settled && (is_kept || is_by_arrival != Some(true)) {
-            let why = if is_kept { ", and time does not free it" } else { "" };
+            let why = if is_kept { ", which does not expire" } else { "" };
             let way_out = match source {
-                LimitSource::Setting => "give it more (max_state)",
-                LimitSource::Worker(_) => "give the worker more memory (--max-memory says how much it may use)",
+                LimitSource::Setting => "raise its limit (max_state)",
+                LimitSource::Worker(_) => "give the worker more memory (--max-memory sets its limit)",
             };
             return BudgetVerdict::Ends(format!(
-                "it has outgrown the memory: {taken}; {}{why}; {way_out}, or the program shorter windows or fewer keys",
+                "it ran out of memory: {taken}; {}{why}; {way_out}, or use shorter windows or fewer keys",
                 sizes.largest(is_kept)
             ));
         }
         BudgetVerdict::Rests(format!(
-            "it takes nothing in until time has freed some of its state: {taken}; {}",
+            "its input is paused until some of its state expires: {taken}; {}",
             sizes.largest(false)
         ))
     }
@@ -181,7 +181,7 @@ mod tests {
         assert_eq!(judge(60, 40, 0), BudgetVerdict::GoesOn);
         let BudgetVerdict::Rests(why) = judge(70, 40, 1) else { panic!("it is too large") };
         assert!(
-            why.contains("takes 110.0 MiB and may take 100.0 MiB (max_state); the window of stream W has 70.0 MiB"),
+            why.contains("uses 110.0 MiB and is limited to 100.0 MiB (max_state); the window of stream W has 70.0 MiB"),
             "{why}"
         );
         assert!(matches!(judge(55, 40, 100), BudgetVerdict::Rests(_)), "it would soon be too large again");
@@ -199,14 +199,14 @@ mod tests {
         let BudgetVerdict::Ends(why) = budget.judge(&sizes(1, 110), Some(true), start + SETTLING) else {
             panic!("it stays")
         };
-        assert!(why.contains("the aggregate of stream C has 110.0 MiB, and time does not free it"), "{why}");
+        assert!(why.contains("the aggregate of stream C has 110.0 MiB, which does not expire"), "{why}");
         // Events with times of their own would come late if the window closed without them.
         let mut budget = StateBudget::new(Some(100 << 20));
         assert!(matches!(budget.judge(&sizes(110, 1), Some(false), start), BudgetVerdict::Rests(_)));
         let BudgetVerdict::Ends(why) = budget.judge(&sizes(110, 1), Some(false), start + SETTLING) else {
             panic!("it stays")
         };
-        assert!(why.contains("the window of stream W has 110.0 MiB; give it more (max_state)"), "{why}");
+        assert!(why.contains("the window of stream W has 110.0 MiB; raise its limit (max_state)"), "{why}");
         assert_eq!(budget.judge(&sizes(110, 1), None, start), BudgetVerdict::GoesOn, "nothing is known of its events");
         assert!(
             matches!(budget.judge(&sizes(1, 110), None, start), BudgetVerdict::Rests(_)),
@@ -222,7 +222,7 @@ mod tests {
         let BudgetVerdict::Rests(why) = budget.judge(&sizes(900, 1), Some(true), start) else {
             panic!("it is the largest")
         };
-        assert!(why.contains("the worker uses 86 % of what it may; its state takes 901.0 MiB"), "{why}");
+        assert!(why.contains("the worker uses 86 % of what it may; its state uses 901.0 MiB"), "{why}");
         budget.bound(None, None);
         assert!(!budget.is_limited());
         assert_eq!(budget.judge(&sizes(900, 1), Some(true), start), BudgetVerdict::GoesOn);

@@ -13,12 +13,12 @@ impl PipelineStates for LiveEngine {
     fn take(&self, pipeline: &PipelineKey) -> Pending<'static, Result<Arc<[u8]>, Refused>> {
         let supervisor = self.0.supervisor(pipeline).ok_or_else(|| Refused::Unknown(pipeline.clone()));
         Box::pin(async move {
-            let pipeline = supervisor?.pipeline().ok_or_else(|| Refused::Cannot("it is not open so far".into()))?;
+            let pipeline = supervisor?.pipeline().ok_or_else(|| Refused::Cannot("it has not started yet".into()))?;
             let over = || Refused::Cannot("all its inputs have ended".into());
             let snapshot = pipeline.snapshot().ok_or_else(over)?;
             // Whoever waits holds nothing of the pipeline, which may end meanwhile.
             drop(pipeline);
-            snapshot.await.map_err(|_| Refused::Cannot("it has ended before its state was there".into()))
+            snapshot.await.map_err(|_| Refused::Cannot("it stopped before its state was available".into()))
         })
     }
 
@@ -31,11 +31,11 @@ impl PipelineStates for LiveEngine {
         let supervisor = self.0.supervisor(pipeline).ok_or_else(|| Refused::Unknown(pipeline.clone()));
         Box::pin(async move {
             let supervisor = supervisor?;
-            let closed = || Refused::Cannot("it is not open so far".into());
+            let closed = || Refused::Cannot("it has not started yet".into());
             let plan = supervisor.pipeline().map(|live| live.plan().clone()).ok_or_else(closed)?;
             let checked =
                 tokio::task::spawn_blocking(move || put_back(&state, &plan).map_err(|error| error.to_string())).await;
-            let broken = |_| Err("reading it has met an error of rarog itself".into());
+            let broken = |_| Err("internal error while reading it".into());
             let checked = checked.unwrap_or_else(broken).and_then(|(state, fit)| match force {
                 false => useful(&fit).map(|()| (state, fit)),
                 true => Ok((state, fit)),
@@ -44,7 +44,7 @@ impl PipelineStates for LiveEngine {
                 Refused::Cannot(format!("this checkpoint cannot be used, and nothing has changed: {reason}"))
             })?;
             let restored = supervisor.restore(state).await;
-            restored.unwrap_or_else(|_| Err("it has ended meanwhile".into())).map_err(Refused::Cannot)?;
+            restored.unwrap_or_else(|_| Err("it has stopped in the meantime".into())).map_err(Refused::Cannot)?;
             Ok(RestoredOperators { kept, new, dropped })
         })
     }
@@ -58,8 +58,8 @@ fn useful(fit: &StateFit) -> Result<(), String> {
     }
     let list = |operators: &[String]| if operators.is_empty() { "none".into() } else { operators.join(", ") };
     Err(format!(
-        "it has nothing for the operators of this pipeline, so it seems to be that of another one; operators with state here: \
-         {}; in the checkpoint: {}; --force puts it back all the same",
+        "it has no state for the operators of this pipeline, so it probably belongs to another one; stateful \
+         operators here: {}; in the checkpoint: {}; --force restores it anyway",
         list(new),
         list(dropped)
     ))

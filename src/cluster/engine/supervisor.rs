@@ -280,7 +280,7 @@ impl PipelineSupervisor {
     /// Lets events in.
     pub fn inject(&self, events: Vec<InjectedRecord>) -> Result<CausedAnswer, Refused> {
         let Some(open) = self.open() else {
-            return Err(Refused::Cannot("it is not open so far".into()));
+            return Err(Refused::Cannot("it has not started yet".into()));
         };
         inject::inject(&open.pipeline, &open.tap, events)
     }
@@ -288,14 +288,14 @@ impl PipelineSupervisor {
     /// Lets records in again that could not be used.
     pub fn send_again(&self, letters: Vec<Letter>) -> Result<CausedAnswer, Refused> {
         let Some(open) = self.open() else {
-            return Err(Refused::Cannot("it is not open so far".into()));
+            return Err(Refused::Cannot("it has not started yet".into()));
         };
         inject::send_again(&open.pipeline, &open.tap, letters)
     }
 
     async fn supervise(self: &Arc<Self>, shared: &Arc<EngineShared>, assignment: Assignment) {
         let failure = guarded(self.run(shared, assignment)).await;
-        let failure = failure.unwrap_or_else(|| Some("it has met an error of rarog itself".into()));
+        let failure = failure.unwrap_or_else(|| Some("internal error in rarog".into()));
         if let Some(reason) = failure {
             if let Some(pipeline) = self.pipeline() {
                 // Whatever it was doing. What fails now has failed before.

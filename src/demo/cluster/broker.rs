@@ -18,8 +18,8 @@ const POLL: Duration = Duration::from_millis(5);
 /// Debian keeps brokers where only root's PATH looks, Homebrew elsewhere.
 const PLACES: &str = "/usr/sbin:/usr/local/sbin:/opt/homebrew/sbin";
 
-const MISSING: &str = "this needs mosquitto, an MQTT broker that keeps the session of a client that has gone: \
-                       `apt-get install mosquitto` or `brew install mosquitto`; `rarog demo` alone needs nothing";
+const MISSING: &str = "this needs mosquitto, an MQTT broker with persistent sessions: `apt-get install mosquitto` \
+    or `brew install mosquitto`; plain `rarog demo` does not need it";
 
 /// Starts one on this port; its state is in memory.
 pub fn start(folder: &Path, port: u16) -> Result<ChildProcess, Failure> {

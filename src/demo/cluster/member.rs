@@ -51,7 +51,7 @@ impl ChildProcess {
 
     fn last_words(&self) -> String {
         let log = fs::read_to_string(&self.log).unwrap_or_default();
-        log.lines().last().unwrap_or("it said nothing").into()
+        log.lines().last().unwrap_or("no output").into()
     }
 }
 

@@ -183,13 +183,13 @@ impl DemoReport {
     fn verdict(&self, style: Style) -> String {
         let missing = self.outputs_due - self.outputs;
         let missing = match (self.is_over, missing) {
-            (false, _) => format!("{missing} under way"),
+            (false, _) => format!("{missing} in flight"),
             (true, 0) => style.good("0 lost"),
             (true, _) => style.bad(&format!("{missing} lost")),
         };
         let invented = match self.invented {
             0 => String::new(),
-            count => style.bad(&format!(", {count} that no reading explains")),
+            count => style.bad(&format!(", {count} that match no reading")),
         };
         format!(
             "{} readings in, {} of {} outputs out, {missing}, {} repeated{invented}\n",
@@ -252,7 +252,7 @@ mod tests {
         assert_eq!(column(line("  "), '1'), column(line("sensor_filter_1"), '▁'), "{text}");
         let closely = line("1 worker-2");
         assert!(closely.contains("▁▁▁▁▁▁▁▁▁▁█") && closely.contains("  3 ms  "), "{text}");
-        assert!(text.ends_with(" under way, 0 repeated\n"), "{text}");
+        assert!(text.ends_with(" in flight, 0 repeated\n"), "{text}");
     }
 
     #[test]

@@ -57,7 +57,7 @@ impl FaultScript<'_> {
         let runs = |(pipeline, worker): (String, String)| (worker == victim).then_some(pipeline);
         let orphans: Vec<String> = calls.places().into_iter().filter_map(runs).collect();
         let member = stage.workers.iter_mut().find(|worker| worker.name == victim);
-        let member = member.ok_or_else(|| Failure::failed(format!("{victim} is no worker of this cluster")))?;
+        let member = member.ok_or_else(|| Failure::failed(format!("{victim} is not a worker of this cluster")))?;
         let struck = self.strike(&victim, "a worker");
         member.kill();
         self.note(struck, |calls| !calls.is_ready(&victim), &calls, |fault, ms| fault.seen_after_ms = Some(ms))?;
@@ -73,7 +73,7 @@ impl FaultScript<'_> {
         let leader = loop {
             match calls.leader() {
                 Some(leader) => break leader,
-                None if began.elapsed() > PATIENCE => return Err(Failure::failed("nobody leads the cluster")),
+                None if began.elapsed() > PATIENCE => return Err(Failure::failed("the cluster has no leader")),
                 // It is being elected.
                 None => thread::sleep(POLL),
             }
@@ -110,7 +110,7 @@ impl FaultScript<'_> {
     ) -> Result<(), Failure> {
         while !holds(calls) {
             if struck.elapsed() > PATIENCE {
-                return Err(Failure::failed(format!("the cluster does not heal within {} s", PATIENCE.as_secs())));
+                return Err(Failure::failed(format!("the cluster did not recover within {} s", PATIENCE.as_secs())));
             }
             thread::sleep(POLL);
         }

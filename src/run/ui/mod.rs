@@ -48,7 +48,8 @@ impl UiListener {
         reporter.report(&self.invitation());
         let UiListener { listener, keys, name } = self;
         if keys.is_open() && !is_loopback(&listener.address) {
-            reporter.report("warning: other machines reach the pages, and can read all events there; give --ui-key");
+            reporter
+                .report("warning: the web UI is reachable from other machines and exposes all events; set --ui-key");
         }
         let pipelines = Arc::new(RunPipelines { name, has_key: !keys.is_open(), pipelines });
         let overview = Overview::new(pipelines.clone(), Arc::new(SystemClock));

@@ -65,7 +65,7 @@ fn a_state_that_time_frees_makes_the_broker_wait_and_loses_nothing() {
     thread::scope(|scope| {
         scope.spawn(|| publish(&cluster, 0..COUNT));
         let why = wait_for(&cluster, "degraded");
-        assert!(why.contains("may take 1.0 MiB (max_state); the window of stream Ids has "), "{why}");
+        assert!(why.contains("is limited to 1.0 MiB (max_state); the window of stream Ids has "), "{why}");
     });
     observer.wait_for(COUNT as usize, PATIENCE);
     assert_eq!(ids_by_count(&observer), [(1, COUNT as usize)]);
@@ -82,7 +82,7 @@ fn a_state_that_nothing_frees_ends_its_pipeline_which_goes_on_with_a_larger_limi
     let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out", 1);
     publish(&cluster, 0..COUNT);
     let why = wait_for(&cluster, "failed");
-    assert!(why.contains("the aggregate of stream Ids has ") && why.contains("time does not free it"), "{why}");
+    assert!(why.contains("the aggregate of stream Ids has ") && why.contains("which does not expire"), "{why}");
     let group = cluster.group_id(0, "bounded").expect("the group is listed");
     let path = format!("/api/v1/cluster/pipeline-groups/{group}");
     let answer = cluster.coordinator(0).put(&path, &bounded(&text, "64MiB")).expect("it answers");

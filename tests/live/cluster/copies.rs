@@ -63,7 +63,7 @@ fn windows_survive_a_kill_with_a_copy_of_them() {
         stored(&cluster).filter(|now| Some(now) != before.as_ref())
     });
     let said = rarog(&cluster, &["restore", "sums", file]);
-    assert!(said.starts_with(&format!("sums/sums goes on from {file}\n  kept: stream ")), "{said}");
+    assert!(said.starts_with(&format!("sums/sums resumes from {file}\n  kept: stream ")), "{said}");
     // It outlives the next worker, also if nothing comes in before that dies.
     cluster.workers[killed].launch();
     cluster.wait_for_workers(0, 2, PATIENCE);

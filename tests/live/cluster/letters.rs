@@ -102,7 +102,7 @@ fn dead_letters_go_to_the_corrected_program() {
     wait_for_letters(&cluster, 0);
     let away = cluster.worker(&first);
     cluster.workers[away].kill();
-    let missing = format!("what worker {first} keeps is missing here");
+    let missing = format!("dead letters on worker {first} are missing from this list");
     let look = || rarog(&cluster, &["dlq", "ls", "letters"]).contains(&missing).then_some(());
     wait_until("the killed worker is named", PATIENCE, look);
 }

@@ -76,6 +76,6 @@ fn who_is_not_trusted_hears_the_way_out() {
     let doubting = Process::rarog(cluster.directory(), "doubting", &doubting);
     wait_until("the worker says whom it does not trust", PATIENCE, || {
         let said = doubting.stdout() + &doubting.stderr();
-        said.contains("give the authority that did as --tls-ca-cert").then_some(())
+        said.contains("specify the CA with --tls-ca-cert").then_some(())
     });
 }

@@ -113,7 +113,7 @@ fn a_newer_program_goes_on_with_the_windows_of_the_older_one() {
     let path = format!("/api/v1/cluster/pipeline-groups/{}", scene.group);
     let answer = scene.cluster.coordinator(0).put(&path, &group(&text)).expect("it answers");
     assert_eq!((answer.status, &answer.json()["status"]), (200, &json!("running")), "{answer}");
-    let note = "the program has changed; operators with state: 1 kept, 1 new, 0 dropped";
+    let note = "the program has changed; stateful operators: 1 kept, 1 new, 0 dropped";
     assert_eq!(answer.json()["placements"][0]["note"], note, "{answer}");
     scene.judge();
 }

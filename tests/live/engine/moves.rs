@@ -124,7 +124,7 @@ fn a_newer_program_goes_on_with_the_windows_that_stay() {
     let EngineEvent::Noted { note, .. } = worker.wait_for(|event| matches!(event, EngineEvent::Noted { .. })) else {
         unreachable!("it was waited for")
     };
-    assert_eq!(note, "the program has changed; operators with state: 1 kept, 1 new, 0 dropped");
+    assert_eq!(note, "the program has changed; stateful operators: 1 kept, 1 new, 0 dropped");
     worker.wait_for_phase(&new, "running", is_running);
     (COUNT / 2..=COUNT).for_each(|seq| publisher.publish("in", 1, reading(seq)));
     publisher.finish();
@@ -169,5 +169,5 @@ fn a_state_that_is_damaged_is_refused() {
     let order = sums(broker.port(), 1);
     worker.install_with(&order, &authority, Some(b"rubbish".as_slice().into())).expect("it is looked at later");
     let phase = worker.wait_for_phase(&order, "failed", |phase| matches!(phase, Phase::Failed { .. }));
-    assert_eq!(phase, Phase::Failed { reason: "its state: it is cut off".into() });
+    assert_eq!(phase, Phase::Failed { reason: "its state: it is truncated".into() });
 }

@@ -118,7 +118,7 @@ fn kill_a_worker(browser: &Browser, cluster: &mut Cluster) {
     let dying = cluster.worker(dies);
     cluster.workers[dying].kill();
     let verdict = browser.wait_for("#verdict", &format!("Worker {dies} is unhealthy"));
-    assert!(verdict.contains("Since ") && verdict.contains("What to do: start it again"), "{verdict}");
+    assert!(verdict.contains("Since ") && verdict.contains("What to do: restart it"), "{verdict}");
     browser.wait_for("#timeline", &format!("kitchen/ovens: moved from {dies} to {stays} (failover)"));
     browser.wait_until("#busiest", "it runs on the other worker", |row| row.contains("running") && row.contains(stays));
     browser.wait_until(EVENTS_IN, "events flow again", flows);

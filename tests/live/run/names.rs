@@ -41,7 +41,7 @@ fn another_program_of_the_same_name_ends_and_takes_nothing() {
     let mut second = start(&broker, "second", &other, &[]);
     assert_eq!(second.wait(PATIENCE).code(), Some(4), "{}", second.stderr());
     let said = second.stderr();
-    let names = [&format!("process {} ", first.pid()), "called hot", "--name"];
+    let names = [&format!("process {} ", first.pid()), "named hot", "--name"];
     assert!(names.iter().all(|name| said.contains(*name)) && !said.contains("connected"), "{said}");
     publish(&broker, 0..100);
     observer.wait_for(program::hot(100), PATIENCE);

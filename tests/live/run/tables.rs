@@ -180,7 +180,7 @@ fn retained_rows_are_read_again_by_an_edited_table_and_after_qos_0() {
     for (condition, most) in [(".where(most > 5)", None), ("", Some(1))] {
         let process = start(&plant, condition, u8::from(most.is_none()));
         plant.finds("a", most);
-        assert_eq!(stop(process, 0).contains("came with QoS 0"), most.is_some());
+        assert_eq!(stop(process, 0).contains("arrived with QoS 0"), most.is_some());
     }
     plant.publisher.publish_retained("devices/a", r#"{"most":2}"#);
     plant.publisher.finish();

@@ -83,7 +83,7 @@ fn a_value_that_makes_no_topic_is_a_dead_letter_and_holds_nobody_up() {
         .map(|line| serde_json::from_str(line).expect("a dead letter is JSON"))
         .collect();
     let details: Vec<&str> = letters.iter().map(|letter| letter["detail"].as_str().expect("a text")).collect();
-    let whys = ["sensor is null", r#""a/b""#, "'+'", "'#'", r"'\0'", r"'\n'", "broker's own"];
+    let whys = ["sensor is null", r#""a/b""#, "'+'", "'#'", r"'\0'", r"'\n'", "reserved for the broker"];
     assert_eq!(details.len(), whys.len(), "{details:?}");
     for (detail, why) in details.iter().zip(whys) {
         assert!(detail.starts_with("to {sensor}/state: ") && detail.contains(why), "{detail}");

@@ -16,7 +16,7 @@ fn a_run_that_could_use_nothing_ends_with_code_1() {
     publish(r#"{"event_type":"SensorReading","temperature":"hot"}"#);
     process.wait_for_stderr("dead letter bad_field", PATIENCE);
     let said = stop(process, 1);
-    assert!(said.contains("cannot use the event that came: temperature") && said.contains("sensor_id: str"), "{said}");
+    assert!(said.contains("cannot use the event received: temperature") && said.contains("sensor_id: str"), "{said}");
     // A run that nothing came into has not failed.
     stop(run(&broker, "unusable", &text, &[]), 0);
 }

@@ -53,7 +53,8 @@ impl CsvLayout {
         let missing: Vec<&str> = missing.map(|field| &*field.name).collect();
         let there: Vec<&str> = self.columns.iter().map(|column| &*column.name).collect();
         let (event, missing, there) = (&input.event, missing.join(", "), there.join(", "));
-        (!missing.is_empty()).then(|| format!("no column for {missing}, which {event} has to give; there are: {there}"))
+        (!missing.is_empty())
+            .then(|| format!("no column for {missing}, which {event} requires; the columns are: {there}"))
     }
 }
 

@@ -72,7 +72,7 @@ pub fn guess(text: &str, is_whole: bool, wanted: &WantedColumns) -> Result<Optio
                 let layout = CsvLayout::new(b',', Vec::<Arc<str>>::new());
                 Ok(Some(CsvGuess { layout, begin: text.len(), header_line: 1 }))
             }
-            true => Err("no line holds the names of columns".into()),
+            true => Err("there is no header line with column names".into()),
             false => Ok(None),
         };
     };
@@ -81,7 +81,7 @@ pub fn guess(text: &str, is_whole: bool, wanted: &WantedColumns) -> Result<Optio
     if named.is_none() && row.cells.iter().any(|cell| is_value(&cell.text)) {
         let shown: String = text[row.span.clone()].trim_end().chars().take(SHOWN_CHARS).collect();
         return Err(format!(
-            "line {header_line} holds values where the names of columns are expected: {}; add a line with the names above it",
+            "line {header_line} contains values instead of column names: {}; add a header line above it",
             shown.escape_debug()
         ));
     }

@@ -77,7 +77,7 @@ pub enum CellContent {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CsvError {
     /// The row has more fields than there are columns.
-    #[error("{fields} fields, and there are {columns} columns; a text with {} in it belongs in quotes", delimiter_name(*.delimiter))]
+    #[error("{fields} fields, but {columns} columns; a value that contains {} must be quoted", delimiter_name(*.delimiter))]
     TooManyFields {
         /// Number of fields up to the last non-empty one.
         fields: usize,
@@ -85,7 +85,7 @@ pub enum CsvError {
         delimiter: u8,
     },
     /// A field begins with a quote and does not end with one.
-    #[error("the quotes of field {field} do not close at its end; quotes inside of quotes are written twice")]
+    #[error("the closing quote of field {field} is not at its end; double any quotes inside a quoted field")]
     Quotes {
         /// The field's number, starting at 1.
         field: usize,

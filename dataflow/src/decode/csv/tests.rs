@@ -93,9 +93,9 @@ fn quotes_blanks_and_widths() {
         (",", "nothing"),
         (" , \t", "nothing"),
         ("", "nothing"),
-        ("dry, warm,2", "3 fields, and there are 2 columns; a text with , in it belongs in quotes"),
-        ("1,\"x\"y", "the quotes of field 2 do not close at its end; quotes inside of quotes are written twice"),
-        ("\"x", "the quotes of field 1 do not close at its end; quotes inside of quotes are written twice"),
+        ("dry, warm,2", "3 fields, but 2 columns; a value that contains , must be quoted"),
+        ("1,\"x\"y", "the closing quote of field 2 is not at its end; double any quotes inside a quoted field"),
+        ("\"x", "the closing quote of field 1 is not at its end; double any quotes inside a quoted field"),
         ("=1+1,\u{1b}[2J", "{\"a\":\"=1+1\",\"b\":\"\\u001b[2J\"}"),
     ] {
         assert_eq!(row(&layout, text), expected, "{text:?}");
@@ -241,7 +241,7 @@ fn columns_of_one_name_are_numbered_however_many_there_are() {
 #[test]
 fn texts_without_a_header_are_refused_and_short_ones_wait() {
     let refused = guess("s1,20\ns2,21\n", true, &WantedColumns::default()).expect_err("there is no header");
-    assert!(refused.contains("line 1 holds values") && refused.contains("s1,20"), "{refused}");
+    assert!(refused.contains("line 1 contains values") && refused.contains("s1,20"), "{refused}");
     assert!(guess("2026-01-01T08:00:00Z;s1;x\n", true, &WantedColumns::default()).is_err());
     for text in ["", "a,b", "a,b\n", "a,b\n1,2"] {
         assert_eq!(guess(text, false, &WantedColumns::default()), Ok(None), "{text:?}");

@@ -130,8 +130,11 @@ fn a_time_may_be_a_field_of_an_object() {
 "#;
     let (times, _, words) = times_and_words(nested(), text);
     assert_eq!(times, [5000, 9, 9, 5000, 6]);
-    let way_out = "it is written in no way that is known; say how: .from(…, time_format: \"%d.%m.%Y %H:%M\", time_zone: \"Europe/Berlin\")";
-    assert_eq!(words, [format!("bad_event_time: meta.sent.at of A came as \"soon\": {way_out}")]);
+    let way_out = "its format is not recognized; specify it: .from(…, time_format: \"%d.%m.%Y %H:%M\", time_zone: \"Europe/Berlin\")";
+    assert_eq!(
+        words,
+        [format!("bad_event_time: field meta.sent.at of A has the invalid timestamp \"soon\": {way_out}")]
+    );
 }
 
 #[test]
@@ -142,18 +145,18 @@ fn a_time_that_cannot_be_read_is_said_once_or_is_a_dead_letter_where_it_matters(
 {"type":"A","timestamp":null}
 {"type":"A","timestamp":true}
 "#;
-    let why = "timestamp of A came as \"2023-08-20T11:09:07\": it has no time zone; name the one that is meant: .from(…, time_zone: \"Europe/Berlin\")";
+    let why = "field timestamp of A has the invalid timestamp \"2023-08-20T11:09:07\": it has no time zone; specify one: .from(…, time_zone: \"Europe/Berlin\")";
     let (times, _, words) = times_and_words(Of::any("A", &[]), text);
     assert_eq!(times, [5, 5, 6, 6, 6]);
-    assert_eq!(words, [format!("Some(20): {why}. So it passes for a record without a time")]);
+    assert_eq!(words, [format!("Some(20): {why}. The record is treated as having no timestamp")]);
     let (times, _, words) = times_and_words(Of { timed: true, ..Of::any("A", &[]) }, text);
     assert_eq!(times, [5, 6, 6]);
-    let of_bool = "timestamp of A came as true: it is neither a text nor a number; if it is no time, declare it: event A: timestamp: any";
+    let of_bool = "field timestamp of A has the invalid timestamp true: it is neither a string nor a number; if it is not a timestamp, declare it: event A: timestamp: any";
     assert_eq!(words, [format!("bad_event_time: {why}"), format!("bad_event_time: {of_bool}")]);
     let of = Of { timed: true, ..Of::declared("A", &[("timestamp", Type::Any)], &[]) };
     let (times, _, words) = times_and_words(of, text);
     assert_eq!(times, [5, 5, 6, 6, 6]);
-    assert_eq!(words, [format!("Some(20): {why}. So it passes for a record without a time")]);
+    assert_eq!(words, [format!("Some(20): {why}. The record is treated as having no timestamp")]);
 }
 
 #[test]
@@ -189,7 +192,7 @@ fn records_that_cannot_be_used_leave_nothing() {
         assert_eq!(decoded.chunk.clocks, [NS, NS]);
     }
     let decoded = lines(&decoder, b"{\"type\":\"D\",\"f\":[\t1]}");
-    assert_eq!(decoded.dead[0].detail, "f of D is declared float and came as [ 1]");
+    assert_eq!(decoded.dead[0].detail, "f of D is declared float but received [ 1]");
     for line in [deep(63), large(1_048_576)] {
         assert_eq!(reasons(&lines(&decoder, line.as_bytes())), []);
     }
@@ -307,7 +310,7 @@ fn messages_have_a_topic_and_arrive() {
     let places: Vec<_> = decoded.remarks.iter().map(|remark| (remark.chunk, remark.index, remark.position)).collect();
     assert_eq!(places, [(9, 11, None)]);
     let text = &decoded.remarks[0].text;
-    assert!(text.starts_with("ts of A came as 17000000, which is read as 1970-01-01T04:43:20Z."), "{text}");
+    assert!(text.starts_with("field ts of A is 17000000, which is read as 1970-01-01T04:43:20Z."), "{text}");
 }
 
 #[test]

@@ -107,7 +107,7 @@ pub fn report_limits(chunk: &Chunk, table: &Rows, hits: &[u32], context: &Operat
             index: table.pos[row as usize] >> phase::BITS,
             position: None,
             stream: Some(context.stream()),
-            detail: format!("an expression of the join made {}; it is null", limits()),
+            detail: format!("an expression of the join hit a limit: {}; its value is null", limits()),
             raw: Vec::new(),
         });
     }

@@ -232,7 +232,7 @@ fn realign(
         return Err(SnapshotError::Damaged);
     }
     if records.hashes.len() != join_input.classes.len() {
-        return Err(SnapshotError::Misfit("it was written for other conditions of the join".into()));
+        return Err(SnapshotError::Misfit("it was written for different join conditions".into()));
     }
     let mut cells: Vec<Option<Cells>> = std::mem::take(&mut records.cells).into_iter().map(Some).collect();
     let place = |source: &SavedSource| saved.iter().position(|other| other == source);

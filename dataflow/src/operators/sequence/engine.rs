@@ -185,7 +185,7 @@ impl SequenceEngine {
         if self.store.runs.partition(partition).runs == 0 {
             self.store.runs.remove_partition(partition);
         } else if self.automaton.within.is_none() && self.store.runs.partitions() > MAX_KEYS {
-            context.too_many_keys("a sequence without within", "give it .within(d)");
+            context.too_many_keys("a sequence without within", "add .within(d)");
         }
     }
 

@@ -129,7 +129,7 @@ impl TryFrom<TimeNotation> for TimeReader {
     /// Fails with what is wrong with the zone or the format, in words.
     fn try_from(notation: TimeNotation) -> Result<TimeReader, String> {
         let zone = match &notation.zone {
-            Some(name) => Some(time_zone::find(name).ok_or_else(|| format!("there is no time zone {name:?}"))?),
+            Some(name) => Some(time_zone::find(name).ok_or_else(|| format!("unknown time zone {name:?}"))?),
             None => None,
         };
         let written = notation.format.as_deref().map(|format| check_format(format, zone.is_some())).transpose()?;
@@ -287,27 +287,26 @@ impl TimeReader {
     pub fn explain(&self, problem: TimeProblem) -> String {
         let format = self.notation.format.as_deref().unwrap_or_default();
         match problem {
-            TimeProblem::Kind => "it is neither a text nor a number".into(),
+            TimeProblem::Kind => "it is neither a string nor a number".into(),
             TimeProblem::Form => {
-                "it is written in no way that is known; say how: .from(…, time_format: \"%d.%m.%Y %H:%M\", \
-                 time_zone: \"Europe/Berlin\")"
+                "its format is not recognized; specify it: .from(…, time_format: \"%d.%m.%Y %H:%M\", time_zone: \"Europe/Berlin\")"
                     .into()
             }
-            TimeProblem::Format => format!("it does not fit time_format: {format:?}"),
+            TimeProblem::Format => format!("it does not match time_format: {format:?}"),
             TimeProblem::Zone => {
-                "it has no time zone; name the one that is meant: .from(…, time_zone: \"Europe/Berlin\")".into()
+                "it has no time zone; specify one: .from(…, time_zone: \"Europe/Berlin\")".into()
             }
             TimeProblem::Digits(format) => format!(
-                "it may be a number or a date; say what it is: .from(…, time_format: \"{format}\", time_zone: \"Europe/Berlin\") or \
-                 .from(…, time_unit: \"ms\")"
+                "it could be a number or a date; specify which: .from(…, time_format: \"{format}\", time_zone: \
+                 \"Europe/Berlin\") or .from(…, time_unit: \"ms\")"
             ),
             TimeProblem::Serial => {
-                "it may be a time in ms or a day of a spreadsheet; give its column there the format of a date, or say what it is: \
-                 .from(…, time_unit: \"ms\")"
+                "it could be a time in ms or a spreadsheet date; format the column as a date in the spreadsheet, or \
+                 specify the unit: .from(…, time_unit: \"ms\")"
                     .into()
             }
             TimeProblem::Negative => {
-                "a small number below 0 is no time, unless its unit is named: .from(…, time_unit: \"s\")".into()
+                "a small negative number is a timestamp only if its unit is specified: .from(…, time_unit: \"s\")".into()
             }
             TimeProblem::Range => {
                 "it is not within the years 1677 to 2262; a number may need its unit: .from(…, time_unit: \"ms\")"

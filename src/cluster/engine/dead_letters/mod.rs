@@ -47,7 +47,7 @@ impl DeadLetterFolders {
     pub fn new(folder: PathBuf, limit_bytes: u64) -> DeadLetterFolders {
         let entries = fs::read_dir(&folder).into_iter().flatten().flatten();
         for old in entries.map(|entry| entry.path()).filter(|path| path.is_dir() && is_forgotten(path)) {
-            tracing::info!(folder = %old.display(), "removing dead letters: there was no new one for 30 days");
+            tracing::info!(folder = %old.display(), "removing dead letters: none was added for 30 days");
             if let Err(error) = fs::remove_dir_all(&old) {
                 tracing::warn!(folder = %old.display(), %error, "cannot remove old dead letters");
             }
@@ -56,7 +56,7 @@ impl DeadLetterFolders {
         if folder.is_dir()
             && let Err(error) = private::close_folder(&folder)
         {
-            tracing::warn!(folder = %folder.display(), %error, "others may read the dead letters");
+            tracing::warn!(folder = %folder.display(), %error, "other users may be able to read the dead letters");
         }
         DeadLetterFolders { folder, limit_bytes, open: Mutex::default() }
     }
@@ -181,7 +181,7 @@ impl DeadLetterFolder {
     fn dropped(&self) -> io::Result<Vec<ReasonCount>> {
         match fs::read(self.folder.join(DROPPED)) {
             Ok(text) => Ok(serde_json::from_slice(&text).unwrap_or_else(|error| {
-                tracing::warn!(folder = %self.folder.display(), %error, "{DROPPED} is damaged: counting anew");
+                tracing::warn!(folder = %self.folder.display(), %error, "{DROPPED} is corrupt: resetting the counts");
                 Vec::new()
             })),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
