@@ -333,7 +333,7 @@ mod tests {
         let names = TlsSettingNames { ca: "ca_file", identity: "cert_file" };
         let tls = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
         let wrapped = io::Error::new(io::ErrorKind::InvalidData, io::Error::other(tls));
-        assert!(failure(&wrapped, names).is_some_and(|text| text.contains("as ca_file")));
+        assert!(failure(&wrapped, names).is_some_and(|text| text.contains("with ca_file")));
         assert_eq!(failure(&io::Error::other("refused"), names), None);
     }
 }

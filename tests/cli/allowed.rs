@@ -148,7 +148,7 @@ fn a_name_that_a_range_alone_allows_is_called_within_the_range() {
             let reason = shown["reason"].as_str().unwrap_or_default().to_owned();
             if reason.contains("--allow-hosts") { Ok(reason) } else { Err(shown.to_string()) }
         });
-        assert!(reason.contains("localhost is at "), "{reason}");
+        assert!(reason.contains("localhost resolves to "), "{reason}");
         assert_eq!(listener.accept().map_err(|error| error.kind()).err(), Some(ErrorKind::WouldBlock));
     }
 }

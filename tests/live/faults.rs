@@ -121,7 +121,9 @@ fn refused(setting: &str) {
         std::thread::sleep(Duration::from_millis(10));
     }
     let text = std::fs::read_to_string(&dead).expect("dead letters are written");
-    let has_reason = |line: &str| line.contains("NotAuthorized") || line.contains("closed the connection");
+    let has_reason = |line: &str| {
+        ["NotAuthorized", "closed the connection", "close the connection"].iter().any(|it| line.contains(it))
+    };
     assert!(text.lines().all(|line| line.contains("undeliverable") && has_reason(line)), "{text}");
     stop(process);
     let said = stop(start(broker.directory(), "again", &path, &[]));

@@ -183,7 +183,9 @@ mod tests {
         let at = |ip: &str| SocketAddr::new(ip.parse().expect("an address"), 80);
         assert_eq!(limit.among("h", vec![at("127.0.0.1"), at("10.0.0.1")]), Ok(vec![at("10.0.0.1")]));
         assert!(
-            limit.among("h", vec![at("127.0.0.1")]).is_err_and(|why| why.to_string().contains("h is at 127.0.0.1"))
+            limit
+                .among("h", vec![at("127.0.0.1")])
+                .is_err_and(|why| why.to_string().contains("h resolves to 127.0.0.1"))
         );
         assert_eq!(AddressLimit::default().among("h", vec![at("127.0.0.1")]), Ok(vec![at("127.0.0.1")]));
     }

@@ -171,7 +171,10 @@ fn what_cannot_be_opened_is_said() {
     for (error, part) in [
         (refused(connector("c", "mqtt", &[]), &[]), "host"),
         (refused(connector("c", "mqtt", &[("url", "mqtts://h"), ("tls", "false")]), &[]), "mqtts:// of h:8883"),
-        (refused(connector("c", "mqtt", &[("host", "h"), ("tls", "false"), ("ca_file", "f")]), &[]), "ca_file asks"),
+        (
+            refused(connector("c", "mqtt", &[("host", "h"), ("tls", "false"), ("ca_file", "f")]), &[]),
+            "ca_file requires",
+        ),
         (refused(connector("c", "mqtt", &[("host", "h"), ("cert_file", "f")]), &[]), "key_file"),
         (refused(connector("c", "mqtt", &[("host", "h"), ("protocol", "3.1")]), &[]), "5 or 3.1.1"),
         (refused(connector("c", "mqtt", &[("url", "http://h")]), &[]), "scheme"),

@@ -127,9 +127,11 @@ fn tables_are_queried_and_an_edited_view_has_all_their_rows() {
         ended(cluster, &["query", "plant/Sites", "--key", "s&2"]),
         (1, "site  n\nno rows\n".into(), String::new())
     );
-    for (query, status, said) in
-        [("Device", 404, "Devices"), ("Devices?key=x", 400, "is no int"), ("Devices?limit=10001", 400, "10000")]
-    {
+    for (query, status, said) in [
+        ("Device", 404, "Devices"),
+        ("Devices?key=x", 400, "is not a valid int"),
+        ("Devices?limit=10001", 400, "10000"),
+    ] {
         let answer = rest.get(&format!("/api/v1/groups/plant/tables/{query}")).expect("it answers");
         assert!(answer.status == status && answer.body.contains(said), "{query}: {answer}");
     }

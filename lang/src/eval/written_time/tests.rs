@@ -166,7 +166,7 @@ fn a_format_reads_texts_and_numbers_of_its_digits() {
 #[test]
 fn notations_that_read_nothing_are_refused() {
     for (zone, format, part) in [
-        (Some("Europe/Berln"), None, "there is no time zone"),
+        (Some("Europe/Berln"), None, "unknown time zone"),
         (None, Some("%d.%m.%Y %H:%M"), "time_zone:"),
         (Some(BERLIN), Some("dd.MM.yyyy HH:mm"), "date"),
         (Some(BERLIN), Some("%H:%M"), "date"),
