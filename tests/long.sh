@@ -28,18 +28,18 @@ containers-scaling the same with independent coordinators
 END
 )
 
-# Optimized, since a debug build takes several seconds per seed.
-simulate() { cargo test --release --locked -p rarog-control --test control -- "$@"; }
+# The CPU-bound parts are several times faster with optimization. They share one build.
+optimized() { run_tests --release --locked --test integration --test dataflow --test control -- "$@"; }
 
 run_part() {
     local targets
     case "$1" in
-        programs) RAROG_PROGRAMS=1500 run_tests --test integration -- definitions:: ;;
-        states) RAROG_PROGRAMS=30 run_tests --test dataflow -- snapshot:: ;;
+        programs) RAROG_PROGRAMS=1500 optimized definitions:: ;;
+        states) RAROG_PROGRAMS=30 optimized snapshot:: ;;
         schedules) RAROG_SCHEDULES=200000 run_tests --lib -- checkpoint:: ;;
-        clusters) RAROG_SEEDS=20 RAFT_SEEDS=3..15 run_tests --test control -- simulation:: ;;
-        faults-*) RAROG_FIRST_SEED=$(((${1#*-} - 1) * 2500 + 1)) RAROG_FAULT_SEEDS=2500 simulate whatever_fails ;;
-        defects) RAROG_DEFECTS=100 RAROG_FAULT_SEEDS=1000 simulate planted with_an_object_store ;;
+        clusters) RAROG_SEEDS=20 RAFT_SEEDS=3..15 optimized simulation:: ;;
+        faults-*) RAROG_FIRST_SEED=$(((${1#*-} - 1) * 2500 + 1)) RAROG_FAULT_SEEDS=2500 optimized whatever_fails ;;
+        defects) RAROG_DEFECTS=100 RAROG_FAULT_SEEDS=1000 optimized simulation::planted with_an_object_store ;;
         kills) RAROG_KILLS=60 run_tests --test integration -- live::cluster::kinds:: ;;
         autonomy) RAROG_AWAY=600 run_tests --test integration -- without_any_coordinator ;;
         measurements) run_tests --lib --test control -- --ignored --nocapture ;;
