@@ -178,7 +178,7 @@ fn what_cannot_be_opened_is_said() {
         (refused(connector("c", "mqtt", &[("host", "h"), ("cert_file", "f")]), &[]), "key_file"),
         (refused(connector("c", "mqtt", &[("host", "h"), ("protocol", "3.1")]), &[]), "5 or 3.1.1"),
         (refused(connector("c", "mqtt", &[("url", "http://h")]), &[]), "scheme"),
-        (refused(broker(), &[("topic", "a/#")]), "filter"),
+        (refused(broker(), &[("topic", "a/#")]), "wildcards"),
         (refused(broker(), &[("qos", "3")]), "qos"),
         (refused(connector("c", "http", &[]), &[]), "url"),
         (refused(connector("c", "generator", &[]), &[]), "generator"),
