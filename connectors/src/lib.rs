@@ -36,6 +36,7 @@ mod io_threads;
 pub mod message;
 pub mod mqtt;
 mod name_lookup;
+pub mod output_topic;
 pub mod poll;
 pub mod postgres;
 mod random;

@@ -32,7 +32,6 @@ mod link;
 mod loss;
 mod marking;
 mod options;
-mod output_topic;
 mod permit;
 mod session;
 mod sink;
@@ -48,7 +47,6 @@ pub use config::{Address, AddressError, EchoConfig, MqttConfig, Protocol, SinkCo
 pub use encoding::{PacketPosition, PublishOptions, Qos};
 pub use forget::forget;
 pub use kind::MqttKind;
-pub use output_topic::{OutputTopic, TopicError};
 pub use permit::{Permission, PermissionRequest, Permit, WAITING_FOR_OWNER};
 pub use sink::{CloseReport, MqttSink};
 pub use source::{MqttSource, is_filter};

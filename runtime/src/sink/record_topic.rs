@@ -1,7 +1,7 @@
 //! Topics that depend on the record: the fields in them are filled in.
 
 use parking_lot::Mutex;
-use rarog_connectors::mqtt::{OutputTopic, TopicError};
+use rarog_connectors::output_topic::{OutputTopic, TopicError};
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::column::Column;
 use rarog_dataflow::kernel::Kernel;

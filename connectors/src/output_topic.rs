@@ -1,6 +1,7 @@
-//! Topics that are put together from fixed text and values: no value makes more of its topic than its place allows.
+//! Topics built from VPL's topic templates. A field value cannot add levels or wildcards that its placeholder does not allow.
 //!
-//! Brokers close the connection over some topics, and the output would be sent again for ever: they are refused here.
+//! The rules apply to every connector. They reject the topics over which a broker would close the connection, since such an
+//! output would be retried forever.
 
 use std::sync::Arc;
 
