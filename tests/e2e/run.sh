@@ -81,7 +81,7 @@ build_images() {
     done
     # Where no registry can be reached, base images are made from Debian's packages under the same names.
     if [ "$missing" = yes ]; then
-        [ "$target" = prebuilt ] && docker/stand-ins.sh || docker/stand-ins.sh --rust
+        if [ "$target" = prebuilt ]; then docker/stand-ins.sh; else docker/stand-ins.sh --rust; fi
     fi
     docker build --quiet -f docker/Dockerfile --target "$target" -t rarog-e2e . > /dev/null
     docker build --quiet -f tests/e2e/Dockerfile --target "$target" -t rarog-e2e-driver . > /dev/null
@@ -90,8 +90,8 @@ build_images() {
 }
 
 case "$build" in
-    outside) build_outside release && build_images prebuilt ;;
-    dev) build_outside debug && build_images prebuilt ;;
+    outside) build_outside release; build_images prebuilt ;;
+    dev) build_outside debug; build_images prebuilt ;;
     inside) build_images product ;;
     kept) ;;
     *) usage ;;

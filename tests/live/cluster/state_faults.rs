@@ -66,7 +66,7 @@ impl StateFault {
                 let is_there = |pipeline: &&&str| cluster.place(leader, pipeline).is_some_and(|(on, _)| on == name);
                 let own: Vec<&str> = pipelines.iter().filter(is_there).copied().collect();
                 let began = SystemTime::now();
-                wait_until("the copies are spread", PATIENCE, || {
+                let are_spread = || {
                     if stored_since(&third, began) < pipelines.len() {
                         return None;
                     }
@@ -76,6 +76,11 @@ impl StateFault {
                         cluster.workers[at].resume();
                     }
                     are_spread.then_some(())
+                };
+                wait_until_or_tell(PATIENCE, are_spread, || {
+                    let fresh = stored_since(&third, began);
+                    let newest: Vec<_> = own.iter().map(|it| (it, newest(&second, it), newest(&third, it))).collect();
+                    format!("the copies are spread: {fresh} are fresh; newest: {newest:?}")
                 });
                 assert!(damage(&cluster.workers[next].data) > 0, "there are checkpoints on {next}");
                 cluster.workers[at].kill();
