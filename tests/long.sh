@@ -28,7 +28,7 @@ containers-scaling the same with independent coordinators
 END
 )
 
-# The CPU-bound parts are several times faster with optimization. They share one build.
+# The CPU-bound parts are several times faster with optimization, and a loaded cluster of debug builds saturates two cores.
 optimized() { run_tests --release --locked --test integration --test dataflow --test control -- "$@"; }
 
 run_part() {
@@ -40,7 +40,7 @@ run_part() {
         clusters) RAROG_SEEDS=20 RAFT_SEEDS=3..15 optimized simulation:: ;;
         faults-*) RAROG_FIRST_SEED=$(((${1#*-} - 1) * 2500 + 1)) RAROG_FAULT_SEEDS=2500 optimized whatever_fails ;;
         defects) RAROG_DEFECTS=100 RAROG_FAULT_SEEDS=1000 optimized simulation::planted with_an_object_store ;;
-        kills) RAROG_KILLS=60 run_tests --test integration -- live::cluster::kinds:: ;;
+        kills) RAROG_KILLS=60 optimized live::cluster::kinds:: ;;
         autonomy) RAROG_AWAY=600 run_tests --test integration -- without_any_coordinator ;;
         measurements) run_tests --lib --test control -- --ignored --nocapture ;;
         fuzz-*)
@@ -48,7 +48,7 @@ run_part() {
             tests/fuzz/run.sh 600 "${targets[@]}"
             ;;
         mosquitto-*) tests/mqtt/brokers.sh "${1#*-}" ;;
-        containers-*) "tests/e2e-${1#*-}/run.sh" --build dev ;;
+        containers-*) "tests/e2e-${1#*-}/run.sh" ;;
     esac
 }
 
