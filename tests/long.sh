@@ -3,6 +3,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tests/needs.sh
+export NEXTEST_PROFILE=long
 
 PARTS=$(cat << 'END'
 programs        1,500 random programs per area against the reference implementation
