@@ -3,11 +3,13 @@
 use crate::live::cluster::PATIENCE;
 use crate::live::cluster::s3_server::{BUCKET, S3Server};
 use crate::live::cluster::windows::Windowed;
+use rarog_control::overview::Moment;
 use rarog_mqtt_tests::broker::fresh_directory;
 use rarog_mqtt_tests::cluster::{Layout, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Two workers with this store.
 fn layout(store: &str, environment: Vec<(String, String)>) -> Layout {
@@ -62,17 +64,25 @@ fn windows_go_on_from_a_shared_folder_and_from_the_checkpoint_before_a_damaged_o
     start_again(&mut scene, &first);
     scene.judge_windows();
 
-    // Nothing comes any more, so the next placement stores once what it has begun with.
+    // With no new input, the next placement stores one checkpoint: the state that it restored.
     let second = scene.worker();
     let at = scene.cluster.worker(&second);
-    let committed = |scene: &Windowed| scene.placement()["checkpoint"]["at"].clone();
-    let before = committed(&scene);
     scene.cluster.workers[at].kill();
+    let killed = SystemTime::now();
     scene.cluster.wait_placed(0, "sums", &second, PATIENCE);
-    wait_until("it is stored", PATIENCE, || (committed(&scene) != before).then_some(()));
-    start_again(&mut scene, &second);
-    damage_newest(&folder);
-    kill_worker(&mut scene);
+    wait_until("its checkpoint is committed", PATIENCE, || {
+        let committed = Moment::parse(scene.placement()["checkpoint"]["at"].as_str()?)?;
+        let (written, _) = newest(&folder);
+        let is_committed = written < UNIX_EPOCH + Duration::from_millis(committed.0 + 1);
+        (written > killed && is_committed).then_some(())
+    });
+    // Both workers are down during the damage, so that no newer checkpoint replaces the damaged one.
+    let at = scene.cluster.worker(&first);
+    scene.cluster.workers[at].kill();
+    damage(&newest(&folder).1);
+    let at = scene.cluster.worker(&second);
+    scene.cluster.workers[at].launch();
+    scene.cluster.wait_placed(0, "sums", &first, PATIENCE);
     let note = scene.placement()["note"].to_string();
     assert!(note.contains("its newest checkpoint is damaged or missing: resuming from the previous one"), "{note}");
     fs::remove_dir_all(folder).expect("it is ours");
@@ -93,13 +103,17 @@ fn start_again(scene: &mut Windowed, worker: &str) {
     scene.cluster.wait_for_workers(0, 2, PATIENCE);
 }
 
-/// Turns a bit in the newest checkpoint of a folder.
-fn damage_newest(folder: &Path) {
+/// The newest checkpoint in a store, with its modification time.
+fn newest(folder: &Path) -> (SystemTime, PathBuf) {
     let checkpoints = files(folder).into_iter().filter(|file| file.to_string_lossy().contains("/checkpoints/"));
-    let newest = checkpoints.max_by_key(|file| fs::metadata(file).and_then(|it| it.modified()).ok());
-    let newest = newest.expect("there are some");
-    let mut bytes = fs::read(&newest).expect("it is there");
+    let dated = checkpoints.filter_map(|file| Some((fs::metadata(&file).ok()?.modified().ok()?, file)));
+    dated.max().expect("there are some")
+}
+
+/// Flips a bit in the middle of a file.
+fn damage(file: &Path) {
+    let mut bytes = fs::read(file).expect("it is there");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
-    fs::write(newest, bytes).expect("the folder is writable");
+    fs::write(file, bytes).expect("the folder is writable");
 }
