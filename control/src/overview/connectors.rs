@@ -17,7 +17,7 @@ const WAYS_OUT: [(&[&str], &str); 8] = [
     (&["superseded", "taken over"], "another client uses the same client id: stop that client, or rename this one"),
     (&["certificate", "tls"], "check that both sides use TLS and that ca_file contains the server's CA certificate"),
     (
-        &["notauthorized", "badusername", "password", "401", "403"],
+        &["notauthorized", "badusername", "password", "answered 401", "answered 403"],
         "the server denied access: check the user, password or token, and the server's access rules",
     ),
     (&["not allowed"], "the worker does not allow it: see --allow-hosts and --allow-files of `rarog server`"),
@@ -37,7 +37,10 @@ const WAYS_OUT: [(&[&str], &str); 8] = [
 ];
 
 fn way_out(error: &str) -> &'static str {
-    let error = error.to_lowercase();
+    // Addresses, URLs and paths are the user's text: a host called tls.example.com says nothing about the error.
+    let is_location = |word: &str| word.trim_end_matches([':', '.']).contains(['.', '/']);
+    let words: Vec<&str> = error.split(' ').filter(|word| !is_location(word)).collect();
+    let error = words.join(" ").to_lowercase();
     let known = WAYS_OUT.iter().find(|(signs, _)| signs.iter().any(|sign| error.contains(sign)));
     known.map_or("check that the server is running, and read its log; rarog retries automatically", |(_, way)| way)
 }
@@ -163,6 +166,10 @@ mod tests {
             ("the broker refused the connection: NotAuthorized", "denied access"),
             ("I/O: failed to lookup address information: Name or service not known", "DNS"),
             ("the broker closed the connection without a reason", "retries"),
+            ("broker:26403: I/O: Connection refused (os error 111)", "nothing listens"),
+            ("tls.example.com:1883: I/O: Connection refused (os error 111)", "nothing listens"),
+            ("/srv/passwords.csv: No such file or directory", "check the path"),
+            ("the server answered 403 Forbidden", "denied access"),
         ] {
             assert!(way_out(error).contains(way), "{error}");
         }
