@@ -143,6 +143,9 @@ pub(crate) enum TransportError {
     /// The server has rejected the login or the request.
     #[error("{0}")]
     Rejected(String),
+    /// The server is busy and has said when to retry.
+    #[error("the server answered {status} and asks to retry after {} s", after.as_secs())]
+    Throttled { status: hyper::StatusCode, after: Duration },
     #[error("the response is larger than {} MiB", limit_bytes >> 20)]
     TooLarge { limit_bytes: usize },
 }

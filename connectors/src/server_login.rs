@@ -16,6 +16,7 @@ use std::{fmt, io};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 pub(crate) const PASSWORD: Parameter = Parameter::text("password", "", "Password. Overrides the one in the URL.");
 pub(crate) const PASSWORD_FILE: Parameter =
@@ -78,7 +79,7 @@ impl ServerLogin {
     }
 
     /// Speaks TLS over a connection to it.
-    pub(crate) async fn encrypt(&self, stream: TcpStream) -> Result<Box<dyn ServerStream>, TransportError> {
+    pub(crate) async fn encrypt(&self, stream: TcpStream) -> Result<Box<TlsStream<TcpStream>>, TransportError> {
         let name = ServerName::try_from(self.host.clone())
             .map_err(|error| TransportError::Handshake(format!("host {}: {error}", self.host)))?;
         Ok(Box::new(self.tls_client()?.connect(name, stream).await.map_err(transport_error)?))

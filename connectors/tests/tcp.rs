@@ -2,13 +2,13 @@
 
 use rarog_connectors::client_identity::ClientIdentity;
 use rarog_connectors::connector::{
-    ConnectionError, ConnectionState, MessageSource, OpenConnectorSource, OutcomeHook, Sink, SinkHooks, SourceHooks,
-    Warnings,
+    ConnectionError, ConnectionState, MessageSource, NoticeHook, OpenConnectorSource, OutcomeHook, Sink, SinkHooks,
+    SourceHooks, Warnings,
 };
 use rarog_connectors::message::{Outcome, Output, SendOptions};
 use rarog_connectors::settings::{ConnectorSettings, SettingValue};
 use std::io::{BufRead, BufReader, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
@@ -31,7 +31,7 @@ fn port(listener: &TcpListener) -> u16 {
     listener.local_addr().expect("it is bound").port()
 }
 
-fn source(port: u16) -> (Arc<dyn MessageSource>, Receiver<()>) {
+fn source(port: u16, notice: NoticeHook) -> (Arc<dyn MessageSource>, Receiver<()>) {
     let kind = rarog_connectors::kind("tcp").expect("it is one of the kinds");
     let planned = kind.sources(&[settings(port)], &ClientIdentity::of_run("t"), &mut Warnings::default());
     let planned = planned.expect("it can be planned").remove(0);
@@ -42,7 +42,7 @@ fn source(port: u16) -> (Arc<dyn MessageSource>, Receiver<()>) {
         state: Box::new(|_| ()),
         failed: Box::new(|why| panic!("{why}")),
         lost: Box::new(|_| ()),
-        notice: Arc::new(|_| ()),
+        notice,
     };
     match planned.setup.open(0, hooks).expect("it listens") {
         OpenConnectorSource::Messages(source) => (source, wakes),
@@ -57,7 +57,7 @@ fn every_line_of_every_connection_is_a_message() {
     let free = listener();
     let port = port(&free);
     drop(free);
-    let (source, wakes) = source(port);
+    let (source, wakes) = source(port, Arc::new(|_| ()));
     let mut clients: Vec<TcpStream> =
         (0..3).map(|_| TcpStream::connect(("127.0.0.1", port)).expect("it listens")).collect();
     for number in 0..100 {
@@ -87,6 +87,36 @@ fn every_line_of_every_connection_is_a_message() {
     assert_eq!(source.counts().received, 301);
     source.close(Duration::ZERO);
     assert!(TcpStream::connect(("127.0.0.1", port)).is_err(), "nobody listens any more");
+}
+
+#[test]
+fn the_connection_limit_is_reported() {
+    let port = crate::ports::free_port();
+    let (noticed, notices) = channel();
+    let (source, wakes) = source(port, Arc::new(move |notice| _ = noticed.send(notice.to_owned())));
+    let connect = |_| {
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
+        // Waiting for each line keeps the listen queue from overflowing.
+        writeln!(stream, "{{}}").expect("it is read");
+        wakes.recv_timeout(PATIENCE).expect("the line arrives");
+        source.receive(1);
+        stream
+    };
+    let _clients: Vec<TcpStream> = (0..1024).map(connect).collect();
+    assert!(notices.recv_timeout(PATIENCE).expect("there is a warning").starts_with("1024 connections are open"));
+}
+
+#[test]
+fn a_half_closed_server_keeps_its_connection() {
+    let server = listener();
+    let (sink, _) = sink(port(&server));
+    let stream = server.accept().expect("it connects").0;
+    stream.shutdown(Shutdown::Write).expect("it is connected");
+    let mut lines = BufReader::new(stream).lines();
+    for number in 0..30 {
+        sink.send(&[output(number)]).expect("it waits for nothing");
+        assert_eq!(lines.next().expect("it comes").expect("it can be read"), format!("{{\"number\":{number}}}"));
+    }
 }
 
 fn sink(port: u16) -> (Box<dyn Sink>, Arc<AtomicU64>) {

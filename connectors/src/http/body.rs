@@ -85,9 +85,9 @@ pub(crate) fn decoded(value: &[u8]) -> String {
 }
 
 /// The text of a body that is packed with gzip or deflate, whatever its head says: no JSON begins like one.
-pub(crate) fn unpacked(body: Bytes) -> Result<Bytes, BodyError> {
+pub(crate) fn unpacked(body: Bytes, limit_bytes: usize) -> Result<Bytes, BodyError> {
     let mut text = Vec::new();
-    let limit = BODY_LIMIT_BYTES as u64 + 1;
+    let limit = limit_bytes as u64 + 1;
     let read = match body[..] {
         [0x1f, 0x8b, ..] => MultiGzDecoder::new(&*body).take(limit).read_to_end(&mut text),
         // A form may begin with an x, too.
@@ -97,7 +97,7 @@ pub(crate) fn unpacked(body: Bytes) -> Result<Bytes, BodyError> {
         _ => return Ok(body),
     };
     match read {
-        Ok(length) if length > BODY_LIMIT_BYTES => Err(BodyError::Unpacked),
+        Ok(length) if length > limit_bytes => Err(BodyError::Unpacked),
         Ok(_) => Ok(text.into()),
         Err(error) => Err(BodyError::Bad(format!("cannot decompress the body: {error}"))),
     }
@@ -165,7 +165,7 @@ mod tests {
         assert_eq!(form("tempf=70.1&at=a+b%2B&x\n"), r#"{"at":"a b+","tempf":"70.1","x":""}"#);
         assert_eq!(form(" {\"a\":\"b=c\"}"), " {\"a\":\"b=c\"}");
         assert_eq!(of_form("a=1".into(), None), "a=1");
-        assert_eq!(unpacked("x=1".into()), Ok("x=1".into()));
+        assert_eq!(unpacked("x=1".into(), BODY_LIMIT_BYTES), Ok("x=1".into()));
     }
 
     #[test]

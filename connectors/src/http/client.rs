@@ -154,7 +154,7 @@ pub(crate) fn with_cause(error: &hyper::Error) -> String {
 }
 
 /// How long a server asks to wait: seconds, or until a moment by its own clock.
-fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+pub(super) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = |name: HeaderName| headers.get(name)?.to_str().ok().map(str::trim);
     let asked = text(RETRY_AFTER)?;
     if let Ok(seconds) = asked.parse() {

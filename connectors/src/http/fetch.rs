@@ -3,12 +3,15 @@
 //! Invariant: of the URL only the server is ever shown, and of a refusal only its status: paths and queries hold secrets, and pages
 //! of errors repeat them.
 
-use super::client::{HttpConnection, connect, request_to};
-use super::{HttpTarget, tls};
+use super::body::{BodyError, unpacked};
+use super::client::{HttpConnection, connect, request_to, retry_after};
+use super::pages::{append_page, next_page};
+use super::{HttpTarget, Url, tls};
 use crate::access::Resource;
 use crate::connector::SourceHooks;
 use crate::error::{OpenError, TransportError};
 use crate::failure_log::TroubleHook;
+use crate::io_threads::may_block;
 use crate::poll::repeat::{self, SERVER_REFRESH, TableOrigin};
 use crate::poll::{PollSetup, PolledSource, PolledText, TEXT_LIMIT_BYTES};
 use crate::request::attempt::{KeyAnswer, KeyServer, json_object};
@@ -17,15 +20,24 @@ use crate::text::LineFormat;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, HeaderValue, IF_NONE_MATCH};
+use hyper::header::{
+    ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, HeaderValue,
+    IF_NONE_MATCH, TRANSFER_ENCODING,
+};
 use hyper::http::request::Builder;
+use hyper::http::response::Parts;
 use hyper::{Request, Response, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::value::RawValue;
+use std::collections::HashSet;
 use std::path::Path;
 use std::time::Duration;
 
 /// All but what RFC 3986 calls unreserved.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// The maximum number of pages of a table.
+const PAGE_LIMIT: usize = 10_000;
 
 /// A URL that is asked for keys.
 #[derive(Debug)]
@@ -63,11 +75,11 @@ impl KeyServer for HttpTarget {
         let joint = if own.contains('?') { '&' } else { '?' };
         let uri = format!("{own}{joint}key={}", utf8_percent_encode(key, ESCAPED));
         let response = send(self, connection, Request::builder().uri(uri).header(ACCEPT, "application/json")).await?;
-        let status = response.status();
-        let body = whole(response.into_body(), ANSWER_LIMIT_BYTES).await?;
+        let (Parts { status, headers, .. }, body) = response.into_parts();
+        let body = whole(body, ANSWER_LIMIT_BYTES).await?;
         Ok(match status {
             StatusCode::NOT_FOUND | StatusCode::NO_CONTENT => Err(RequestError::NotFound),
-            _ if status.is_success() => json_object(&body),
+            _ if status.is_success() => json_object(&decompressed(&headers, body, ANSWER_LIMIT_BYTES)?),
             _ => Err(RequestError::Failed(format!("the server answered {status}"))),
         })
     }
@@ -106,25 +118,94 @@ impl PollSetup for HttpTable {
 
 impl TableOrigin for HttpTable {
     async fn fetch(&mut self) -> Result<Option<PolledText>, TransportError> {
-        let mut request = Request::builder().uri(self.target.url.target());
-        if let Some(etag) = &self.etag {
+        let Some((headers, mut bytes)) = self.page(&self.target.url, self.etag.as_ref()).await? else {
+            return Ok(None);
+        };
+        let next = next_page(&self.target.url, &headers)?;
+        // The ETag of the first page says nothing about the others.
+        let etag = headers.get(ETAG).filter(|_| next.is_none()).cloned();
+        if next.is_some() {
+            bytes = Some(self.all_pages(bytes.unwrap_or_default(), next).await?);
+        }
+        self.etag = etag;
+        let of_path = || LineFormat::of_path(Path::new(self.target.url.target().split('?').next()?));
+        let format = self.format.or_else(|| declared_format(&headers)).or_else(of_path);
+        Ok(Some(bytes.map_or_else(PolledText::no_rows, |bytes| PolledText { bytes, format })))
+    }
+}
+
+impl HttpTable {
+    /// Fetches one page, unless `etag` still matches. There is no body if the status is 204.
+    async fn page(
+        &self,
+        url: &Url,
+        etag: Option<&HeaderValue>,
+    ) -> Result<Option<(HeaderMap, Option<Bytes>)>, TransportError> {
+        let mut request = Request::builder().uri(url.target());
+        if let Some(etag) = etag {
             request = request.header(IF_NONE_MATCH, etag);
         }
         let mut connection = connect(&self.target).await?;
-        let (head, body) = send(&self.target, &mut connection, request).await?.into_parts();
-        match head.status {
-            StatusCode::OK | StatusCode::NO_CONTENT => {}
-            StatusCode::NOT_MODIFIED if self.etag.is_some() => return Ok(None),
-            status => return Err(TransportError::Rejected(format!("the server answered {status}"))),
+        let (Parts { status, headers, .. }, body) = send(&self.target, &mut connection, request).await?.into_parts();
+        match (status, retry_after(&headers)) {
+            (StatusCode::OK, _) => {}
+            (StatusCode::NO_CONTENT, _) => return Ok(Some((headers, None))),
+            (StatusCode::NOT_MODIFIED, _) if etag.is_some() => return Ok(None),
+            (_, Some(after)) => return Err(TransportError::Throttled { status, after }),
+            (_, None) => return Err(TransportError::Rejected(format!("the server answered {status}"))),
         }
         let bytes = whole(body, TEXT_LIMIT_BYTES).await?;
-        self.etag = head.headers.get(ETAG).cloned();
-        if head.status == StatusCode::NO_CONTENT {
-            return Ok(Some(PolledText::no_rows()));
+        if may_be_truncated(&headers, &bytes) {
+            return Err(TransportError::Rejected(
+                "the response may be truncated: the server must send Content-Length or end the last line".into(),
+            ));
         }
-        let of_path = || LineFormat::of_path(Path::new(self.target.url.target().split('?').next()?));
-        Ok(Some(PolledText { bytes, format: self.format.or_else(|| declared_format(&head.headers)).or_else(of_path) }))
+        let bytes = may_block(|| decompressed(&headers, bytes, TEXT_LIMIT_BYTES))?;
+        Ok(Some((headers, Some(bytes))))
     }
+
+    async fn all_pages(&self, first: Bytes, mut next: Option<Url>) -> Result<Bytes, TransportError> {
+        let (mut text, mut seen) = (Vec::new(), HashSet::from([self.target.url.clone()]));
+        append_page(&mut text, &first);
+        while let Some(url) = next {
+            if !seen.insert(url.clone()) || seen.len() > PAGE_LIMIT {
+                let why = format!("the links to further pages form a cycle or lead to more than {PAGE_LIMIT} pages");
+                return Err(TransportError::Rejected(why));
+            }
+            let (headers, bytes) = self.page(&url, None).await?.unwrap_or_default();
+            append_page(&mut text, &bytes.unwrap_or_default());
+            if text.len() > TEXT_LIMIT_BYTES {
+                return Err(TransportError::TooLarge { limit_bytes: TEXT_LIMIT_BYTES });
+            }
+            next = next_page(&url, &headers)?;
+        }
+        Ok(text.into())
+    }
+}
+
+/// A body without a length ends when the connection closes, whether it is complete or not (RFC 9112, 6.3).
+fn may_be_truncated(headers: &HeaderMap, body: &[u8]) -> bool {
+    let is_delimited = headers.contains_key(CONTENT_LENGTH) || headers.contains_key(TRANSFER_ENCODING);
+    let is_json_document = || {
+        let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+        matches!(body.last(), Some(b']' | b'}')) && serde_json::from_slice::<&RawValue>(body).is_ok()
+    };
+    !(is_delimited || body.is_empty() || body.ends_with(b"\n") || is_compressed(headers, body) || is_json_document())
+}
+
+fn is_compressed(headers: &HeaderMap, body: &[u8]) -> bool {
+    let is_declared = headers.get(CONTENT_ENCODING).is_some_and(|coding| coding == "deflate");
+    body.starts_with(&[0x1f, 0x8b]) || (is_declared && body.starts_with(&[0x78]))
+}
+
+fn decompressed(headers: &HeaderMap, body: Bytes, limit_bytes: usize) -> Result<Bytes, TransportError> {
+    if !is_compressed(headers, &body) {
+        return Ok(body);
+    }
+    unpacked(body, limit_bytes).map_err(|error| match error {
+        BodyError::Bad(why) => TransportError::Rejected(why),
+        BodyError::TooLarge | BodyError::Unpacked => TransportError::TooLarge { limit_bytes },
+    })
 }
 
 fn declared_format(headers: &HeaderMap) -> Option<LineFormat> {
@@ -142,7 +223,7 @@ async fn send(
 ) -> Result<Response<Incoming>, TransportError> {
     // Some servers refuse a POST that does not say its length.
     let request = if target.method == "POST" { request.header(CONTENT_LENGTH, 0) } else { request };
-    let request = request_to(target, request, Bytes::new())?;
+    let request = request_to(target, request.header(ACCEPT_ENCODING, "gzip"), Bytes::new())?;
     connection.ready().await?;
     Ok(connection.send_request(request).await?)
 }

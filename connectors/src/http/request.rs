@@ -69,7 +69,7 @@ pub(super) async fn objects(
     };
     let objects = match is_whole {
         true => whole(bytes),
-        false => unpacked(bytes)
+        false => unpacked(bytes, BODY_LIMIT_BYTES)
             .map(|bytes| of_form(plain(bytes), head.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes)))
             .and_then(|bytes| split(&bytes))
             .map(|objects| cloud_event::enveloped(&head.headers, objects)),

@@ -63,6 +63,20 @@ impl Url {
         Ok(Url { target, ..self.clone() })
     }
 
+    /// Resolves a link in a response from this URL. Dot segments are left to the server.
+    pub(super) fn resolve(&self, link: &str) -> Result<Url, UrlError> {
+        let link = link.split('#').next().unwrap_or_default();
+        let path = self.target.split('?').next().unwrap_or_default();
+        let base = match link.as_bytes() {
+            [b'/', b'/', ..] => if self.secure { "https:" } else { "http:" }.to_owned(),
+            [b'/', ..] => self.server(),
+            [b'?', ..] => self.server() + path,
+            _ if link.split(['/', '?']).next().is_some_and(|first| first.contains(':')) => String::new(),
+            _ => self.server() + path.trim_end_matches(|character| character != '/'),
+        };
+        Url::parse(&(base + link))
+    }
+
     /// Returns the value of the `Host` header.
     pub fn authority(&self) -> String {
         let host = UrlHost(&self.host);

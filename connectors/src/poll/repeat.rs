@@ -20,6 +20,8 @@ const SHORTEST_REFRESH: Duration = Duration::from_millis(10);
 /// First and longest pause after a fetch that has failed.
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const LONGEST_RETRY: Duration = Duration::from_secs(10);
+/// The longest pause that a server can ask for.
+const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
 /// Where the content of a table is.
 pub(crate) trait TableOrigin: Send + 'static {
@@ -85,7 +87,8 @@ async fn repeat(
             Err(error) => {
                 publish(&latest, &hooks, None, ConnectionState::Disconnected(error.to_string()));
                 let percent = 50 + (random.next_u64() % 51) as u32;
-                sleep(refresh.min(retry * percent / 100)).await;
+                let asked = if let TransportError::Throttled { after, .. } = error { after } else { Duration::ZERO };
+                sleep(refresh.min(retry * percent / 100).max(asked.min(LONGEST_RETRY_AFTER))).await;
                 retry = LONGEST_RETRY.min(retry * 2);
             }
         }

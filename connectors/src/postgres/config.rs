@@ -6,11 +6,12 @@ use crate::server_url::ServerUrl;
 use crate::settings::ConnectorSettings;
 use crate::tls::TlsError;
 use std::fmt;
+use std::time::Duration;
 
 const DEFAULT_PORT: u16 = 5432;
 const DEFAULT_USER: &str = "postgres";
-const KNOWN_OPTIONS: &str =
-    "the url supports only the query parameters sslmode, sslrootcert, application_name and options";
+const KNOWN_OPTIONS: &str = "the url supports only the query parameters sslmode, sslrootcert, application_name, options, connect_timeout, \
+     target_session_attrs and channel_binding";
 
 /// Whether TLS is spoken. If it is, the certificate and its name are proven.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,6 +26,10 @@ pub(super) enum SslMode {
 pub(super) struct PostgresConfig {
     pub(super) login: ServerLogin,
     pub(super) ssl_mode: SslMode,
+    pub(super) requires_channel_binding: bool,
+    pub(super) connect_timeout: Option<Duration>,
+    /// The SQL condition for `target_session_attrs`.
+    pub(super) session_condition: Option<&'static str>,
     /// Empty: the one that is named as the user is.
     database: String,
     application_name: String,
@@ -37,6 +42,7 @@ impl PostgresConfig {
         let url = postgres_url(&settings.text("url")?.unwrap_or_default()).map_err(|why| settings.invalid(why))?;
         let mut login = ServerLogin::new(settings, &url, DEFAULT_PORT)?;
         let (mut mode, mut application_name, mut options) = (None, "rarog".to_owned(), String::new());
+        let (mut requires_channel_binding, mut connect_timeout, mut session_condition) = (false, None, None);
         for (name, value) in url.options {
             match &*name {
                 "sslmode" => mode = Some(value),
@@ -44,10 +50,20 @@ impl PostgresConfig {
                 "sslrootcert" => _ = login.tls.ca.get_or_insert(value.into()),
                 "application_name" => application_name = value,
                 "options" => options = value,
+                "channel_binding" if matches!(&*value, "disable" | "prefer" | "require") => {
+                    requires_channel_binding = value == "require";
+                }
+                "channel_binding" => return Err(settings.invalid("channel_binding must be disable, prefer or require")),
+                "connect_timeout" => {
+                    let seconds = value.parse().map_err(|_| settings.invalid("connect_timeout must be in seconds"))?;
+                    connect_timeout = (seconds > 0).then(|| Duration::from_secs(seconds));
+                }
+                "target_session_attrs" => session_condition = condition(&value).map_err(|why| settings.invalid(why))?,
                 _ => return Err(settings.invalid(KNOWN_OPTIONS)),
             }
         }
         let ssl_mode = match mode.as_deref() {
+            None | Some("allow" | "prefer") if requires_channel_binding => SslMode::Require,
             None if login.names_certificates() => SslMode::Require,
             None | Some("allow" | "prefer") => SslMode::Prefer,
             Some("disable") => SslMode::Disable,
@@ -56,7 +72,16 @@ impl PostgresConfig {
                 return Err(settings.invalid("sslmode must be disable, prefer, require, verify-ca or verify-full"));
             }
         };
-        Ok(PostgresConfig { login, ssl_mode, database: url.path, application_name, options })
+        Ok(PostgresConfig {
+            login,
+            ssl_mode,
+            requires_channel_binding,
+            connect_timeout,
+            session_condition,
+            database: url.path,
+            application_name,
+            options,
+        })
     }
 
     /// Can the certificates be used, as far as they are needed?
@@ -86,6 +111,18 @@ impl PostgresConfig {
 impl fmt::Display for PostgresConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "postgres://{}/{}", self.login, self.database)
+    }
+}
+
+/// The URL has one host, so a mere preference for a standby changes nothing.
+fn condition(session_attributes: &str) -> Result<Option<&'static str>, &'static str> {
+    match session_attributes {
+        "any" | "prefer-standby" => Ok(None),
+        "read-write" => Ok(Some("current_setting('transaction_read_only') = 'off'")),
+        "read-only" => Ok(Some("current_setting('transaction_read_only') = 'on'")),
+        "primary" => Ok(Some("NOT pg_is_in_recovery()")),
+        "standby" => Ok(Some("pg_is_in_recovery()")),
+        _ => Err("target_session_attrs must be any, read-write, read-only, primary, standby or prefer-standby"),
     }
 }
 

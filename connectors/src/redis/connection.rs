@@ -1,4 +1,4 @@
-//! As much of the protocol (RESP 2) as `AUTH`, `SELECT`, `HGETALL` and `GET` need.
+//! As much of the protocol (RESP 2) as `AUTH`, `SELECT`, `PING`, `HGETALL` and `GET` need.
 //!
 //! Invariant: no more than [`ANSWER_LIMIT_BYTES`] are read for one answer, whatever lengths it announces.
 

@@ -6,7 +6,7 @@ use crate::error::{OpenError, TransportError};
 use crate::failure_log::TroubleHook;
 use crate::request::attempt::{KeyAnswer, KeyServer, json_object};
 use crate::request::{RequestClient, RequestError, RequestSetup, queue};
-use crate::server_login::ServerLogin;
+use crate::server_login::{ServerLogin, ServerStream};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,7 +43,8 @@ impl KeyServer for RedisKeys {
 
     async fn connect(&self) -> Result<RedisConnection, TransportError> {
         let stream = self.login.dial().await?;
-        let stream = if self.is_secure { self.login.encrypt(stream).await? } else { Box::new(stream) };
+        let stream: Box<dyn ServerStream> =
+            if self.is_secure { self.login.encrypt(stream).await? } else { Box::new(stream) };
         let mut connection = RedisConnection::new(stream);
         let greeting = match (self.login.username.as_deref(), self.login.password.as_deref()) {
             (Some(user), password) => vec!["AUTH", user, password.unwrap_or_default()],
@@ -62,7 +63,16 @@ impl KeyServer for RedisKeys {
         if self.database != 0
             && let RedisAnswer::Refusal(why) = connection.call(&["SELECT", &self.database.to_string()]).await?
         {
+            let why = explained(&why);
             return Err(TransportError::Rejected(format!("the server refuses database {}: {why}", self.database)));
+        }
+        // A full server accepts the connection and sends an error, which must not be taken for the response to a key.
+        if greeting.is_empty()
+            && let RedisAnswer::Refusal(why) = connection.call(&["PING"]).await?
+            && !why.starts_with("NOPERM")
+            && !why.starts_with("ERR unknown command")
+        {
+            return Err(TransportError::Rejected(format!("the server refuses the connection: {why}")));
         }
         Ok(connection)
     }
@@ -71,15 +81,26 @@ impl KeyServer for RedisKeys {
         let key = format!("{}{key}", self.prefix);
         let answer = match connection.call(&["HGETALL", &key]).await? {
             RedisAnswer::Refusal(why) if why.starts_with("WRONGTYPE") => connection.call(&["GET", &key]).await?,
+            // The user may be allowed to read only strings.
+            RedisAnswer::Refusal(why) if why.starts_with("NOPERM") => match connection.call(&["GET", &key]).await? {
+                RedisAnswer::Refusal(_) => RedisAnswer::Refusal(why),
+                answer => answer,
+            },
             answer => answer,
         };
         Ok(match answer {
             RedisAnswer::Nothing => Err(RequestError::NotFound),
             RedisAnswer::Text(text) => json_object(&text),
             RedisAnswer::Texts(texts) => Ok(object_of_hash(&texts)),
-            RedisAnswer::Refusal(why) => Err(RequestError::Failed(format!("the server answered {why}"))),
+            RedisAnswer::Refusal(why) => Err(RequestError::Failed(format!("the server answered {}", explained(&why)))),
         })
     }
+}
+
+fn explained(refusal: &str) -> String {
+    let rights = "; the user needs access to the keys, +hgetall for hashes, +get for strings, \
+                  and +select for a database other than 0";
+    format!("{refusal}{}", if refusal.starts_with("NOPERM") { rights } else { "" })
 }
 
 /// Names and values come in turn.

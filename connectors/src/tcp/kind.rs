@@ -154,7 +154,7 @@ impl SourceSetup for TcpAddress {
     }
 
     fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
-        Ok(OpenConnectorSource::Messages(Arc::new(TcpSource::listen(&self, hooks.wake)?)))
+        Ok(OpenConnectorSource::Messages(Arc::new(TcpSource::listen(&self, hooks.wake, hooks.notice)?)))
     }
 }
 

@@ -3,6 +3,7 @@
 //! Invariant: an output leaves the queue only when the operating system has taken its whole line. A line that was written in part
 //! when a connection broke is written again over the next one.
 
+use super::keep_alive;
 use super::kind::TcpAddress;
 use crate::backoff::Backoff;
 use crate::connector::{ConnectionError, ConnectionState, OutcomeHook, Sink, SinkHooks, StateHook};
@@ -12,10 +13,12 @@ use crate::io_threads::{ConnectionTask, latest, may_block};
 use crate::message::{Outcome, Output, Ticket};
 use crate::random::SplitMix64;
 use parking_lot::{Condvar, Mutex};
+use socket2::SockRef;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
@@ -26,6 +29,8 @@ const QUEUE_LIMIT_BYTES: usize = 64 * 1024 * 1024;
 const WRITE_BYTES: usize = 64 * 1024;
 /// How long a connection may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait for the reset with which a closed socket answers a probe.
+const RESET_WAIT: Duration = Duration::from_secs(1);
 
 /// A sink that is running. Dropping it cuts the connection; what waits is gone.
 pub(super) struct TcpSink {
@@ -177,6 +182,7 @@ async fn write_until_failed(queue: &LineQueue, address: &TcpAddress, connect_tim
         let reason = match connect(address, left.min(CONNECT_TIMEOUT)).await {
             Ok(stream) => {
                 (first, backoff) = (None, Backoff::default());
+                keep_alive(&stream);
                 queue.set_state(ConnectionState::Connected);
                 write_lines(queue, &stream).await
             }
@@ -198,6 +204,7 @@ async fn connect(address: &TcpAddress, limit: Duration) -> Result<TcpStream, Tra
 
 /// Writes until the connection breaks: why.
 async fn write_lines(queue: &LineQueue, stream: &TcpStream) -> TransportError {
+    let mut is_half_closed = false;
     loop {
         let (bytes, count) = queue.next();
         if count > 0 {
@@ -211,10 +218,25 @@ async fn write_lines(queue: &LineQueue, stream: &TcpStream) -> TransportError {
             continue;
         }
         tokio::select! {
+            // The end of the connection goes first, so that no line is written to a socket that is known to be closed.
+            biased;
+            ended = wait_for_end(stream), if !is_half_closed => {
+                is_half_closed = matches!(ended, TransportError::Closed) && is_still_reading(stream).await;
+                if !is_half_closed {
+                    return ended;
+                }
+            }
+            _ = stream.ready(Interest::ERROR), if is_half_closed => return TransportError::Closed,
             () = queue.filled.notified() => {}
-            ended = wait_for_end(stream) => return ended,
         }
     }
+}
+
+/// Distinguishes a server that has shut down only its sending side from one that has closed its socket, which answers
+/// any data with a reset. The probe is an out-of-band byte, so that it does not appear in the stream and risks no line.
+async fn is_still_reading(stream: &TcpStream) -> bool {
+    SockRef::from(stream).send_out_of_band(b" ").is_ok()
+        && tokio::time::timeout(RESET_WAIT, stream.ready(Interest::ERROR)).await.is_err()
 }
 
 /// How many bytes the network has taken, and why not all of them.

@@ -1,10 +1,11 @@
 //! Listens, and takes a message out of every line that somebody sends.
 
+use super::keep_alive;
 use super::kind::TcpAddress;
-use crate::connector::{MessageCounts, MessageSource};
+use crate::connector::{MessageCounts, MessageSource, NoticeHook};
 use crate::error::OpenError;
 use crate::http::MESSAGE_LIMIT_BYTES;
-use crate::io_threads::{ConnectionTask, TaskGuard};
+use crate::io_threads::{ConnectionTask, TaskGuard, may_block};
 use crate::message::{Message, Receipt};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -12,13 +13,15 @@ use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 /// Connections at a time; further ones wait to be accepted.
 const CONNECTION_LIMIT: usize = 1024;
+/// The shortest time between two warnings about that limit.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// Bytes of lines that may wait to be received; whoever sends is held back then.
 const INBOX_LIMIT_BYTES: usize = 16 * 1024 * 1024;
 /// What a waiting message costs beside its payload, for that limit.
@@ -53,14 +56,18 @@ struct WaitingLines {
 
 impl TcpSource {
     /// Listens on an address. `wake` is called when a line arrives in an empty inbox; it must not block.
-    pub(super) fn listen(address: &TcpAddress, wake: Arc<dyn Fn() + Send + Sync>) -> Result<TcpSource, OpenError> {
+    pub(super) fn listen(
+        address: &TcpAddress,
+        wake: Arc<dyn Fn() + Send + Sync>,
+        notice: NoticeHook,
+    ) -> Result<TcpSource, OpenError> {
         let failed = |error: std::io::Error| OpenError::Listen { address: address.to_string(), error };
         let listener = TcpListener::bind((&*address.host, address.port)).map_err(failed)?;
         listener.set_nonblocking(true).map_err(failed)?;
         let local = listener.local_addr().map_err(failed)?;
         let topic = address.to_string().into();
         let inbox = Arc::new(LineInbox { waiting: Mutex::default(), room: Notify::new(), wake, topic });
-        let task = ConnectionTask::spawn(|guard| accept(inbox.clone(), listener, guard)).map_err(failed)?;
+        let task = ConnectionTask::spawn(|guard| accept(inbox.clone(), listener, notice, guard)).map_err(failed)?;
         Ok(TcpSource { inbox, address: local, task })
     }
 }
@@ -138,17 +145,27 @@ impl LineInbox {
     }
 }
 
-async fn accept(inbox: Arc<LineInbox>, listener: TcpListener, guard: TaskGuard) {
+async fn accept(inbox: Arc<LineInbox>, listener: TcpListener, notice: NoticeHook, guard: TaskGuard) {
     // Fails only outside of a runtime; without a listener nobody can connect.
     let Ok(listener) = tokio::net::TcpListener::from_std(listener) else { return };
-    let mut connections = JoinSet::new();
+    let (mut connections, mut warned) = (JoinSet::new(), None::<Instant>);
     loop {
+        while connections.try_join_next().is_some() {}
+        if connections.len() == CONNECTION_LIMIT && warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            warned = Some(Instant::now());
+            let warning = format!(
+                "{CONNECTION_LIMIT} connections are open, which is the limit: further senders wait until one closes; \
+                 close idle connections, or listen on a second port"
+            );
+            may_block(|| notice(&warning));
+        }
         let accepted = tokio::select! {
             accepted = listener.accept(), if connections.len() < CONNECTION_LIMIT => accepted,
             Some(_) = connections.join_next() => continue,
         };
         match accepted {
             Ok((stream, _)) => {
+                keep_alive(&stream);
                 let (inbox, guard) = (inbox.clone(), guard.clone());
                 connections.spawn(async move {
                     let _guard = guard;

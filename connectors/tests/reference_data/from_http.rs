@@ -1,13 +1,15 @@
 //! Web servers, and with them the queue that all kinds share.
 
 use crate::reference_data::uses::{Client, LIMIT, Table, wait_for};
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use rarog_connectors::request::RequestError;
 use rarog_connectors::text::LineFormat;
 use std::collections::HashSet;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::sync::mpsc::RecvTimeoutError;
+use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, Barrier};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -115,4 +117,74 @@ fn a_table_gets_complete_answers_that_are_new() {
     table.wait_for_failure("no complete answer");
     wait_for("further fetches", || unchanged.load(SeqCst) > 3);
     assert_eq!(table.source.take(), None);
+}
+
+#[test]
+fn tables_follow_links_to_further_pages() {
+    let version = Arc::new(AtomicUsize::new(0));
+    let current = version.clone();
+    let url = serve(move |head| match (head.contains("page=2"), current.load(SeqCst)) {
+        _ if head.contains("if-none-match") => response("304 Same", ""),
+        (false, _) => response("200 OK\r\netag: \"1\"\r\nlink: <?page=2>; rel=\"next\"", "[{\"id\":9}]"),
+        (true, 2) => response("500 No", ""),
+        (true, 3) => response("200 OK\r\nlink: <?page=2>; rel=\"next\"", "[]"),
+        (true, id) => response("200 OK", &format!("[{{\"id\":{id}}}]")),
+    });
+    let table = Table::new("http", &[("url", &url)]);
+    table.wait_for_text("[{\"id\":9},{\"id\":0}]");
+    version.store(1, SeqCst);
+    table.wait_for_text("[{\"id\":9},{\"id\":1}]");
+    version.store(2, SeqCst);
+    table.wait_for_failure("500");
+    version.store(3, SeqCst);
+    table.wait_for_failure("cycle");
+}
+
+/// A server that sends this body without a length and closes the connection.
+fn serve_unframed(body: Vec<u8>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("there is a port");
+    let url = format!("http://{}", listener.local_addr().expect("it has one"));
+    thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+            _ = stream.write_all(&[&b"HTTP/1.0 200 OK\r\n\r\n"[..], &body].concat());
+        }
+    });
+    url
+}
+
+#[test]
+fn bodies_without_a_length_must_look_complete() {
+    let table = |body: &str| Table::new("http", &[("url", &serve_unframed(body.into()))]);
+    for truncated in ["id,limit\n1,20", "{\"id\":1}\n{\"id\":2}", "[{\"id\":1}"] {
+        table(truncated).wait_for_failure("may be truncated");
+    }
+    for complete in ["id,limit\n1,200\n", "[{\"id\":1}]", "x y\n1 2\n"] {
+        table(complete).wait_for_text(complete);
+    }
+}
+
+#[test]
+fn gzip_responses_are_decompressed() {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(b"{\"id\":1}").expect("it is in memory");
+    let body = encoder.finish().expect("it is in memory");
+    let url = serve_unframed(body.clone());
+    Table::new("http", &[("url", &url)]).wait_for_text("{\"id\":1}");
+    assert_eq!(Client::new("http", &[("url", &url)]).ask("k").as_deref(), Ok("{\"id\":1}"));
+    let truncated = serve_unframed(body[..body.len() - 3].to_vec());
+    Table::new("http", &[("url", &truncated)]).wait_for_failure("cannot decompress");
+}
+
+#[test]
+fn tables_honor_retry_after() {
+    let (requested, requests) = channel();
+    let url = serve(move |_| {
+        _ = requested.send(Instant::now());
+        response("429 Slow down\r\nretry-after: 1", "")
+    });
+    let table = Table::new("http", &[("url", &url)]);
+    table.wait_for_failure("retry after 1 s");
+    let [first, second] = [(); 2].map(|()| requests.recv_timeout(LIMIT).expect("it is retried"));
+    assert!(second - first >= Duration::from_secs(1));
 }

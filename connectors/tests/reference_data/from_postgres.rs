@@ -114,6 +114,8 @@ fn logins_follow_sslmode() {
     server.start_again();
     for (user, options, ca, is_encrypted) in [
         ("postgres:hush-hush", "sslmode=verify-full", "ca", true),
+        ("postgres:hush-hush", "channel_binding=require&connect_timeout=60", "ca", true),
+        ("plain:p", "target_session_attrs=read-write&channel_binding=prefer", "ca", true),
         ("plain:p", "sslmode=prefer", "ca", true),
         ("plain:p", "sslmode=disable", "ca", false),
         ("hashed:p", "sslmode=prefer", "stranger", false),
@@ -122,6 +124,15 @@ fn logins_follow_sslmode() {
     }
     login("hashed:p", "sslmode=require", "stranger").assert_fails("t", "TLS");
     login("plain:p", "sslmode=prefer", "stranger").assert_fails("t", "password unencrypted");
+    login("hashed:p", "channel_binding=require", "ca").assert_fails("t", "needs TLS and SCRAM");
+    login("hashed:p", "target_session_attrs=standby", "ca").assert_fails("t", "target_session_attrs");
     login("postgres:hush", "", "ca").assert_fails("t", "authentication failed");
     login("postgres", "", "ca").assert_fails("t", "asks for a password");
+}
+
+#[test]
+fn connect_timeout_limits_the_login() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("there is a port");
+    let url = format!("postgres://{}?connect_timeout=1", silent.local_addr().expect("it has one"));
+    client(&url, "SELECT $1").assert_fails("k", "no connection within 1000 ms");
 }

@@ -46,3 +46,23 @@ fn a_password_that_the_server_repeats_is_not_shown() {
     let server = Redis::with_settings("requirepass ''\nrename-command AUTH ''");
     Client::new("redis", &[("url", &server.url())]).assert_fails("k", "unknown command");
 }
+
+#[test]
+fn a_full_server_without_a_password_answers_all_keys() {
+    let server = Redis::with_settings("requirepass ''\nmaxclients 4");
+    let client = Client::new("redis", &[("url", &format!("redis://127.0.0.1:{}", server.port))]);
+    assert_eq!(client.ask("k"), Err(RequestError::NotFound));
+    assert_eq!(client.ask_all(2000).into_iter().find(|answer| *answer != Err(RequestError::NotFound)), None);
+}
+
+#[test]
+fn missing_permissions_are_named() {
+    let server = Redis::with_settings("user reader on >p ~* +get");
+    server.command(&["SET", "string", "{}"]);
+    server.command(&["HSET", "hash", "a", "b"]);
+    let url = format!("redis://reader:p@127.0.0.1:{}", server.port);
+    let client = Client::new("redis", &[("url", &url)]);
+    assert_eq!(client.ask("string").as_deref(), Ok("{}"));
+    client.assert_fails("hash", "+hgetall");
+    Client::new("redis", &[("url", &format!("{url}/1"))]).assert_fails("string", "+select");
+}
