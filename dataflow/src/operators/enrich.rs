@@ -114,15 +114,24 @@ impl Enrich {
     }
 }
 
+/// Formats a key for a server. `1.0` is the same key as `1`, as it is for tables.
+fn key_text(key: &Value) -> Option<Arc<str>> {
+    match *key {
+        Value::Null => None,
+        Value::Float(number) if number.fract() == 0.0 && number.abs() < i64::MAX as f64 => {
+            Some((number as i64).to_string().into())
+        }
+        _ => Some(to_text(key).into()),
+    }
+}
+
 impl StatelessOperator for Enrich {
     fn request(&mut self, chunk: &Chunk, ports: &[Option<Rows>], context: &OperatorContext) {
         let Some(rows) = &ports[0] else { return self.answers.push_back(Arc::new(Vec::new().into())) };
         let (answers, shared) = (Arc::new(OnceLock::new()), Arc::downgrade(&context.shared));
         self.answers.push_back(answers.clone());
         let keys = context.eval(&mut self.key, chunk, rows);
-        let keys = (0..rows.len())
-            .map(|row| keys.get(row))
-            .map(|key| (key != Value::Null).then(|| Arc::from(&*to_text(&key))));
+        let keys = (0..rows.len()).map(|row| key_text(&keys.get(row)));
         let reply = Box::new(move |all| {
             _ = answers.set(all);
             shared.upgrade().iter().for_each(|shared| shared.wake_sources());

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use std::sync::Barrier;
 
 /// Key, name and status of so many outputs for these keys, and what the run has said. The keys come in one message.
-fn enriched(connector: &str, options: &str, keys: &[u32], outputs: usize) -> (Value, String) {
+fn enriched(connector: &str, options: &str, keys: &[impl Into<Value> + Copy], outputs: usize) -> (Value, String) {
     let broker = Broker::start();
     let program = format!(
         r#"connector broker = mqtt(host: "127.0.0.1", port: {})
@@ -22,7 +22,11 @@ stream Named = Order .from(broker, topic: "in") .enrich(names, key: id, fields: 
     let (process, observer) =
         (run(&broker, "enrich", &program, &[]), Observer::subscribe(&broker.uri(), "judge", "out", 1));
     let mut publisher = Publisher::connect(&broker.uri(), "load");
-    publisher.publish("in", 1, keys.iter().map(|id| json!({"id": id})).collect::<Value>().to_string());
+    publisher.publish(
+        "in",
+        1,
+        keys.iter().map(|&id| json!({"id": Into::<Value>::into(id)})).collect::<Value>().to_string(),
+    );
     (observer.members(0..outputs, &["id", "name", "enrich_status"], PATIENCE), stop(process, 0))
 }
 
@@ -44,6 +48,15 @@ fn keys_are_asked_for_together_and_once() {
     let mut asked: Vec<String> = web.requests().into_iter().map(|request| request.first).collect();
     asked.sort();
     assert_eq!(asked, [1, 2, 3].map(|key| format!("GET /names?key={key} HTTP/1.1")));
+}
+
+#[test]
+fn whole_floats_are_sent_as_integers() {
+    let (web, connector) = gathering(2);
+    enriched(&connector, "timeout: 1m", &[1.0, 2.5], 2);
+    let mut asked: Vec<String> = web.requests().into_iter().map(|request| request.first).collect();
+    asked.sort();
+    assert_eq!(asked, ["1", "2.5"].map(|key| format!("GET /names?key={key} HTTP/1.1")));
 }
 
 #[test]
