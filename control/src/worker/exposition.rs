@@ -14,10 +14,14 @@ pub struct CallDurations {
     pub ns: u64,
 }
 
-/// What only grows, by labels.
+/// A counter by labels. One whose released name lacks the suffix `_total` is also written with it.
 pub fn counter(name: &str, help: &str, samples: impl IntoIterator<Item = (String, u64)>) -> String {
     let samples = joined(samples, |one, other| one + other);
-    head(name, "counter", help) + &samples.iter().map(|(labels, value)| line(name, labels, value)).collect::<String>()
+    let family = |name: &str| {
+        head(name, "counter", help)
+            + &samples.iter().map(|(labels, value)| line(name, labels, value)).collect::<String>()
+    };
+    if name.ends_with("_total") { family(name) } else { family(name) + &family(&format!("{name}_total")) }
 }
 
 /// What is so at the moment, by labels; `stands` chooses between two values.

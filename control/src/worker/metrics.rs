@@ -120,7 +120,7 @@ mod tests {
         assert!(text.contains("varpulis_events_total 2\n"));
         let families = text.lines().filter(|line| line.starts_with("# TYPE")).count();
         assert!(text.contains("varpulis_queue_pressure_ratio 0.5\n"));
-        assert_eq!(families, 11, "{text}");
+        assert_eq!(families, 14, "{text}");
     }
 
     #[test]
@@ -137,11 +137,14 @@ mod tests {
             "varpulis_events_total 6".to_owned(),
             "varpulis_active_streams 3".to_owned(),
             format!("varpulis_events_processed{of_pipeline} 6"),
+            format!("varpulis_events_processed_total{of_pipeline} 6"),
             format!("varpulis_output_events_total{of_pipeline} 3"),
             format!("varpulis_dlq_events_total{of_pipeline} 9"),
             format!("varpulis_connector_health{of_connector} 0"),
             format!("varpulis_connector_events_sent{of_connector} 12"),
+            format!("varpulis_connector_events_sent_total{of_connector} 12"),
             format!("rarog_connector_events_maybe_repeated{of_connector} 15"),
+            format!("rarog_connector_events_maybe_repeated_total{of_connector} 15"),
         ];
         assert_eq!(samples, expected);
     }

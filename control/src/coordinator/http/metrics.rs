@@ -137,8 +137,11 @@ fn text(rest: &RestContext) -> String {
         ("draining", workers.draining),
     ];
     let by_status = by_status.map(|(status, count)| (labelled("status", status), count));
-    out.metric("varpulis_cluster_workers_total", "gauge", "Workers by status.", by_status);
-    out.one("varpulis_cluster_pipeline_groups_total", "gauge", "Pipeline groups.", state.groups.len());
+    // The released names have the suffix that Prometheus reserves for counters.
+    for suffix in ["_total", ""] {
+        out.metric(&format!("varpulis_cluster_workers{suffix}"), "gauge", "Workers by status.", by_status.clone());
+        out.one(&format!("varpulis_cluster_pipeline_groups{suffix}"), "gauge", "Pipeline groups.", state.groups.len());
+    }
     let deployments = counters.deployments.count() + counters.failed_deployments.count();
     out.one(
         "varpulis_cluster_deployments_total",
