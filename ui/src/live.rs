@@ -16,6 +16,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream, select_all};
 use maud::{Markup, html};
+use rarog_control::api::UNBUFFERED;
 use serde_json::json;
 use std::convert::Infallible;
 use std::future::ready;
@@ -131,8 +132,7 @@ fn changes(visit: Visit, regions: Vec<Region>) -> Response {
     });
     let all = regions.into_iter().map(|region| region.changes().map(Some).boxed()).chain([beats.boxed()]);
     let events = select_all(all).take_while(|event| ready(event.is_some())).filter_map(ready);
-    // The header tells proxies not to hold events back.
-    ([("x-accel-buffering", "no")], Sse::new(events.map(Ok::<_, Infallible>))).into_response()
+    ([UNBUFFERED], Sse::new(events.map(Ok::<_, Infallible>))).into_response()
 }
 
 /// Is it the script of a page that asks?

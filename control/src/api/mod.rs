@@ -31,3 +31,6 @@ pub use document::{OpenApiDocument, openapi};
 pub use route::{ApiRoute, CLUSTER_BASE, Operation, ResponseBody, below, delete, get, not_offered, post, put};
 pub use route_table::{AccessRules, RouteTable, no_such_method, no_such_path};
 pub use schema::BodyType;
+
+/// The header of event streams that turns off response buffering in nginx.
+pub const UNBUFFERED: (&str, &str) = ("x-accel-buffering", "no");

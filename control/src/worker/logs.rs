@@ -3,6 +3,7 @@
 //! Nobody is waited for: a reader that does not keep up is told how much it has missed.
 
 use super::inspection::LocalState;
+use crate::api::UNBUFFERED;
 use crate::api::error::ApiError;
 use crate::api::extract::PathParams;
 use crate::api::types::LatestResults;
@@ -65,7 +66,7 @@ pub(super) async fn logs(
 
 /// An answer that goes on for as long as there is something to see.
 pub(super) fn stream(watch: Box<dyn OutputWatch>) -> impl IntoResponse {
-    Sse::new(events(watch)).keep_alive(KeepAlive::default())
+    ([UNBUFFERED], Sse::new(events(watch)).keep_alive(KeepAlive::default()))
 }
 
 /// The same for a reader who wants few: behind the first, what comes within half a second is sent together,
@@ -82,7 +83,7 @@ pub(super) fn gathered_stream(watch: Box<dyn OutputWatch>) -> impl IntoResponse 
         }
         Some((iter(gathered), (events, GATHER)))
     });
-    Sse::new(gathered.flatten()).keep_alive(KeepAlive::default())
+    ([UNBUFFERED], Sse::new(gathered.flatten()).keep_alive(KeepAlive::default()))
 }
 
 fn events(watch: Box<dyn OutputWatch>) -> impl Stream<Item = Result<Event, Infallible>> {

@@ -328,6 +328,7 @@ async fn outputs_are_shown_as_they_come() {
     let request = |id: Uuid| Request::get(format!("/api/v1/pipelines/{id}/logs")).body(Body::empty());
     let response = router.clone().oneshot(request(placed().id).expect("it is a request")).await.expect("it answers");
     assert_eq!(response.headers()["content-type"], "text/event-stream");
+    assert_eq!(response.headers()["x-accel-buffering"], "no");
     let bytes = response.into_body().collect().await.expect("it ends with the pipeline").to_bytes();
     let record =
         |x: i64| format!(r#"data: {{"data":{{"x":{x}}},"event_type":"A","timestamp":"2026-01-01T00:00:00Z"}}"#);

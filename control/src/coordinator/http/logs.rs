@@ -2,6 +2,7 @@
 
 use super::flows::place;
 use super::{RestContext, RestState};
+use crate::api::UNBUFFERED;
 use crate::api::auth::KEY_HEADER;
 use crate::api::error::ApiError;
 use crate::api::extract::PathParams;
@@ -54,5 +55,5 @@ async fn follow(rest: &RestContext, (group, name): (String, String), what: &str)
         Some((Ok::<_, std::convert::Infallible>(chunk), following))
     });
     let headers = [(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-cache")];
-    Ok((headers, Body::from_stream(body)).into_response())
+    Ok((headers, [UNBUFFERED], Body::from_stream(body)).into_response())
 }

@@ -206,6 +206,7 @@ async fn what_a_pipeline_puts_out_is_handed_on_piece_by_piece() {
     let response = cluster.app.clone().oneshot(request("GET", &path, None)).await.expect("it answers");
     assert_eq!(response.status().as_u16(), 200);
     assert_eq!(response.headers()["content-type"], "text/event-stream");
+    assert_eq!(response.headers()["x-accel-buffering"], "no");
     let mut body = response.into_body();
     let mut piece =
         async || body.frame().await.expect("there is more").expect("it is whole").into_data().expect("data");
