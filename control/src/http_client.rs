@@ -31,8 +31,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// Bytes of an answer's body at the most, unless [`HttpClient::with_body_limit`] says otherwise.
 pub const BODY_LIMIT_BYTES: usize = 64 << 20;
 
-/// Time for connecting at the most, ms.
-const CONNECT_MS: u64 = 1_000;
+/// The default time limit for the DNS lookup and the TCP and TLS handshakes together.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time that an answer over TLS may be late before its connection is given up, ms.
 const LATE_MS: u64 = 5_000;
@@ -71,6 +71,7 @@ pub struct HttpClient {
     /// Who makes a handshake with a server.
     turns: Arc<Mutex<BTreeMap<ServerKey, Arc<HandshakeTurn>>>>,
     body_limit_bytes: usize,
+    connect_timeout: Duration,
 }
 
 /// There is one handshake with a server at a time.
@@ -140,12 +141,24 @@ pub(crate) struct ServerUrl {
 impl HttpClient {
     /// A client without connections.
     pub fn new(net: Arc<dyn Net>) -> HttpClient {
-        HttpClient { net, idle: Arc::default(), turns: Arc::default(), body_limit_bytes: BODY_LIMIT_BYTES }
+        HttpClient {
+            net,
+            idle: Arc::default(),
+            turns: Arc::default(),
+            body_limit_bytes: BODY_LIMIT_BYTES,
+            connect_timeout: CONNECT_TIMEOUT,
+        }
     }
 
     /// The same with another limit for bodies of answers.
     pub fn with_body_limit(mut self, bytes: usize) -> HttpClient {
         self.body_limit_bytes = bytes;
+        self
+    }
+
+    /// Sets the time limit for connecting. The default suits peers in the same network.
+    pub fn with_connect_timeout(mut self, timeout: Duration) -> HttpClient {
+        self.connect_timeout = timeout;
         self
     }
 
@@ -169,7 +182,7 @@ impl HttpClient {
             let (sender, is_fresh) = match self.take(&target) {
                 Some(sender) => (sender, false),
                 None => {
-                    let patience = deadline.min(Instant::now() + Duration::from_millis(CONNECT_MS));
+                    let patience = deadline.min(Instant::now() + self.connect_timeout);
                     let connecting = timeout_at(patience, self.connect(&target));
                     let sender = connecting.await.unwrap_or_else(|_| Err("no connection in time".into()));
                     (sender.map_err(&not_sent)?, true)
@@ -204,7 +217,7 @@ impl HttpClient {
         }
         let ((here, waiting), client, target) = (oneshot::channel(), self.clone(), target.clone());
         tokio::spawn(async move {
-            let begun = timeout(Duration::from_millis(CONNECT_MS), client.begin(&target)).await;
+            let begun = timeout(client.connect_timeout, client.begin(&target)).await;
             let begun = begun.unwrap_or_else(|_| Err("no connection in time".into()));
             if let Err(Ok(sender)) = here.send(begun) {
                 client.give_back(&target, sender);
@@ -390,6 +403,7 @@ impl ServerUrl {
 mod tests {
     use super::*;
     use crate::seams::real::TcpNet;
+    use crate::seams::{Listener, Pending};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
@@ -424,6 +438,38 @@ mod tests {
 
     async fn get(client: &HttpClient, url: &str, path: &str) -> Result<HttpResponse, HttpError> {
         client.request(url, Method::GET, path, &[("x-api-key", "k")], Bytes::new(), PATIENCE).await
+    }
+
+    /// A network on which connecting takes longer than the default limit.
+    struct SlowNet;
+
+    impl Net for SlowNet {
+        fn connect<'a>(&'a self, address: &'a str) -> Pending<'a, io::Result<BoxStream>> {
+            Box::pin(async move {
+                tokio::time::sleep(CONNECT_TIMEOUT * 11 / 10).await;
+                TcpNet.connect(address).await
+            })
+        }
+
+        fn connect_secure<'a>(&'a self, address: &'a str) -> Pending<'a, io::Result<BoxStream>> {
+            self.connect(address)
+        }
+
+        fn listen<'a>(&'a self, address: &'a str) -> Pending<'a, io::Result<Box<dyn Listener>>> {
+            TcpNet.listen(address)
+        }
+    }
+
+    #[tokio::test]
+    async fn the_connect_timeout_can_be_raised() {
+        let url = serve(|_, mut stream| async move {
+            read_head(&mut stream).await;
+            stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.expect("the client waits");
+        });
+        let (url, client) = (url.await, HttpClient::new(Arc::new(SlowNet)).with_connect_timeout(PATIENCE));
+        let secure = url.replace("http", "https");
+        let (plain, secure) = tokio::join!(get(&client, &url, "/"), get(&client, &secure, "/"));
+        assert_eq!([plain, secure].map(|response| response.expect("it connects").status), [StatusCode::NO_CONTENT; 2]);
     }
 
     #[test]

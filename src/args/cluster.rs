@@ -188,6 +188,9 @@ pub struct ServerArgs {
     /// file:///srv/checkpoints or s3://bucket/folder; additional stores are read-only [default: workers]
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     pub checkpoint_store: Vec<String>,
+    /// Minimum time between two checkpoints of a pipeline [default: 500ms for s3, gs and az, otherwise none]
+    #[arg(long, value_name = "D", value_parser = super::run::duration, requires = "checkpoint_store")]
+    pub checkpoint_store_interval: Option<Duration>,
     /// Base directory for relative paths in programs
     #[arg(long, value_name = "DIR")]
     pub workdir: Option<PathBuf>,

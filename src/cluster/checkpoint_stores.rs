@@ -42,13 +42,16 @@ const CALL_LIMIT: Duration = Duration::from_secs(20);
 /// How often a request is repeated at the most. Whoever calls tries again anyway.
 const REPEATS: usize = 2;
 
+/// The default of `--checkpoint-store-interval` for stores that charge for each request.
+const CLOUD_INTERVAL: Duration = Duration::from_millis(500);
+
 /// Opens the stores: the first one takes checkpoints, the others may have some.
-pub fn open(urls: &[String], entropy: &Arc<dyn Entropy>) -> Result<ObjectStores, Failure> {
-    let mut stores = ObjectStores::default();
+pub fn open(urls: &[String], interval: Option<Duration>, entropy: &Arc<dyn Entropy>) -> Result<ObjectStores, Failure> {
+    let mut stores = ObjectStores { min_interval: interval.unwrap_or_default(), ..ObjectStores::default() };
     if urls.is_empty() {
         return Ok(stores);
     }
-    let connector = OwnConnector(HttpClient::new(tls::of_object_stores()?));
+    let connector = OwnConnector(HttpClient::new(tls::of_object_stores()?).with_connect_timeout(REQUEST_LIMIT));
     for (place, url) in urls.iter().enumerate().filter(|(_, url)| *url != WORKERS) {
         let wrong = |why: String| Failure::usage(format!("--checkpoint-store: {why}"));
         let address = StoreAddress::parse(url).map_err(wrong)?;
@@ -57,6 +60,9 @@ pub fn open(urls: &[String], entropy: &Arc<dyn Entropy>) -> Result<ObjectStores,
             ..failure
         })?;
         let copies = ObjectCopies::new(WorkerId::new(&address.name), Arc::new(store), entropy.clone());
+        if place == 0 && address.scheme != ObjectStoreScheme::Local {
+            stores.min_interval = interval.unwrap_or(CLOUD_INTERVAL);
+        }
         match place {
             0 => stores.target = Some(copies),
             _ => stores.former.push(copies),
@@ -226,7 +232,8 @@ impl std::fmt::Debug for OwnConnector {
 
 impl HttpConnector for OwnConnector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<CloudClient> {
-        let allows_http = options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|value| value == "true");
+        let allows_http = options.get_config_value(&ClientConfigKey::AllowHttp).unwrap_or_default();
+        let allows_http = matches!(&*allows_http.to_ascii_lowercase(), "1" | "true" | "on" | "yes" | "y");
         Ok(CloudClient::new(OwnService { http: self.clone(), allows_http }))
     }
 }
@@ -294,6 +301,15 @@ impl HttpService for OwnService {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_cloud_stores_have_a_default_interval() {
+        let entropy: Arc<dyn Entropy> = Arc::new(rarog_control::seams::real::SystemEntropy);
+        let interval = |url: &str, given| open(&[url.into()], given, &entropy).expect("it opens").min_interval;
+        assert_eq!(interval("s3://bucket", None), CLOUD_INTERVAL);
+        assert_eq!(interval("s3://bucket", Some(REQUEST_LIMIT)), REQUEST_LIMIT);
+        assert_eq!(interval("file:///", None), Duration::ZERO);
+    }
 
     #[test]
     fn refusals_are_told_without_what_was_sent() {

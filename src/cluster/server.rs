@@ -186,7 +186,7 @@ fn join(
         address: reached.to_owned(),
         capacity: Capacity { cpu_cores: cores, pipelines_running: 0, max_pipelines: args.max_pipelines },
     };
-    let objects = checkpoint_stores::open(&args.checkpoint_store, &seams.entropy)?;
+    let objects = checkpoint_stores::open(&args.checkpoint_store, args.checkpoint_store_interval, &seams.entropy)?;
     let copies = checkpoints(&folder.join("checkpoints"))?;
     let agent = Agent::start(config, engine, seams.clone(), (copies, objects));
     agent.map(|agent| Some(Arc::new(agent))).map_err(|error| Failure::failed(format!("cannot read the state: {error}")))

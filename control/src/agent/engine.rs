@@ -19,6 +19,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// What to run, and the check that this worker still owns it.
 #[derive(Clone)]
@@ -47,6 +48,11 @@ pub trait CheckpointKeeper: Send + Sync {
     /// The object store that takes them; `None`: the disks of workers do.
     fn object_store(&self) -> Option<&WorkerId> {
         None
+    }
+
+    /// The minimum time between two checkpoints of a pipeline.
+    fn min_interval(&self) -> Duration {
+        Duration::ZERO
     }
 }
 

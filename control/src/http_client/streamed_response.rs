@@ -2,7 +2,7 @@
 //!
 //! Each has a connection of its own, which ends with it.
 
-use super::{BODY_LIMIT_BYTES, CONNECT_MS, HttpClient, HttpConnection, HttpError, HttpResponse, ServerUrl, build};
+use super::{BODY_LIMIT_BYTES, HttpClient, HttpConnection, HttpError, HttpResponse, ServerUrl, build};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
@@ -33,7 +33,7 @@ impl HttpClient {
         let unknown = |reason: String| HttpError::Unknown { url: url.clone(), reason };
         let target = ServerUrl::parse(base_url).map_err(not_sent)?;
         let request = build(&target, Method::GET, path_and_query, headers, Bytes::new()).map_err(not_sent)?;
-        let connecting = timeout(patience.min(Duration::from_millis(CONNECT_MS)), self.begin(&target));
+        let connecting = timeout(patience.min(self.connect_timeout), self.begin(&target));
         let connected = connecting.await.unwrap_or_else(|_| Err("no connection in time".into()));
         let mut sender = connected.map_err(not_sent)?;
         let answer = timeout(patience, sender.requests.send_request(request)).await;

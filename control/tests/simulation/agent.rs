@@ -46,7 +46,7 @@ impl WorkerHost {
         let copies = |store: &Arc<MemoryObjects>| {
             ObjectCopies::new(WorkerId::new("memory://"), store.clone(), self.host.seams().entropy)
         };
-        ObjectStores { target: self.objects.as_ref().map(copies), former: Vec::new() }
+        ObjectStores { target: self.objects.as_ref().map(copies), ..ObjectStores::default() }
     }
 }
 

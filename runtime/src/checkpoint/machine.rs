@@ -461,7 +461,8 @@ impl CheckpointMachine {
         } else {
             CheckpointDemand::None
         };
-        schedule.due_in(now, demand)
+        let throttled = if self.is_demanded() { Duration::ZERO } else { schedule.throttled_for(now) };
+        schedule.due_in(now, demand).map(|wait| wait.max(throttled))
     }
 
     pub fn is_on_demand(&self) -> bool {

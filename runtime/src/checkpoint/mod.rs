@@ -218,7 +218,9 @@ impl Checkpoints {
             resumed = Some(point);
         }
         let writer = CheckpointWriter { program, pipeline: pipeline.into(), incarnation, output: None, cut: false };
-        let schedule = interval.map(|interval| CheckpointSchedule::new(Some(interval), Instant::now()));
+        let schedule = interval.map(|interval| {
+            CheckpointSchedule::new(Some(interval), Instant::now()).with_min_interval(storage.min_interval())
+        });
         Ok((Checkpoints::new(schedule, writer, storage, chain, reporter), resumed))
     }
 

@@ -27,6 +27,7 @@ pub enum CheckpointDemand {
 pub struct CheckpointSchedule {
     /// `None`: behind every chunk.
     interval: Option<Duration>,
+    min_interval: Duration,
     last: Instant,
     cost: Duration,
     under_way: bool,
@@ -37,7 +38,23 @@ pub struct CheckpointSchedule {
 impl CheckpointSchedule {
     /// Without an interval, a checkpoint is due after every chunk.
     pub fn new(interval: Option<Duration>, now: Instant) -> CheckpointSchedule {
-        CheckpointSchedule { interval, last: now, cost: Duration::ZERO, under_way: false, has_failed: false }
+        CheckpointSchedule {
+            interval,
+            min_interval: Duration::ZERO,
+            last: now,
+            cost: Duration::ZERO,
+            under_way: false,
+            has_failed: false,
+        }
+    }
+
+    pub fn with_min_interval(self, min_interval: Duration) -> CheckpointSchedule {
+        CheckpointSchedule { min_interval, ..self }
+    }
+
+    /// The remainder of the minimum interval, which waiting outputs and sources do not override.
+    pub fn throttled_for(&self, now: Instant) -> Duration {
+        self.min_interval.saturating_sub(now.saturating_duration_since(self.last))
     }
 
     /// The time until the next checkpoint is due; `None` while one is in progress. Demand overrides the interval, unless
@@ -67,6 +84,18 @@ impl CheckpointSchedule {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::checkpoint::machine::{CheckpointInput, CheckpointMachine};
+
+    #[test]
+    fn only_explicit_requests_override_the_minimum_interval() {
+        let (start, minimum) = (Instant::now(), Duration::from_secs(2));
+        let schedule = CheckpointSchedule::new(Some(Duration::from_secs(1)), start).with_min_interval(minimum);
+        let mut machine = CheckpointMachine::new("p", Some(schedule), None);
+        machine.step(CheckpointInput::Hurry, start);
+        assert_eq!((machine.due_in(start), machine.due_in(start + minimum)), (Some(minimum), Some(Duration::ZERO)));
+        machine.step(CheckpointInput::Demand, start);
+        assert_eq!(machine.due_in(start), Some(Duration::ZERO));
+    }
 
     #[test]
     fn one_at_a_time_every_interval_and_a_tenth_of_the_time_at_most() {

@@ -12,6 +12,7 @@ use crate::checkpoint::store::CheckpointStore;
 use parking_lot::Mutex;
 use std::sync::mpsc::{Sender, channel};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 /// Called exactly once with the result of [`CheckpointStorage::put`].
 pub type StoredHook = Box<dyn FnOnce(Result<(), StorageError>) + Send>;
@@ -26,6 +27,11 @@ pub trait CheckpointStorage: Send + Sync {
     /// An incremental storage is taken to be remote: the time that [`put`](Self::put) takes does not count as the cost of a
     /// checkpoint, and a stopping pipeline waits for it only until its deadline.
     fn is_incremental(&self) -> bool;
+
+    /// The minimum time between two checkpoints, which bounds the requests to a store that charges for them.
+    fn min_interval(&self) -> Duration {
+        Duration::ZERO
+    }
 
     /// Runs `task` on a thread that may block. Must not block the caller, which may be a dataflow thread.
     ///

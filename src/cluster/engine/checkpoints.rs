@@ -67,6 +67,10 @@ impl CheckpointStorage for PlacementCheckpoints {
         true
     }
 
+    fn min_interval(&self) -> Duration {
+        self.keeper.min_interval()
+    }
+
     fn put(&self, chunk: u64, content: SharedContent, stored: StoredHook) {
         let id = CheckpointId { epoch: self.epoch, chunk };
         let keeping = self.keeper.keep(&self.pipeline, id, stored_content(content));

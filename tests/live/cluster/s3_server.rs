@@ -41,7 +41,7 @@ impl S3Server {
             ("AWS_SECRET_ACCESS_KEY", SECRET),
             ("AWS_REGION", "us-east-1"),
             ("AWS_ENDPOINT_URL", &endpoint),
-            ("AWS_ALLOW_HTTP", "true"),
+            ("AWS_ALLOW_HTTP", "1"),
         ];
         variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
     }

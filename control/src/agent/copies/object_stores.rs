@@ -2,6 +2,7 @@
 
 use super::objects::ObjectCopies;
 use crate::model::ids::{Uuid, WorkerId};
+use std::time::Duration;
 
 /// Clones are the same.
 #[derive(Clone, Default)]
@@ -10,6 +11,8 @@ pub struct ObjectStores {
     pub target: Option<ObjectCopies>,
     /// Where some may still be that pipelines go on from.
     pub former: Vec<ObjectCopies>,
+    /// The minimum time between two checkpoints of a pipeline.
+    pub min_interval: Duration,
 }
 
 impl ObjectStores {

@@ -62,6 +62,7 @@ pub struct CheckpointReplicator {
     messages: mpsc::UnboundedSender<ReplicatorMessage>,
     /// The object store that takes them, if there is one.
     store: Option<WorkerId>,
+    min_interval: Duration,
 }
 
 /// What the task works with.
@@ -85,8 +86,9 @@ impl CheckpointReplicator {
     pub fn start(parts: ReplicatorParts) -> CheckpointReplicator {
         let (sender, messages) = mpsc::unbounded_channel();
         let store = parts.sources.objects.target.as_ref().map(|copies| copies.name().clone());
+        let min_interval = parts.sources.objects.min_interval;
         tokio::spawn(ReplicatorLoop::new(parts, messages).run());
-        CheckpointReplicator { messages: sender, store }
+        CheckpointReplicator { messages: sender, store, min_interval }
     }
 
     /// A pipeline begins here with a checkpoint that others have stored.
@@ -119,6 +121,10 @@ impl CheckpointKeeper for CheckpointReplicator {
 
     fn object_store(&self) -> Option<&WorkerId> {
         self.store.as_ref()
+    }
+
+    fn min_interval(&self) -> Duration {
+        self.min_interval
     }
 }
 
