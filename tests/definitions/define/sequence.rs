@@ -31,6 +31,8 @@ struct Run {
     alternative: usize,
     position: usize,
     captures: Vec<Capture>,
+    /// With `.each()`: the events that did not cancel it, each with its position at that time.
+    survived: Vec<(usize, Arrived)>,
     key: Vec<V>,
     deadline: i128,
     /// When it was opened or copied, on the clock of steps.
@@ -161,7 +163,7 @@ impl<'p> Matching<'p> {
         let mut in_leading_and = false;
         let mut runs = std::mem::take(&mut self.runs);
         runs.sort_by_key(|run| run.created);
-        for run in runs {
+        for mut run in runs {
             if !self.is_alive(&run) {
                 continue;
             }
@@ -169,11 +171,13 @@ impl<'p> Matching<'p> {
                 self.runs.push(run);
                 continue;
             }
-            let scan = self.scan(&run);
-            let guards = scan.guards.iter().copied().chain(&self.sequence.nots);
-            if guards.into_iter().any(|guard| self.takes(&run, guard, None, x)) {
+            if self.cancels(&run, x) {
                 continue;
             }
+            if self.sequence.each {
+                run.survived.push((run.position, x.clone()));
+            }
+            let scan = self.scan(&run);
             let takers: Vec<(usize, usize)> = scan
                 .candidates
                 .iter()
@@ -184,6 +188,12 @@ impl<'p> Matching<'p> {
             self.continue_run(run, x, &takers, scan.may_end);
         }
         in_leading_and
+    }
+
+    /// Whether x matches a guard or a `.not`.
+    fn cancels(&self, run: &Run, x: &Arrived) -> bool {
+        let mut guards = self.scan(run).guards.into_iter().chain(&self.sequence.nots);
+        guards.any(|guard| self.takes(run, guard, None, x))
     }
 
     fn continue_run(&mut self, run: Run, x: &Arrived, takers: &[(usize, usize)], may_end: bool) {
@@ -248,8 +258,8 @@ impl<'p> Matching<'p> {
                 Some(within) => i128::from(x.record.time) + i128::from(within),
                 None => i128::MAX,
             };
-            let run =
-                Run { alternative, position: 0, captures: vec![], key: key.to_vec(), deadline, created: self.step };
+            let (captures, survived, key) = (Vec::new(), Vec::new(), key.to_vec());
+            let run = Run { alternative, position: 0, captures, survived, key, deadline, created: self.step };
             if in_leading_and && self.is_and(&run, 0) {
                 continue;
             }
@@ -369,7 +379,7 @@ impl<'p> Matching<'p> {
             let count = run.captures.iter().filter(|capture| capture.element == kleene).count();
             let lengths = if count == 0 { 0..=0 } else { 1..=count };
             for length in lengths {
-                if self.is_alive(run) {
+                if self.is_alive(run) && self.prefix_matches(run, kleene, length) {
                     self.report(run, Some(length), time);
                 }
             }
@@ -389,6 +399,22 @@ impl<'p> Matching<'p> {
         }
         self.reported.push(Reported { key: run.key.clone(), events, step: self.step });
         self.report(run, None, time);
+    }
+
+    /// Replays the events after a prefix, for a run that has only the first `length` elements of the Kleene step.
+    fn prefix_matches(&self, run: &Run, kleene: usize, length: usize) -> bool {
+        let elements = &self.sequence.alternatives[run.alternative];
+        let last = run.captures.iter().filter(|capture| capture.element == kleene).take(length).last();
+        let Some(end) = last.map(|capture| capture.event.number) else { return true };
+        let kept = || run.captures.iter().filter(|capture| capture.element != kleene || capture.event.number <= end);
+        run.survived.iter().filter(|(_, x)| x.number > end).all(|(position, x)| {
+            let captures = kept().filter(|capture| capture.event.number < x.number).cloned().collect();
+            let prefix = Run { position: *position, captures, survived: Vec::new(), key: run.key.clone(), ..*run };
+            let matches = |capture: &Capture| {
+                self.takes(&prefix, &elements[capture.element].steps()[capture.member], Some(capture.element), x)
+            };
+            !self.cancels(&prefix, x) && kept().filter(|capture| capture.event.number == x.number).all(matches)
+        })
     }
 
     /// Puts a match out.

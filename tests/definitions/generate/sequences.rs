@@ -22,11 +22,15 @@ impl Maker<'_> {
         };
         let mut named = Vec::new();
         let kleene = self.random.once_in(2);
+        let prefixes = kleene && sequence.mode != Mode::Any && self.random.once_in(3);
         let alternatives = if self.random.once_in(6) { 2 } else { 1 };
         let mut per_alternative = Vec::new();
         for _ in 0..alternatives {
             let before = named.len();
-            let elements = self.elements(sequence.mode, kleene, &mut named);
+            let elements = match prefixes {
+                true => self.steps_after_kleene(sequence.mode, &mut named),
+                false => self.elements(sequence.mode, kleene, &mut named),
+            };
             per_alternative.push(before..named.len());
             sequence.alternatives.push(elements);
         }
@@ -34,7 +38,7 @@ impl Maker<'_> {
             self.limit_steps(&mut sequence);
         }
         if self.random.once_in(6) {
-            let not = self.guard(&[]);
+            let not = self.guard(&named);
             sequence.nots.push(not);
         }
         if !self.random.once_in(3) {
@@ -46,7 +50,7 @@ impl Maker<'_> {
             }
         }
         let has_kleene = named.iter().any(|named| named.many);
-        sequence.each = has_kleene && sequence.mode != Mode::Any && self.random.once_in(4);
+        sequence.each = prefixes || has_kleene && sequence.mode != Mode::Any && self.random.once_in(4);
         if self.random.once_in(8) {
             sequence.max_runs = Some(1 + self.random.below(3));
         }
@@ -114,6 +118,33 @@ impl Maker<'_> {
             };
             elements.push(element);
             captured = named.len();
+        }
+        elements
+    }
+
+    /// A Kleene step followed by steps that read it, whose conditions `.each()` must hold for every prefix.
+    fn steps_after_kleene(&mut self, mode: Mode, named: &mut Vec<Named>) -> Vec<Element> {
+        let mut elements = Vec::new();
+        if self.random.once_in(2) {
+            elements.push(Element::Event(self.step(Times::Once, &[], named)));
+        }
+        elements.push(Element::Event(self.step(Times::Plus, &[], named)));
+        let kleene = named[named.len() - 1..].to_vec();
+        let count = self.random.pick(&[1, 2]);
+        for index in 0..count {
+            let last = index + 1 == count;
+            let mut element = match self.random.below(8) {
+                0 => self.group(true, &kleene, named),
+                1 => self.group(false, &kleene, named),
+                2 => Element::Event(self.step(Times::Optional, &kleene, named)),
+                3..5 if index == 0 && (!last || mode == Mode::Next) => Element::Absence(self.guard(&kleene)),
+                _ => Element::Event(self.step(Times::Once, &kleene, named)),
+            };
+            if let Element::Event(step) | Element::Absence(step) = &mut element {
+                let of = self.readable.iter().find(|readable| readable.name == step.of).cloned();
+                step.condition = of.map(|of| self.step_condition(&of, &kleene, None));
+            }
+            elements.push(element);
         }
         elements
     }
@@ -205,6 +236,10 @@ impl Maker<'_> {
             return self.condition(of, 1);
         };
         let earlier = if self.random.once_in(3) { self.random.pick(before) } else { earlier };
+        if earlier.many && self.random.once_in(4) {
+            let count = Ex::Agg(Agg::Count, Some(Box::new(Ex::Name(earlier.alias))));
+            return Ex::bin(self.random.pick(&[Binary::Eq, Binary::Ge]), count, Ex::int(2));
+        }
         let letters = self.random.pick(&["k", "k", "vn", "s", "n"]);
         match (self.field(of, letters), self.field(&earlier.of, letters)) {
             (Some(field), Some(other)) => {

@@ -37,9 +37,9 @@ impl SequenceEngine {
     }
 
     /// Does a taker take the record beside what a run has captured?
-    fn takes(&mut self, taker: usize, run: Option<u32>, incoming: &IncomingRecord) -> bool {
+    pub(super) fn takes(&mut self, taker: usize, run: Option<u32>, incoming: &IncomingRecord) -> bool {
         let taker = &incoming.automaton.takers[taker];
-        if taker.port != incoming.batch.port || taker.bit & incoming.mask() == 0 {
+        if !incoming.passes(taker) {
             return false;
         }
         if let (Some(within), Some(run)) = (taker.within, run)
@@ -66,6 +66,9 @@ impl SequenceEngine {
             self.store.end(run);
             return;
         }
+        if let Some(tests) = &state.prefix_tests {
+            self.test_guards(run, tests, incoming);
+        }
         // Of an OR one member takes the record, in copies, too.
         let mut taken = None;
         for candidate in &state.candidates {
@@ -78,6 +81,9 @@ impl SequenceEngine {
             taken = Some(candidate.element);
             self.captured_by_lead |= candidate.leads;
             if automaton.mode != SelectionStrategy::Any {
+                if let Some(tests) = &state.prefix_tests {
+                    self.test_capture(run, tests, candidate.taker, incoming);
+                }
                 return self.go_on(run, candidate, incoming, context);
             }
             self.moment += 1;

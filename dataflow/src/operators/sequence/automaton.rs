@@ -10,6 +10,7 @@
 
 use super::followers::RunTraits;
 use super::predicate::{Predicate, slots_of};
+use super::prefixes::{PrefixStep, PrefixTests, probes_prefixes};
 use rarog_lang::limits::AND_MEMBERS;
 use rarog_lang::plan::{Element, Expr, MatchSkip, Note, SelectionStrategy, Sequence, SequenceEvent};
 
@@ -34,6 +35,8 @@ pub struct Taker {
     pub monotone: Vec<(bool, Option<u32>, u32)>,
     /// What the condition says beside the filter.
     pub predicate: Predicate,
+    /// The slots that the predicate reads.
+    pub reads: Vec<usize>,
     /// What is said of a captured record.
     pub notes: Vec<Note>,
     /// By which values runs are found; none: all runs of the key are looked at.
@@ -125,6 +128,7 @@ pub struct AutomatonState {
     pub signatures: Vec<usize>,
     /// Slots that a run may still capture into.
     pub ahead: Vec<usize>,
+    pub prefix_tests: Option<Box<PrefixTests>>,
 }
 
 pub struct Alternative {
@@ -203,11 +207,13 @@ impl Automaton {
         // In strict mode every record of a key looks at all of its runs; so does one that a `.not` without equality takes.
         let looked_up = |keyed: bool| (sequence.mode != SelectionStrategy::Strict).then_some(keyed);
         let keyed = !sequence.key.is_empty();
-        let nots: Vec<usize> =
-            sequence.nots.iter().map(|event| automaton.taker(sequence, event, same, looked_up(true))).collect();
+        let not = |event: &SequenceEvent| {
+            automaton.taker(sequence, event, same, looked_up(true).filter(|_| !probes_prefixes(sequence, event)))
+        };
+        let nots: Vec<usize> = sequence.nots.iter().map(not).collect();
         for (index, elements) in sequence.alternatives.iter().enumerate() {
             let takers = automaton.takers_of(sequence, elements, same, looked_up(keyed))?;
-            automaton.alternative(index, elements, &takers, &nots, sequence.each);
+            automaton.alternative(sequence, index, &takers, &nots);
         }
         automaton.ends_at_deadline = sequence.mode != SelectionStrategy::Any
             && sequence.within.is_some()
@@ -226,7 +232,8 @@ impl Automaton {
         for (index, element) in elements.iter().enumerate() {
             // What can only open a run looks none up.
             let single = matches!(element, Element::Event(SequenceEvent { many: false, .. }) | Element::Or(_));
-            let lookup = lookup.filter(|_| index > 0 || !single);
+            let scans = matches!(element, Element::Absence(guard) if probes_prefixes(sequence, guard));
+            let lookup = lookup.filter(|_| (index > 0 || !single) && !scans);
             let events = events_of(element);
             if matches!(element, Element::And(_)) && events.len() > AND_MEMBERS {
                 return Err(format!("an AND has {} members, more than {AND_MEMBERS}", events.len()));
@@ -251,6 +258,7 @@ impl Automaton {
             .monotone
             .iter()
             .map(|&(rises, column)| (rises, event.columns.get(column as usize).copied().flatten(), column));
+        let captured = event.equalities.iter().map(|(_, captured)| captured).chain(&event.condition);
         let taker = Taker {
             port,
             bit: 1 << bit,
@@ -263,6 +271,7 @@ impl Automaton {
             within: event.within,
             monotone: monotone.collect(),
             predicate: Predicate::of(&event.equalities, event.condition.as_ref()),
+            reads: slots_of(&captured.cloned().collect::<Vec<_>>()),
             notes: event.notes.clone(),
             lookup: lookup.and_then(|keyed| self.lookup(event, port, keyed)),
         };
@@ -293,8 +302,9 @@ impl Automaton {
         Some(RunLookup { signature, probe })
     }
 
-    fn alternative(&mut self, index: usize, elements: &[Element], takers: &[Vec<usize>], nots: &[usize], each: bool) {
-        let first = self.states.len();
+    fn alternative(&mut self, sequence: &Sequence, index: usize, takers: &[Vec<usize>], nots: &[usize]) {
+        let (elements, first) = (&sequence.alternatives[index], self.states.len());
+        let cut = PrefixStep::of(sequence, elements);
         for position in 0..elements.len() {
             for captured in [false, true] {
                 let mut state = scan(elements, takers, first, position, captured);
@@ -308,6 +318,7 @@ impl Automaton {
                 state.ahead = ahead.flat_map(events_of).flat_map(slots).flatten().map(|slot| slot as usize).collect();
                 if occupied {
                     self.finish(&mut state);
+                    state.prefix_tests = cut.and_then(|cut| cut.tests(&state, position, &self.takers)).map(Box::new);
                 }
                 self.states.push(state);
             }
@@ -318,7 +329,7 @@ impl Automaton {
             self.opening[taker.port] |= taker.bit;
         }
         let kleene = |element: &Element| matches!(element, Element::Event(event) if event.many);
-        let last = elements.iter().rposition(kleene).filter(|_| each);
+        let last = elements.iter().rposition(kleene).filter(|_| sequence.each);
         let each = last.and_then(|last| {
             let slot = takers[last].first().map(|&taker| self.takers[taker].into.slot)?;
             Some((slot, last + 1 == elements.len()))

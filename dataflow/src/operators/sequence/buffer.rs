@@ -44,6 +44,8 @@ struct CaptureNode {
     references: u32,
     /// Its place in the pool.
     record: u32,
+    /// Whether the prefix that ends here has failed a later step (see `prefixes`).
+    is_excluded: bool,
     captured: CapturedRecord,
 }
 
@@ -121,7 +123,7 @@ impl CaptureBuffer {
             }
         };
         let record = pool.records.take(id, captured.event, value, whole);
-        let node = CaptureNode { previous, next: NONE, count, references: 1, record, captured };
+        let node = CaptureNode { previous, next: NONE, count, references: 1, record, is_excluded: false, captured };
         if id as usize == pool.nodes.len() {
             pool.nodes.push(node);
             pool.sums.resize(pool.nodes.len() * pool.summed.len(), Sum::default());
@@ -200,6 +202,15 @@ impl CaptureBuffer {
     /// The record before.
     pub fn previous(&self, slot: usize, node: u32) -> u32 {
         self.node(slot, node).map_or(NONE, |node| node.previous)
+    }
+
+    /// Excludes the prefix that ends in this node from the matches of `.each()`.
+    pub fn exclude(&mut self, slot: usize, node: u32) {
+        self.pools[slot].nodes[node as usize].is_excluded = true;
+    }
+
+    pub fn is_excluded(&self, slot: usize, node: u32) -> bool {
+        self.node(slot, node).is_some_and(|node| node.is_excluded)
     }
 
     /// Number of records.

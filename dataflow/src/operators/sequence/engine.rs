@@ -1,7 +1,7 @@
 //! The state of a sequence and what one record does to it: who ends, who goes on, who begins, and how many may stay.
 
 use super::aggregate;
-use super::automaton::{Automaton, events_of};
+use super::automaton::{Automaton, Taker, events_of};
 use super::buffer::{CaptureBuffer, NONE, SlotShape};
 use super::matches::{MatchItems, MatchPosition, ReportedMatch};
 use super::predicate::SequenceInterpreter;
@@ -46,6 +46,12 @@ impl IncomingRecord<'_> {
     /// Bits of the takers whose filter it passes.
     pub fn mask(&self) -> u64 {
         self.batch.masks[self.row]
+    }
+
+    /// Returns whether it has the taker's type and passes its filter.
+    #[inline]
+    pub fn passes(&self, taker: &Taker) -> bool {
+        taker.port == self.batch.port && taker.bit & self.mask() != 0
     }
 }
 
@@ -321,18 +327,9 @@ impl SequenceEngine {
     /// Reports a run that is complete: one match, or one for each element.
     pub(super) fn complete(&mut self, run: u32, end: &MatchEnd) {
         let alternative = self.automaton.states[self.store.runs.get(run).state as usize].alternative;
-        let each = self.automaton.alternatives[alternative].each;
-        let Some((slot, false)) = each else { return self.report(run, end) };
-        let records = self.store.buffer.records(slot, self.store.runs.chains(run)[slot]);
-        if records.is_empty() {
-            return self.report(run, end);
-        }
-        for node in records {
-            self.store.runs.chain_mut(run, slot).last = node;
-            self.report(run, end);
-            if self.is_used_up(run) {
-                break;
-            }
+        match self.automaton.alternatives[alternative].each {
+            Some((slot, false)) => self.report_prefixes(run, slot, end),
+            Some((_, true)) | None => self.report(run, end),
         }
     }
 

@@ -18,6 +18,7 @@ mod index;
 mod look_ahead;
 mod matches;
 mod predicate;
+mod prefixes;
 mod record_pool;
 mod record_queue;
 mod run_view;

@@ -82,6 +82,7 @@ enum FollowerCaptures {
 struct SavedCapture {
     event: u64,
     time: i64,
+    /// One per column of the slot. An additional value marks an excluded prefix; earlier versions ignore it.
     values: Vec<Value>,
     whole: Value,
 }
@@ -170,10 +171,11 @@ pub fn write_waiting(queue: &mut RecordQueue, w: i64, into: &mut SnapshotWriter)
 }
 
 fn saved_captures(buffer: &CaptureBuffer, slot: usize, chain: CaptureChain) -> Vec<SavedCapture> {
+    let values = |node: u32| (0..buffer.columns(slot)).map(move |column| buffer.value(slot, node, column).clone());
     let capture = |node: u32| SavedCapture {
         event: buffer.event(slot, node).unwrap_or_default(),
         time: buffer.time(slot, node).unwrap_or_default(),
-        values: (0..buffer.columns(slot)).map(|column| buffer.value(slot, node, column).clone()).collect(),
+        values: values(node).chain(buffer.is_excluded(slot, node).then_some(Value::Null)).collect(),
         whole: buffer.whole(slot, node),
     };
     buffer.records(slot, chain).into_iter().map(capture).collect()
@@ -242,6 +244,9 @@ pub fn read(
 ) -> Result<(), SnapshotError> {
     let now = columns(context);
     let (ports, slots) = (places(&then.0, &now.0), places(&then.1, &now.1));
+    let widths = then.1.iter().map(Vec::len).chain(std::iter::repeat(0));
+    let slots: Vec<SavedSlot> =
+        slots.into_iter().zip(widths).map(|(places, width)| SavedSlot { places, width }).collect();
     let mut waiting: BTreeMap<(usize, u64), Vec<SavedRecord>> = BTreeMap::new();
     let mut wait = |record: SavedRecord| waiting.entry((record.port as usize, record.seq)).or_default().push(record);
     from.each(|saved: SavedEntry| {
@@ -287,8 +292,13 @@ pub fn read(
     Ok(())
 }
 
-/// For each column of a slot where it was then.
-type SlotPlaces = [Vec<Option<usize>>];
+/// The columns of a slot in a snapshot.
+struct SavedSlot {
+    /// For each column of the slot where it was then.
+    places: Vec<Option<usize>>,
+    /// The number of columns that it had then.
+    width: usize,
+}
 
 fn new_run(engine: &mut SequenceEngine, new: NewRun) -> Result<u32, SnapshotError> {
     if new.state as usize >= engine.automaton.states.len() {
@@ -300,13 +310,7 @@ fn new_run(engine: &mut SequenceEngine, new: NewRun) -> Result<u32, SnapshotErro
     Ok(run)
 }
 
-fn add_captures(
-    engine: &mut SequenceEngine,
-    run: u32,
-    slot: usize,
-    records: Vec<SavedCapture>,
-    places: &[Option<usize>],
-) {
+fn add_captures(engine: &mut SequenceEngine, run: u32, slot: usize, records: Vec<SavedCapture>, saved: &SavedSlot) {
     let mut chain = CaptureChain::EMPTY;
     let partition = engine.store.runs.get(run).partition;
     engine.store.runs.partition_mut(partition).captured += records.len() as u32;
@@ -314,8 +318,11 @@ fn add_captures(
         engine.event = engine.event.max(record.event);
         let SavedCapture { event, time, values, whole } = record;
         let captured = CapturedRecord { event, time };
-        let column = |column: usize| value(&values, places[column]);
+        let column = |column: usize| value(&values, saved.places[column]);
         chain = engine.store.buffer.push(slot, chain, captured, column, || whole);
+        if values.len() > saved.width {
+            engine.store.buffer.exclude(slot, chain.last);
+        }
     }
     *engine.store.runs.chain_mut(run, slot) = chain;
 }
@@ -324,14 +331,14 @@ fn add_run(
     engine: &mut SequenceEngine,
     partition: u32,
     saved: SavedRun,
-    slots: &SlotPlaces,
+    slots: &[SavedSlot],
 ) -> Result<u32, SnapshotError> {
     let SavedRun { creation, began, start, last, filled, state, key, captured } = saved;
     let run = new_run(engine, NewRun { creation, began, time: start, state, partition, key: key.map(Box::new) })?;
     let at = engine.store.runs.get_mut(run);
     (at.last, at.filled) = (last, filled);
-    for (slot, (records, places)) in captured.into_iter().zip(slots).enumerate() {
-        add_captures(engine, run, slot, records, places);
+    for (slot, (records, columns)) in captured.into_iter().zip(slots).enumerate() {
+        add_captures(engine, run, slot, records, columns);
     }
     let automaton = engine.automaton.clone();
     engine.store.list(run, usize::MAX, &automaton, &mut engine.interpreter);
@@ -343,14 +350,14 @@ fn add_follower(
     engine: &mut SequenceEngine,
     (leader, of_leader): (u32, &[Vec<u32>]),
     saved: SavedFollower,
-    slots: &SlotPlaces,
+    slots: &[SavedSlot],
 ) -> Result<(), SnapshotError> {
     let SavedFollower { creation, began, start, state, captured } = saved;
     let partition = engine.store.runs.get(leader).partition;
     let run = new_run(engine, NewRun { creation, began, time: start, state, partition, key: None })?;
-    for (slot, (captured, places)) in captured.into_iter().zip(slots).enumerate() {
+    for (slot, (captured, columns)) in captured.into_iter().zip(slots).enumerate() {
         match captured {
-            FollowerCaptures::Own(records) => add_captures(engine, run, slot, records, places),
+            FollowerCaptures::Own(records) => add_captures(engine, run, slot, records, columns),
             FollowerCaptures::Behind(count) => {
                 let first = *of_leader[slot].get(count as usize).ok_or(SnapshotError::Damaged)?;
                 *engine.store.runs.chain_mut(run, slot) = CaptureChain { first, last: NONE };

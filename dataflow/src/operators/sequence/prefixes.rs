@@ -1,0 +1,124 @@
+//! `.each()` with steps after the last Kleene step: a completed run emits one match per prefix of that step.
+//!
+//! ```text
+//! A+ as a -> B where v < a.v        A 1, A 9, B 5:   [1, 9] captures B 5, which excludes the prefix [1]
+//! ```
+//! The run advances with all its elements. Each later step or guard that depends on them is also evaluated for the
+//! shorter prefixes when its event arrives, because that event is not kept.
+//!
+//! Invariant: a prefix that is not excluded satisfies every step that the run has passed.
+
+use super::automaton::{AutomatonState, Taker};
+use super::engine::{IncomingRecord, MatchEnd, SequenceEngine};
+use super::predicate::slots_of;
+use rarog_lang::plan::{Element, Expr, Sequence, SequenceEvent};
+
+/// The Kleene step that `.each()` cuts into prefixes when a run completes.
+#[derive(Clone, Copy)]
+pub struct PrefixStep {
+    /// Index of its element in the alternative.
+    pub element: usize,
+    pub slot: usize,
+}
+
+/// The guards and candidates of a state that can have another outcome for a prefix than for the whole run.
+pub struct PrefixTests {
+    slot: usize,
+    /// Whether the Kleene step holds the run's latest event, from which the time limit of a step is measured.
+    is_latest: bool,
+    guards: Vec<usize>,
+    candidates: Vec<usize>,
+}
+
+impl PrefixStep {
+    /// Returns `None` without `.each()`, and for a trailing Kleene step, which emits each prefix immediately.
+    pub fn of(sequence: &Sequence, elements: &[Element]) -> Option<PrefixStep> {
+        let kleene = |(element, step): (usize, &Element)| match step {
+            Element::Event(event) if event.many => Some(PrefixStep { element, slot: event.slot as usize }),
+            _ => None,
+        };
+        let last = elements.iter().enumerate().rev().find_map(kleene)?;
+        (sequence.each && last.element + 1 < elements.len()).then_some(last)
+    }
+
+    /// Returns the tests of a state at `position`, if it needs any.
+    pub fn tests(self, state: &AutomatonState, position: usize, takers: &[Taker]) -> Option<PrefixTests> {
+        let is_latest = position == self.element;
+        let depends = |taker: &usize| {
+            let Taker { reads, within, .. } = &takers[*taker];
+            reads.contains(&self.slot) || is_latest && within.is_some()
+        };
+        let later = state.candidates.iter().filter(|candidate| candidate.element > self.element);
+        let candidates: Vec<usize> = later.map(|candidate| candidate.taker).filter(depends).collect();
+        let guards: Vec<usize> = state.guards.iter().copied().filter(depends).collect();
+        let is_needed = position >= self.element && !(guards.is_empty() && candidates.is_empty());
+        is_needed.then_some(PrefixTests { slot: self.slot, is_latest, guards, candidates })
+    }
+}
+
+/// Returns whether a guard can equal a prefix without equalling its run, so that the run index would miss it.
+pub fn probes_prefixes(sequence: &Sequence, guard: &SequenceEvent) -> bool {
+    let captured: Vec<Expr> = guard.equalities.iter().map(|(_, captured)| captured.clone()).collect();
+    let slots = slots_of(&captured);
+    let mut steps = sequence.alternatives.iter().filter_map(|elements| PrefixStep::of(sequence, elements));
+    steps.any(|step| slots.contains(&step.slot))
+}
+
+impl SequenceEngine {
+    /// Excludes the prefixes for which the record matches a guard.
+    #[cold]
+    pub(super) fn test_guards(&mut self, run: u32, tests: &PrefixTests, incoming: &IncomingRecord) {
+        for &guard in tests.guards.iter().filter(|&&guard| incoming.passes(&incoming.automaton.takers[guard])) {
+            self.exclude_prefixes(run, tests, |engine| engine.takes(guard, Some(run), incoming));
+        }
+    }
+
+    /// Excludes the prefixes for which the record does not match the step that is about to capture it.
+    #[cold]
+    pub(super) fn test_capture(&mut self, run: u32, tests: &PrefixTests, taker: usize, incoming: &IncomingRecord) {
+        if tests.candidates.contains(&taker) {
+            self.exclude_prefixes(run, tests, |engine| !engine.takes(taker, Some(run), incoming));
+        }
+    }
+
+    /// Calls `fails` with the run temporarily cut to each of its proper prefixes.
+    fn exclude_prefixes(&mut self, run: u32, tests: &PrefixTests, fails: impl Fn(&mut SequenceEngine) -> bool) {
+        let slot = tests.slot;
+        let (whole, latest) = (self.store.runs.chains(run)[slot], self.store.runs.get(run).last);
+        for node in self.store.buffer.records(slot, whole) {
+            if node == whole.last || self.store.buffer.is_excluded(slot, node) {
+                continue;
+            }
+            self.store.runs.chain_mut(run, slot).last = node;
+            if tests.is_latest {
+                self.store.runs.get_mut(run).last = self.store.buffer.time(slot, node).unwrap_or(latest);
+            }
+            if fails(self) {
+                self.store.buffer.exclude(slot, node);
+            }
+        }
+        *self.store.runs.chain_mut(run, slot) = whole;
+        self.store.runs.get_mut(run).last = latest;
+    }
+
+    /// Reports one match for each prefix that is not excluded, or one match if the step is empty.
+    pub(super) fn report_prefixes(&mut self, run: u32, slot: usize, end: &MatchEnd) {
+        let whole = self.store.runs.chains(run)[slot];
+        let records = self.store.buffer.records(slot, whole);
+        if records.is_empty() {
+            return self.report(run, end);
+        }
+        for node in records {
+            if self.store.buffer.is_excluded(slot, node) {
+                continue;
+            }
+            self.store.runs.chain_mut(run, slot).last = node;
+            self.report(run, end);
+            if self.is_used_up(run) {
+                break;
+            }
+        }
+        // The run's records are released starting from its last one.
+        *self.store.runs.chain_mut(run, slot) = whole;
+    }
+}
