@@ -368,8 +368,8 @@ pub struct PatternDecl {
     pub expr: PatternExpr,
     /// Each `within e`; the span is the word's.
     pub within: Vec<(Span, AstExpr)>,
-    /// Each `partition by`; the span is the word's.
-    pub partition: Vec<(Span, Vec<Ident>)>,
+    /// Each `partition by`; the span is the word's. A key is a field or a nested field, and has no explicit name.
+    pub partition: Vec<(Span, Vec<Arg>)>,
 }
 
 /// A pattern expression.

@@ -7,12 +7,12 @@ use super::cursor::{ParseResult, Parser};
 use super::expr::ChainLength;
 use super::notes::Glue;
 use super::stream::StepContext;
-use crate::ast::{Ident, PatternDecl, PatternExpr, PatternExprKind, SequenceStep, StepTarget};
+use crate::ast::{Arg, AstExpr, ExprKind, Ident, PatternDecl, PatternExpr, PatternExprKind, SequenceStep, StepTarget};
 use crate::lexer::TokenKind;
 use crate::span::Span;
 
 impl Parser<'_> {
-    /// `pattern ID = pexpr { within expr | partition by ID, … }`
+    /// `pattern ID = pexpr { within expr | partition by ID { "." ID }, … }`
     pub(super) fn pattern(&mut self) -> ParseResult<PatternDecl> {
         self.bump();
         let name = self.name("the pattern's name")?;
@@ -28,15 +28,30 @@ impl Parser<'_> {
                 "partition" => {
                     let word = self.bump().span;
                     let place = word.to(self.expect_word("by")?.span);
-                    let mut fields = vec![self.any_name("a field")?];
+                    let mut fields = vec![self.pattern_key()?];
                     while self.eat(TokenKind::Comma) {
-                        fields.push(self.any_name("a field")?);
+                        fields.push(self.pattern_key()?);
                     }
                     pattern.partition.push((place, fields));
                 }
                 _ => return Ok(pattern),
             }
         }
+    }
+
+    /// `ID { "." ID }`
+    fn pattern_key(&mut self) -> ParseResult<Arg> {
+        let field = self.any_name("a field")?;
+        let mut value = AstExpr { kind: ExprKind::Name(field.name), span: field.span };
+        let mut chain = ChainLength::new();
+        while self.kind() == TokenKind::Dot {
+            self.link(&mut chain, self.token().span)?;
+            self.bump();
+            let member = self.any_name("a field")?;
+            let span = value.span.to(member.span);
+            value = AstExpr { kind: ExprKind::Member(Box::new(value), member), span };
+        }
+        Ok(Arg { name: None, value })
     }
 
     /// `por { "->" por }`

@@ -105,8 +105,10 @@ fn from_step(first: &ast::SequenceStep, patterns: &[&PatternDecl], ops: &mut Vec
             for (_, within) in &pattern.within {
                 found.within = Some(duration(within)?);
             }
-            let of_pattern = pattern.partition.iter().flat_map(|(_, keys)| keys).map(|key| key.name.to_string());
-            found.keys.splice(..0, of_pattern);
+            let field =
+                |key: &Arg| if let ExprKind::Name(name) = &key.value.kind { Some(name.to_string()) } else { None };
+            let of_pattern = pattern.partition.iter().flat_map(|(_, keys)| keys).map(field);
+            found.keys.splice(..0, of_pattern.collect::<Option<Vec<_>>>()?);
             return Some(Source::Sequence(found));
         }
         // `.where` of the record reads the record by its type or alias: no part of it, so the fields themselves.

@@ -232,7 +232,7 @@ impl<'c, 'a> Chain<'c, 'a> {
             _ => false,
         });
         let last_arrow = self.ast.ops.iter().rposition(|op| matches!(op, AstOp::Then(..)));
-        let keys = if sequence { super::partition::own_partition(self.ast) } else { Vec::new() };
+        let keys = self.record.matched.as_ref().map(|matched| matched.key_operators.clone()).unwrap_or_default();
         for (index, op) in self.ast.ops.iter().enumerate().skip(super::changes::head(self.ast, self.tables).len()) {
             self.at = index;
             if sequence && self.belongs_to_sequence(index, last_arrow, &keys) {

@@ -53,6 +53,8 @@ pub(super) struct MatchShape {
     by_prefix: HashMap<Arc<str>, usize>,
     /// Keys of the partition.
     pub keys: Vec<(Arc<str>, Type)>,
+    /// Indices of the stream's `.partition_by` operators that define these keys, ascending.
+    pub key_operators: Vec<usize>,
 }
 
 /// How often a window had fired before: a field of the results of windows that are corrected.
@@ -62,7 +64,16 @@ impl MatchShape {
     /// A record without parts.
     pub fn new(composite: CompositeId, of: MatchKind, event: Arc<str>) -> MatchShape {
         let (by_name, by_prefix) = (HashMap::new(), HashMap::new());
-        MatchShape { composite, of, event, parts: Vec::new(), by_name, by_prefix, keys: Vec::new() }
+        MatchShape {
+            composite,
+            of,
+            event,
+            parts: Vec::new(),
+            by_name,
+            by_prefix,
+            keys: Vec::new(),
+            key_operators: Vec::new(),
+        }
     }
 
     /// Adds a part; a name or prefix goes to the first one that has it.
@@ -139,6 +150,11 @@ impl MatchShape {
     pub fn declares(&self, name: &str) -> bool {
         let is_declared = |(part, field): (usize, &str)| self.parts[part].shape.fields.contains_key(field);
         self.keys.iter().any(|(key, _)| **key == *name) || self.split(name).into_iter().any(is_declared)
+    }
+
+    /// Returns whether a match can have this field, declared or not.
+    pub fn has_field(&self, name: &str) -> bool {
+        self.declares(name) || self.split(name).into_iter().any(|(part, _)| self.parts[part].shape.open)
     }
 
     /// What `part_f` can mean: parts in their order, each with the rest of the name.

@@ -4,20 +4,32 @@ use super::aggregate::is_aggregate;
 use super::match_shape::MatchShape;
 use crate::ast::{AstExpr, AstOp, ExprKind, LambdaBody};
 use crate::check::expression::is_function;
+use std::collections::HashSet;
 use std::sync::Arc;
 
 /// Does it read a captured event: `a.f`, `count(b)`, `event_time(a)`?
-pub(super) fn reads_alias(expr: &AstExpr) -> bool {
+pub(super) fn reads_alias(expr: &AstExpr, is_alias: &dyn Fn(&Arc<str>) -> bool) -> bool {
     let mut found = false;
     walk(expr, &mut |expr| {
         found |= match &expr.kind {
-            ExprKind::Member(of, _) => matches!(of.kind, ExprKind::Name(_)),
+            ExprKind::Member(of, _) => matches!(&of.kind, ExprKind::Name(name) if is_alias(name)),
             ExprKind::Call(function, args) if &*function.name == "event_time" => !args.is_empty(),
             ExprKind::Call(function, args) => is_aggregate(&function.name, args.len()) && !is_function(&function.name),
             _ => false,
         };
     });
     found
+}
+
+/// The names in an expression that are not parameters of its lambdas.
+pub(super) fn free_names(expr: &AstExpr) -> Vec<&Arc<str>> {
+    let (mut names, mut bound) = (Vec::new(), HashSet::new());
+    walk(expr, &mut |expr| match &expr.kind {
+        ExprKind::Lambda(params, _) => bound.extend(params.iter().map(|param| &param.name)),
+        ExprKind::Name(name) if !bound.contains(name) => names.push(name),
+        _ => {}
+    });
+    names
 }
 
 /// The last operator that mentions each of these names, also in the text of an alert.
@@ -97,9 +109,19 @@ fn mentions(expr: &AstExpr, wanted: &dyn Fn(&Arc<str>) -> bool) -> bool {
 
 /// Visits an expression and all its parts. A loop, not a recursion: long chains nest deeply on their left side.
 fn walk<'e>(expr: &'e AstExpr, visit: &mut dyn FnMut(&'e AstExpr)) {
+    walk_while(expr, &mut |expr| {
+        visit(expr);
+        true
+    });
+}
+
+/// Like [`walk`], but skips the parts of an expression for which `enter` returns false.
+pub(super) fn walk_while<'e>(expr: &'e AstExpr, enter: &mut dyn FnMut(&'e AstExpr) -> bool) {
     let mut open = vec![expr];
     while let Some(expr) = open.pop() {
-        visit(expr);
+        if !enter(expr) {
+            continue;
+        }
         match &expr.kind {
             ExprKind::Unary(_, _, a) | ExprKind::IsNull(_, _, a) | ExprKind::IsOther(_, a) | ExprKind::Member(a, _) => {
                 open.push(a);

@@ -9,7 +9,7 @@ use crate::ast::{Arg, AstExpr, AstOp, ExprKind, Ident, PatternDecl, StreamDecl};
 use crate::check::suggestion::did_you_mean;
 use crate::check::types;
 use crate::diagnostic::Diagnostic;
-use crate::plan::{Expr, SequenceKey};
+use crate::plan::{ENRICH_FIELDS, Expr, SequenceKey};
 use crate::value::{Type, Value};
 use std::sync::Arc;
 
@@ -27,10 +27,12 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let mut keys: Vec<SequenceKey> = Vec::new();
         let of_pattern = pattern.iter().flat_map(|pattern| pattern.partition.iter().flat_map(|(_, keys)| keys));
         for key in of_pattern {
-            let found = self.plain_key(key, draft);
-            self.add_key(key, found, draft, &mut keys);
+            let found = self.pattern_key(key, draft);
+            let name = own_name(&key.value).expect("the parser accepts only fields");
+            self.add_key(&name, found, draft, &mut keys);
         }
-        for index in own_partition(ast) {
+        draft.matched.key_operators = self.key_operators(ast, draft);
+        for index in draft.matched.key_operators.clone() {
             let AstOp::Call(word, args) = &ast.ops[index] else { continue };
             if args.is_empty() {
                 let problem = Diagnostic::new("E0303", word.span, "partition_by takes at least 1 argument, found 0");
@@ -52,6 +54,58 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             }
         }
         keys
+    }
+
+    /// The operators `.partition_by` that give the keys of the sequence itself: in the chain of arrows, or first behind it.
+    fn key_operators(&self, ast: &StreamDecl, draft: &DraftSequence) -> Vec<usize> {
+        let last_arrow = ast.ops.iter().rposition(|op| matches!(op, AstOp::Then(..)));
+        let mut found = Vec::new();
+        let mut replaced = false;
+        for (index, op) in ast.ops.iter().enumerate() {
+            let AstOp::Call(word, args) = op else {
+                replaced |= matches!(op, AstOp::EmitAs { .. });
+                continue;
+            };
+            replaced |= matches!(&*word.name, "emit" | "select" | "aggregate" | "process" | "window");
+            if &*word.name != "partition_by" {
+                continue;
+            }
+            let inside = last_arrow.is_some_and(|last| index < last);
+            let first_behind = found.is_empty() && !replaced;
+            if inside || (first_behind && self.reads_events(args, &ast.ops[..index], draft)) {
+                found.push(index);
+            }
+        }
+        found
+    }
+
+    /// Returns whether keys that follow the steps and the operators `before` read the incoming events, not the match.
+    fn reads_events(&self, keys: &[Arg], before: &[AstOp], draft: &DraftSequence) -> bool {
+        let reads_any =
+            |is_alias: &dyn Fn(&Arc<str>) -> bool| keys.iter().any(|key| mentions::reads_alias(&key.value, is_alias));
+        let is_step = |name: &Arc<str>| {
+            draft.matched.find(name).is_some() || draft.inputs.iter().any(|input| input.names.contains(name))
+        };
+        let is_known_to_match = |name: &Arc<str>| {
+            is_step(name)
+                || draft.matched.has_field(name)
+                || draft.matched.match_bound(name).is_some()
+                || name.starts_with("_count_")
+                || &**name == "_partition"
+                || self.expressions.declared().global(name).is_some()
+                || before.iter().any(|op| adds_field(op, name))
+        };
+        // `x.f` can be a nested field of either. It is the event's if the keys would have no meaning for the match.
+        let mut names = keys.iter().flat_map(|key| mentions::free_names(&key.value));
+        !reads_any(&|_| true) || !reads_any(&is_step) && !names.all(is_known_to_match)
+    }
+
+    /// A key of `partition by`.
+    pub(super) fn pattern_key(&mut self, key: &Arg, draft: &DraftSequence) -> (Vec<Expr>, Type) {
+        match &key.value.kind {
+            ExprKind::Name(name) => self.plain_key(&Ident { name: name.clone(), span: key.value.span }, draft),
+            _ => self.computed_key(key, draft),
+        }
     }
 
     fn add_key(
@@ -78,7 +132,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     }
 
     /// A plain key must be a field of every declared type involved.
-    pub(super) fn plain_key(&mut self, key: &Ident, draft: &DraftSequence) -> (Vec<Expr>, Type) {
+    fn plain_key(&mut self, key: &Ident, draft: &DraftSequence) -> (Vec<Expr>, Type) {
         let mut values = Vec::with_capacity(draft.inputs.len());
         let mut ty = None;
         for input in &draft.inputs {
@@ -144,25 +198,14 @@ fn field_type(input: &SequenceInput, name: &Arc<str>) -> Option<Type> {
     input.shape.fields.get(name).cloned().or_else(|| input.shape.open.then_some(Type::Any))
 }
 
-/// The operators `.partition_by` that give the keys of the sequence itself: in the chain of arrows, or first behind it.
-pub(super) fn own_partition(ast: &StreamDecl) -> Vec<usize> {
-    let last_arrow = ast.ops.iter().rposition(|op| matches!(op, AstOp::Then(..)));
-    let mut found = Vec::new();
-    let mut replaced = false;
-    for (index, op) in ast.ops.iter().enumerate() {
-        let AstOp::Call(word, args) = op else {
-            replaced |= matches!(op, AstOp::EmitAs { .. });
-            continue;
-        };
-        replaced |= matches!(&*word.name, "emit" | "select" | "aggregate" | "process" | "window");
-        if &*word.name != "partition_by" {
-            continue;
-        }
-        let inside = last_arrow.is_some_and(|last| index < last);
-        let first_behind = found.is_empty() && !replaced;
-        if inside || (first_behind && args.iter().all(|arg| !mentions::reads_alias(&arg.value))) {
-            found.push(index);
-        }
+/// Returns whether `.lookup` or `.enrich` adds a field of this name.
+fn adds_field(op: &AstOp, name: &Arc<str>) -> bool {
+    let AstOp::Call(word, args) = op else { return false };
+    let is_named = |item: &AstExpr| matches!(&item.kind, ExprKind::Name(field) | ExprKind::Str(field) if field == name);
+    let lists = |arg: &Arg| matches!(&arg.value.kind, ExprKind::Array(items) if items.iter().any(is_named));
+    match &*word.name {
+        "lookup" => args.first().and_then(|table| table.name.as_ref()).is_some_and(|alias| alias.name == *name),
+        "enrich" => args.iter().any(lists) || ENRICH_FIELDS.contains(&&**name),
+        _ => false,
     }
-    found
 }

@@ -257,10 +257,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
         let mut draft = DraftSequence::new(self.graph.composite(), 0, pattern.name.name.clone());
         self.steps(&DraftElements::of_pattern(&pattern.expr), &mut draft);
-        for (_, keys) in &pattern.partition {
-            keys.iter().for_each(|key| {
-                self.plain_key(key, &draft);
-            });
+        for key in pattern.partition.iter().flat_map(|(_, keys)| keys) {
+            self.pattern_key(key, &draft);
         }
     }
 
