@@ -185,7 +185,7 @@ pub struct Stream {
     pub node: NodeId,
     /// The watermark is the minimum of `clock - delay` over these terms, where `clock` is that of the input's sources.
     pub clock: Vec<ClockTerm>,
-    /// Whether the stream has an output (`emit`, `to`, `process`) or a reader.
+    /// Whether the stream has an output (`emit`, `to`, `process`, `alert`) or a reader.
     pub used: bool,
     /// Source location of the name.
     pub span: Span,

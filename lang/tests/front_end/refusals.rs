@@ -151,3 +151,11 @@ fn a_stream_is_not_proposed_inside_its_own_definition() {
         "did you mean `Ticks`?"
     );
 }
+
+#[test]
+fn advice_to_add_within_says_that_the_result_changes() {
+    let compiled = compile("stream S = A as a -> A as b .emit(v: b.v)\n", &CompileOptions::default());
+    let warning = compiled.diagnostics.into_iter().find(|problem| problem.code == "W0401");
+    let help = warning.and_then(|warning| warning.help).expect("it has a help");
+    assert!(help.contains(".within(d)") && help.contains("changes the result"), "{help}");
+}

@@ -127,7 +127,12 @@ impl Expressions<'_> {
     fn aggregate_outside(&self, name: &Ident) -> Diagnostic {
         let message = format!("aggregate {} outside of .aggregate", name.name);
         let problem = Diagnostic::new("E0511", name.span, message);
-        problem.help(format!("write .aggregate(x: {}(…)) and use x after it", name.name))
+        let of_array = match &*name.name {
+            "min" => "; the smallest element of an array is sort(xs)[0]",
+            "max" => "; the largest element of an array is sort(xs)[-1]",
+            _ => "",
+        };
+        problem.help(format!("write .aggregate(x: {}(…)) and use x after it{of_array}", name.name))
     }
 
     fn unknown_function(&self, name: &Ident) -> Diagnostic {

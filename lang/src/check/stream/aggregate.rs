@@ -137,7 +137,7 @@ impl<'s> AggregateScope<'s> {
         let function = function(called, distinct, args, expressions);
         let (Some(function), true) = (function, expressions.refusals() == refusals) else { return Resolution::Refused };
         if let Some(argument) = &argument {
-            super::in_vain::warn_of_no_numbers(function, name, &argument.ty, expressions);
+            super::in_vain::warn_of_argument_type(function, name, &argument.ty, expressions);
         }
         let ty = function.result_type(argument.as_ref().map_or(&Type::Any, |argument| &argument.ty));
         let call = AggregateCall { function, argument: argument.map(|argument| argument.expr) };

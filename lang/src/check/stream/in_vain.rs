@@ -19,10 +19,30 @@ fn is_no_number(ty: &Type) -> bool {
     )
 }
 
-/// W0507 for a function of numbers over what is none.
-pub(super) fn warn_of_no_numbers(function: AggregateFn, name: &Ident, ty: &Type, expressions: &mut Expressions) {
-    use AggregateFn::{Avg, Ema, Percentile, Stddev, Sum, Variance};
+/// W0302 for `min` or `max` of values that have no order.
+fn warn_of_no_order(function: AggregateFn, name: &Ident, ty: &Type, expressions: &mut Expressions) {
+    let (of, end) = (&name.name, if function == AggregateFn::Min { 0 } else { -1 });
+    let (what, help) = match ty {
+        Type::Array(_) => (
+            "an array",
+            format!(
+                "to compare its elements, write {of}(sort(xs)[{end}]); to find the record with that value, \
+                 filter(collect({{id: id, v: v}}), r => r.v == {of}(v))[0]"
+            ),
+        ),
+        Type::Map(..) | Type::Record(..) => ("a map", format!("select one of its fields: {of}(m.v)")),
+        Type::Bool => ("a bool", format!("convert it: {of}(to_int(flag))")),
+        _ => return,
+    };
+    let message = format!("{of} of {what} is always null: it compares numbers, strings, timestamps and durations");
+    expressions.report(Diagnostic::new("W0302", name.span, message).help(help));
+}
+
+/// W0302 and W0507 for an aggregate function that skips all values of its argument's type.
+pub(super) fn warn_of_argument_type(function: AggregateFn, name: &Ident, ty: &Type, expressions: &mut Expressions) {
+    use AggregateFn::{Avg, Ema, Max, Min, Percentile, Stddev, Sum, Variance};
     let result = match function {
+        Min | Max => return warn_of_no_order(function, name, ty, expressions),
         Sum => "0",
         Avg | Variance | Stddev | Ema(_) | Percentile(_) => "null",
         _ => return,

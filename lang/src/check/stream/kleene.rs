@@ -62,6 +62,7 @@ impl MatchScope<'_> {
             self.over = Some(part);
             let typed = expressions.check(&argument, self);
             self.over = None;
+            super::in_vain::warn_of_argument_type(function, name, &typed.ty, expressions);
             typed
         });
         let ty = function.result_type(argument.as_ref().map_or(&Type::Any, |argument| &argument.ty));

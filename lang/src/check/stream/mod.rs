@@ -11,6 +11,7 @@ mod chain;
 mod changes;
 mod composite;
 mod conjuncts;
+mod count_filter;
 mod elements;
 mod ends;
 mod enrich;
@@ -29,6 +30,7 @@ mod member_slots;
 mod mentions;
 mod modes;
 mod output_topic;
+mod own_alias;
 mod partition;
 mod record;
 mod routing;
@@ -293,7 +295,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let stream = &mut self.streams[index];
         stream.node = record.node;
         stream.clock = clock.clone();
-        stream.used = has_output;
+        let alerts = ast.ops.iter().any(|op| matches!(op, AstOp::Call(word, _) if &*word.name == "alert"));
+        stream.used = has_output || alerts;
         let affordable = record.matched.as_ref().is_none_or(|matched| self.graph.afford(matched));
         if !affordable || std::mem::take(&mut self.graph.overfull) {
             let problem =
@@ -352,6 +355,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     fn finish(mut self) -> (Plan, super::problems::Problems) {
         self.warn_of_unused();
         self.graph.finish();
+        count_filter::warn_of_count_filters(&self.graph.nodes, &mut self.expressions);
         let declared = self.expressions.declared();
         declared.event_names().for_each(|event| self.graph.declared_input(event));
         for (input, idle) in self.idle {

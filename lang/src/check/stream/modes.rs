@@ -184,7 +184,10 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
         if modes.within.is_none() && !open_ended && !super::chain::is_vague(&ast.ops) {
             let problem = Diagnostic::new("W0401", ast.name.span, "sequence without within: runs wait forever");
-            self.expressions.report(problem.help("add .within(5m)"));
+            self.expressions.report(problem.help(
+                ".within(d) frees old runs, but changes the result: matches that take longer than d are lost. \
+                 To detect a change of state however long it takes, use a table and .changes()",
+            ));
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::chain::{Chain, ChainStage, own_name};
 use super::key_clocks::KeyClause;
 use super::record::RecordScope;
-use super::template::{field_expression, next_field};
+use super::template::{field_expression, next_field, unknown_placeholder};
 use crate::ast::{Arg, AstExpr, ExprKind, Ident};
 use crate::check::expression::{Expressions, Parameters};
 use crate::check::scope::Scope;
@@ -127,6 +127,11 @@ impl Chain<'_, '_> {
 
     /// The text of an alert with `{f}` for fields.
     fn message(&mut self, text: &str, span: Span) -> Vec<AlertPart> {
+        if let Some(inner) = unknown_placeholder(text) {
+            let message = format!("{{{}}} is not a field, so it is sent literally", inner.escape_debug());
+            let help = "only {field} and {alias.field} are replaced, without spaces; compute other values before the alert: .select(x: …)";
+            self.expressions.report(Diagnostic::new("W0208", span, message).help(help));
+        }
         let (mut parts, mut rest) = (Vec::new(), text);
         while let Some(field) = next_field(rest) {
             if field.takes_rest {

@@ -5,6 +5,7 @@ use super::conjuncts;
 use super::elements::{DraftElement, DraftElements, DraftMember, ElementKind};
 use super::match_scope::{CurrentStep, MatchScope};
 use super::match_shape::{MatchKind, MatchPart, MatchShape};
+use super::own_alias::warn_of_self_comparison;
 use super::sequence::DraftSequence;
 use super::shape::RecordShape;
 use crate::ast::{AstOp, Ident, PatternExpr, PatternExprKind, Quantifier, SequenceStep, StepTarget, StreamDecl};
@@ -230,6 +231,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         for condition in member.step.conditions.iter().chain(member.more.iter().copied()) {
             let mut scope = MatchScope::of_step(&mut self.graph, seen, own);
             conjuncts::split(self.expressions.condition(condition, &mut scope).expr, &mut parts);
+            warn_of_self_comparison(condition, own, &mut self.expressions);
         }
         let mut sorted = StepCondition::default();
         let (mut alone, mut rest) = (Vec::new(), Vec::new());

@@ -36,6 +36,13 @@ fn fields(text: &str) -> impl Iterator<Item = FieldInText<'_>> {
     })
 }
 
+/// The first text in braces that looks like a placeholder but is not a field. JSON objects are not placeholders.
+pub(super) fn unknown_placeholder(text: &str) -> Option<&str> {
+    let mut enclosed = text.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0));
+    let is_json = |inner: &str| inner.trim_start().starts_with('"') && inner.contains(':');
+    enclosed.find(|inner| !(inner.chars().all(is_of_path) && is_path(inner) || is_json(inner)))
+}
+
 fn is_of_path(char: char) -> bool {
     matches!(char, '.' | '_') || char.is_ascii_alphanumeric()
 }
