@@ -59,6 +59,8 @@ pub struct TextBlock {
 pub struct TextSource {
     queue: Mutex<Receiver<NextPiece>>,
     pub unit: TextUnit,
+    /// Whether the text is written while it is read, as through a pipe, so that its records have an arrival time.
+    pub is_live: bool,
     ended: bool,
 }
 
@@ -81,7 +83,7 @@ impl TextSource {
         };
         // Detached: a read that blocks cannot be ended from outside. It ends with its input, or with its receiver.
         thread::Builder::new().name("text".into()).spawn(run)?;
-        Ok(TextSource { queue: Mutex::new(receiver), unit, ended: false })
+        Ok(TextSource { queue: Mutex::new(receiver), unit, is_live: false, ended: false })
     }
 
     /// Takes the next block without blocking.

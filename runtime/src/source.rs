@@ -91,7 +91,8 @@ impl OpenSource {
                 let subscriptions: Vec<u32> = routes.iter().flat_map(|route| route.subscriptions.clone()).collect();
                 let reading = Arc::new(readings.of_lines(Some(&subscriptions)));
                 let source = routes.first().map_or(0, |route| route.source);
-                OpenSource::Text(OpenText::new(text, what, start, (source, reading), readings.columns()))
+                let columns = readings.columns(&reading);
+                OpenSource::Text(OpenText::new(text, what, start, (source, reading), columns))
             }
         })
     }

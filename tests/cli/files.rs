@@ -243,3 +243,56 @@ fn a_program_reads_tables_by_itself() {
     let program = scratch.file("q.vpl", format!("connector table = file(path: \"{bare}\")\n{declared}"));
     rarog(&["run", &program]).exits(2).says(&["cannot read", "bare.csv", "column names"]);
 }
+
+const WEATHER: &str = "\
+event Weather:
+    at: timestamp
+    temperature: float
+stream Mean = Weather
+    .from(logger, format: \"csv\", fields: [\"at\", \"temperature\"])
+    .window(1h)
+    .aggregate(n: count(), mean: avg(temperature))
+    .emit(n, mean)
+";
+
+#[test]
+fn fields_name_the_columns_of_a_file_without_a_header() {
+    let scratch = Scratch::new("headerless");
+    let rows = "2026-03-02T08:00:00Z,4.5\n2026-03-02T08:30:00Z,5.5\n";
+    let german = rows.replace(',', ";").replace('.', ",");
+    let reordered = "Temperature,At\n4.5,2026-03-02T08:00:00Z\n5.5,2026-03-02T08:30:00Z\n";
+    let of_broker = scratch.file("broker.vpl", format!("connector logger = mqtt(host: \"localhost\")\n{WEATHER}"));
+    for (name, bytes) in [("a.csv", rows.into()), ("b.log", utf16(&german)), ("c.csv", reordered.into())] {
+        let input = scratch.file(name, bytes);
+        let program = scratch.file("p.vpl", format!("connector logger = file(path: \"{input}\")\n{WEATHER}"));
+        for args in
+            [&["run", &program][..], &["run", &program, "--input", &input], &["run", &of_broker, "--input", &input]]
+        {
+            let finished = rarog(args).exits(0);
+            let mean = r#"{"event_type":"Mean","timestamp":"2026-03-02T09:00:00Z","data":{"n":2,"mean":5.0}}"#;
+            assert_eq!(finished.stdout.trim_end(), mean, "{args:?}: {}", finished.stderr);
+        }
+    }
+}
+
+#[test]
+fn headerless_files_keep_their_first_row_in_tables_and_across_checkpoints() {
+    let scratch = Scratch::new("headerless-text");
+    let logins = scratch.file("logins.csv", "user,ann\nadmin,bob\nuser,cy\nuser,ann\nadmin,bob\n");
+    let (staff, guests) = (scratch.file("staff.csv", "ann;007\nbob;008\n"), scratch.file("guests.txt", "009|cy\n"));
+    let program = format!(
+        "connector f = file(path: \"{logins}\")
+event Person: name: str, room: str
+table People = Person
+    .from(f, path: \"{staff}\", fields: [\"name\", \"room\"])
+    .from(f, path: \"{guests}\", fields: [\"room\", \"name\"])
+    .key(name)
+stream Rooms = Login .from(f, fields: [\"role\", \"user\"]) .lookup(People as p, on: user == p.name) .emit(room: p.room)
+"
+    );
+    let program = scratch.file("p.vpl", program);
+    for output in [rarog(&["run", &program]).exits(0).stdout, in_pieces(&scratch, &program, &logins, &[])] {
+        let room = |line: &str| serde_json::from_str::<Value>(line).expect("JSON")["data"]["room"].clone();
+        assert_eq!(output.lines().map(room).collect::<Vec<_>>(), ["007", "008", "009", "007", "008"]);
+    }
+}

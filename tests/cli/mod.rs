@@ -35,6 +35,7 @@ mod scratch;
 mod screens;
 mod shown;
 mod states;
+mod stdin;
 pub mod stored;
 mod streams;
 mod tables;

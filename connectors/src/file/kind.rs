@@ -226,9 +226,11 @@ impl SourceSetup for ReadFile {
         let ReadFile { path, format } = *self;
         let reader = PieceReader::open(&path, position);
         let mut reader = reader.map_err(|error| ReadError { path: path.clone(), error })?;
+        let is_live = reader.is_pipe();
         let read = move || reader.next(None).map_err(|error| ReadError { path: path.clone(), error });
-        let text = TextSource::start(TextUnit::Bytes(format), hooks, read);
-        Ok(OpenConnectorSource::Text(text.map_err(OpenError::Spawn)?))
+        let mut text = TextSource::start(TextUnit::Bytes(format), hooks, read).map_err(OpenError::Spawn)?;
+        text.is_live = is_live;
+        Ok(OpenConnectorSource::Text(text))
     }
 }
 

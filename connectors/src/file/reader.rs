@@ -58,10 +58,8 @@ enum FileInput {
 impl PieceReader {
     /// Opens a file, or standard input for `-`, and seeks to `offset`. Fails for a pipe unless `offset` is 0.
     pub fn open(path: &Path, offset: u64) -> io::Result<Self> {
-        if path.as_os_str() == "-" {
-            return Self::pipe(standard_input()?, offset);
-        }
-        let mut file = File::open(path)?;
+        let is_stdin = path.as_os_str() == "-";
+        let mut file = if is_stdin { standard_input()? } else { File::open(path)? };
         let kind = file.metadata()?.file_type();
         if kind.is_dir() {
             return Err(io::Error::new(io::ErrorKind::IsADirectory, "it is a directory, not a file"));
@@ -69,7 +67,10 @@ impl PieceReader {
         if !kind.is_file() {
             return Self::pipe(file, offset);
         }
-        file.seek(SeekFrom::Start(offset))?;
+        // Redirected standard input continues where the shell left it.
+        if !is_stdin || offset != 0 {
+            file.seek(SeekFrom::Start(offset))?;
+        }
         Ok(Self::new(FileInput::File(file), offset))
     }
 
@@ -87,6 +88,11 @@ impl PieceReader {
 
     fn new(input: FileInput, offset: u64) -> Self {
         Self { input, gathered: Vec::new(), offset, ended: false }
+    }
+
+    /// Returns whether the input is a pipe, terminal or socket rather than a regular file.
+    pub fn is_pipe(&self) -> bool {
+        matches!(self.input, FileInput::Pipe(_))
     }
 
     /// Returns the next piece. Waits up to `wait` for a pipe, or indefinitely if it is `None`.

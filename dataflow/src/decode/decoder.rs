@@ -193,11 +193,16 @@ impl Decoder {
     /// # Panics
     /// If the input is larger than [`CHUNK_BYTES`].
     pub fn evt_of(&self, reading: &TopicReading, chunk: Chunk, bytes: &[u8], batch: i64) -> DecodedChunk {
+        self.evt_at(reading, chunk, bytes, (batch, 0))
+    }
+
+    /// `time` is the event time of lines that have none, in ns.
+    fn evt_at(&self, reading: &TopicReading, chunk: Chunk, bytes: &[u8], (batch, time): (i64, i64)) -> DecodedChunk {
         assert!(bytes.len() <= CHUNK_BYTES / 8, "a chunk's spans have 31 bits, and JSON takes more room");
         let (original, invalid) = utf8(bytes, line_spans);
         let translation =
             evt::translate(&original, batch, |start| invalid.contains_key(&start), |event| self.declares_data(event));
-        self.translated(reading, chunk, (&original, &invalid), translation, (DefaultTime::At(0), None))
+        self.translated(reading, chunk, (&original, &invalid), translation, (DefaultTime::At(time), None))
     }
 
     /// Decodes records from a text file that replaces all sources; see [`Decoder::text_of`].
@@ -222,7 +227,7 @@ impl Decoder {
     ) -> DecodedChunk {
         let mut decoded = match &part.syntax {
             TextSyntax::JsonLines => self.lines_of(reading, chunk, &part.text, carry),
-            TextSyntax::Evt => self.evt_of(reading, chunk, &part.text, batch),
+            TextSyntax::Evt => self.evt_at(reading, chunk, &part.text, (batch, carry.evt_time)),
             TextSyntax::Json | TextSyntax::Csv(_) => {
                 assert!(part.text.len() <= CHUNK_BYTES / 8, "a chunk's spans have 31 bits, and JSON takes more room");
                 let spans = record_spans(&part.text, &part.ends, &part.syntax);

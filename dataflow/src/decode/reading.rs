@@ -10,7 +10,7 @@
 use super::csv::WantedColumns;
 use super::tables::TIME_NAMES;
 use rarog_lang::eval::text::write_json_string;
-use rarog_lang::plan::{Input, MessageForm, Op, Plan, Subscription, TABLE_MEMBER, UntypedMessage};
+use rarog_lang::plan::{Input, MessageForm, MessageFormat, Op, Plan, Subscription, TABLE_MEMBER, UntypedMessage};
 use std::sync::Arc;
 
 /// Index of an input of the plan; `None`: a type that is neither read nor declared.
@@ -96,6 +96,11 @@ impl TopicReading {
         TopicReading(Box::default())
     }
 
+    /// Returns whether a `.from` takes each line as a single value, whatever it looks like.
+    pub fn has_plain_lines(&self) -> bool {
+        self.0.iter().any(|of| matches!(of.form.format, MessageFormat::Text | MessageFormat::Hex))
+    }
+
     /// The only way to read them, if they are JSON objects one by one.
     pub(super) fn of_objects(&self) -> Option<&FormReading> {
         match &self.0[..] {
@@ -122,7 +127,8 @@ pub struct TopicReadings {
     known: Vec<KnownEvent>,
     /// What a record is if nothing says it.
     untyped: Option<Arc<str>>,
-    columns: WantedColumns,
+    /// The fields of each event that is read.
+    columns: Vec<Vec<Arc<str>>>,
 }
 
 /// A subscription with its number.
@@ -144,9 +150,21 @@ impl TopicReadings {
         TopicReadings { subscriptions, known, untyped: plan.untyped_event.clone(), columns: wanted_columns(plan) }
     }
 
-    /// Returns the columns that a CSV header must contain.
-    pub fn columns(&self) -> &WantedColumns {
-        &self.columns
+    /// Returns what the program says about the CSV columns of a text that is read by these rules.
+    pub fn columns(&self, reading: &TopicReading) -> WantedColumns {
+        let replaces_sources = reading.0.iter().any(|form| !form.is_of_source);
+        let is_meant = |of: &&Subscription| {
+            !replaces_sources || self.untyped.as_ref().map_or(of.table.is_none(), |event| *event == of.event)
+        };
+        let numbers = reading.0.iter().flat_map(|form| &form.subscriptions);
+        let subscriptions = numbers.map(|number| &self.subscriptions[*number as usize]).filter(is_meant);
+        let mut named = subscriptions.filter(|of| !csv_fields(of).is_empty());
+        let agreed = named.next().filter(|first| named.all(|of| csv_fields(of) == csv_fields(first)));
+        let fields = agreed.map(csv_fields).unwrap_or_default().to_vec();
+        // The `fields:` of messages do not describe the file that replaces them, so it may have any header.
+        let is_of_file = agreed.is_some_and(|of| !of.columns.is_empty());
+        let headers = self.columns.iter().filter(|_| !is_of_file).chain([&fields]).cloned().collect();
+        WantedColumns { headers, fields }
     }
 
     /// Returns the rules for messages that these subscriptions received on a topic or path.
@@ -332,8 +350,16 @@ fn fate(forms: &[FormReading], place: usize, known: &KnownEvent, wanted: &[Numbe
     }
 }
 
+/// The `fields:` of a `.from`.
+fn csv_fields(of: &Subscription) -> &[Arc<str>] {
+    match &of.form.format {
+        MessageFormat::Csv(fields) => fields,
+        _ => &of.columns,
+    }
+}
+
 /// The fields of each event that a plan reads.
-fn wanted_columns(plan: &Plan) -> WantedColumns {
+fn wanted_columns(plan: &Plan) -> Vec<Vec<Arc<str>>> {
     let is_read = |id: u32| plan.nodes.iter().any(|node| node.op == Op::Input(id));
     let fields = |input: &Input| {
         let columns = plan.layouts[input.layout as usize].columns.iter();

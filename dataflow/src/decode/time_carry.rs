@@ -58,7 +58,7 @@ impl TimeCarryChain {
     pub fn carry(&mut self) -> TimeCarry {
         let after = Arc::new(CarriedTime::default());
         let before = std::mem::replace(&mut self.last, after.clone());
-        TimeCarry { before, after, default_time: DefaultTime::Before(None) }
+        TimeCarry { before, after, default_time: DefaultTime::Before(None), evt_time: 0 }
     }
 
     /// Returns a handle to the time of the last record so far.
@@ -84,6 +84,8 @@ pub struct TimeCarry {
     before: Arc<CarriedTime>,
     after: Arc<CarriedTime>,
     pub(super) default_time: DefaultTime,
+    /// The time of `.evt` lines without one, in ns. They never inherit.
+    pub(super) evt_time: i64,
 }
 
 impl TimeCarry {
@@ -93,7 +95,15 @@ impl TimeCarry {
             before: TimeCarryChain::starting_at(time).last,
             after: Arc::default(),
             default_time: DefaultTime::At(time),
+            evt_time: 0,
         }
+    }
+
+    /// Creates the carry of records that arrived at `time`, in ns. Unlike [`Self::fixed`], it also applies to `.evt`.
+    pub fn arrival(time: i64) -> TimeCarry {
+        let mut carry = TimeCarry::fixed(time);
+        carry.evt_time = time;
+        carry
     }
 
     /// Time of the last record before this chunk, ns; waits until it is known.

@@ -17,6 +17,8 @@ pub enum TextFormat {
     Evt,
     /// Rows of CSV.
     Csv,
+    /// Lines of any content, each a record.
+    Lines,
 }
 
 /// The result of format detection.
@@ -74,9 +76,13 @@ pub fn guess(head: &[u8], is_whole: bool, format: Option<TextFormat>, wanted: &W
     match format {
         Some(TextFormat::Evt) if is_utf16 || has_old_line_breaks(&text) => form(TextSyntax::Evt),
         Some(TextFormat::Evt) => FormGuess::Lines { json: false },
+        Some(TextFormat::Lines) if is_utf16 => form(TextSyntax::JsonLines),
+        Some(TextFormat::Lines) => FormGuess::Lines { json: true },
         None if !is_json => match csv::guess(&text, is_whole, wanted) {
             Ok(None) => FormGuess::Open,
-            Ok(Some(found)) if found.layout.columns.len() > 1 => rows(found, &text, encoding, mark),
+            Ok(Some(found)) if found.layout.columns.len() > 1 || !wanted.fields.is_empty() => {
+                rows(found, &text, encoding, mark)
+            }
             Ok(Some(_)) | Err(_) => json(&text, is_whole, is_utf16, form),
         },
         Some(TextFormat::Json) | None => json(&text, is_whole, is_utf16, form),
@@ -143,8 +149,10 @@ fn rows(found: CsvGuess, text: &str, encoding: TextEncoding, mark: usize) -> For
         TextEncoding::Utf16Le | TextEncoding::Utf16Be => ", UTF-16",
         TextEncoding::Windows1252 => ", cp1252",
     };
-    if header_line > 1 {
-        taken += &format!(", header in line {header_line}");
+    match header_line {
+        0 => taken += ", no header",
+        1 => {}
+        _ => taken += &format!(", header in line {header_line}"),
     }
     let begin = mark as u64 + encoding.width(&text.as_bytes()[..begin]);
     let form = TextForm { encoding, syntax: TextSyntax::Csv(Arc::new(layout)) };

@@ -36,6 +36,9 @@ pub struct Subscription {
     /// How messages are decoded into records.
     #[serde(default)]
     pub form: MessageForm,
+    /// `fields:` of a file or standard input: the column names of CSV without a header.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub columns: Vec<Arc<str>>,
     /// Set if the `.from` belongs to a table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<TableSubscription>,

@@ -69,8 +69,8 @@ impl ChunkCutter {
     }
 
     /// Sets the CSV columns that the program needs.
-    pub fn with_columns(self, columns: &WantedColumns) -> ChunkCutter {
-        ChunkCutter { columns: columns.clone(), ..self }
+    pub fn with_columns(self, columns: WantedColumns) -> ChunkCutter {
+        ChunkCutter { columns, ..self }
     }
 
     /// Limits the number of records in the following chunks; `None` removes the limit.

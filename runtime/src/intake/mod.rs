@@ -526,7 +526,7 @@ impl LiveIntake {
     }
 
     fn cut_text(&self, state: &mut IntakeState, inlet: u32, records: TextRecords, now: Instant) -> PullResult {
-        let TextRecords { part, reading, source, .. } = records;
+        let TextRecords { part, reading, source, by_arrival, .. } = records;
         let mut chunk = self.frame(state, source, now);
         state.last_input = chunk.seq;
         let count = || part.text.iter().filter(|byte| **byte == b'\n').count() as u64;
@@ -535,7 +535,8 @@ impl LiveIntake {
             _ => ObservedRecords::JsonLines(self.decoder.json_lines(&part)),
         });
         self.parts.progress.open(chunk.seq, inlet, ChunkOrigin::Positions);
-        let carry: TimeCarry = state.carry_chains[source as usize].carry();
+        let carry =
+            if by_arrival { TimeCarry::arrival(state.wall) } else { state.carry_chains[source as usize].carry() };
         let position = &mut state.position.sources[source as usize];
         let batch = position.batch;
         if part.syntax == TextSyntax::Evt {

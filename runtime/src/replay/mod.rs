@@ -156,11 +156,11 @@ impl Replay {
             ReplayInput::File(_) | ReplayInput::Ordered(_) | ReplayInput::Pipe(_) => {}
         }
         let decoder = Decoder::new(&plan);
+        let columns = decoder.readings().columns(&decoder.readings().of_lines(None));
         let state = ReplayState {
             tables,
             source,
-            cutter: ChunkCutter::new(format, batch_rows, position.offset, position.form)
-                .with_columns(decoder.readings().columns()),
+            cutter: ChunkCutter::new(format, batch_rows, position.offset, position.form).with_columns(columns),
             seq: chunk,
             ended: false,
             carry_chain: TimeCarryChain::starting_at(position.time),

@@ -96,28 +96,33 @@ impl SideInputs<'_> {
         decoder: &Arc<Decoder>,
     ) -> Result<Vec<TableFile>, PipelineError> {
         let given = self.given.iter().filter(|(table, _)| table == name);
-        let mut paths: Vec<_> = given.map(|(_, path)| (path.clone(), LineFormat::of_path(path))).collect();
+        let (numbers, own): (Vec<u32>, Vec<&Subscription>) = self.plan.subscriptions_of_table(node).unzip();
+        let mut paths: Vec<_> =
+            given.map(|(_, path)| ((path.clone(), LineFormat::of_path(path)), &numbers[..])).collect();
         let Some(input) = self.plan.input_of_table(node) else {
             return if paths.is_empty() { Ok(Vec::new()) } else { Err(InputError::ComputedTable.into()) };
         };
-        let (numbers, own): (Vec<u32>, Vec<&Subscription>) = self.plan.subscriptions_of_table(node).unzip();
-        let reading = Arc::new(decoder.readings().of_table(name, &self.plan.inputs[input as usize].event, &numbers));
-        let read_by = || (decoder.clone(), reading.clone());
+        let event = &self.plan.inputs[input as usize].event;
+        let read_by = |numbers: &[u32]| (decoder.clone(), Arc::new(decoder.readings().of_table(name, event, numbers)));
         match recorded {
             _ if !paths.is_empty() => {}
             Some(rows) => {
-                let text = TableText::new(Cursor::new(rows), Some(TextFormat::Evt), read_by(), TIMELESS);
+                let text = TableText::new(Cursor::new(rows), Some(TextFormat::Evt), read_by(&numbers), TIMELESS);
                 return Ok(vec![TableFile { name: format!("the recorded rows of {name}"), text, is_recorded: true }]);
             }
-            None => paths = own.into_iter().filter_map(|of| self.own_file(of).transpose()).collect::<Result<_, _>>()?,
+            None => {
+                for (of, number) in own.into_iter().zip(numbers.chunks(1)) {
+                    paths.extend(self.own_file(of)?.map(|file| (file, number)));
+                }
+            }
         }
-        let open = |(path, format): (PathBuf, Option<LineFormat>)| {
+        let open = |((path, format), numbers): ((PathBuf, Option<LineFormat>), &[u32])| {
             let file = File::open(&path).map_err(|error| InputError::TableFile {
                 table: name.into(),
                 path: path.clone(),
                 error,
             })?;
-            let text = TableText::new(file, format.map(text_format), read_by(), TIMELESS);
+            let text = TableText::new(file, format.map(text_format), read_by(numbers), TIMELESS);
             Ok(TableFile { name: path.display().to_string(), text, is_recorded: false })
         };
         paths.into_iter().map(open).collect()

@@ -5,7 +5,8 @@ use crate::error::InputError;
 use rarog_connectors::text::{TextBlock, TextSource, TextUnit};
 use rarog_dataflow::decode::TopicReading;
 use rarog_dataflow::decode::csv::WantedColumns;
-use rarog_dataflow::text::{TextChunk, TextForm, TextSyntax};
+use rarog_dataflow::text::{TextChunk, TextForm, TextFormat, TextSyntax};
+use rarog_lang::evt::{LineContent, content};
 use std::sync::Arc;
 
 /// A batch of records from a text.
@@ -18,6 +19,8 @@ pub struct TextRecords {
     pub reading: Arc<TopicReading>,
     /// The index of the plan's source.
     pub source: u32,
+    /// Whether records without a timestamp get their arrival time, instead of the time of the previous record.
+    pub by_arrival: bool,
 }
 
 /// The start position and the callbacks of a text source.
@@ -55,12 +58,13 @@ impl OpenText {
         what: String,
         mut start: TextStart,
         (source, reading): (u32, Arc<TopicReading>),
-        columns: &WantedColumns,
+        columns: WantedColumns,
     ) -> OpenText {
         let cutter = match text.unit {
             TextUnit::Lines => None,
             TextUnit::Bytes(format) => {
-                let cutter = ChunkCutter::new(format.map(text_format), None, start.position, start.form.take());
+                let format = format.map(text_format).or(reading.has_plain_lines().then_some(TextFormat::Lines));
+                let cutter = ChunkCutter::new(format, None, start.position, start.form.take());
                 Some(cutter.with_columns(columns))
             }
         };
@@ -85,7 +89,7 @@ impl OpenText {
     /// Takes the available records without blocking, at most `most` if given.
     pub fn take(&mut self, most: Option<usize>) -> Option<TextRecords> {
         let (source, reading) = (self.source, self.reading.clone());
-        let records = |part, form| TextRecords { part, form, reading: reading.clone(), source };
+        let records = |part, form, by_arrival| TextRecords { part, form, reading: reading.clone(), source, by_arrival };
         let Some(cutter) = &mut self.cutter else {
             let block = self.text.take();
             self.is_over = self.text.has_ended();
@@ -93,7 +97,7 @@ impl OpenText {
                 behind: block.behind,
                 ..TextChunk::lines(TextSyntax::JsonLines, block.bytes, block.offset)
             };
-            return block.map(|block| records(lines(block), None));
+            return block.map(|block| records(lines(block), None, false));
         };
         cutter.limit(most);
         while !self.is_over && !self.has_failed {
@@ -104,7 +108,8 @@ impl OpenText {
                         (self.start.say)(&format!("{}: {taken}", self.what));
                     }
                     if !part.text.is_empty() {
-                        return Some(records(part, cutter.form().cloned()));
+                        self.text.is_live = self.text.is_live && !has_offsets(&part);
+                        return Some(records(part, cutter.form().cloned(), self.text.is_live));
                     }
                 }
                 Ok(None) => match self.text.take() {
@@ -120,4 +125,11 @@ impl OpenText {
         }
         None
     }
+}
+
+/// Returns whether these are `.evt` lines with offsets. Those count from 1970, so the text is a replay.
+fn has_offsets(part: &TextChunk) -> bool {
+    let is_timed =
+        |line: &str| matches!(content(line.trim()), Some(LineContent::Batch(_) | LineContent::Event(Some(_), _)));
+    part.syntax == TextSyntax::Evt && String::from_utf8_lossy(&part.text).lines().any(is_timed)
 }

@@ -13,6 +13,7 @@ use super::declared::letters;
 use super::number::{is_grouped, is_json_number};
 use super::row_end::{RowScan, RowScanner};
 use super::{CellContent, CsvColumn, CsvLayout, DecimalMark};
+use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ pub struct CsvGuess {
     pub layout: CsvLayout,
     /// Behind the header: where the first row begins, in bytes.
     pub begin: usize,
-    /// The line in which the header is, from 1.
+    /// The line in which the header is, from 1; 0 if there is none.
     pub header_line: usize,
 }
 
@@ -44,10 +45,25 @@ impl SampleRow<'_> {
     fn filled(&self) -> usize {
         self.cells.iter().filter(|cell| !cell.text.is_empty()).count()
     }
+
+    fn is_quoted(&self) -> bool {
+        self.cells.iter().all(|cell| cell.quoted || cell.text.is_empty())
+    }
+
+    /// Its non-empty cells, normalized for comparison with field names.
+    fn names(&self) -> BTreeSet<String> {
+        self.cells.iter().filter(|cell| !cell.text.is_empty()).map(|cell| letters(&cell.text)).collect()
+    }
 }
 
-/// Fields of which a header has all: for each event that a program reads those that it needs.
-pub type WantedColumns = Arc<[Vec<Arc<str>>]>;
+/// What a program says about the columns of a text.
+#[derive(Clone, Debug, Default)]
+pub struct WantedColumns {
+    /// Fields of which a header has all: for each event that a program reads those that it needs.
+    pub headers: Vec<Vec<Arc<str>>>,
+    /// `fields:`, the column names if there is no header.
+    pub fields: Vec<Arc<str>>,
+}
 
 /// Guesses the layout. `is_whole`: these are all lines that there are, or that are waited for. `None`: more are needed; the error
 /// says why it cannot be read.
@@ -56,6 +72,10 @@ pub fn guess(text: &str, is_whole: bool, wanted: &WantedColumns) -> Result<Optio
     let sample = |delimiter: u8| rows(text, above, delimiter, is_whole);
     let candidates = said.map_or(DELIMITERS.to_vec(), |said| vec![said]);
     let samples: Vec<Sample<'_>> = candidates.into_iter().map(|delimiter| (delimiter, sample(delimiter))).collect();
+    if !wanted.fields.is_empty() && !samples.iter().any(|(_, rows)| starts_with_header(rows, wanted)) {
+        let layout = layout_of_fields(samples, &wanted.fields, is_whole);
+        return Ok(layout.map(|layout| CsvGuess { layout, begin: above, header_line: 0 }));
+    }
     let named = wanted_header(&samples, wanted);
     let (delimiter, rows) = match named {
         Some((sample, _)) => samples.into_iter().nth(sample),
@@ -81,7 +101,7 @@ pub fn guess(text: &str, is_whole: bool, wanted: &WantedColumns) -> Result<Optio
     if named.is_none() && row.cells.iter().any(|cell| is_value(&cell.text)) {
         let shown: String = text[row.span.clone()].trim_end().chars().take(SHOWN_CHARS).collect();
         return Err(format!(
-            "line {header_line} contains values instead of column names: {}; add a header line above it",
+            "line {header_line} contains values instead of column names: {}; add a header line above it, or name the columns with fields: in the .from",
             shown.escape_debug()
         ));
     }
@@ -89,14 +109,46 @@ pub fn guess(text: &str, is_whole: bool, wanted: &WantedColumns) -> Result<Optio
     if data.is_empty() && !is_whole {
         return Ok(None);
     }
-    let is_quoted = |row: &SampleRow<'_>| row.cells.iter().all(|cell| cell.quoted || cell.text.is_empty());
     let layout = CsvLayout {
         delimiter,
         decimal_mark: decimal_mark(delimiter, &data),
-        all_quoted: !data.is_empty() && is_quoted(row) && data.iter().all(|row| is_quoted(row)),
+        all_quoted: !data.is_empty() && row.is_quoted() && data.iter().all(|row| row.is_quoted()),
         columns: columns(&row.cells, &data),
     };
     Ok(Some(CsvGuess { layout, begin: row.span.end, header_line }))
+}
+
+/// Returns whether a text has a header despite `fields:`: its first row after any titles lists the program's fields.
+fn starts_with_header(rows: &[SampleRow<'_>], wanted: &WantedColumns) -> bool {
+    let Some(first) = rows.iter().find(|row| row.filled() >= wanted.fields.len().min(2)) else { return false };
+    let (names, fields) = (first.names(), normalized(&wanted.fields));
+    names.is_subset(&fields)
+        || wanted.headers.iter().any(|header| !header.is_empty() && normalized(header).is_subset(&names))
+}
+
+fn normalized(names: &[Arc<str>]) -> BTreeSet<String> {
+    names.iter().map(|name| letters(name)).collect()
+}
+
+/// The layout of rows without a header, or `None` until the first row is complete.
+fn layout_of_fields(samples: Vec<Sample<'_>>, fields: &[Arc<str>], is_whole: bool) -> Option<CsvLayout> {
+    let fits = |row: &&SampleRow<'_>| {
+        row.cells.get(fields.len()..).is_some_and(|beyond| beyond.iter().all(|cell| cell.text.is_empty()))
+    };
+    let mostly_fits = |(_, rows): &Sample<'_>| rows.iter().filter(fits).count() * 2 > rows.len();
+    let (delimiter, rows) = match samples.iter().position(mostly_fits) {
+        Some(sample) => samples.into_iter().nth(sample),
+        None => samples.into_iter().fold(None, better),
+    }?;
+    let data: Vec<&SampleRow<'_>> = rows.iter().filter(|row| row.filled() > 0).collect();
+    let header: Vec<CsvCell<'_>> =
+        fields.iter().map(|name| CsvCell { text: Cow::Borrowed(name), quoted: false }).collect();
+    (is_whole || !data.is_empty()).then(|| CsvLayout {
+        delimiter,
+        decimal_mark: decimal_mark(delimiter, &data),
+        all_quoted: data.iter().all(|row| row.is_quoted()),
+        columns: columns(&header, &data),
+    })
 }
 
 impl CsvLayout {
@@ -134,10 +186,9 @@ type Sample<'t> = (u8, Vec<SampleRow<'t>>);
 
 /// The row that names all that is wanted, with the delimiter with which most rows behind it are as wide: the places of both.
 fn wanted_header(samples: &[Sample<'_>], wanted: &WantedColumns) -> Option<(usize, usize)> {
-    let wanted: Vec<BTreeSet<String>> =
-        wanted.iter().map(|fields| fields.iter().map(|name| letters(name)).collect()).collect();
+    let wanted: Vec<BTreeSet<String>> = wanted.headers.iter().map(|fields| normalized(fields)).collect();
     let names_all = |row: &SampleRow<'_>| {
-        let names: BTreeSet<String> = row.cells.iter().map(|cell| letters(&cell.text)).collect();
+        let names = row.names();
         wanted.iter().any(|fields| !fields.is_empty() && fields.is_subset(&names))
     };
     let header = |(sample, (_, rows)): (usize, &Sample<'_>)| {

@@ -173,7 +173,8 @@ fn a_program_knows_its_header() {
         ("Time;101;102\n1;1,5;2\n", &["101"], 3, r#"{"Time":1,"101":1.5,"102":2}"#),
         ("value\n1,5\n2\n", &["value"], 1, r#"{"value":1.5}"#),
     ] {
-        let wanted: WantedColumns = Arc::new([names.iter().map(|name| Arc::from(*name)).collect()]);
+        let headers = vec![names.iter().map(|name| Arc::from(*name)).collect()];
+        let wanted = WantedColumns { headers, ..WantedColumns::default() };
         let found = guess(text, true, &wanted).expect("it can be read").expect("it is whole");
         let row = row(&found.layout, text[found.begin..].lines().next().expect("there is a row"));
         let row = row.replace("\"column_1\":null,", "").replace("\"result\":null,", "");

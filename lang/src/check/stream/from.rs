@@ -1,9 +1,10 @@
 //! `.from`: which messages of a connector a stream reads, and how they become records.
 
+use super::Streams;
 use super::chain::Chain;
 use super::subscriptions::all_from;
 use super::time_notation::has_field;
-use crate::ast::{Arg, ChainKind, Ident};
+use crate::ast::{Arg, ChainKind, Ident, StreamDecl};
 use crate::check::suggestion::did_you_mean;
 use crate::diagnostic::Diagnostic;
 use crate::plan::{
@@ -58,7 +59,7 @@ impl Chain<'_, '_> {
             self.known_time_field(&event, field, args);
         }
         let times = self.time_notation(&mut params, args);
-        let form = self.form(connector, &mut params, word, args);
+        let (form, columns) = self.form(connector, &mut params, word, args);
         let without_retained = taken(&mut params, "retained") == Some(Value::Bool(false));
         let (topic, has_wildcards) = self.topic(connector, &mut params, word, args);
         let untyped = match &topic {
@@ -78,6 +79,7 @@ impl Chain<'_, '_> {
             untyped,
             without_retained,
             form,
+            columns,
             table,
         });
         self.keep_subscribed(word);
@@ -146,7 +148,14 @@ impl Chain<'_, '_> {
     }
 
     /// How messages become records. A kind of connector that has formats of its own takes those that are none of messages.
-    fn form(&mut self, connector: u32, params: &mut Params, word: &Ident, args: &[Arg]) -> MessageForm {
+    /// Also returns the column names if that connector reads CSV without a header.
+    fn form(
+        &mut self,
+        connector: u32,
+        params: &mut Params,
+        word: &Ident,
+        args: &[Arg],
+    ) -> (MessageForm, Vec<Arc<str>>) {
         let each = taken_text(params, "each");
         let fields = match taken(params, "fields") {
             Some(Value::Array(fields)) => fields.iter().map(|field| crate::eval::text::to_text(field).into()).collect(),
@@ -157,6 +166,7 @@ impl Chain<'_, '_> {
         // Files have formats of their own, and no topics.
         let has_own = kind.is_some_and(|kind| kind.topic.is_none() && kind.parameter("format").is_some());
         let is_told = kind.is_some_and(|kind| kind.topic.is_some() && kind.parameter("format").is_some());
+        let own_format = has_own.then(|| text_of("format", params, of));
         let of_connector = of.params.iter().filter(|_| is_told);
         let given = params.iter().chain(of_connector).find(|(name, _)| &**name == "format");
         let given = given.map(|(_, value)| value.clone());
@@ -186,11 +196,17 @@ impl Chain<'_, '_> {
         if format.is_some() && !is_told {
             params.retain(|(name, _)| &**name != "format");
         }
-        if let Some(place) = place(args, "fields").filter(|_| !matches!(format, Some(MessageFormat::Csv(_)))) {
+        let is_csv_file = matches!(own_format.as_deref(), Some("" | "csv"));
+        let is_csv = is_csv_file || matches!(format, Some(MessageFormat::Csv(_)));
+        if let Some(place) = place(args, "fields").filter(|_| !is_csv) {
             let problem = Diagnostic::new("E0304", place, "fields: requires format: \"csv\"");
             self.expressions.report(problem.help("add format: \"csv\""));
         }
-        MessageForm { format: format.unwrap_or_default(), each }
+        let columns = if is_csv_file { fields } else { Vec::new() };
+        if !columns.is_empty() && own_format.is_some_and(|name| name.is_empty()) {
+            params.push(("format".into(), Value::Str("csv".into())));
+        }
+        (MessageForm { format: format.unwrap_or_default(), each }, columns)
     }
 
     fn known_time_field(&mut self, event: &str, field: &Arc<str>, args: &[Arg]) {
@@ -203,6 +219,22 @@ impl Chain<'_, '_> {
         let problem = Diagnostic::new("E0206", place, format!("{event} has no field {field}"));
         let help = did_you_mean(field, known).unwrap_or_else(|| "declare it in the event".into());
         self.expressions.report(problem.help(help));
+    }
+}
+
+impl Streams<'_, '_> {
+    /// E0217: the streams that read one file share its reader, so they cannot name its columns differently.
+    pub(super) fn agree_on_columns(&mut self, ast: &StreamDecl, new: &Subscription) {
+        if new.columns.is_empty() || new.table.is_some() {
+            return;
+        }
+        let path = |of: &Subscription| text_of("path", &of.params, &self.expressions.connectors[of.connector as usize]);
+        let mut others = self.subscriptions.iter().filter(|of| of.table.is_none() && !of.columns.is_empty());
+        if others.any(|of| of.connector == new.connector && of.columns != new.columns && path(of) == path(new)) {
+            let span = all_from(ast).filter_map(|args| place(args, "fields")).last().unwrap_or(ast.name.span);
+            let problem = Diagnostic::new("E0217", span, "another .from gives the columns of this file other names");
+            self.expressions.report(problem.help("use the same fields: in both, and rename them with .select"));
+        }
     }
 }
 

@@ -241,6 +241,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
         for of in subscriptions {
             self.agree_on_times(ast, &of.event, &of.times);
+            self.agree_on_columns(ast, &of);
             self.subscriptions.push(plan::Subscription { idle, ..of });
         }
     }
