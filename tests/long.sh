@@ -24,6 +24,9 @@ fuzz-3          the third quarter
 fuzz-4          the last quarter
 mosquitto-trixie the live tests against the mosquitto of Debian trixie
 mosquitto-forky the same for Debian forky
+rabbitmq-conda  cuts, kills and replicas against RabbitMQ 4 from conda-forge; needs micromamba
+rabbitmq-debian the same over MQTT 3.1.1 against Debian's RabbitMQ
+nats            the same against Debian's NATS
 containers-raft all phases in containers, with Raft
 containers-scaling the same with independent coordinators
 END
@@ -49,6 +52,7 @@ run_part() {
             tests/fuzz/run.sh 600 "${targets[@]}"
             ;;
         mosquitto-*) tests/mqtt/brokers.sh "${1#*-}" ;;
+        rabbitmq-* | nats) tests/mqtt/other-brokers.sh "$1" ;;
         containers-*) "tests/e2e-${1#*-}/run.sh" ;;
     esac
 }
@@ -73,6 +77,8 @@ for part in "$@"; do
     start=$SECONDS result=passed
     if [[ $part = containers-* ]] && ! docker version > /dev/null 2>&1; then
         result="skipped: no Docker engine is running"
+    elif [ "$part" = rabbitmq-conda ] && ! command -v micromamba > /dev/null; then
+        result="skipped: micromamba is not installed"
     else
         run_part "$part" || result=FAILED status=1
     fi

@@ -434,6 +434,9 @@ pub trait Sink: Send + Sync {
     /// Releases the deduplication state for these tags, which no later run will send again.
     fn forget(&self, _tags: &[u64]) {}
 
+    /// Announces that the input has ended and no further checkpoint follows, so [`Sink::forget`] must not be waited for.
+    fn end_checkpoints(&self) {}
+
     /// Returns the number of exactly-once outputs that may have been duplicated.
     fn maybe_repeated(&self) -> u64 {
         0

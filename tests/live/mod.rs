@@ -11,6 +11,7 @@ mod harness;
 mod http;
 mod look;
 mod mqtt;
+mod other_brokers;
 mod pages;
 mod run;
 mod sources;

@@ -5,7 +5,8 @@
 //! ```
 //! The new connection of the publisher cuts the one before off: what the broker has of it stands in the queue of the echo client,
 //! in front of the marker. That queue outlives connections, because echoes are acknowledged only when no later run will be given
-//! their outputs.
+//! their outputs. A broker that limits unacknowledged messages sends the queue in parts: each part is confirmed, left out of the
+//! next checkpoint and then acknowledged, which makes room for the next.
 //!
 //! Invariant: nothing is acknowledged or published before the permit is given for both connections.
 
@@ -28,7 +29,7 @@ use rumqttc::Outgoing;
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -38,6 +39,10 @@ const REQUEST_QUEUE: usize = 256;
 const PACKET_IDS: u16 = 16;
 /// How long the broker may take from the subscription to the return of the marker. Up to 65 535 echoes come before it.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
+/// How often the echoes that have arrived before the marker are confirmed.
+const CATCH_UP_STEP: Duration = Duration::from_millis(10);
+/// A broker that sends nothing for this long, although the marker is due, is waiting for acknowledgements.
+const STALL_LIMIT: Duration = Duration::from_secs(2);
 /// Time between two looks at whether outputs come back.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Markers go to this topic, with the client id of the publisher behind it.
@@ -144,7 +149,10 @@ impl EchoRequests {
         };
         let late = |_| {
             let (topic, limit) = (&marker.topic, CATCH_UP_LIMIT.as_secs());
-            ConnectionLoss::other(format!("a message to {topic} was not echoed within {limit} s"))
+            ConnectionLoss::other(format!(
+                "a message to {topic} was not echoed within {limit} s: allow the pipeline to use this topic, or raise \
+                 the broker's limit on unacknowledged messages (RabbitMQ: mqtt.prefetch)"
+            ))
         };
         timeout(CATCH_UP_LIMIT, caught_up).await.map_err(late)
     }
@@ -192,6 +200,28 @@ impl EchoRequests {
     }
 }
 
+/// Confirms outputs as their echoes arrive before the marker, so that the echoes can be acknowledged. Never returns.
+pub(super) async fn confirm_early(shared: &SharedOutputQueue, status: &LinkWatch) {
+    let (mut last_echo, mut patience) = (Instant::now(), STALL_LIMIT);
+    loop {
+        tokio::time::sleep(CATCH_UP_STEP).await;
+        let confirmed = shared.inner.lock().confirm_new_echoes();
+        if let Some(mut confirmed) = confirmed {
+            last_echo = Instant::now();
+            shared.report(&mut confirmed);
+        }
+        if last_echo.elapsed() >= patience && shared.inner.lock().release_final_echoes() {
+            patience = Duration::ZERO;
+            shared.echoes_settled.notify_one();
+            status.note(
+                "warning: the broker limits unacknowledged messages and the input has ended, so outputs may be \
+                 duplicated if this run is interrupted: raise the limit to 20000 (RabbitMQ: mqtt.prefetch)"
+                    .into(),
+            );
+        }
+    }
+}
+
 /// Publishes a marker, and returns when it is back.
 async fn send_marker(client: &Requests, marker: &Output, signals: &EchoSignals) {
     // Fails only if the connection is gone, which ends the wait as well.
@@ -222,6 +252,9 @@ impl EchoConnection {
                 Ok(_) => None,
                 Err(loss) => return loss,
             };
+            if self.connection.is_drained() {
+                shared.echoes_settled.notify_one();
+            }
             if let Some(refusal) = refusal {
                 let topic = &self.marker.topic;
                 return ConnectionLoss::other(format!(
@@ -248,9 +281,6 @@ impl EchoConnection {
         }
         if topic == self.marker.topic.as_bytes() && payload == self.marker.payload {
             self.signals.marked.notify_one();
-        }
-        if self.connection.is_drained() {
-            shared.echoes_settled.notify_one();
         }
     }
 }

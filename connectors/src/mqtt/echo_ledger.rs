@@ -31,6 +31,8 @@ pub(crate) struct EchoLedger {
     returned: HashSet<u64>,
     /// Those that were confirmed over this connection and have not come back so far.
     missing: HashSet<u64>,
+    /// Whether a message has arrived since [`EchoLedger::take_news`].
+    has_news: bool,
 }
 
 /// What an output carries so that its echo is recognised.
@@ -47,6 +49,7 @@ impl EchoLedger {
             unacknowledged: VecDeque::new(),
             returned: HashSet::new(),
             missing: HashSet::new(),
+            has_news: false,
         }
     }
 
@@ -95,12 +98,25 @@ impl EchoLedger {
     /// A message has come that waits for its acknowledgement.
     pub(crate) fn arrived(&mut self, packet_id: u16, tag: Option<u64>) {
         self.unacknowledged.push_back(Echo { packet_id, tag });
+        self.has_news = true;
         if let Some(tag) = tag {
             self.missing.remove(&tag);
             if self.needed.contains(&tag) {
                 self.returned.insert(tag);
             }
         }
+    }
+
+    /// Returns whether a message has arrived since the last call.
+    pub(crate) fn take_news(&mut self) -> bool {
+        std::mem::take(&mut self.has_news)
+    }
+
+    /// Forgets the outputs that have come back, although a later run may be given them. Returns whether there were any.
+    pub(crate) fn forget_returned(&mut self) -> bool {
+        let returned: Vec<u64> = self.returned.iter().copied().collect();
+        self.forget(&returned);
+        !returned.is_empty()
     }
 
     /// Has the output come back over this connection?

@@ -15,6 +15,8 @@ pub(crate) struct Accepted {
     pub(crate) limits: PublishLimits,
     /// Its limit on publishes in flight, if it names one.
     pub(crate) receive_maximum: Option<u16>,
+    /// Whether it supports shared subscriptions. MQTT 3.1.1 does not say.
+    pub(crate) shared_subscriptions: Option<bool>,
 }
 
 /// What a broker says that it does not take.
@@ -126,6 +128,7 @@ pub(crate) fn event311(event: rumqttc::Event) -> LinkEvent {
             session_expiry: None,
             limits: PublishLimits::default(),
             receive_maximum: None,
+            shared_subscriptions: None,
         }),
         _ => LinkEvent::Other,
     }
@@ -139,6 +142,7 @@ fn accepted5(answer: wire5::ConnAck) -> Accepted {
             session_expiry: None,
             limits: PublishLimits::default(),
             receive_maximum: None,
+            shared_subscriptions: Some(true),
         };
     };
     Accepted {
@@ -150,6 +154,7 @@ fn accepted5(answer: wire5::ConnAck) -> Accepted {
             no_retain: said.retain_available == Some(0),
         },
         receive_maximum: said.receive_max,
+        shared_subscriptions: Some(said.shared_subscription_available != Some(0)),
     }
 }
 

@@ -8,9 +8,8 @@
 //! ```
 //!
 //! After a reconnect into the same session the broker sends every message again whose PUBACK it
-//! did not get, with DUP set and under its former packet id. Such a message is recognised by
-//! (packet id, fingerprint): still open here, it waits for the first delivery's effects; done
-//! here, it is acknowledged at once.
+//! did not get, with DUP set. [`Redeliveries`] recognises such a message: still open here, it waits
+//! for the first delivery's effects; done here, it is acknowledged at once.
 //!
 //! Some brokers also send a message again over the same connection if its PUBACK takes long. It is answered once: the packet id
 //! is the next message's as soon as that PUBACK has arrived.
@@ -18,8 +17,9 @@
 //! Pure: no I/O, no clock. Invariant: a receipt is acknowledged at most once per connection, and
 //! only after [`Ledger::acknowledge`] was called for it.
 
+use super::redelivery::{DeliveryFlags, Received, Redeliveries, RedeliveryFault};
 use crate::message::Receipt;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 
 /// How many acknowledged messages are remembered, for acknowledgements that died in a socket.
 const HISTORY_LIMIT: usize = 65_536;
@@ -40,7 +40,7 @@ enum AcknowledgementPlace {
     /// In the present connection's order, at this position.
     Present(u64),
     /// Received over a former connection, not sent again so far.
-    Former(DeliveryFingerprint),
+    Former,
 }
 
 #[derive(Debug, Default)]
@@ -51,9 +51,10 @@ pub(crate) struct Ledger {
     /// Position of the front of `order` since the connection began.
     first: u64,
     open: HashMap<Receipt, AcknowledgementPlace>,
-    /// What the former connections left; `None` = its effects are done.
-    known: HashMap<DeliveryFingerprint, VecDeque<Option<Receipt>>>,
-    history: VecDeque<DeliveryFingerprint>,
+    /// What the former connections left.
+    former: Redeliveries,
+    /// The messages whose PUBACKs were sent over the present connection.
+    history: VecDeque<Received>,
     /// By packet id, the last message of the present connection.
     latest: HashMap<u16, u64>,
 }
@@ -61,17 +62,23 @@ pub(crate) struct Ledger {
 impl Ledger {
     /// A ledger that recognises what an earlier process has taken in ([`Ledger::seen`]).
     pub(crate) fn recognising(seen: Vec<DeliveryFingerprint>) -> Ledger {
-        Ledger { history: seen.into(), ..Ledger::default() }
+        let last_receipt = seen.len() as u64;
+        Ledger { last_receipt, history: (1..).map(Receipt).zip(seen).collect(), ..Ledger::default() }
     }
 
     /// The messages delivered up to this receipt whose acknowledgements the broker may not have got.
     pub(crate) fn seen(&self, until: Receipt) -> Vec<DeliveryFingerprint> {
-        let former = self.open.iter().filter_map(|(receipt, place)| match place {
-            AcknowledgementPlace::Former(identity) if *receipt <= until => Some(*identity),
-            AcknowledgementPlace::Former(_) | AcknowledgementPlace::Present(_) => None,
-        });
-        let present = self.order.iter().filter(|entry| entry.receipt <= until).map(|entry| entry.identity);
-        self.history.iter().copied().chain(former).chain(present).collect()
+        let is_covered = |(receipt, _): &Received| *receipt <= until || !self.open.contains_key(receipt);
+        self.received().into_iter().filter(is_covered).map(|(_, identity)| identity).collect()
+    }
+
+    /// The messages that the broker may redeliver, each once, in order of first arrival.
+    fn received(&self) -> Vec<Received> {
+        let former = self.former.unmatched(HISTORY_LIMIT.saturating_sub(self.history.len()));
+        let present = self.order.iter().map(|entry| (entry.receipt, entry.identity));
+        let mut received: Vec<Received> = former.chain(self.history.iter().copied()).chain(present).collect();
+        received.sort_by_key(|(receipt, _)| *receipt);
+        received
     }
 
     /// The number of the present connection; 0 before the first.
@@ -93,56 +100,54 @@ impl Ledger {
     pub(crate) fn begin(&mut self, session_present: bool) {
         self.generation += 1;
         self.first = 0;
-        self.known.clear();
         self.latest.clear();
-        for entry in std::mem::take(&mut self.order) {
-            if entry.done {
-                self.remember(entry.identity);
-            } else {
-                self.open.insert(entry.receipt, AcknowledgementPlace::Former(entry.identity));
-            }
-        }
+        let mut received = self.received();
+        let present = self.order.drain(..).map(|entry| entry.receipt);
+        let unanswered: HashSet<Receipt> = present.chain(self.former.outstanding().map(|(of, _)| of)).collect();
+        self.history.clear();
+        self.open.values_mut().for_each(|place| *place = AcknowledgementPlace::Former);
         if !session_present {
             // Nobody waits for these acknowledgements any more, and what comes from now on is something else.
-            self.history.clear();
+            received.clear();
             self.open.clear();
-            return;
         }
-        for identity in &self.history {
-            self.known.entry(*identity).or_default().push_back(None);
-        }
-        for (receipt, place) in &self.open {
-            if let AcknowledgementPlace::Former(identity) = place {
-                // Open ones first: their redelivery is certain, that of the others is not.
-                self.known.entry(*identity).or_default().push_front(Some(*receipt));
-            }
-        }
+        let outstanding = received.iter().rev().take_while(|(receipt, _)| unanswered.contains(receipt)).count();
+        self.former = Redeliveries::new(received, outstanding, self.former.renumbers);
+    }
+
+    /// If this connection's redeliveries start at packet id 1, assumes that they are renumbered without waiting for proof.
+    pub(crate) fn expect_renumbering(&mut self) {
+        self.former.renumbers = true;
+    }
+
+    /// Returns what the broker did wrong in a redelivery since the last call.
+    pub(crate) fn take_fault(&mut self) -> Option<RedeliveryFault> {
+        self.former.fault.take()
     }
 
     /// A QoS 1 message arrived.
     #[cfg(test)]
     fn receive(&mut self, pkid: u16, dup: bool, fingerprint: u64) -> Option<Receipt> {
-        let known = self.recognise(pkid, dup, fingerprint);
+        let known = self.recognise(pkid, DeliveryFlags { dup, retain: false }, fingerprint);
         (!known).then(|| self.admit(pkid, fingerprint))
     }
 
     /// A QoS 1 message arrived: true if it was delivered before. Then it is not to be delivered again, and is acknowledged
     /// when that delivery is.
-    pub(crate) fn recognise(&mut self, pkid: u16, dup: bool, fingerprint: u64) -> bool {
+    pub(crate) fn recognise(&mut self, pkid: u16, flags: DeliveryFlags, fingerprint: u64) -> bool {
         let identity = (pkid, fingerprint);
-        if dup && self.latest.get(&pkid) == Some(&fingerprint) {
+        if flags.dup && self.latest.get(&pkid) == Some(&fingerprint) {
             return true;
         }
-        let Some(before) = dup.then(|| self.take_known(identity)).flatten() else {
+        let Some(receipt) = self.former.arrived(identity, flags) else {
             return false;
         };
         self.latest.insert(pkid, fingerprint);
-        let open = before.filter(|receipt| self.open.contains_key(receipt));
-        if let Some(receipt) = open {
+        let is_open = self.open.contains_key(&receipt);
+        if is_open {
             self.open.insert(receipt, AcknowledgementPlace::Present(self.next_position()));
         }
-        let receipt = open.unwrap_or(Receipt::NONE);
-        self.order.push_back(UnacknowledgedMessage { identity, receipt, done: open.is_none() });
+        self.order.push_back(UnacknowledgedMessage { identity, receipt, done: !is_open });
         true
     }
 
@@ -168,11 +173,7 @@ impl Ledger {
                 self.order[index].done = true;
                 index == 0
             }
-            Some(AcknowledgementPlace::Former(identity)) => {
-                self.remember(identity);
-                false
-            }
-            None => false,
+            Some(AcknowledgementPlace::Former) | None => false,
         }
     }
 
@@ -186,25 +187,16 @@ impl Ledger {
         while due.len() < limit && self.is_due() {
             let Some(entry) = self.order.pop_front() else { break };
             self.first += 1;
-            self.remember(entry.identity);
+            self.remember((entry.receipt, entry.identity));
             due.push(entry.identity.0);
         }
     }
 
-    fn take_known(&mut self, identity: DeliveryFingerprint) -> Option<Option<Receipt>> {
-        let found = self.known.get_mut(&identity)?;
-        let before = found.pop_front();
-        if found.is_empty() {
-            self.known.remove(&identity);
-        }
-        before
-    }
-
-    fn remember(&mut self, identity: DeliveryFingerprint) {
+    fn remember(&mut self, message: Received) {
         while self.history.len() >= HISTORY_LIMIT {
             self.history.pop_front();
         }
-        self.history.push_back(identity);
+        self.history.push_back(message);
     }
 }
 
@@ -366,6 +358,27 @@ mod tests {
     }
 
     #[test]
+    fn renumbered_messages_count_once_across_cuts_and_restarts() {
+        let redeliver = |ledger: &mut Ledger, contents: &[u64]| {
+            ledger.begin(true);
+            contents.iter().zip(1..).filter_map(|(content, id)| ledger.receive(id, true, *content)).count()
+        };
+        let mut ledger = Ledger::default();
+        ledger.begin(false);
+        let receipts: Vec<_> = (1..=6).map(|id| ledger.receive(id, false, id.into()).expect("it is new")).collect();
+        receipts[..3].iter().for_each(|receipt| _ = ledger.acknowledge(*receipt));
+        assert_eq!(due(&mut ledger), [1, 2, 3]);
+        assert_eq!(redeliver(&mut ledger, &[3, 4]), 0, "the last PUBACK was lost");
+        assert_eq!((due(&mut ledger), ledger.take_fault()), (vec![1], Some(RedeliveryFault::Renumbered)));
+        assert_eq!(redeliver(&mut ledger, &[3, 4, 5, 6, 7]), 1, "the connection was cut during the redelivery");
+        ledger.acknowledge(receipts[3]);
+        assert_eq!(due(&mut ledger), [1, 2], "PUBACKs carry the new ids");
+        let mut later = Ledger::recognising(ledger.seen(receipts[4]));
+        assert_eq!(redeliver(&mut later, &[4, 5, 6, 7]), 2, "the checkpoint ends with message 5");
+        assert_eq!(due(&mut later), [1, 2]);
+    }
+
+    #[test]
     fn fingerprints_stay_what_they_are() {
         assert_eq!(fingerprint(b"", b""), 0xa8c7_f832_281a_39c5);
         assert_ne!(fingerprint(b"ab", b"c"), fingerprint(b"a", b"bc"));
@@ -381,5 +394,10 @@ mod tests {
             due(&mut ledger);
         }
         assert_eq!(ledger.history.len(), HISTORY_LIMIT);
+        ledger.begin(true);
+        let receipt = deliver(&mut ledger, 2, false);
+        ledger.acknowledge(receipt);
+        due(&mut ledger);
+        assert_eq!(ledger.seen(receipt).len(), HISTORY_LIMIT);
     }
 }

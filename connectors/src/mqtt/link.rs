@@ -46,6 +46,8 @@ pub(crate) enum SessionEnd {
     Superseded,
     /// The broker had accepted it, and nobody could tell whether it may be used.
     Unconfirmed,
+    /// The broker lacks something that this end cannot do without.
+    Failed(MqttError),
     /// Otherwise.
     Lost(ConnectionLoss),
 }
@@ -151,6 +153,7 @@ impl<S: Session> ConnectionLoop<S> {
             let loss = match end {
                 SessionEnd::Closed => return LinkState::Closed,
                 SessionEnd::Again => continue,
+                SessionEnd::Failed(error) => return LinkState::Failed(error),
                 SessionEnd::Superseded => return self.superseded(),
                 SessionEnd::Unconfirmed => {
                     self.wait_for_owner().await;

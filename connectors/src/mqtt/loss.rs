@@ -4,13 +4,14 @@
 
 use super::takeover::EndKind;
 use crate::tls;
-use rumqttc::v5::mqttbytes::v5::DisconnectReasonCode;
+use rumqttc::v5::mqttbytes::v5::{ConnectReturnCode, DisconnectReasonCode};
 use rumqttc::{StateError, v5};
 use std::error::Error;
 
 /// How the parameters of connectors name certificates.
 const NAMES: tls::TlsSettingNames = tls::TlsSettingNames { ca: "ca_file", identity: "cert_file and key_file" };
 const CLOSED: &str = "the broker closed the connection";
+const USE_311: &str = "if the broker does not support MQTT 5 (NATS, RabbitMQ before 3.13), set protocol: \"3.1.1\"";
 
 #[derive(Debug)]
 pub(crate) struct ConnectionLoss {
@@ -26,7 +27,7 @@ impl ConnectionLoss {
     /// Of a connection that speaks version 5; `established`: whether the broker had accepted it.
     pub(crate) fn of_5(error: &v5::ConnectionError, established: bool) -> Self {
         use v5::ConnectionError::{ConnectionRefused, MqttState};
-        match error {
+        let loss = match error {
             MqttState(v5::StateError::ServerDisconnect { reason_code, reason_string }) => {
                 let text = reason_string.as_deref().unwrap_or_default();
                 let reason = format!("{CLOSED}: {reason_code:?} {text}").trim_end().to_owned();
@@ -37,7 +38,17 @@ impl ConnectionLoss {
             MqttState(v5::StateError::Deserialization(error)) => Self::broken(error, established),
             ConnectionRefused(code) => Self::refused(code),
             other => Self::broken(other, established),
-        }
+        };
+        let may_be_version = match error {
+            ConnectionRefused(code) => *code == ConnectReturnCode::UnsupportedProtocolVersion,
+            MqttState(v5::StateError::ServerDisconnect { .. }) => false,
+            // The CONNACK of MQTT 3.1.1 is too short to be parsed.
+            MqttState(v5::StateError::Deserialization(cause)) if !matches!(cause, v5::mqttbytes::Error::Io(_)) => {
+                !established
+            }
+            _ => loss.kind == EndKind::Refused,
+        };
+        if may_be_version { Self { reason: format!("{}; {USE_311}", loss.reason), ..loss } } else { loss }
     }
 
     /// Of a connection that speaks version 3.1.1.

@@ -48,7 +48,7 @@ impl From<&MqttError> for ConnectionError {
             MqttError::TakenOver { .. } => ConnectionError::TakenOver(text),
             MqttError::Superseded { .. } => ConnectionError::Superseded(text),
             MqttError::ConnectTimeout { .. } => ConnectionError::Unreachable(text),
-            MqttError::Config(_) => ConnectionError::Unusable(text),
+            MqttError::Config(_) | MqttError::NoSharedSubscriptions { .. } => ConnectionError::Unusable(text),
             MqttError::Thread(_) | MqttError::Closed => ConnectionError::Failed(text),
         }
     }
@@ -284,6 +284,10 @@ impl Sink for OpenMqttSink {
         self.sink.forget(tags);
     }
 
+    fn end_checkpoints(&self) {
+        self.sink.end_checkpoints();
+    }
+
     fn maybe_repeated(&self) -> u64 {
         self.sink.counters().maybe_repeated
     }
@@ -305,7 +309,11 @@ fn is_claimed(config: &MqttConfig, session: &LeftSession<'_>) -> Result<bool, Mq
     let mut source = SourceConfig::new(config.clone(), session.moved.iter().cloned());
     (source.session_expiry, source.receive_maximum) = (session.expiry, 1);
     let source = MqttSource::start(source, || {}, Some(Box::new(hook)))?;
-    source.wait_connected(session.patience)?;
+    match source.wait_connected(session.patience) {
+        // The pipeline could not run on this broker.
+        Err(MqttError::NoSharedSubscriptions { .. }) => return Ok(false),
+        connected => connected?,
+    }
     let deadline = Instant::now() + CLAIM;
     let is_lost = |state: &LinkState| !matches!(state, LinkState::Connecting | LinkState::Connected { .. });
     let connected = states.iter().find(|state| matches!(state, LinkState::Connected { .. }));

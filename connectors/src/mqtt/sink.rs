@@ -77,6 +77,7 @@ impl MqttSink {
         let mut queue = OutputQueue {
             window,
             echoes: config.echo.is_some().then(|| EchoLedger::new(&client_id)),
+            has_last_checkpoint: false,
             closing: false,
             disconnect: false,
             counters: SinkCounters::default(),
@@ -182,6 +183,11 @@ impl MqttSink {
         self.shared.echoes_settled.notify_one();
     }
 
+    /// Announces that [`MqttSink::forget`] will not be called again, so the sink must not wait for it.
+    pub fn end_checkpoints(&self) {
+        self.shared.inner.lock().has_last_checkpoint = true;
+    }
+
     pub fn state(&self) -> LinkState {
         self.link.status.get()
     }
@@ -230,6 +236,8 @@ pub(super) struct OutputQueue {
     window: OutputWindow,
     /// If its outputs are to arrive once.
     echoes: Option<EchoLedger>,
+    /// No further checkpoint will let it forget outputs.
+    has_last_checkpoint: bool,
     closing: bool,
     disconnect: bool,
     counters: SinkCounters,
@@ -281,12 +289,25 @@ impl OutputQueue {
         self.echoes.as_mut().map_or(0, |echoes| echoes.give_up(missing))
     }
 
+    /// Confirms the outputs that have come back, unless nothing has arrived since the last call.
+    pub(super) fn confirm_new_echoes(&mut self) -> Option<Vec<Outcome>> {
+        self.echoes.as_mut().is_some_and(EchoLedger::take_news).then(|| self.confirm_echoed())
+    }
+
+    fn confirm_echoed(&mut self) -> Vec<Outcome> {
+        let echoes = self.echoes.as_ref();
+        self.window.confirm_present(|output| echoes.is_some_and(|echoes| echoes.is_present(output.tag)))
+    }
+
+    /// After the last checkpoint, lets all received echoes be acknowledged. Returns whether there were any.
+    pub(super) fn release_final_echoes(&mut self) -> bool {
+        self.has_last_checkpoint && self.echoes.as_mut().is_some_and(EchoLedger::forget_returned)
+    }
+
     /// Everything that the broker has of earlier connections has come back: that is confirmed, and all else waits again.
     fn caught_up(&mut self, session_present: bool, packet_limit: Option<u32>) -> Vec<Outcome> {
         self.window.restart(packet_limit, Instant::now());
-        let echoes = self.echoes.as_ref();
-        let is_present = |output: &Output| echoes.is_some_and(|echoes| echoes.is_present(output.tag));
-        let confirmed = self.window.confirm_present(is_present);
+        let confirmed = self.confirm_echoed();
         if !session_present {
             self.counters.maybe_repeated += self.window.maybe_sent() as u64;
         }
@@ -295,7 +316,7 @@ impl OutputQueue {
 }
 
 impl SharedOutputQueue {
-    fn report(&self, outcomes: &mut Vec<Outcome>) {
+    pub(super) fn report(&self, outcomes: &mut Vec<Outcome>) {
         if outcomes.is_empty() {
             return;
         }
@@ -444,8 +465,12 @@ impl SinkSession {
                 end = hold_echo => end,
             }
         });
+        let mut acknowledging = pin!(echo.acknowledge(shared));
         tokio::select! {
             end = &mut held => return end,
+            // The connection is ending.
+            () = &mut acknowledging => return held.await,
+            () = echo::confirm_early(shared, &self.status) => {}
             caught_up = echo.catch_up(subscribing) => if let Err(loss) = caught_up {
                 return SessionEnd::Lost(loss);
             },
@@ -469,7 +494,7 @@ impl SinkSession {
             (permitted(output, accepted.limits, &self.status), Some(mark))
         };
         let requests = async {
-            let work = async { tokio::join!(feed(shared, &client, packet), echo.acknowledge(shared)) };
+            let work = async { tokio::join!(feed(shared, &client, packet), acknowledging) };
             tokio::select! {
                 _ = work => {}
                 () = echo.watch(shared, &self.status) => {}

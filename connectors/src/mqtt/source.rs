@@ -31,9 +31,12 @@ use super::link::{Link, Session, SessionEnd, SessionTerms, broker_text, hold_wit
 use super::loss::ConnectionLoss;
 use super::options::ClientOptions;
 use super::permit::PermitCheck;
+use super::redelivery::DeliveryFlags;
+use super::sharing::{SharingProbe, UNKNOWN_SUPPORT};
 use super::status::{LinkState, LinkWatch, MqttError, SourceCounters, StatusHook};
 use super::subscriptions::Subscriptions;
 use super::tables::{self, QUEUE_ADVICE};
+use super::topic::SHARED;
 use crate::io_threads::{latest, may_block};
 
 /// Requests on their way to the connection (acknowledgements, mostly).
@@ -296,7 +299,7 @@ impl SharedInbox {
         let ReceivedMessage { packet_id, dup, retain, qos, payload, topic: _, user_properties: _ } = arrival;
         let acknowledged = qos != Qos::AtMostOnce;
         let fingerprint = if acknowledged { fingerprint(&arrival.topic, &payload) } else { 0 };
-        if acknowledged && inner.ledger.recognise(packet_id, dup, fingerprint) {
+        if acknowledged && inner.ledger.recognise(packet_id, DeliveryFlags { dup, retain }, fingerprint) {
             inner.counters.recognised += 1;
             if inner.ledger.is_due() {
                 self.acks.notify_one();
@@ -404,6 +407,7 @@ impl Session for SourceSession {
     }
 
     async fn run(&mut self, options: ClientOptions, gate: &PermitCheck) -> SessionEnd {
+        let probe = SharingProbe::new(&options, &self.config.mqtt.client_id);
         let (client, mut connection, accepted) = match connect(options, REQUEST_QUEUE).await {
             Ok(connected) => connected,
             Err(loss) => return SessionEnd::Lost(loss),
@@ -412,10 +416,17 @@ impl Session for SourceSession {
         {
             let mut inner = self.shared.inner.lock();
             inner.ledger.begin(session_present);
+            // RabbitMQ says this. Identical payloads would never prove that it renumbers, nor would a run without checkpoints.
+            if accepted.shared_subscriptions == Some(false) {
+                inner.ledger.expect_renumbering();
+            }
             (inner.taken, inner.passed_over, inner.fetching) = (0, false, false);
         }
         if let Some(end) = gate.bars().await {
             return end;
+        }
+        if let Err(error) = self.check_sharing(accepted.shared_subscriptions, probe).await {
+            return SessionEnd::Failed(error);
         }
         self.subscribed &= session_present;
         if !session_present {
@@ -474,6 +485,24 @@ impl Session for SourceSession {
 }
 
 impl SourceSession {
+    /// Fails if a filter is a shared subscription and the broker has none: it would grant the filter and send nothing.
+    async fn check_sharing(&mut self, announced: Option<bool>, probe: SharingProbe) -> Result<(), MqttError> {
+        let Some((filter, _)) = self.config.topics.iter().find(|(filter, _)| filter.starts_with(SHARED)) else {
+            return Ok(());
+        };
+        let is_supported = match announced {
+            None if self.subscribed => return Ok(()),
+            None => probe.run().await,
+            announced => announced,
+        };
+        match is_supported {
+            Some(false) => return Err(MqttError::NoSharedSubscriptions { filter: filter.clone() }),
+            None => self.status.note(UNKNOWN_SUPPORT.into()),
+            Some(true) => {}
+        }
+        Ok(())
+    }
+
     /// The session is new. If this pipeline was to begin behind a marker in the session before, that never comes.
     fn begin_behind_marker(&mut self) {
         if let Some(marking) = &self.config.marks {
@@ -604,8 +633,12 @@ impl SourceSession {
                 self.doubt_rows("there are more retained messages than the broker may send at once");
             }
         }
-        let topic = self.topic(&arrival.topic);
-        self.shared.take_in(arrival, topic)
+        let (topic, is_redelivered) = (self.topic(&arrival.topic), arrival.dup);
+        let has_room = self.shared.take_in(arrival, topic);
+        if let Some(fault) = is_redelivered.then(|| self.shared.inner.lock().ledger.take_fault()).flatten() {
+            self.status.note(format!("warning: {fault}"));
+        }
+        has_room
     }
 
     fn topic(&mut self, bytes: &[u8]) -> Arc<str> {

@@ -41,6 +41,12 @@ pub enum MqttError {
     /// The configuration is invalid.
     #[error("invalid MQTT configuration: {0}")]
     Config(String),
+    /// The source needs a shared subscription, and the broker has none.
+    #[error(
+        "the broker does not support shared subscriptions, so `{filter}` would receive nothing: give replicas a \
+         partition_key or use one replica, and do not start a topic with $share/"
+    )]
+    NoSharedSubscriptions { filter: String },
     /// The connection's thread could not be started, or failed.
     #[error("the connection's thread failed: {0}")]
     Thread(String),

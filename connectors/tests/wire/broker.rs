@@ -5,15 +5,18 @@ use rarog_connectors::message::{Message, Outcome, Output, SendOptions};
 use rarog_connectors::mqtt::{Address, MqttConfig, MqttSink, MqttSource, SinkConfig, SourceConfig};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 pub const PATIENCE: Duration = Duration::from_secs(10);
 
 pub const CONNECT: u8 = 1;
+pub const CONNACK: u8 = 2;
 pub const PUBLISH: u8 = 3;
 pub const PUBACK: u8 = 4;
 pub const SUBSCRIBE: u8 = 8;
+pub const SUBACK: u8 = 9;
 pub const PINGREQ: u8 = 12;
 pub const PINGRESP: u8 = 13;
 pub const DISCONNECT: u8 = 14;
@@ -131,6 +134,13 @@ pub fn listen() -> (TcpListener, MqttConfig) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has free ports");
     let port = listener.local_addr().expect("it is bound").port();
     (listener, MqttConfig::new(Address::new("127.0.0.1", port), "client"))
+}
+
+/// A configuration that tells of notices.
+pub fn noting(config: MqttConfig) -> (MqttConfig, Receiver<String>) {
+    let (sender, notices) = channel();
+    let notice = move |text: &str| _ = sender.send(text.to_owned());
+    (MqttConfig { notice: Some(Arc::new(notice)), ..config }, notices)
 }
 
 pub fn source(config: MqttConfig) -> MqttSource {

@@ -2,6 +2,7 @@
 
 mod broker;
 mod closes;
+mod deviations;
 mod terms;
 
 use broker::*;

@@ -2,24 +2,13 @@
 
 use crate::wire::broker::*;
 use rarog_connectors::message::{Outcome, Output};
-use rarog_connectors::mqtt::{LinkState, MqttConfig, MqttSource, PublishOptions, Qos, SourceConfig};
+use rarog_connectors::mqtt::{LinkState, MqttSource, PublishOptions, Qos, SourceConfig};
 use std::io::{ErrorKind, Read};
 use std::net::TcpListener;
-use std::sync::Arc;
-use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const CONNACK: u8 = 2;
-const SUBACK: u8 = 9;
 const CONNECTION_RATE_EXCEEDED: u8 = 0x9F;
-
-/// A configuration that tells of notices.
-fn noting(config: MqttConfig) -> (MqttConfig, Receiver<String>) {
-    let (sender, notices) = channel();
-    let notice = move |text: &str| _ = sender.send(text.to_owned());
-    (MqttConfig { notice: Some(Arc::new(notice)), ..config }, notices)
-}
 
 /// Accepts a connection with these properties in the CONNACK.
 fn accept(listener: &TcpListener, properties: &[u8]) -> Wire {

@@ -13,8 +13,9 @@ use std::collections::BTreeMap;
 const NAMED: usize = 5;
 
 /// Ways out, by what the text of an error has in it, in lower case. The first that fits counts.
-const WAYS_OUT: [(&[&str], &str); 8] = [
+const WAYS_OUT: [(&[&str], &str); 9] = [
     (&["superseded", "taken over"], "another client uses the same client id: stop that client, or rename this one"),
+    (&["support mqtt 5"], "check whether the broker expects TLS; if it lacks MQTT 5, set protocol: \"3.1.1\""),
     (&["certificate", "tls"], "check that both sides use TLS and that ca_file contains the server's CA certificate"),
     (
         &["notauthorized", "badusername", "password", "answered 401", "answered 403"],
@@ -169,6 +170,7 @@ mod tests {
             ("broker:26403: I/O: Connection refused (os error 111)", "nothing listens"),
             ("tls.example.com:1883: I/O: Connection refused (os error 111)", "nothing listens"),
             ("/srv/passwords.csv: No such file or directory", "check the path"),
+            ("it may expect TLS (tls); if the broker does not support MQTT 5, set protocol", "3.1.1"),
             ("the server answered 403 Forbidden", "denied access"),
         ] {
             assert!(way_out(error).contains(way), "{error}");

@@ -666,4 +666,20 @@ mod tests {
         let refused = resumed(u64::MAX).err().expect("none follows it").to_string();
         assert!(refused.contains("impossible chunk number 18446744073709551615"), "{refused}");
     }
+
+    #[test]
+    fn outputs_confirmed_while_their_sink_is_disconnected_are_checkpointed_at_once() {
+        for is_connected in [false, true] {
+            let hourly = Some((Arc::new(MemoryStorage::default()) as _, Duration::from_secs(3600)));
+            let opened = Checkpoints::of_cluster(("p", 0), &Plan::default(), None, hourly, &Reporter::new(|_| {}));
+            let checkpoints = opened.expect("there is nothing to restore").0;
+            let outbox = crate::delivery::outbox::Outbox::new(true, SinkOutputs::default(), checkpoints.clone());
+            outbox.connected(is_connected);
+            assert!(!checkpoints.is_due());
+            outbox.confirmed(vec![0]);
+            assert_eq!(checkpoints.is_due(), !is_connected);
+            outbox.connected(false);
+            assert!(checkpoints.is_due());
+        }
+    }
 }

@@ -54,6 +54,8 @@ struct OutboxState {
     sent: usize,
     /// Does another pipeline send those that were not sent so far?
     is_handed_over: bool,
+    /// A sink that is not connected may have to forget confirmed outputs before it can learn about the others.
+    is_connected: bool,
 }
 
 /// Returns whether a tag was assigned by an outbox.
@@ -81,6 +83,7 @@ impl Outbox {
             left_out: BTreeMap::new(),
             sent: outputs.len(),
             is_handed_over: false,
+            is_connected: false,
             pending: outputs.into_iter().map(|output| (output.tag, (0, output))).collect(),
         };
         Outbox { holds, state: Mutex::new(state), turn: Mutex::default(), checkpoints }
@@ -175,9 +178,21 @@ impl Outbox {
                 state.bytes -= output.map_or(0, |(_, output)| cost(&output));
             }
             state.confirmed.extend(tags);
-            state.sent >= SENT_LIMIT
+            state.sent >= SENT_LIMIT || self.holds && !state.is_connected
         };
         self.checkpoints.outputs_changed(is_awaited);
+    }
+
+    /// Records that the sink has connected or lost its connection.
+    pub fn connected(&self, is_connected: bool) {
+        let has_confirmed = {
+            let mut state = self.state.lock();
+            state.is_connected = is_connected;
+            !state.confirmed.is_empty()
+        };
+        if self.holds && has_confirmed && !is_connected {
+            self.checkpoints.outputs_changed(true);
+        }
     }
 
     /// Returns whether the outbox can accept the outputs of another chunk. During a handover only input that was

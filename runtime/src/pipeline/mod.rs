@@ -530,6 +530,10 @@ impl LivePipeline {
     pub fn close(&self, deadline: Option<Instant>) {
         // It may have failed before its inlets were attached.
         self.intake.stop();
+        // A run that is stopped leaves its outputs to the next one instead.
+        if deadline.is_none() && !self.context.stop.is_requested() {
+            self.sinks.iter().for_each(|open| open.sink.end_checkpoints());
+        }
         let over = || deadline.is_some_and(|deadline| Instant::now() >= deadline);
         let flush = |sink: &dyn Sink| {
             while !over() && !self.trouble.has_given_up() && !sink.state().is_final() && !sink.flush(LOOK) {}

@@ -38,9 +38,13 @@ pub(super) fn open(
         let what = format!("{} (out)", setup.describe());
         let outbox = outbox(&name, &*setup, left, checkpoints)?;
         let reports = SinkReports { outbox: outbox.clone(), ..reports.clone() };
+        let (of_state, log_state) = (reports.clone(), watch.state_hook(what.clone()));
         let hooks = SinkHooks {
             outcomes: Arc::new(move |outcomes| reports.outcomes(outcomes)),
-            state: watch.state_hook(what.clone()),
+            state: Box::new(move |state| {
+                of_state.state(state);
+                log_state(state);
+            }),
             notice: watch.notice_hook(what.clone()),
             trouble: watch.trouble_hook(what),
         };

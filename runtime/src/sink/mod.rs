@@ -7,7 +7,7 @@ use crate::delivery::acknowledgements::OutputTag;
 use crate::delivery::outbox::{Outbox, is_of_outbox};
 use crate::delivery::progress::DeliveryProgress;
 use crate::wiring::EndpointName;
-use rarog_connectors::connector::Sink;
+use rarog_connectors::connector::{ConnectionState, Sink};
 use rarog_connectors::message::{Outcome, Output, RefusedOutput};
 use std::sync::Arc;
 
@@ -47,6 +47,14 @@ pub struct SinkReports {
 }
 
 impl SinkReports {
+    /// Passes a new connection state on to the outbox.
+    pub fn state(&self, state: &ConnectionState) {
+        if let Some(outbox) = self.outbox.as_ref().filter(|_| !state.is_final()) {
+            outbox.connected(*state == ConnectionState::Connected);
+            (self.wake)();
+        }
+    }
+
     /// Dispatches the outcomes of outputs.
     pub fn outcomes(&self, outcomes: &[Outcome]) {
         let done = outcomes.iter().filter_map(|outcome| match outcome {

@@ -16,6 +16,7 @@ pub mod browser;
 pub mod cluster;
 pub mod judge;
 pub mod observer;
+pub mod other_broker;
 #[path = "../../support/ports.rs"]
 pub mod ports;
 #[path = "../../support/postgres.rs"]

@@ -17,6 +17,7 @@ use crate::coordinator::limits::{DEPLOY_TIMEOUT, GROUPS, WRITE_TIMEOUT, check_gr
 use crate::model::command::{Change, CommandOutcome};
 use crate::model::group_request::GroupRequest;
 use crate::model::ids::Uuid;
+use crate::model::rescaling::first;
 use crate::model::settings::{GroupSettings, PipelineSettings};
 use crate::model::spec::{GroupSpec, PipelineSpec};
 use crate::model::state::{ClusterState, Phase, PipelineGroup, ProgramFacts, WorkerRecord};
@@ -215,7 +216,7 @@ async fn formed(rest: &RestContext, reading: StateRead) -> Result<StateRead, Api
     Ok(rest.read().await)
 }
 
-/// A pipeline that ran, and whose new program has failed before it took a record: its name, and why.
+/// A pipeline that ran, and whose new program or new keyless replicas failed before taking a record: its name, and why.
 fn failed_start(before: &ClusterState, now: &ClusterState, group: Uuid) -> Option<(Arc<str>, String)> {
     let (old, new) = (before.groups.get(&group)?, now.groups.get(&group)?);
     let source = |group: &PipelineGroup, name: &str| {
@@ -225,9 +226,12 @@ fn failed_start(before: &ClusterState, now: &ClusterState, group: Uuid) -> Optio
         let placement = pipeline.placement.as_ref()?;
         let Phase::Failed { reason } = &placement.phase else { return None };
         let has_run = pipeline.last_run.as_ref().is_some_and(|run| run.epoch == placement.epoch);
-        let former = old.pipelines.get(key)?.placement.as_ref()?;
-        let ran = !matches!(former.phase, Phase::Failed { .. });
-        let is_new = source(old, &key.name) != source(new, &key.name);
+        let incarnation = old.incarnation_of(&key.name)?;
+        let is_newly_shared =
+            key.incarnation > incarnation && pipeline.replicas > 1 && now.partition_key(key).is_none();
+        let former = if is_newly_shared { first(key, incarnation) } else { key.clone() };
+        let ran = !matches!(old.pipelines.get(&former)?.placement.as_ref()?.phase, Phase::Failed { .. });
+        let is_new = is_newly_shared || source(old, &key.name) != source(new, &key.name);
         (ran && is_new && !has_run).then(|| (key.name.clone(), reason.clone()))
     })
 }
