@@ -248,6 +248,12 @@ pub trait MessageSource: Send + Sync {
         false
     }
 
+    /// Returns whether the next messages waited at the server while the source was not connected. The source calls
+    /// [`SourceHooks::wake`] when a backlog begins or ends.
+    fn backlog(&self) -> Backlog {
+        Backlog::Unknown
+    }
+
     /// Serializes the state with which a later run recognises redeliveries of the messages up to and including `until`.
     fn resume_state(&self, _until: Receipt) -> ResumeState {
         ResumeState::default()
@@ -284,6 +290,16 @@ pub trait MessageSource: Send + Sync {
     }
 
     fn counts(&self) -> MessageCounts;
+}
+
+/// The state of the messages that a server has queued for a source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Backlog {
+    /// No server queues messages, although senders may retry them.
+    Unknown,
+    /// The source is not connected, or [`MessageSource::receive`] has not yet returned all queued messages.
+    Unread,
+    Read,
 }
 
 /// The counters of a message source since it was opened.

@@ -55,6 +55,25 @@ pub struct Chunk {
     pub records: Option<Whole>,
     /// Lower bounds on the clocks of idle sources as of this chunk, indexed by source (live runs only).
     pub idle: Option<Arc<Vec<IdleClock>>>,
+    /// Whether the messages waited at a broker. Records without a timestamp were then sent before [`Chunk::now`].
+    pub has_waited: bool,
+    /// The wall-clock time in ns at which each source's last backlog was read; `i64::MAX` while it is unread (live runs
+    /// of plans that detect absences only).
+    pub backlog_ends: Option<Arc<Vec<i64>>>,
+}
+
+impl Chunk {
+    /// Returns the time of the records that waited at a broker and have no timestamp, if there can be any.
+    pub fn waited_arrival(&self) -> Option<i64> {
+        self.now.filter(|_| self.has_waited)
+    }
+
+    /// Returns whether a watermark over the sources that `reads` selects must stand still. `delay` is the operator's
+    /// [`backlog_delay`](rarog_lang::plan::Plan::backlog_delay).
+    pub fn awaits_backlog(&self, delay: Option<i64>, reads: impl Fn(u32) -> bool) -> bool {
+        let (Some(delay), Some(ends), Some(now)) = (delay, &self.backlog_ends, self.now) else { return false };
+        (0..).zip(ends.iter()).any(|(source, end)| now < end.saturating_add(delay) && reads(source))
+    }
 }
 
 /// The kind of snapshot to take after a chunk.
@@ -91,6 +110,9 @@ pub enum IdleClock {
     Idle,
     /// All sources are idle. The watermark advances with the wall clock and has reached this time, in ns.
     RunsOn(i64),
+    /// The source's latest record had no timestamp, so its clock is this wall-clock time, in ns. It contributes to the
+    /// watermark.
+    AtWallClock(i64),
 }
 
 /// Event type of the rows of a batch.

@@ -38,6 +38,8 @@ pub struct Watermark {
     floor: i64,
     /// For each source the one that it is in states that are restored; `None`: the same.
     were: Option<Arc<Vec<Option<u32>>>>,
+    /// See [`Plan::backlog_delay`].
+    backlog_delay: Option<i64>,
 }
 
 /// The range of an operator's watermarks, in ns.
@@ -71,7 +73,7 @@ impl Watermark {
                 Term { all: named.is_empty(), sources: named, delay: term.delay }
             })
             .collect();
-        Watermark { terms, clocks: vec![NEVER; sources.max(1)], floor: NEVER, were: None }
+        Watermark { terms, clocks: vec![NEVER; sources.max(1)], floor: NEVER, were: None, backlog_delay: None }
     }
 
     /// Returns the state to serialize.
@@ -82,6 +84,21 @@ impl Watermark {
     /// Sets the mapping from current source indices to those in restored state.
     pub fn restored_from(self, were: Option<Arc<Vec<Option<u32>>>>) -> Watermark {
         Watermark { were, ..self }
+    }
+
+    /// Makes the watermark stand still while a source has a backlog; see [`Plan::backlog_delay`].
+    pub fn held_by_backlogs(self, backlog_delay: Option<i64>) -> Watermark {
+        Watermark { backlog_delay, ..self }
+    }
+
+    fn reads(&self, source: u32) -> bool {
+        self.terms.iter().any(|term| term.reads(source))
+    }
+
+    /// Returns the highest clock among its sources other than `source`, if one has a clock.
+    pub fn highest_clock_except(&self, source: u32) -> Option<i64> {
+        let others = (0..).zip(&self.clocks).filter(|(other, _)| *other != source && self.reads(*other));
+        others.map(|(_, clock)| *clock).max().filter(|clock| *clock != NEVER)
     }
 
     /// Resumes from a saved watermark. Sources that it does not contain start without a clock.
@@ -127,7 +144,9 @@ impl Watermark {
                 if !term.reads(source) {
                     continue;
                 }
+                let mut clock = self.clocks[source as usize];
                 match chunk.idle.as_deref().and_then(|idle| idle.get(source as usize)) {
+                    Some(IdleClock::AtWallClock(time)) => clock = clock.max(*time),
                     Some(IdleClock::Idle) if source != own => continue,
                     Some(IdleClock::RunsOn(time)) if source != own => {
                         runs_on = Some(runs_on.unwrap_or(FOREVER).min(time.saturating_sub(term.delay)));
@@ -138,7 +157,7 @@ impl Watermark {
                 if source == own {
                     delay = Some(delay.unwrap_or(0).max(term.delay));
                 } else {
-                    bound = bound.min(sub(self.clocks[source as usize], term.delay));
+                    bound = bound.min(sub(clock, term.delay));
                 }
             }
         }
@@ -146,16 +165,17 @@ impl Watermark {
             bound = runs_on.unwrap_or(NEVER);
         }
         let run_on = match chunk.idle.as_deref().and_then(|idle| idle.get(own as usize)) {
-            Some(IdleClock::RunsOn(time)) => *time,
+            Some(IdleClock::RunsOn(time) | IdleClock::AtWallClock(time)) => *time,
             _ => NEVER,
         };
+        let is_held = chunk.loading || chunk.awaits_backlog(self.backlog_delay, |source| self.reads(source));
         Progress {
             clocks: &chunk.clocks,
             records: chunk.moved_behind.as_deref().map_or(&[], Vec::as_slice),
             base: self.clocks[own as usize],
             run_on,
             delay,
-            bound: if chunk.loading { NEVER } else { bound },
+            bound: if is_held { NEVER } else { bound },
             floor: self.floor,
             end: chunk.end,
         }

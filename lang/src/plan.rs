@@ -8,6 +8,7 @@
 //! are read downstream, as determined by the checker during name resolution. A filter shares the layout of its input.
 //! Keys, bounds, delays and accessed fields are all explicit, so later stages never have to infer them.
 
+mod absence;
 mod aggregate_function;
 mod division;
 mod emission;

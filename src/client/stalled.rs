@@ -44,7 +44,9 @@ fn describe(clock: &StreamClock, style: Style) -> String {
         None => "has no event time yet".into(),
     };
     let Some(input) = &clock.held_by else {
-        return format!("{name} {watermark}: all its inputs are idle, so it advances with the wall clock\n");
+        return format!(
+            "{name} {watermark}: its inputs are idle or have no timestamps, so it advances with the wall clock\n"
+        );
     };
     if !is_held(clock) {
         return format!("{name} {watermark}, and is advancing; the slowest input is {input}\n");

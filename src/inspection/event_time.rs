@@ -52,16 +52,20 @@ fn watermark(plan: &Plan, terms: &[ClockTerm], sources: &[ClockStatus]) -> (Opti
         let of_term = |term| (0..sources.len()).filter(move |source| reads(term, *source)).map(move |of| (term, of));
         terms.iter().flat_map(of_term)
     };
-    let active = read().filter(|(_, source)| sources[*source].mark == IdleClock::Active);
-    let slowest = active
-        .map(|(term, source)| (sources[source].clock.map(|clock| clock.saturating_sub(term.delay)), source))
-        .min_by_key(|(time, _)| *time);
-    if let Some((time, source)) = slowest {
-        return (time, Some(source));
+    let active = read().filter_map(|(term, source)| {
+        let (clock, holder) = match sources[source].mark {
+            IdleClock::Active => (sources[source].clock, Some(source)),
+            IdleClock::AtWallClock(wall) => (sources[source].clock.max(Some(wall)), None),
+            IdleClock::Idle | IdleClock::RunsOn(_) => return None,
+        };
+        Some((clock.map(|clock| clock.saturating_sub(term.delay)), holder))
+    });
+    if let Some(slowest) = active.min_by_key(|(time, _)| *time) {
+        return slowest;
     }
     let runs_on = read().filter_map(|(term, source)| match sources[source].mark {
         IdleClock::RunsOn(time) => Some(time.saturating_sub(term.delay)),
-        IdleClock::Idle | IdleClock::Active => None,
+        IdleClock::Idle | IdleClock::Active | IdleClock::AtWallClock(_) => None,
     });
     (runs_on.min(), None)
 }

@@ -16,6 +16,7 @@
 //! Invariants: the broker's un-acknowledged messages are the source's position; an output leaves
 //! the window only confirmed or reported as failed.
 
+mod backlog;
 mod client;
 mod closes;
 mod config;

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::access::Resource;
 use crate::connector::{
-    BrokerSession, ConnectionError, ConnectionState, LeftSession, LostMessages, MessageCounts, MessageSource,
+    Backlog, BrokerSession, ConnectionError, ConnectionState, LeftSession, LostMessages, MessageCounts, MessageSource,
     OpenConnectorSource, OutcomeHook, Sink, SinkHooks, SinkSetup, SourceHooks, SourceSetup, StateHook,
 };
 use crate::error::OpenError;
@@ -148,6 +148,10 @@ impl MessageSource for MqttSource {
 
     fn is_waited_for(&self) -> bool {
         MqttSource::is_waited_for(self)
+    }
+
+    fn backlog(&self) -> Backlog {
+        if self.is_backlog_read() { Backlog::Read } else { Backlog::Unread }
     }
 
     fn resume_state(&self, until: Receipt) -> ResumeState {

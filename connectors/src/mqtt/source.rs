@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 use rumqttc::{Outgoing, valid_filter};
 use tokio::sync::Notify;
 
+use super::backlog::{BacklogWatch, SAMPLE_INTERVAL};
 use super::client::{Connection, Requests, Retained};
 use super::config::{Protocol, SourceConfig};
 use super::connect::connect;
@@ -69,8 +70,8 @@ pub struct MqttSource {
 }
 
 impl MqttSource {
-    /// Starts connecting and subscribing. `wake` is called when messages arrive in an empty buffer and when the source
-    /// ends; it runs on a shared I/O thread and must not block.
+    /// Starts connecting and subscribing. `wake` is called when messages arrive in an empty buffer, when a backlog
+    /// begins or ends, and when the source ends; it runs on a shared I/O thread and must not block.
     pub fn start(
         mut config: SourceConfig,
         wake: impl Fn() + Send + Sync + 'static,
@@ -178,6 +179,12 @@ impl MqttSource {
         }
     }
 
+    /// Returns whether the source is connected and the caller has received all messages that the broker had queued.
+    pub fn is_backlog_read(&self) -> bool {
+        let inner = self.shared.inner.lock();
+        inner.backlog.end.is_some_and(|end| inner.counters.received >= end + inner.inbox.len() as u64)
+    }
+
     /// Returns the packet id and fingerprint of each message up to `until` that the broker may redeliver.
     pub fn seen(&self, until: Receipt) -> Vec<(u16, u64)> {
         self.shared.inner.lock().ledger.seen(until)
@@ -256,6 +263,7 @@ struct Inbox {
     window: Option<usize>,
     /// When the last message came.
     last_arrival: Option<Instant>,
+    backlog: BacklogWatch,
     counters: SourceCounters,
 }
 
@@ -284,6 +292,7 @@ impl Inbox {
     fn acknowledged(&mut self) {
         self.taken = self.taken.saturating_sub(1);
         self.counters.acknowledged += 1;
+        self.backlog.acknowledged();
     }
 }
 
@@ -298,6 +307,7 @@ impl SharedInbox {
         let mut inner = self.inner.lock();
         let ReceivedMessage { packet_id, dup, retain, qos, payload, topic: _, user_properties: _ } = arrival;
         let acknowledged = qos != Qos::AtMostOnce;
+        inner.backlog.arrived(acknowledged);
         let fingerprint = if acknowledged { fingerprint(&arrival.topic, &payload) } else { 0 };
         if acknowledged && inner.ledger.recognise(packet_id, DeliveryFlags { dup, retain }, fingerprint) {
             inner.counters.recognised += 1;
@@ -452,6 +462,7 @@ impl Session for SourceSession {
         };
         let (shared, asking) = (self.shared.clone(), wanted.ask(client.clone(), unwanted));
         let marking = self.config.marks.clone();
+        let backlog = watch_backlog(self.shared.clone(), self.status.clone(), session_present);
         let requests = async move {
             if !is_subscribed {
                 asking.await;
@@ -473,7 +484,13 @@ impl Session for SourceSession {
                 () = mark => {}
             }
         };
-        hold_with(self.hold(&mut connection, session_present, wanted), requests).await
+        let tasks = async {
+            tokio::join!(backlog, requests);
+        };
+        let end = hold_with(self.hold(&mut connection, session_present, wanted), tasks).await;
+        self.shared.inner.lock().backlog = BacklogWatch::default();
+        (self.shared.wake)();
+        end
     }
 
     fn ended(&mut self) {
@@ -653,6 +670,24 @@ impl SourceSession {
 fn marker(topic: String) -> Output {
     let (topic, payload) = (topic.into(), Bytes::from_static(b"[]"));
     Output { topic, payload, rarog_id: "".into(), options: SendOptions::default(), tag: 0 }
+}
+
+/// Samples a connection until its backlog has ended. A new session has none.
+async fn watch_backlog(shared: Arc<SharedInbox>, status: Arc<LinkWatch>, session_present: bool) {
+    if !session_present {
+        let mut inner = shared.inner.lock();
+        inner.backlog.end = Some(inner.counters.received);
+    }
+    while shared.inner.lock().backlog.end.is_none() {
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+        let is_subscribed = matches!(status.get(), LinkState::Connected { .. });
+        let mut inner = shared.inner.lock();
+        if is_subscribed && !inner.passed_over && inner.inbox_bytes < shared.inbox_limit_bytes {
+            let received = inner.counters.received;
+            inner.backlog.sample(received);
+        }
+    }
+    (shared.wake)();
 }
 
 /// Sends what is due, in order; disconnects when the source is closing, or when a new connection is to fetch what this one

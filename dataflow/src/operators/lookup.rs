@@ -48,7 +48,9 @@ impl Lookup {
     /// Holds the records that have to wait; those that go on with this chunk.
     fn due(&mut self, chunk: &Chunk, rows: Option<Rows>, context: &OperatorContext) -> Option<Rows> {
         let progress = self.watermark.over(chunk);
-        let by_watermark = self.plan.wait == LookupWait::Watermark;
+        // A backdated row replaces the versions that the held records need, so they cannot wait beyond it.
+        let by_watermark =
+            self.plan.wait == LookupWait::Watermark && !context.table(1).read().is_backdated_by(chunk.seq);
         let is_loading = chunk.loading && !chunk.end && self.plan.wait != LookupWait::Nothing;
         let at_once = match rows {
             Some(rows) if is_loading || by_watermark => {
@@ -79,7 +81,12 @@ impl Lookup {
     fn look_up(&mut self, chunk: &Chunk, rows: Rows, table: &TableRows, context: &OperatorContext) -> Option<Rows> {
         let keys: Vec<Column> = self.key.iter_mut().map(|part| context.eval(part, chunk, &rows)).collect();
         let keys = PackedRows::of(&keys, rows.len(), CellForm::Key);
-        let at = |row: usize| ((chunk.seq, (rows.pos[row] >> phase::BITS) as u32), rows.time[row]);
+        // Records released ahead of the chunk preceded the rows that it backdates.
+        let before_chunk = chunk.seq.checked_sub(1).filter(|_| table.is_backdated_by(chunk.seq));
+        let at = |row: usize| match (rows.pos[row], before_chunk) {
+            (phase::TIMER, Some(previous)) => ((previous, u32::MAX), rows.time[row]),
+            (pos, _) => ((chunk.seq, (pos >> phase::BITS) as u32), rows.time[row]),
+        };
         // Of the records for which `counts` is true: those that have a row, and all records with what they have got.
         let with_rows = |counts: Option<&dyn Fn(usize) -> bool>| {
             table.look_up(&keys, at, |mut found| {

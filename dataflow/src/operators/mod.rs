@@ -158,6 +158,7 @@ impl OperatorContext {
             return crate::clock::Watermark::new(self.plan(), &[clock], 1, true);
         }
         self.watermark_of(&self.plan().streams[self.node().stream as usize].clock)
+            .held_by_backlogs(self.plan().backlog_delay(self.node))
     }
 
     /// The table that is the input at a port.

@@ -10,8 +10,8 @@ use crate::kernel::Kernel;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::table::packed::{CellForm, NULL, PackedRows, cells};
 use crate::table::row_format::key_column;
-use crate::table::writer::TableWriter;
-use crate::table::{RowChange, SharedTable, TableRows};
+use crate::table::writer::{TableWriter, WaitedRows};
+use crate::table::{RowChange, SharedTable, TIMELESS, TableRows};
 use rarog_lang::plan::{self, CHANGE_MEMBER, ColumnSource, Expr, Op, TABLE_MEMBER, TableCommand};
 use rarog_lang::value::Value;
 use serde::{Deserialize, Serialize};
@@ -87,6 +87,13 @@ impl Table {
             watermark: context.watermark(),
             of_lookups: context.watermark_of(&clocks),
         }
+    }
+
+    fn waited_rows(&self, chunk: &Chunk) -> Option<WaitedRows> {
+        let arrival = chunk.waited_arrival()?;
+        // While tables load, lookups still hold the events that preceded these rows.
+        let held = self.of_lookups.highest_clock_except(chunk.source).filter(|_| chunk.loading);
+        Some(WaitedRows { arrival, valid_from: held.map_or(TIMELESS, |time| time.saturating_add(1)) })
     }
 
     fn updates(&mut self, chunk: &Chunk, records: Rows, context: &OperatorContext) -> Updates {
@@ -241,6 +248,7 @@ impl Operator for Table {
         let mut clocks = TableClocks { own, of_lookups: self.of_lookups.over(chunk), last, record: 0 };
         self.watermark.pass(chunk);
         self.of_lookups.pass(chunk);
+        let waited = self.waited_rows(chunk);
         let mut rows = self.rows.write();
         context.shared.counters.tables.export(context.node, chunk.seq, &rows);
         if updates.is_none() && clocks.due(&rows).is_none() {
@@ -251,6 +259,7 @@ impl Operator for Table {
             if chunk.loading && !chunk.end {
                 writer.note_loading();
             }
+            writer.note_backlog(waited);
             updates.iter().for_each(|updates| updates.write(writer, &mut self.refresh, &mut clocks, context));
             clocks.advance(writer, records);
         });

@@ -31,7 +31,7 @@ use packed::{Packed, PackedRows};
 use parking_lot::RwLock;
 use rarog_lang::plan::{LookupWait, NodeId, Op, Plan, Table};
 use row_format::RowFormat;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use store::{RowStore, SharedStore};
 use undo_log::{RecordStamp, UndoLog};
@@ -75,6 +75,8 @@ pub(crate) struct TableRows {
     readers: usize,
     /// By chunk that some of these have not taken: how many, and its changes.
     unread: BTreeMap<u64, (usize, Arc<Vec<RowChange>>)>,
+    /// Those of these chunks that backdated a row.
+    backdating: BTreeSet<u64>,
     /// Versions that ended until this time may be forgotten.
     horizon: i64,
 }
@@ -98,6 +100,7 @@ impl TableRows {
             staged: Vec::new(),
             readers: readers().count(),
             unread: BTreeMap::new(),
+            backdating: BTreeSet::new(),
             horizon: NEVER,
         }
     }
@@ -105,6 +108,11 @@ impl TableRows {
     /// Lookups for earlier times may get a later row than there was.
     pub fn horizon(&self) -> i64 {
         self.horizon
+    }
+
+    /// Returns whether a chunk replaced the history of a key with a row or deletion that waited at a broker.
+    pub fn is_backdated_by(&self, chunk: u64) -> bool {
+        self.backdating.contains(&chunk)
     }
 
     /// Looks keys up, each behind a record and for an event time, and lets `read` take what it needs of the rows. Records are in order.
@@ -140,6 +148,7 @@ impl TableRows {
         *left -= 1;
         if *left == 0 {
             self.unread.remove(&chunk);
+            self.backdating.remove(&chunk);
             let mut store = self.store.write();
             self.undo_log.forget(chunk, |slot, row| release(&mut store, slot, row));
         }

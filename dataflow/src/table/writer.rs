@@ -21,6 +21,16 @@ pub struct TableWriter<'t> {
     changes: Vec<RowChange>,
     has_written: bool,
     logs_undos: bool,
+    backlog: Option<WaitedRows>,
+}
+
+/// The rows and deletions without a timestamp in a chunk that waited at a broker.
+#[derive(Clone, Copy)]
+pub struct WaitedRows {
+    /// Their arrival time, in ns.
+    pub arrival: i64,
+    /// The event time from which lookups see them.
+    pub valid_from: i64,
 }
 
 impl TableRows {
@@ -36,6 +46,7 @@ impl TableRows {
             chunk,
             changes: Vec::new(),
             has_written: false,
+            backlog: None,
         };
         write(&mut writer);
         let (changes, has_written): (Arc<Vec<RowChange>>, _) = (writer.changes.into(), writer.has_written);
@@ -95,7 +106,8 @@ impl TableWriter<'_> {
         let (newest, before) = (self.rows.versions.newest(slot), self.current(slot));
         let (is_view, has_lookups) = (self.rows.table.is_view, self.rows.has_lookups);
         let since = newest.filter(|_| is_view).map_or(time, |newest| newest.time.max(time));
-        let is_newest = newest.is_none_or(|newest| newest.time <= since || gives_way(newest));
+        let waited = self.backlog.filter(|waited| waited.arrival == time);
+        let is_newest = newest.is_none_or(|newest| newest.time <= since || waited.is_some() || gives_way(newest));
         if !has_lookups && !is_newest {
             return self.store.keys.release(slot);
         }
@@ -105,11 +117,35 @@ impl TableWriter<'_> {
         }
         let row = row.map_or(DELETED, |row| self.store.rows.acquire(row));
         self.set(pos, slot, Version { time: since, row });
+        // A row that is only repeated, as retained messages are, leaves the history alone.
+        let is_news = |newest: Version| newest.row != row || self.rows.table.ttl.is_some();
+        if let Some(waited) = waited.filter(|_| has_lookups && newest.is_none_or(is_news)) {
+            self.backdate(pos, (slot, key), Version { time: since, row }, waited.valid_from);
+        }
         let after = self.current(slot);
         if before != after {
             let (time, key) = (shown_time(time), self.store.keys.get(slot).clone());
             self.changed(RowChange { pos, time, key, before, after, is_first: newest.is_none() });
         }
+    }
+
+    /// Replaces the history of a key from the time `from` on with the row of its newest version.
+    fn backdate(&mut self, pos: u64, (slot, key): (u32, &[u8]), newest: Version, from: i64) {
+        if from >= newest.time {
+            return;
+        }
+        while let Some(past) = self.rows.versions.at_or_before(slot, newest.time - 1).filter(|of| of.time >= from) {
+            self.set(pos, slot, Version { row: NONE, ..past });
+        }
+        let row = self.store.row(newest).cloned();
+        let (_, version) = acquire(self.store, key, from, row.as_deref());
+        self.set(pos, slot, version);
+        self.rows.backdating.insert(self.chunk);
+    }
+
+    /// Backdates these rows and deletions, so that they apply to the events that waited after them.
+    pub fn note_backlog(&mut self, waited: Option<WaitedRows>) {
+        self.backlog = waited;
     }
 
     /// Puts a row that is not for earlier events, even if it is the first of its key.

@@ -102,6 +102,12 @@ pub struct SourcePosition {
     pub batch: i64,
     /// Its largest event time, ns.
     pub clock: Option<i64>,
+    /// The wall-clock time since which it has been silent, in ns. Version 0.2.0 did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silent_since: Option<i64>,
+    /// Whether its latest record had no timestamp.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_untimed: bool,
     /// Whether the initial load of its table is incomplete.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_loading: bool,

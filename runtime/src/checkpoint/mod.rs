@@ -61,6 +61,7 @@ use rarog_dataflow::snapshot::OperatorStates;
 use rarog_lang::plan::Plan;
 pub(crate) use resume::StatefulProgram;
 use resume_point::resume;
+pub(crate) use resume_point::shown_age;
 use schedule::CheckpointSchedule;
 use std::fs::File;
 use std::path::PathBuf;

@@ -214,6 +214,10 @@ fn positions(old: &OldReplicas, leader: usize, new: &NewReplica<'_>) -> Result<L
         for (source, place) in sources.iter_mut().zip(places(&position.sources, new.sources)) {
             let Some(before) = place.map(|place| &position.sources[place]) else { continue };
             (source.clock, source.time) = (source.clock.max(before.clock), source.time.max(before.time));
+            if before.clock.is_some() && before.clock == source.clock {
+                source.is_untimed = before.is_untimed;
+            }
+            source.silent_since = source.silent_since.max(before.silent_since);
         }
     }
     let timers = live(&old[&leader])?.timers;

@@ -22,6 +22,8 @@ pub struct ResumePoint {
     pub sinks: Vec<SinkOutputs>,
     /// A summary of kept, new and dropped states, if the program has changed.
     pub changes: Option<String>,
+    /// When the checkpoint was written, in ns since the Unix epoch.
+    pub written: i64,
 }
 
 impl ResumePoint {
@@ -40,18 +42,19 @@ pub fn resume(
 ) -> Result<ResumePoint, CheckpointError> {
     let sinks = checkpoint.take_outputs().map_err(|error| CheckpointError::concerning(pipeline, error))?;
     let manifest = checkpoint.manifest.clone();
-    let age = Duration::from_nanos(wall_clock().saturating_sub(manifest.written).max(0).unsigned_abs());
+    let age = shown_age(wall_clock(), manifest.written);
     let place = match &manifest.input {
         InputPosition::File(at) => format!("{} from byte {}", at.path, at.offset),
         InputPosition::Live(_) => "after the messages that it covers".into(),
     };
     let seen = checkpoint.attachments.iter().cloned().map(SeenMessages::from_bytes).collect();
-    reporter.report(&format!("{pipeline}: resuming from checkpoint {}, {} old: {place}", manifest.chunk, shown(age)));
+    reporter.report(&format!("{pipeline}: resuming from checkpoint {}, {age} old: {place}", manifest.chunk));
     let (states, account) =
         program.take_over(checkpoint).map_err(|error| CheckpointError::concerning(pipeline, error))?;
     account.lines.iter().for_each(|line| reporter.report(&format!("{pipeline}:   {line}")));
     let start = StartPoint { chunk: next_chunk(&manifest)?, states: Arc::new(states), ..StartPoint::default() };
-    Ok(ResumePoint { start, input: manifest.input, outputs: manifest.outputs, seen, sinks, changes: account.brief })
+    let Manifest { input, outputs, written, .. } = manifest;
+    Ok(ResumePoint { start, input, outputs, seen, sinks, changes: account.brief, written })
 }
 
 /// The chunk that a run goes on with.
@@ -67,8 +70,9 @@ pub fn seen_bytes(seen: &SeenMessages) -> Vec<u8> {
     seen.as_bytes().to_vec()
 }
 
-/// `850 ms`, `12 s`, `3 h`.
-fn shown(age: Duration) -> String {
+/// Formats the time between two wall-clock times in ns: `850 ms`, `12 s`, `3 h`.
+pub fn shown_age(now: i64, since: i64) -> String {
+    let age = Duration::from_nanos(now.saturating_sub(since).max(0).unsigned_abs());
     match age.as_secs() {
         0 => format!("{} ms", age.as_millis()),
         s if s < 600 => format!("{s} s"),

@@ -6,8 +6,13 @@
 //! Silence counts only while a source could be heard. What waits at a broker that cannot be reached, or that nobody takes from because
 //! outputs wait, has older times: if the clock ran on, it would come late.
 //!
+//! A source whose latest record had no timestamp is never idle: its clock is the wall clock. For a source that feeds an
+//! absence, the silence before and during a restart counts as soon as its backlog is read (ADR 17).
+//!
 //! Invariant: an active source is never marked, so a watermark may lag behind the definition but not run ahead of it.
 
+use crate::checkpoint::{LivePosition, SourcePosition};
+use rarog_connectors::connector::Backlog;
 use rarog_dataflow::batch::IdleClock;
 use rarog_lang::plan::{Op, Plan};
 use std::sync::Arc;
@@ -19,6 +24,18 @@ const SHORTEST_TICK: Duration = Duration::from_millis(100);
 const LONGEST_TICK: Duration = Duration::from_secs(5);
 /// The share of its silence by which a source's clock may lag.
 const LAG: u32 = 32;
+/// How far an idle source's clock stays behind when it catches up after a restart, for messages in transit.
+const TRANSIT: Duration = Duration::from_secs(1);
+/// A clock in a checkpoint of 0.2.0 that is further behind than this belongs to historical data.
+const LIVE_CLOCK_LAG: Duration = Duration::from_secs(24 * 3600);
+
+/// The silence of a source across a restart, until its first message after the backlog.
+#[derive(Clone, Copy, Debug)]
+struct ResumedSilence {
+    /// How long the source had already been silent at [`SourceClock::last`].
+    before: Duration,
+    backlog_read: Option<Instant>,
+}
 
 #[derive(Debug)]
 struct SourceClock {
@@ -35,31 +52,48 @@ struct SourceClock {
     /// Is it known whether something waits, since nobody took what it has?
     is_asked: bool,
     ended: bool,
+    feeds_absence: bool,
+    /// Whether messages that waited at its server may still be unread.
+    is_behind: bool,
+    /// The number of chunks that were taken from it and are not yet decoded.
+    undecoded: u32,
+    /// The latest decoded chunk with records, and whether its last record had no timestamp.
+    latest_chunk: u64,
+    is_untimed: bool,
+    resumed: Option<ResumedSilence>,
 }
 
 impl SourceClock {
     fn idle_since(&self) -> Instant {
-        self.last + self.idle_after
+        self.last + self.idle_after.saturating_sub(self.caught_up().map_or(Duration::ZERO, |(before, _)| before))
     }
 
-    /// `is_held`: nobody takes what it has.
-    fn mark(&self, now: Instant, is_held: bool) -> IdleClock {
-        let idle = now.checked_duration_since(self.idle_since());
-        match (idle, self.clock) {
-            _ if self.ended => IdleClock::Idle,
-            (None, _) => IdleClock::Active,
-            (Some(idle), Some(clock)) if self.is_silent(now, is_held) => {
-                IdleClock::RunsOn(clock.saturating_add(nanos(idle)))
-            }
-            (Some(_), _) => IdleClock::Idle,
-        }
+    /// Returns the silence before [`Self::last`] and the end of the backlog, once that is read and decoded.
+    fn caught_up(&self) -> Option<(Duration, Instant)> {
+        let resumed = self.resumed.filter(|_| self.undecoded == 0)?;
+        Some((resumed.before, resumed.backlog_read?))
+    }
+
+    /// Returns how far the clock of an idle source has advanced.
+    fn idle_progress(&self, now: Instant, transit: Duration) -> Duration {
+        let Some((before, read)) = self.caught_up() else { return now.saturating_duration_since(self.idle_since()) };
+        let silence = |at: Instant| before + at.saturating_duration_since(self.last);
+        let missed = Some(silence(read)).filter(|missed| *missed >= self.idle_after).unwrap_or_default();
+        silence(now).saturating_sub(self.idle_after).max(missed.saturating_sub(transit))
+    }
+
+    /// Returns whether no record with an earlier time than the wall clock is expected.
+    fn is_at_wall_clock(&self, is_held: bool) -> bool {
+        let is_current = self.heard_since.is_some() && !self.is_behind && self.is_asked && !is_held;
+        self.is_untimed && self.undecoded == 0 && (is_current || self.is_by_arrival == Some(true))
     }
 
     /// Has it nothing older than its clock, as far as its silence tells?
     fn is_silent(&self, now: Instant, is_held: bool) -> bool {
         let is_asked = self.is_asked && !is_held;
         let is_heard = |since| is_asked && now.saturating_duration_since(since) >= self.idle_after;
-        self.is_by_arrival == Some(true) || self.heard_since.is_some_and(is_heard)
+        let awaits_backlog = self.is_behind && self.feeds_absence;
+        self.is_by_arrival == Some(true) || !awaits_backlog && self.heard_since.is_some_and(is_heard)
     }
 }
 
@@ -93,13 +127,25 @@ pub struct SourceClocks {
     last_chunk: Instant,
     /// Does nobody take what the sources have?
     is_held: bool,
+    /// [`TRANSIT`], except with per-key clocks, which add the idle time back by themselves.
+    transit: Duration,
+}
+
+/// Infers [`SourcePosition::silent_since`] and [`SourcePosition::is_untimed`] for a checkpoint of 0.2.0.
+fn inferred_silence(clock: Option<i64>, started: Option<i64>, written: i64) -> (i64, bool) {
+    match clock {
+        None => (started.unwrap_or(written), false),
+        // Arrival times have nanoseconds, which timestamps in messages rarely do.
+        Some(clock) if clock <= written && elapsed(clock, written) < LIVE_CLOCK_LAG => (clock, clock % 1000 != 0),
+        Some(_) => (written, false),
+    }
 }
 
 impl SourceClocks {
     /// Creates the clocks of a plan, given each source's idle timeout.
     pub fn new(plan: &Plan, idle: &[Duration], now: Instant) -> SourceClocks {
-        let source = |idle: &Duration| SourceClock {
-            idle_after: *idle,
+        let source = |(number, idle_after): (u32, &Duration)| SourceClock {
+            idle_after: *idle_after,
             last: now,
             clock: None,
             moved: now,
@@ -107,6 +153,12 @@ impl SourceClocks {
             heard_since: Some(now),
             is_asked: true,
             ended: false,
+            feeds_absence: plan.feeds_absence(number, idle.len()),
+            is_behind: true,
+            undecoded: 0,
+            latest_chunk: 0,
+            is_untimed: false,
+            resumed: None,
         };
         let by_event_time = plan.nodes.iter().any(|node| node.op.goes_by_watermark());
         let timers = plan.nodes.iter().filter_map(|node| match &node.op {
@@ -114,25 +166,50 @@ impl SourceClocks {
             _ => None,
         });
         SourceClocks {
-            sources: idle.iter().map(source).collect(),
+            sources: (0..).zip(idle).map(source).collect(),
             by_event_time,
             timers: timers.collect(),
             origin: None,
             last: i64::MIN,
             last_chunk: now,
             is_held: false,
+            transit: if plan.key_clocks.is_empty() { TRANSIT } else { Duration::MAX },
         }
     }
 
-    /// Returns the wall-clock origin of timers and the largest event time of each source.
-    pub fn positions(&self) -> (Option<i64>, Vec<Option<i64>>) {
-        (self.origin, self.sources.iter().map(|source| source.clock).collect())
+    fn mark(&self, source: &SourceClock, now: Instant) -> IdleClock {
+        match source.clock {
+            _ if source.ended => IdleClock::Idle,
+            _ if source.is_at_wall_clock(self.is_held) => IdleClock::AtWallClock(self.wall(now)),
+            _ if now < source.idle_since() => IdleClock::Active,
+            Some(clock) if source.is_silent(now, self.is_held) => {
+                IdleClock::RunsOn(clock.saturating_add(nanos(source.idle_progress(now, self.transit))))
+            }
+            _ => IdleClock::Idle,
+        }
+    }
+
+    /// Converts an instant to wall-clock time in ns. For the instant of the last chunk, it is exactly that chunk's time.
+    fn wall(&self, at: Instant) -> i64 {
+        let (after, before) =
+            (at.saturating_duration_since(self.last_chunk), self.last_chunk.saturating_duration_since(at));
+        self.last.saturating_add(nanos(after)).saturating_sub(nanos(before))
+    }
+
+    /// Writes the wall-clock origin of timers and the clock of each source into a position.
+    pub fn save(&self, position: &mut LivePosition) {
+        position.timers = self.origin;
+        for (saved, source) in position.sources.iter_mut().zip(&self.sources) {
+            let before = source.resumed.map_or(0, |resumed| nanos(resumed.before));
+            (saved.clock, saved.is_untimed) = (source.clock, source.is_untimed);
+            saved.silent_since = Some(self.wall(source.last).saturating_sub(before));
+        }
     }
 
     pub fn clock_statuses(&self, now: Instant) -> Vec<ClockStatus> {
         let standing = |source: &SourceClock| ClockStatus {
             clock: source.clock,
-            mark: source.mark(now, self.is_held),
+            mark: self.mark(source, now),
             still: now.saturating_duration_since(source.moved),
             silent: now.saturating_duration_since(source.last),
             idle_after: source.idle_after,
@@ -140,10 +217,42 @@ impl SourceClocks {
         self.sources.iter().map(standing).collect()
     }
 
-    /// Restores the values that [`Self::positions`] returned.
-    pub fn resume(&mut self, origin: Option<i64>, clocks: impl IntoIterator<Item = Option<i64>>) {
-        self.origin = origin;
-        self.sources.iter_mut().zip(clocks).for_each(|(source, clock)| source.clock = clock);
+    /// Restores what [`Self::save`] wrote into a checkpoint at the time `written`. `wall` is the current time, in ns.
+    pub fn resume(&mut self, position: &LivePosition, written: Option<i64>, wall: i64) {
+        self.origin = position.timers;
+        for (source, &SourcePosition { clock, silent_since, is_untimed, .. }) in
+            self.sources.iter_mut().zip(&position.sources)
+        {
+            (source.clock, source.is_untimed) = (clock, is_untimed);
+            let Some(written) = written.filter(|_| source.feeds_absence) else { continue };
+            let inferred = || inferred_silence(clock, position.timers, written);
+            let (since, is_untimed) = silent_since.map_or_else(inferred, |since| (since, is_untimed));
+            source.is_untimed = is_untimed;
+            source.resumed = Some(ResumedSilence { before: elapsed(since, wall), backlog_read: None });
+        }
+    }
+
+    /// Records that these sources continue where they stopped, as files do, so that no time has passed for them.
+    pub fn ignore_downtime(&mut self, sources: &[u32]) {
+        for source in sources {
+            let Some(source) = self.sources.get_mut(*source as usize) else { continue };
+            (source.resumed, source.is_untimed) = (None, false);
+        }
+    }
+
+    /// Records a change of the backlog of these sources. Initially it is unread.
+    pub fn set_backlog(&mut self, sources: &[u32], backlog: Backlog, now: Instant) {
+        for source in sources {
+            let Some(source) = self.sources.get_mut(*source as usize) else { continue };
+            source.is_behind = backlog == Backlog::Unread;
+            let resumed = source.resumed.as_mut().filter(|of| of.backlog_read.is_none() && !source.is_behind);
+            let Some(resumed) = resumed else { continue };
+            resumed.backlog_read = Some(now);
+            if backlog == Backlog::Read {
+                // The server has listened on the source's behalf.
+                source.heard_since = now.checked_sub(source.idle_after).or(source.heard_since);
+            }
+        }
     }
 
     /// Returns whether anything is triggered by the wall clock alone.
@@ -154,7 +263,23 @@ impl SourceClocks {
     /// Records that a source has delivered records.
     pub fn spoke(&mut self, source: u32, now: Instant) {
         if let Some(source) = self.sources.get_mut(source as usize) {
+            // A message in the backlog was sent earlier; `reached` estimates when.
+            source.resumed = source.resumed.filter(|resumed| resumed.backlog_read.is_none());
+            if let Some(resumed) = &mut source.resumed {
+                resumed.before += now.saturating_duration_since(source.last);
+            }
             source.last = now;
+            source.undecoded += 1;
+        }
+    }
+
+    /// Records that a chunk announced by [`Self::spoke`] is decoded, and whether its last record, if it has any, had no
+    /// timestamp.
+    pub fn decoded(&mut self, source: u32, chunk: u64, is_untimed: Option<bool>) {
+        let Some(source) = self.sources.get_mut(source as usize) else { return };
+        source.undecoded = source.undecoded.saturating_sub(1);
+        if let Some(is_untimed) = is_untimed.filter(|_| chunk >= source.latest_chunk) {
+            (source.latest_chunk, source.is_untimed) = (chunk, is_untimed);
         }
     }
 
@@ -200,6 +325,12 @@ impl SourceClocks {
     pub fn reached(&mut self, source: u32, clock: i64, arrival: Option<i64>) {
         let Some(source) = self.sources.get_mut(source as usize) else { return };
         source.is_by_arrival = Some(source.is_by_arrival != Some(false) && arrival == Some(clock));
+        if let Some(resumed) = &mut source.resumed {
+            resumed.before = match source.clock {
+                Some(previous) => resumed.before.saturating_sub(elapsed(previous, clock)),
+                None => resumed.before.min(elapsed(clock, arrival.unwrap_or(clock))),
+            };
+        }
         if source.clock < Some(clock) {
             (source.clock, source.moved) = (Some(clock), source.last);
         }
@@ -227,15 +358,16 @@ impl SourceClocks {
 
     /// Returns the idle marks for a chunk, or `None` while all sources are active.
     pub fn marks(&self, now: Instant) -> Option<Arc<Vec<IdleClock>>> {
-        let marks: Vec<IdleClock> = self.sources.iter().map(|source| source.mark(now, self.is_held)).collect();
+        let marks: Vec<IdleClock> = self.sources.iter().map(|source| self.mark(source, now)).collect();
         marks.iter().any(|mark| *mark != IdleClock::Active).then(|| Arc::new(marks))
     }
 
     /// Returns the source to attribute an empty chunk to: an active source, whose clock it does not move, or else the
     /// most advanced one.
     pub fn active_source(&self, now: Instant) -> u32 {
-        let rank = |source: &SourceClock| match source.mark(now, self.is_held) {
-            IdleClock::Active => (2, 0),
+        let rank = |source: &SourceClock| match self.mark(source, now) {
+            IdleClock::Active => (3, 0),
+            IdleClock::AtWallClock(_) => (2, 0),
             IdleClock::RunsOn(clock) => (1, clock),
             IdleClock::Idle => (0, 0),
         };
@@ -248,7 +380,7 @@ impl SourceClocks {
         let timers = self.timers.iter().map(|timer| self.next_timer(*timer, wall));
         let silences = self.sources.iter().filter(|source| self.by_event_time && !source.ended);
         let silences = silences.map(|source| {
-            let since = source.idle_since();
+            let since = if source.is_untimed { source.last } else { source.idle_since() };
             let due = match now.checked_duration_since(since) {
                 // It has just fallen silent: others may move without it.
                 _ if self.last_chunk < since => since,
@@ -270,6 +402,10 @@ impl SourceClocks {
         };
         Duration::from_nanos(next.saturating_sub(wall).max(0).unsigned_abs())
     }
+}
+
+fn elapsed(from: i64, to: i64) -> Duration {
+    Duration::from_nanos(to.saturating_sub(from).max(0).unsigned_abs())
 }
 
 fn nanos(duration: Duration) -> i64 {
@@ -362,6 +498,73 @@ mod tests {
         clocks.reached(0, 101 * SECOND, Some(102 * SECOND));
         clocks.reached(0, 103 * SECOND, Some(103 * SECOND));
         assert_eq!(clocks.are_by_arrival(), Some(false), "one record had a time of its own");
+    }
+
+    #[test]
+    fn the_latest_record_decides_whether_a_clock_follows_the_wall_clock() {
+        let start = Instant::now();
+        let mut clocks = clocks(window(), &[10], start);
+        clocks.set_backlog(&[0], Backlog::Read, start);
+        (0..2).for_each(|_| clocks.spoke(0, start));
+        clocks.decoded(0, 1, Some(true));
+        assert_eq!(clocks.marks(start), None, "a chunk that is not decoded may have timestamps");
+        clocks.decoded(0, 0, Some(false));
+        clocks.cut(100 * SECOND, start);
+        assert_eq!(clocks.marks(start + seconds(1)).as_deref(), Some(&vec![IdleClock::AtWallClock(101 * SECOND)]));
+        assert_eq!(clocks.next_tick(0, start), Some(SHORTEST_TICK));
+        clocks.spoke(0, start);
+        clocks.decoded(0, 2, Some(false));
+        assert_eq!(clocks.marks(start + seconds(1)), None);
+    }
+
+    /// The clocks of an absence with an idle time of 10 s, resumed at second 130 from a checkpoint of second 105.
+    fn resumed(source: SourcePosition, start: Instant) -> SourceClocks {
+        let compiled = rarog_lang::compile::compile("stream S = A -> not B .within(5s)", &Default::default());
+        let mut clocks = SourceClocks::new(&compiled.plan.expect("it compiles"), &[seconds(10)], start);
+        let position = LivePosition { sources: vec![source], ..LivePosition::default() };
+        clocks.resume(&position, Some(105 * SECOND), 130 * SECOND);
+        clocks.cut(130 * SECOND, start);
+        clocks
+    }
+
+    #[test]
+    fn downtime_counts_as_silence_once_the_backlog_is_read() {
+        let start = Instant::now();
+        let saved = SourcePosition { clock: Some(40 * SECOND), silent_since: Some(100 * SECOND), ..Default::default() };
+        let mut clocks = resumed(saved, start);
+        let mark = |clocks: &SourceClocks, after| clocks.mark(&clocks.sources[0], start + seconds(after));
+        assert_eq!([0, 20].map(|after| mark(&clocks, after)), [IdleClock::Active, IdleClock::Idle]);
+        // By its timestamp, this message was sent at second 102.
+        clocks.spoke(0, start + seconds(1));
+        clocks.reached(0, 42 * SECOND, Some(131 * SECOND));
+        clocks.decoded(0, 0, Some(false));
+        clocks.set_backlog(&[0], Backlog::Read, start + seconds(2));
+        assert_eq!(
+            [2, 11, 20].map(|after| mark(&clocks, after)),
+            [71, 71, 80].map(|at| IdleClock::RunsOn(at * SECOND))
+        );
+        let mut position = LivePosition { sources: vec![SourcePosition::default()], ..LivePosition::default() };
+        clocks.save(&mut position);
+        assert_eq!(position.sources[0].silent_since, Some(102 * SECOND));
+        clocks.spoke(0, start + seconds(21));
+        clocks.decoded(0, 1, Some(false));
+        assert_eq!(mark(&clocks, 22), IdleClock::Active);
+    }
+
+    #[test]
+    fn silence_is_inferred_from_checkpoints_of_0_2_0() {
+        let start = Instant::now();
+        for (clock, expected) in [
+            (100 * SECOND + 123, IdleClock::AtWallClock(130 * SECOND)),
+            (100 * SECOND, IdleClock::RunsOn(129 * SECOND)),
+            (-100_000 * SECOND, IdleClock::RunsOn(-99_976 * SECOND)),
+        ] {
+            let stored = format!(r#"{{"name":"in","offset":0,"records":0,"time":0,"batch":0,"clock":{clock}}}"#);
+            let mut clocks = resumed(serde_json::from_str(&stored).expect("it is a position"), start);
+            assert_eq!(clocks.marks(start), None);
+            clocks.set_backlog(&[0], Backlog::Read, start);
+            assert_eq!(clocks.marks(start).as_deref(), Some(&vec![expected]));
+        }
     }
 
     #[test]

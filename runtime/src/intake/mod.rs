@@ -6,6 +6,7 @@
 //! Invariant: chunks are numbered without gaps, each is announced to [`DeliveryProgress`] before it is given, and after a stop only
 //! what was taken before is given.
 
+mod backlog;
 pub mod clocks;
 pub mod loading;
 mod observers;
@@ -21,11 +22,12 @@ use crate::delivery::progress::{ChunkOrigin, DeliveryProgress};
 use crate::intake::clocks::{ClockStatus, SourceClocks};
 use crate::pipeline::options::ChangeHook;
 use crate::source::{ChunkBody, OpenSource, TextRecords};
+use backlog::Backlogs;
 use loading::TableLoad;
 use parking_lot::Mutex;
 use rarog_connectors::connector::MessageSource;
 use rarog_connectors::message::{Message, Receipt};
-use rarog_dataflow::batch::Chunk;
+use rarog_dataflow::batch::{Chunk, phase};
 use rarog_dataflow::decode::{
     DecodedMessages, Decoder, IncomingMessage, LastTime, TimeCarry, TimeCarryChain, TopicReading, batch_offset_behind,
 };
@@ -87,6 +89,10 @@ pub struct IntakeParts {
     pub observers: Arc<IntakeObservers>,
     /// The sources whose initial table rows are awaited.
     pub loading: Vec<loading::LoadingSource>,
+    /// The connector of each endpoint.
+    pub connectors: Vec<Arc<str>>,
+    /// When the checkpoint that the run resumes from was written, in ns since the Unix epoch.
+    pub checkpointed_at: Option<i64>,
     /// The log callback.
     pub say: Box<dyn Fn(&str) + Send + Sync>,
 }
@@ -127,6 +133,7 @@ struct IntakeState {
     /// Is a chunk to be given though nothing comes: for operators to weigh their states, or to learn that tables are loaded?
     owes_chunk: bool,
     load: TableLoad,
+    backlogs: Backlogs,
     /// When the first snapshot messages arrived while tables were loading, in ns. All of them take effect at this time.
     snapshot_at: Option<i64>,
     /// Has it begun to take in again, and not found out of all sources whether something waits there?
@@ -143,8 +150,8 @@ impl IntakeState {
     }
 }
 
-/// Clocks of a chunk that several sources see, known once it is decoded, and when it came.
-type SharedClocks = Arc<OnceLock<(Vec<i64>, Option<i64>)>>;
+/// Clocks of a chunk that several sources see, known once it is decoded, when it came, and [`ends_untimed`].
+type SharedClocks = Arc<OnceLock<(Vec<i64>, Option<i64>, Option<bool>)>>;
 
 /// Sees to it that those who wait for clocks get some, whatever becomes of the decoding.
 struct ClockPromise(SharedClocks);
@@ -160,7 +167,7 @@ impl LiveIntake {
     /// timeout, `chunk` is the number of the first chunk, and `from` holds the start positions of the plan's sources.
     pub fn new(parts: IntakeParts, plan: &Plan, idle: &[Duration], chunk: u64, from: LivePosition) -> LiveIntake {
         let mut clocks = SourceClocks::new(plan, idle, Instant::now());
-        clocks.resume(from.timers, from.sources.iter().map(|source| source.clock));
+        clocks.resume(&from, parts.checkpointed_at, wall_clock());
         let state = IntakeState {
             sources: Vec::new(),
             is_attached: false,
@@ -178,6 +185,7 @@ impl LiveIntake {
             rests: false,
             owes_chunk: false,
             load: TableLoad::new(parts.loading.clone()),
+            backlogs: Backlogs::new(plan, idle.len()),
             snapshot_at: None,
             is_reopened: false,
             stopping: false,
@@ -208,6 +216,7 @@ impl LiveIntake {
             }
             state.taken = vec![Receipt::NONE; sources.len()];
             (state.sources, state.is_attached) = (sources, true);
+            self.begin_backlogs(&mut state);
             self.hold(&mut state);
         }
         self.parts.wakers.wake();
@@ -390,6 +399,7 @@ impl LiveIntake {
             if !state.load.admits(index) {
                 continue;
             }
+            self.poll_backlog(state, index, now);
             let was_at_marker = state.sources[index].is_at_marker();
             let bodies = state.sources[index].take(self.parts.chunk_rows, self.parts.pace.records());
             if state.load.is_under_way() {
@@ -407,6 +417,7 @@ impl LiveIntake {
             }
             for body in bodies {
                 self.note_best_effort_rows(state, index, &body);
+                self.count_backlog(state, index, &body);
                 self.push(state, index as u32, body, now);
             }
             if state.next_ready().is_some() {
@@ -442,17 +453,21 @@ impl LiveIntake {
         state.dirty |= clocks.has_timers();
         let seq = state.seq;
         state.seq += 1;
-        Chunk { seq, source, now: Some(state.wall), idle, loading: state.load.is_under_way(), ..Chunk::default() }
+        let loading = state.load.is_under_way();
+        // A pipeline at its state limit reads no further, and only advancing watermarks free its state.
+        let backlog_ends = state.backlogs.ends.clone().filter(|_| !state.rests);
+        Chunk { seq, source, now: Some(state.wall), idle, loading, backlog_ends, ..Chunk::default() }
     }
 
     fn cut(&self, state: &mut IntakeState, inlet: u32, body: ChunkBody, now: Instant) -> PullResult {
         match body {
             ChunkBody::Messages { messages, readings, sources } => {
-                self.cut_messages(state, inlet, (messages, readings), &sources, now)
+                let has_waited = state.backlogs.is_unread(inlet as usize) && messages.iter().any(|of| !of.is_snapshot);
+                self.cut_messages(state, inlet, (messages, readings), &sources, has_waited, now)
             }
             ChunkBody::Injected { messages, readings, source, cut } => {
                 cut(state.seq);
-                self.cut_messages(state, inlet, (messages, readings), &[source], now)
+                self.cut_messages(state, inlet, (messages, readings), &[source], false, now)
             }
             ChunkBody::Refresh(part, source) => self.cut_refresh(state, inlet, (part, source), now),
             ChunkBody::Text(records) => {
@@ -469,10 +484,11 @@ impl LiveIntake {
         inlet: u32,
         (messages, readings): (Vec<Message>, Vec<Arc<TopicReading>>),
         sources: &[u32],
+        has_waited: bool,
         now: Instant,
     ) -> PullResult {
         let source = sources[0];
-        let mut chunk = self.frame(state, source, now);
+        let mut chunk = Chunk { has_waited, ..self.frame(state, source, now) };
         state.last_input = chunk.seq;
         if chunk.loading && messages.iter().all(|message| message.is_snapshot) {
             chunk.now = Some(*state.snapshot_at.get_or_insert(state.wall));
@@ -498,7 +514,9 @@ impl LiveIntake {
         let source_of_inlet = state.sources.get(inlet as usize).and_then(OpenSource::messages);
         if let Some(checkpoints) = &self.parts.checkpoints {
             checkpoints.count(messages.len());
-            if source_of_inlet.is_some_and(|source| source.is_waited_for()) {
+            // The end of a backlog is detected only after its messages are acknowledged.
+            let ends_backlog = state.backlogs.is_awaited && state.backlogs.is_unread(inlet as usize);
+            if ends_backlog || source_of_inlet.is_some_and(|source| source.is_waited_for()) {
                 checkpoints.hurry();
             }
         }
@@ -517,8 +535,10 @@ impl LiveIntake {
             if let Some(clock) = decoded.chunk.clocks.last() {
                 clocks.lock().reached(source, *clock, decoded.chunk.now);
             }
+            let is_untimed = ends_untimed(&decoded);
+            clocks.lock().decoded(source, seq, is_untimed);
             if let Some(ClockPromise(shared)) = &owed {
-                _ = shared.set((decoded.chunk.clocks.clone(), decoded.chunk.now));
+                _ = shared.set((decoded.chunk.clocks.clone(), decoded.chunk.now, is_untimed));
             }
             settle(stand, seq);
             decoded
@@ -553,6 +573,7 @@ impl LiveIntake {
             if let Some(clock) = decoded.chunk.clocks.last() {
                 clocks.lock().reached(source, *clock, decoded.chunk.now);
             }
+            clocks.lock().decoded(source, seq, ends_untimed(&decoded));
             // Whoever waits for the time behind this chunk must not wait for this.
             drop(carry);
             settle(stand, seq);
@@ -568,10 +589,11 @@ impl LiveIntake {
         let (clocks, inputs) = (self.clocks.clone(), self.inputs);
         PullResult::Chunk(Box::new(move || {
             // The chunk that owes them was pulled before and waits for nothing.
-            let (of_records, came) = shared.wait().clone();
+            let (of_records, came, is_untimed) = shared.wait().clone();
             if let Some(clock) = of_records.last() {
                 clocks.lock().reached(source, *clock, came);
             }
+            clocks.lock().decoded(source, chunk.seq, is_untimed);
             settle(stand, chunk.seq);
             DecodedChunk::empty(Chunk { clocks: of_records, ..chunk }, inputs)
         }))
@@ -672,13 +694,22 @@ fn settle(stand: Option<BarrierPositions>, chunk: u64) {
     let Some(BarrierPositions { checkpoints, mut position, last_times, clocks, progress, taken }) = stand else {
         return;
     };
-    let (timers, times) = clocks.lock().positions();
-    position.timers = timers;
-    for ((source, last_time), clock) in position.sources.iter_mut().zip(last_times).zip(times) {
-        (source.time, source.clock) = (last_time.time(), clock);
+    clocks.lock().save(&mut position);
+    for (source, last_time) in position.sources.iter_mut().zip(last_times) {
+        source.time = last_time.time();
     }
     progress.taken(chunk, taken);
     checkpoints.set_input_position(chunk, InputPosition::Live(position));
+}
+
+/// Returns whether the last record of a chunk got its arrival time; `None` if the chunk has no records.
+fn ends_untimed(decoded: &DecodedChunk) -> Option<bool> {
+    let clocks = &decoded.chunk.clocks;
+    let last = clocks.len().checked_sub(1)?;
+    let mut last_rows = decoded.inputs.iter().flatten().filter_map(|rows| rows.pos.last().zip(rows.time.last()));
+    // A record that no stream reads has no row.
+    let row = last_rows.find(|(pos, _)| **pos >> phase::BITS == last as u64);
+    Some(Some(row.map_or(clocks[last], |(_, time)| *time)) == decoded.chunk.now)
 }
 
 /// Nanoseconds since 1970.
@@ -709,6 +740,8 @@ mod tests {
             stands_by: false,
             observers: Arc::default(),
             loading: Vec::new(),
+            connectors: Vec::new(),
+            checkpointed_at: None,
             say: Box::new(|_| {}),
             notice: None,
         }

@@ -103,6 +103,7 @@ impl LiveIntake {
         if let Some(clock) = decoded.chunk.clocks.last().filter(|clock| **clock != NEVER) {
             self.clocks.lock().reached(source, *clock, Some(polled.came()));
         }
+        self.clocks.lock().decoded(source, seq, Some(false));
         self.parts.checkpoints.iter().for_each(|checkpoints| checkpoints.count(decoded.records as usize));
         PullResult::Chunk(Box::new(move || {
             settle(stand, seq);

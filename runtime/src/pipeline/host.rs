@@ -203,6 +203,10 @@ impl LiveHost {
                         self.parts.storing.iter().for_each(|storing| storing.checkpoints.outputs_changed(true));
                         (self.parts.sink_reports.wake)();
                     }
+                    // Without a checkpoint, a restart would fire again what time alone has fired.
+                    None if completed.chunk.clocks.is_empty() && !completed.outputs.is_empty() => {
+                        self.parts.storing.iter().for_each(|storing| storing.checkpoints.outputs_changed(false));
+                    }
                     None | Some(Ok(())) => {}
                     Some(Err(loss)) => self.fail(&loss),
                 }

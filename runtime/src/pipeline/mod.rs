@@ -79,7 +79,17 @@ impl LivePipeline {
         options: &PipelineOptions,
     ) -> Result<(Arc<LivePipeline>, PipelineJob), PipelineError> {
         let loading = if options.stands_by { Vec::new() } else { beginning.loading_sources(&mut wiring.sources) };
-        let LiveStart { checkpoints, start, position, standard, changes, outputs, seen, only_delivers } = beginning;
+        let LiveStart {
+            checkpoints,
+            start,
+            position,
+            standard,
+            changes,
+            outputs,
+            seen,
+            only_delivers,
+            checkpointed_at,
+        } = beginning;
         context.output.begin(start.chunk > 0 && changes.is_none());
         let places: Vec<(u64, Option<TextForm>)> =
             position.sources.iter().map(|source| (source.offset, source.form.clone())).collect();
@@ -117,6 +127,8 @@ impl LivePipeline {
         let parts = intake::IntakeParts {
             observers: observers.clone(),
             loading,
+            connectors: source_names.iter().map(|name| name.connector.clone()).collect(),
+            checkpointed_at,
             say: watch.speaker(),
             progress: progress.clone(),
             wakers,

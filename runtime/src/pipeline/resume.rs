@@ -60,6 +60,8 @@ pub struct LiveStart {
     pub seen: Vec<SeenMessages>,
     /// Whether all inputs had already ended, so that only `outputs` remain to be delivered.
     pub only_delivers: bool,
+    /// When the checkpoint was written, in ns since the Unix epoch.
+    pub checkpointed_at: Option<i64>,
 }
 
 impl LiveStart {
@@ -223,7 +225,7 @@ fn take_over(
     reporter: &Reporter,
 ) -> Result<LiveStart, ResumeError> {
     let (names, LiveStart { checkpoints, position, standard, .. }) = (wiring.position_names(), fresh);
-    let ResumePoint { mut start, input, outputs, seen, sinks, changes } = resumed;
+    let ResumePoint { mut start, input, outputs, seen, sinks, changes, written } = resumed;
     let InputPosition::Live(saved) = input else {
         return Err(ResumeError::FileRun { pipeline: name.into() });
     };
@@ -269,6 +271,7 @@ fn take_over(
         checkpoints,
         start,
         only_delivers: saved.ended,
+        checkpointed_at: Some(written),
         position: LivePosition { sources, clients: position.clients, ..saved },
         standard,
         changes,

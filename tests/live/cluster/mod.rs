@@ -1,6 +1,7 @@
 //! Clusters of real processes under faults, judged by exact sets: every reading that the broker confirmed comes out, and what
 //! comes out twice carries the id that it had before.
 
+mod backlogs;
 mod budgets;
 mod changes;
 mod commands;

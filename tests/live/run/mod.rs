@@ -1,5 +1,6 @@
 //! What `rarog run` does with its connectors, against a real broker.
 
+mod backlogs;
 mod connectors;
 mod enrich;
 mod names;

@@ -109,8 +109,20 @@ impl SourceTime {
         self.passed.saturating_add(self.ran_on)
     }
 
+    /// Advances the present to the wall clock, by which the source's records are timestamped.
+    fn follow(&mut self, wall: i64) {
+        (self.passed, self.ran_on) = (self.now(), 0);
+        // A present that is unset, or counts from 0, is not comparable with the wall clock.
+        if self.passed > wall / 2 {
+            self.passed = self.passed.max(wall);
+        }
+    }
+
     /// A key has told a time, live at this time of the wall clock.
     fn hear(&mut self, key: u64, time: i64, now: Option<i64>) -> KeyClock {
+        if now == Some(time) {
+            self.follow(time);
+        }
         if self.passed < UNHEARD {
             self.passed = now.map_or(time, |now| now.min(time));
             self.keys.values_mut().for_each(|clock| clock.spoke = self.passed);
@@ -293,7 +305,8 @@ impl KeyClocks {
             Some(mark) if source != chunk.source as usize || chunk.clocks.is_empty() => *mark,
             _ => IdleClock::Active,
         };
-        let is_active = |source: usize| self.read[source] && mark(source) == IdleClock::Active;
+        let is_active =
+            |source: usize| self.read[source] && matches!(mark(source), IdleClock::Active | IdleClock::AtWallClock(_));
         let all_silent = !(0..self.sources.len()).any(is_active);
         for (index, source) in self.sources.iter_mut().enumerate() {
             self.counts[index] = match mark(index) {
@@ -306,9 +319,18 @@ impl KeyClocks {
                     source.ran_on = 0;
                     self.read[index]
                 }
+                IdleClock::AtWallClock(wall) => {
+                    source.follow(wall);
+                    self.read[index]
+                }
                 _ => false,
             };
         }
+    }
+
+    /// Returns whether a source has records of these keys.
+    pub fn reads(&self, source: u32) -> bool {
+        self.read[source as usize]
     }
 
     /// Which sources count at present.

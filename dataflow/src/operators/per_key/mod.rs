@@ -113,6 +113,10 @@ pub struct PerKey {
     version: Option<u32>,
     /// Must all keys be looked at?
     stale: bool,
+    /// See [`Plan::backlog_delay`].
+    backlog_delay: Option<i64>,
+    /// Whether the watermarks of all keys stand still because of a backlog.
+    is_held: bool,
 }
 
 impl PerKey {
@@ -137,6 +141,8 @@ impl PerKey {
             version: first.state_version(),
             spare: vec![first],
             stale: false,
+            backlog_delay: plan.backlog_delay(context.node),
+            is_held: false,
         })
     }
 
@@ -229,6 +235,8 @@ impl Operator for PerKey {
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+        let is_held = chunk.awaits_backlog(self.backlog_delay, |source| self.clocks.reads(source));
+        self.stale |= std::mem::replace(&mut self.is_held, is_held) && !is_held;
         let (KeyTurns { turns, .. }, passage) = self.turns(chunk, &ports);
         let source = chunk.source as usize;
         let mut parts = Vec::new();
@@ -240,7 +248,7 @@ impl Operator for PerKey {
                 None => self.clocks.clock(source, key).filter(|clock| clock.is_heard()),
             };
             let here = KeyAt { source, clock, passed: passage.before(0) };
-            let step = KeyStep { key, chunk, ports: &ports, passage: &passage, clocks: &self.clocks, context };
+            let step = KeyStep { key, chunk, ports: &ports, passage: &passage, clocks: &self.clocks, is_held, context };
             let mut steps = KeySteps::new(step, self.out_of_order, (&mut of_key, &mut self.spare), here);
             let is_known = steps.take(turn);
             let (here, has_changed) = (steps.here, steps.has_changed);

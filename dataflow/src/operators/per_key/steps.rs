@@ -15,6 +15,8 @@ pub struct KeyStep<'c> {
     pub ports: &'c [Option<Rows>],
     pub passage: &'c Passage,
     pub clocks: &'c KeyClocks,
+    /// Whether the key's watermark stands still.
+    pub is_held: bool,
     pub context: &'c OperatorContext,
 }
 
@@ -75,7 +77,7 @@ impl<'c> KeySteps<'c> {
         // While it was silent nothing became late but by what has fired.
         let passed = self.here.clock.map_or(self.here.passed, |clock| clock.spoke);
         match self.of.clocks.time(self.of.key, &KeyAt { passed, ..self.here }) {
-            NEVER => self.of_key.watermark,
+            time if time == NEVER || self.of.is_held => self.of_key.watermark,
             time => self.of_key.watermark.max(time.saturating_sub(self.out_of_order)),
         }
     }
@@ -142,8 +144,9 @@ impl<'c> KeySteps<'c> {
         let Some(operator) = &mut self.of_key.operator else { return };
         records.push(self.of.passage.records);
         rows.resize(self.of.ports.len(), None);
-        let Chunk { seq, now, .. } = *self.of.chunk;
-        let chunk = Chunk { seq, now, clocks: watermarks, moved_behind: Some(Arc::new(records)), ..Chunk::default() };
+        let Chunk { seq, now, has_waited, .. } = *self.of.chunk;
+        let moved_behind = Some(Arc::new(records));
+        let chunk = Chunk { seq, now, has_waited, clocks: watermarks, moved_behind, ..Chunk::default() };
         self.results.extend(operator.apply(&Arc::new(chunk), rows, self.of.context));
     }
 
@@ -152,7 +155,7 @@ impl<'c> KeySteps<'c> {
         self.here.passed = passed;
         while let Some(due) = self.due() {
             let time = due.saturating_add(self.out_of_order);
-            if self.of.clocks.awaits(self.of.key, time, &self.here).is_some() {
+            if self.of.is_held || self.of.clocks.awaits(self.of.key, time, &self.here).is_some() {
                 return;
             }
             let reached = self.here.clock.map_or(i64::MIN, |clock| clock.reaches(time, self.of.clocks.idle()));

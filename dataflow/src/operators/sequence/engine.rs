@@ -9,6 +9,7 @@ use super::reached;
 use super::record_queue::EventBatch;
 use super::runs::RunPartition;
 use super::store::RunStore;
+use super::waited::WaitedRecords;
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Rows};
 use crate::clock::{FOREVER, Progress};
@@ -95,6 +96,7 @@ pub struct SequenceEngine {
     pub(super) captured_by_lead: bool,
     /// Numbers of the records of the last match that was looked for in others, ascending.
     compared: Vec<u64>,
+    pub(super) waited: WaitedRecords,
 }
 
 impl SequenceEngine {
@@ -123,6 +125,7 @@ impl SequenceEngine {
             touched: Vec::new(),
             captured_by_lead: false,
             compared: Vec::new(),
+            waited: WaitedRecords::default(),
             automaton: Arc::new(automaton),
         }
     }
@@ -301,9 +304,9 @@ impl SequenceEngine {
         let partition = self.store.runs.get(run).partition;
         self.store.runs.touch(partition);
         let at = self.store.runs.get(run);
+        let (may_end, began) = (self.automaton.states[at.state as usize].may_end, at.began.at_deadline());
         self.used_up = 0;
-        if self.automaton.states[at.state as usize].may_end {
-            let began = at.began.at_deadline();
+        if may_end && !self.is_cancelled(run, time, progress) {
             let pos = reached(progress, time.saturating_add(1), 0);
             self.report_end(run, &MatchEnd { time, pos, began });
         }

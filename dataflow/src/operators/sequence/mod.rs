@@ -28,6 +28,7 @@ mod skip;
 mod store;
 #[cfg(test)]
 mod tests;
+mod waited;
 
 use super::sparse::Sparse;
 use super::{Operator, OperatorContext};
@@ -85,6 +86,7 @@ impl Sequence {
         saved::read(&mut fresh.engine, &mut fresh.queue, (&from, self.watermark.now()), &columns, context)?;
         (fresh.engine.moment, fresh.engine.event) = (self.engine.moment, self.engine.event);
         fresh.engine.store.runs.replace_all(&mut self.engine.store.runs);
+        fresh.engine.waited = std::mem::take(&mut self.engine.waited);
         self.engine = fresh.engine;
         Ok(())
     }
@@ -146,7 +148,7 @@ impl Operator for Sequence {
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
         into.common(&(self.watermark.saved(), saved::columns(context)));
         saved::write_runs(&mut self.engine, into);
-        saved::write_waiting(&mut self.queue, self.watermark.now(), into);
+        saved::write_waiting(&mut self.queue, &self.engine.waited, self.watermark.now(), into);
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
@@ -165,9 +167,14 @@ impl Operator for Sequence {
             batches.extend(self.queue.batch(port, rows, chunk, &progress, context));
         }
         self.queue.place(&mut batches);
+        if let Some(arrival) = chunk.waited_arrival() {
+            self.engine.waited.mark(arrival);
+        }
+        batches.iter().for_each(|batch| self.engine.waited.add(batch, &self.engine.automaton));
         self.take(&batches, chunk, &progress, context);
         self.engine.expire(progress.last(), &progress);
         self.watermark.pass(chunk);
+        self.engine.waited.pass(self.watermark.now());
         self.ended |= chunk.end;
         let matches = self.engine.rows(chunk, context);
         if let Err(error) = self.give_back(records, context) {

@@ -80,6 +80,8 @@ pub struct RecordQueue {
     strict: bool,
     waiting: VecDeque<DeferredRecord>,
     kept: Vec<Option<KeptBatch>>,
+    /// The unused places in `kept`.
+    free: Vec<usize>,
 }
 
 /// A batch of which rows wait.
@@ -108,7 +110,8 @@ impl RecordQueue {
             });
         }
         let (arrival_order, strict) = (context.arrival_order(), sequence.mode == SelectionStrategy::Strict);
-        RecordQueue { ports, arrival_order, taken_over: 0, strict, waiting: VecDeque::new(), kept: Vec::new() }
+        let (waiting, kept, free) = Default::default();
+        RecordQueue { ports, arrival_order, taken_over: 0, strict, waiting, kept, free }
     }
 
     /// Evaluates the rows of a port; late ones are given away.
@@ -176,7 +179,7 @@ impl RecordQueue {
             batches.push(WrittenBatch { records: *rows, written });
         }
         let taken = take_changed(batches, into);
-        let kept: Vec<&EventBatch> = self.kept.iter().flatten().map(|kept| &kept.batch).collect();
+        let kept: Vec<&EventBatch> = self.kept_batches().collect();
         taken.into_iter().map(move |place| kept[place])
     }
 
@@ -232,6 +235,10 @@ impl RecordQueue {
         Some(ReleasedRecord { batch: first.batch as usize, row: first.row as usize })
     }
 
+    pub fn kept_batches(&self) -> impl Iterator<Item = &EventBatch> {
+        self.kept.iter().flatten().map(|kept| &kept.batch)
+    }
+
     pub fn kept(&self, batch: usize) -> Option<&EventBatch> {
         self.kept[batch].as_ref().map(|kept| &kept.batch)
     }
@@ -242,6 +249,7 @@ impl RecordQueue {
             *rows -= 1;
             if *rows == 0 {
                 self.kept[batch] = None;
+                self.free.push(batch);
             }
         }
     }
@@ -274,7 +282,7 @@ impl RecordQueue {
     }
 
     fn put_by(&mut self, kept: KeptBatch) -> u32 {
-        let free = self.kept.iter().position(Option::is_none).unwrap_or(self.kept.len());
+        let free = self.free.pop().unwrap_or(self.kept.len());
         if free == self.kept.len() {
             self.kept.push(None);
         }
@@ -306,7 +314,7 @@ impl QueuedRecord {
 
 impl EventBatch {
     /// Copies of some rows, which hold nothing of the chunk.
-    fn take(&self, rows: &[u32]) -> EventBatch {
+    pub fn take(&self, rows: &[u32]) -> EventBatch {
         let mut taken = self.rows.take(rows);
         taken.columns.iter_mut().for_each(own);
         if let Some(whole) = &taken.whole {

@@ -10,6 +10,7 @@ use super::matches::ReportedMatch;
 use super::record_pool::CapturedRecord;
 use super::record_queue::{EventBatch, RecordQueue};
 use super::runs::NewRun;
+use super::waited::WaitedRecords;
 use crate::arrival::Arrival;
 use crate::batch::{EventTypes, Released, Rows};
 use crate::column::from_values;
@@ -22,6 +23,9 @@ use rarog_lang::value::Value;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// The bit of [`SavedRecord::pos`] that marks one of the [`WaitedRecords`]. Version 0.2.0 ignores it.
+const HAS_WAITED: u128 = 1 << 96;
 
 type ColumnNames = Vec<Arc<str>>;
 
@@ -150,10 +154,10 @@ pub fn write_runs(engine: &mut SequenceEngine, into: &mut SnapshotWriter) {
 }
 
 /// Writes the records that wait until w has reached their times. It is told with them, so nobody says when they have left.
-pub fn write_waiting(queue: &mut RecordQueue, w: i64, into: &mut SnapshotWriter) {
+pub fn write_waiting(queue: &mut RecordQueue, waited: &WaitedRecords, w: i64, into: &mut SnapshotWriter) {
     if into.changes().is_none() {
         for (batch, row) in queue.waiting() {
-            into.keyed(batch.keys.hashes[row], &SavedEntry::Waiting(saved_record(batch, row)));
+            into.keyed(batch.keys.hashes[row], &SavedEntry::Waiting(saved_record(batch, row, waited)));
         }
         return;
     }
@@ -161,7 +165,7 @@ pub fn write_waiting(queue: &mut RecordQueue, w: i64, into: &mut SnapshotWriter)
     for batch in queue.take_changed(into) {
         let mut bins: BTreeMap<u8, Vec<SavedRecord>> = BTreeMap::new();
         for row in (0..batch.rows.len()).filter(|row| batch.rows.time[*row] > w) {
-            bins.entry(bin(batch.keys.hashes[row])).or_default().push(saved_record(batch, row));
+            bins.entry(bin(batch.keys.hashes[row])).or_default().push(saved_record(batch, row, waited));
         }
         let of_batch =
             |bin: u8| EntryId { hash: u64::from(bin) << 32, check: batch.port as u64 }.within(batch.seq.into());
@@ -220,12 +224,15 @@ fn saved_run(engine: &SequenceEngine, run: u32) -> SavedRun {
     }
 }
 
-fn saved_record(batch: &EventBatch, row: usize) -> SavedRecord {
+fn saved_record(batch: &EventBatch, row: usize, waited: &WaitedRecords) -> SavedRecord {
     let rows = &batch.rows;
+    let mark = if waited.is_marked(rows.time[row]) { HAS_WAITED } else { 0 };
     SavedRecord {
         port: batch.port as u32,
         seq: batch.seq,
-        pos: u128::from(rows.pos[row]) | rows.numbers.as_ref().map_or(0, |numbers| u128::from(numbers[row]) << 64),
+        pos: u128::from(rows.pos[row])
+            | rows.numbers.as_ref().map_or(0, |numbers| u128::from(numbers[row]) << 64)
+            | mark,
         time: rows.time[row],
         event: rows.event.get(row).clone(),
         values: rows.columns.iter().map(|column| column.get(row)).collect(),
@@ -287,8 +294,10 @@ pub fn read(
     engine.sort_deadlines();
     for ((port, seq), records) in waiting {
         let places = ports.get(port).ok_or(SnapshotError::Damaged)?;
+        records.iter().filter(|of| of.pos & HAS_WAITED != 0).for_each(|record| engine.waited.mark(record.time));
         queue.restore(port, seq, rows(records, places), from.goes_on_since());
     }
+    queue.kept_batches().for_each(|batch| engine.waited.add(batch, &engine.automaton));
     Ok(())
 }
 

@@ -147,7 +147,7 @@ impl RunStore {
     }
 
     /// The hash of the values of a signature; none if one of them is null, which equals nothing.
-    fn values(&self, run: u32, signature: &RunSignature, interpreter: &mut SequenceInterpreter) -> Option<u64> {
+    pub fn values(&self, run: u32, signature: &RunSignature, interpreter: &mut SequenceInterpreter) -> Option<u64> {
         let tried = self.matched(run, 0);
         let mut values = Vec::new();
         for expr in &signature.captured {

@@ -1,0 +1,118 @@
+//! Tracks the backlog of each endpoint: the messages that waited at its server during a restart or a disconnection.
+//!
+//! The connector says where a backlog ends. Invariant: from the start of a run until then, every chunk tells the
+//! operators that the backlog is unread, so that no absence fires (ADR 17).
+
+use super::{IntakeState, LiveIntake, wall_clock};
+use crate::checkpoint::shown_age;
+use crate::source::{ChunkBody, OpenSource};
+use rarog_connectors::connector::Backlog;
+use rarog_dataflow::clock::{FOREVER, NEVER};
+use rarog_lang::plan::Plan;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// A backlog that delays absences for longer than this is logged before it ends.
+const LONG_BACKLOG: Duration = Duration::from_secs(10);
+
+pub(super) struct Backlogs {
+    /// By endpoint; `None` while it has no backlog.
+    unread: Vec<Option<UnreadBacklog>>,
+    /// The value of `Chunk::backlog_ends`; `None` if the plan detects no absence.
+    pub ends: Option<Arc<Vec<i64>>>,
+    /// Whether results depend on when a backlog ends.
+    pub is_awaited: bool,
+}
+
+#[derive(Clone, Default)]
+struct UnreadBacklog {
+    /// The wall-clock time at which the downtime began, in ns, if it is known.
+    down_since: Option<i64>,
+    /// The wall-clock time of the first message.
+    first_message: Option<i64>,
+    messages: usize,
+    is_logged_as_long: bool,
+}
+
+impl Backlogs {
+    pub fn new(plan: &Plan, sources: usize) -> Backlogs {
+        let has_absence = (0..sources as u32).any(|source| plan.feeds_absence(source, sources));
+        Backlogs {
+            unread: Vec::new(),
+            ends: has_absence.then(|| Arc::new(vec![FOREVER; sources])),
+            is_awaited: has_absence || plan.tables().next().is_some(),
+        }
+    }
+
+    /// Returns whether the messages last taken from an endpoint belong to a backlog.
+    pub fn is_unread(&self, inlet: usize) -> bool {
+        self.unread.get(inlet).is_some_and(Option::is_some)
+    }
+
+    fn set_end(&mut self, sources: &[u32], end: i64) {
+        if let Some(ends) = &mut self.ends {
+            sources.iter().for_each(|source| Arc::make_mut(ends)[*source as usize] = end);
+        }
+    }
+}
+
+impl UnreadBacklog {
+    fn describe(&self, wall: i64) -> String {
+        let size = format!("{} message{}", self.messages, if self.messages == 1 { "" } else { "s" });
+        let Some(since) = self.down_since else { return size };
+        format!("{size} after a downtime of up to {}", shown_age(self.first_message.unwrap_or(wall), since))
+    }
+}
+
+impl LiveIntake {
+    /// Begins a backlog for each message source that was just attached. Other sources have none.
+    pub(super) fn begin_backlogs(&self, state: &mut IntakeState) {
+        let backlog = UnreadBacklog { down_since: self.parts.checkpointed_at, ..UnreadBacklog::default() };
+        state.backlogs.unread = state.sources.iter().map(|of| of.messages().map(|_| backlog.clone())).collect();
+        let sources = |have_messages: bool| -> Vec<u32> {
+            let inlets = state.sources.iter().filter(|of| of.messages().is_some() == have_messages);
+            inlets.flat_map(OpenSource::sources).collect()
+        };
+        let (behind, rereadable) = (sources(true), sources(false));
+        let others: Vec<u32> = (0..state.position.sources.len() as u32).filter(|of| !behind.contains(of)).collect();
+        state.backlogs.set_end(&others, NEVER);
+        let mut clocks = self.clocks.lock();
+        clocks.ignore_downtime(&rereadable);
+        clocks.set_backlog(&others, Backlog::Unknown, Instant::now());
+    }
+
+    /// Asks an endpoint whether the messages that it yields next belong to a backlog.
+    pub(super) fn poll_backlog(&self, state: &mut IntakeState, inlet: usize, now: Instant) {
+        let Some(backlog) = state.sources[inlet].messages().map(|source| source.backlog()) else { return };
+        let is_unread = backlog == Backlog::Unread;
+        if is_unread == state.backlogs.is_unread(inlet) {
+            return;
+        }
+        let (sources, wall) = (state.sources[inlet].sources(), state.wall.max(wall_clock()));
+        self.clocks.lock().set_backlog(&sources, backlog, now);
+        let next = is_unread.then(|| UnreadBacklog { down_since: Some(wall), ..UnreadBacklog::default() });
+        let Some(read) = std::mem::replace(&mut state.backlogs.unread[inlet], next) else {
+            return state.backlogs.set_end(&sources, FOREVER);
+        };
+        state.backlogs.set_end(&sources, read.first_message.map_or(NEVER, |_| wall));
+        state.owes_chunk |= state.backlogs.ends.is_some();
+        if backlog == Backlog::Read && (read.messages > 0 || read.down_since.is_some()) {
+            let connector = &self.parts.connectors[inlet];
+            (self.parts.say)(&format!("connector {connector}: backlog read: {}", read.describe(wall)));
+        }
+    }
+
+    /// Counts the messages just taken from an endpoint if they belong to a backlog.
+    pub(super) fn count_backlog(&self, state: &mut IntakeState, inlet: usize, body: &ChunkBody) {
+        let (Some(backlog), ChunkBody::Messages { messages, .. }) = (&mut state.backlogs.unread[inlet], body) else {
+            return;
+        };
+        let wall = wall_clock();
+        backlog.messages += messages.len();
+        let is_long = wall - *backlog.first_message.get_or_insert(wall) > LONG_BACKLOG.as_nanos() as i64;
+        if is_long && state.backlogs.ends.is_some() && !std::mem::replace(&mut backlog.is_logged_as_long, true) {
+            let (connector, size) = (&self.parts.connectors[inlet], backlog.describe(wall));
+            (self.parts.say)(&format!("connector {connector}: absences wait until the backlog is read; so far {size}"));
+        }
+    }
+}
