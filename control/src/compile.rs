@@ -8,7 +8,7 @@
 //! front of the program, so lines and columns are the user's. Invariant: no plan holds a secret of a connector of the cluster;
 //! an order carries them beside the plan.
 
-use crate::api::types::{DiagnosticSeverity, DiagnosticView};
+use crate::api::types::{DiagnosticSeverity, DiagnosticView, InjectedEvent};
 use crate::model::ids::PipelineKey;
 use crate::model::names::{marker_topic, replica_of};
 use crate::model::redaction::without_passwords;
@@ -56,12 +56,13 @@ pub struct ConnectorRules {
     pub of_plan: fn(&Plan) -> Vec<Diagnostic>,
     /// Says why a connector can neither give records nor take them.
     pub of_connector: fn(&plan::Connector) -> Result<(), String>,
-    /// Says which of so many replicas has the state of a record with this value in this field, if they divide it as operators do.
+    /// Says which of so many replicas has the state of a record, if they divide it as operators do. It gets the partition key and
+    /// the record's fields, and the record's event type if replicas route records rather than messages.
     pub replica: ReplicaRule,
 }
 
 /// See [`ConnectorRules::replica`].
-pub type ReplicaRule = fn(&Plan, (&str, &Value), u16) -> u16;
+pub type ReplicaRule = fn(&Plan, &str, (Option<&str>, &Map<String, Value>), u16) -> u16;
 
 impl Default for ConnectorRules {
     /// Takes everything.
@@ -70,7 +71,7 @@ impl Default for ConnectorRules {
             kinds: &[],
             of_plan: |_| Vec::new(),
             of_connector: |_| Ok(()),
-            replica: |_, (_, value), replicas| replica_of(value, replicas),
+            replica: |_, field, (_, fields), replicas| replica_of(fields.get(field).unwrap_or(&Value::Null), replicas),
         }
     }
 }
@@ -177,6 +178,7 @@ impl ProgramCompiler {
             last_run: last_run(state, key),
             checkpoint: checkpoint(state, key),
             divides_by_bins: state.divides_by_bins(key),
+            routes_records: state.routes_records(key),
             takes_over: takeover(state, key),
             ends_at: state.successor(key).and_then(|(successor, _)| marker(state, successor)),
             is_in_memory: settings.is_in_memory(),
@@ -186,15 +188,15 @@ impl ProgramCompiler {
     }
 
     /// The replica for a record that is put in from outside: the one that gets such records by itself. `None`: any.
-    pub fn replica(&self, state: &ClusterState, key: &PipelineKey, fields: &Map<String, Value>) -> Option<u16> {
+    pub fn replica(&self, state: &ClusterState, key: &PipelineKey, event: &InjectedEvent) -> Option<u16> {
         let replicas = state.pipeline(key)?.replicas;
         let field = state.partition_key(key)?;
-        let value = fields.get(field).unwrap_or(&Value::Null);
         if !state.divides_by_bins(key) {
-            return Some(replica_of(value, replicas));
+            return Some(replica_of(event.fields.get(field).unwrap_or(&Value::Null), replicas));
         }
         let program = self.compile(&state.spec_of(key)?.source, &state.connectors).ok()?;
-        Some((self.rules.replica)(&program.plan, (field, value), replicas))
+        let event_type = state.routes_records(key).then_some(event.event_type.as_str());
+        Some((self.rules.replica)(&program.plan, field, (event_type, &event.fields), replicas))
     }
 
     fn front_end(

@@ -78,6 +78,14 @@ fn with_state(plan: &Plan) -> BTreeMap<StableId, NamedOperator> {
     told.collect()
 }
 
+/// Names the stateful operators that combine records with different values of `field`, which different replicas receive.
+pub fn not_keyed_by(plan: &Plan, field: &str) -> Vec<String> {
+    let mut operators: Vec<_> =
+        with_state(plan).into_values().filter(|(node, ..)| !plan.is_keyed_by(*node, field)).collect();
+    operators.sort();
+    operators.into_iter().map(|(_, stream, does)| format!("{stream}: {does}")).collect()
+}
+
 /// The operators with state of a program, then those that are new in another one that takes its place.
 pub fn of_program(old: &Plan, new: &Plan) -> Vec<StatefulOperator> {
     compare(old, new, None)
@@ -143,6 +151,27 @@ mod tests {
         assert_eq!(states(3, 1, true), [StateChange::Split; 2]);
         assert_eq!(states(3, 3, false), [StateChange::Kept; 2]);
         assert_eq!(states(1, 3, false), [StateChange::Lost, StateChange::Lost, StateChange::New, StateChange::New]);
+    }
+
+    #[test]
+    fn operators_are_keyed_by_every_part_of_their_key() {
+        for (stream, is_keyed) in [
+            ("A.partition_by(k).window(1m).aggregate(n: count())", true),
+            ("A.partition_by(l, k).aggregate(n: count())", true),
+            ("A.distinct(l, k)", true),
+            ("A.select(k, l).distinct()", true),
+            ("join(A as a, B as b).on(a.l == b.l and a.k == b.k).window(1m).emit(l: a.l)", true),
+            ("A as a -> B as b .within(1m).partition_by(k).emit(l: a.l)", true),
+            ("A.partition_by(l).window(1m).aggregate(n: count())", false),
+            ("A.select(k: l).partition_by(k).aggregate(n: count())", false),
+            ("A.select(l).distinct()", false),
+            ("A.limit(3)", false),
+            ("join(A as a, B as b).on(a.k == b.l).window(1m).emit(l: a.l)", false),
+            ("A as a -> B as b .within(1m).emit(l: a.l)", false),
+        ] {
+            let plan = compile(&format!("stream S = {stream}\n"), &CompileOptions::default()).plan.expect(stream);
+            assert_eq!(not_keyed_by(&plan, "k").is_empty(), is_keyed, "{stream}");
+        }
     }
 
     #[test]

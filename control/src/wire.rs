@@ -39,6 +39,9 @@ pub const CHECKPOINT_PROTOCOL: u16 = 3;
 /// The same of one that goes on with the states of other replicas.
 pub const RESCALING_PROTOCOL: u16 = 4;
 
+/// The same for a worker that supports [`InstallOrder::routes_records`].
+pub const RECORD_ROUTING_PROTOCOL: u16 = 5;
+
 /// Where agents call.
 pub const AGENT_PATH: &str = "/api/v1/cluster/agent";
 
@@ -136,6 +139,9 @@ pub struct Hello {
     /// Does it go on with the states of other replicas?
     #[serde(default)]
     pub rescales: bool,
+    /// Whether it supports [`InstallOrder::routes_records`].
+    #[serde(default)]
+    pub routes_records: bool,
 }
 
 /// A placement that a worker holds.
@@ -241,6 +247,9 @@ pub struct PipelineLoad {
     /// Unix time and size of the last checkpoint that this placement has stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<(u64, u64)>,
+    /// The number of records that this placement has routed, as long as none of them has had the partition key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub records_without_key: Option<u64>,
 }
 
 /// A checkpoint that a placement has begun with.
@@ -423,6 +432,9 @@ pub struct InstallOrder {
     /// Are records divided among the replicas as operators divide their state? Otherwise by a hash of the field as JSON.
     #[serde(default)]
     pub divides_by_bins: bool,
+    /// Whether each record is routed after decoding, which implies `divides_by_bins`. Otherwise whole messages are routed.
+    #[serde(default)]
+    pub routes_records: bool,
     /// The replicas whose state this one goes on with, if there is no checkpoint of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takes_over: Option<Takeover>,

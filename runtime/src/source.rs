@@ -44,6 +44,8 @@ pub enum ChunkBody {
         /// How to decode each message.
         readings: Vec<Arc<TopicReading>>,
         source: u32,
+        /// Whether all replicas receive them, so that each keeps only its own records.
+        is_routed: bool,
         /// Called with the chunk's number before the chunk is yielded.
         cut: Box<dyn FnOnce(u64) + Send>,
     },

@@ -6,6 +6,7 @@
 use super::call::{CONNECTORS, ClusterClient, GROUPS, PIPELINES, segment};
 use super::connectors;
 use super::diff::{ConnectorDiff, GroupDiff, lost_by_reload};
+use super::partitioning;
 use super::project::{self, DeployGroup};
 use super::wait::until_running;
 use crate::args::ApplyArgs;
@@ -16,7 +17,7 @@ use rarog_control::api::types::{ConnectorView, DeployRequest, GroupView, Program
 use rarog_control::model::group_request::{GroupRequest, PipelineRequest};
 use rarog_control::model::settings::StateSetting;
 use rarog_control::model::spec::ConnectorSpec;
-use rarog_control::state_changes::StatefulOperator;
+use rarog_control::state_changes::{StateChange, StatefulOperator};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -29,16 +30,21 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
         return on_worker(&client, &projects, args.keep_state);
     }
     let of_cluster = client.connectors()?;
-    let (mut losses, mut changed_connectors) = (Vec::new(), Vec::new());
+    let (mut losses, mut changed_connectors, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
     for project in &projects {
         let plans = project.compile(&of_cluster)?;
         let before = client.find(&format!("{GROUPS}/{}", segment(&project.group.name)))?;
         let diff = GroupDiff::of(project, &plans, before, &of_cluster)?;
         let lost = diff.lost(args.keep_state);
         losses.extend(lost.map(|(pipeline, lost)| loss(&format!("{}/{pipeline}", diff.group), lost)));
+        warnings.extend(partitioning::key_warnings_of_group(&project.group, &plans));
+        let split = diff.lost(true).filter(|(_, operator)| operator.state == StateChange::Split);
+        warnings
+            .extend(split.map(|(pipeline, it)| partitioning::loss_warning(&format!("{}/{pipeline}", diff.group), it)));
         changed_connectors.push(diff.connectors);
     }
     refuse(&losses, args.keep_state)?;
+    partitioning::warn(&warnings);
     let mut ids = Vec::new();
     for (DeployGroup { group, connectors, .. }, changed_connectors) in projects.iter().zip(changed_connectors) {
         for connector in connectors {
@@ -95,12 +101,12 @@ fn check_settings(request: &GroupRequest, group: &GroupView) -> Result<(), Failu
     Ok(())
 }
 
-fn loss(pipeline: &str, operator: &StatefulOperator) -> String {
+pub(super) fn loss(pipeline: &str, operator: &StatefulOperator) -> String {
     format!("\n  {pipeline}: {}", operator.name())
 }
 
 /// Nothing is changed if anything would be lost.
-fn refuse(losses: &[String], keep_state: bool) -> Result<(), Failure> {
+pub(super) fn refuse(losses: &[String], keep_state: bool) -> Result<(), Failure> {
     if losses.is_empty() {
         return Ok(());
     }

@@ -2,7 +2,7 @@
 
 use super::call::{ClusterClient, GROUPS, PIPELINES, segment};
 use super::wait::{PollResult, until, until_running};
-use super::{names, project};
+use super::{names, partitioning, project};
 use crate::args::{DeleteArgs, DeployArgs};
 use crate::failure::Failure;
 use crate::{files, stdout};
@@ -39,9 +39,13 @@ pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
             .map_or_else(RequestedSettings::default, |it| RequestedSettings::of(&it.settings())),
     };
     let pipelines = names.iter().zip(sources).map(pipeline).collect();
-    let spec = json!(GroupRequest { name: group, pipelines, routes: Vec::new() });
+    let request = GroupRequest { name: group, pipelines, routes: Vec::new() };
     let path = if args.replace { format!("{GROUPS}?replace=true") } else { GROUPS.to_owned() };
-    let mut group: GroupView = client.change(Method::POST, &path, Some(&spec))?;
+    let mut group: GroupView = client.change(Method::POST, &path, Some(&json!(request)))?;
+    if args.replicas > 1 {
+        let plans = partitioning::plans(&client, request.pipelines.iter().map(|pipeline| &pipeline.spec))?;
+        partitioning::warn(&partitioning::key_warnings_of_group(&request, &plans));
+    }
     if args.changing.wait {
         group = until_running(&client, &args.changing.cluster, group.id)?;
     }

@@ -184,6 +184,7 @@ fn replay(folder: &LetterFolder, reason: Option<&str>, limit: Option<u64>, as_js
             let body = json!(ReplayRequest {
                 worker_id: worker_id.clone(),
                 entries: None,
+                to_all_replicas: false,
                 reason: reason.map(String::from),
                 after: Some(after),
                 until: Some(last_id),

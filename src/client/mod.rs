@@ -23,6 +23,7 @@ mod logs;
 mod members;
 mod moves;
 mod names;
+mod partitioning;
 mod project;
 mod query;
 mod rates;

@@ -1,9 +1,9 @@
 //! Changes where pipelines run: `migrate`, `rescale`, `rebalance`, `drain`.
 
 use super::call::{ClusterClient, GROUPS, WORKERS, segment};
-use super::names;
 use super::wait::{PollResult, until, until_running};
 use super::wording::because;
+use super::{names, partitioning};
 use crate::args::{Cluster, DrainArgs, MigrateArgs, RebalanceArgs, RescaleArgs};
 use crate::failure::Failure;
 use crate::stdout;
@@ -62,7 +62,9 @@ pub fn rescale(args: &RescaleArgs) -> Result<(), Failure> {
     let named = names::pipeline(&client, &args.pipeline)?;
     let path = format!("/api/v1/cluster/pipelines/{}/{}/replicas", named.group.id, segment(&named.name));
     let body = json!(RescaleRequest { replicas: args.replicas, partition_key: args.partition_key.clone() });
+    let warnings = partitioning::check_rescale(&client, &named, args)?;
     let mut group: GroupView = client.ensure(Method::PUT, &path, Some(&body))?;
+    partitioning::warn(&warnings);
     if args.changing.wait {
         group = until_running(&client, cluster, group.id)?;
     }

@@ -143,6 +143,7 @@ fn judge(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups: &[Group
         workers.iter().filter(|worker| matches!(worker.status, WorkerStatus::Draining | WorkerStatus::Registering));
     under_way.extend(draining.map(|worker| format!("worker {} is {}", worker.id, worker.status)));
     for group in groups {
+        problems.extend(group.problems.iter().cloned());
         for placement in &group.placements {
             let name = format!("{}/{}", group.name, placement.pipeline_name);
             match placement.status {

@@ -57,6 +57,7 @@ pub fn load(live: &LivePipeline, epoch: u64) -> PipelineLoad {
         lag_ms: event_time::lag_ms(live.plan(), &live.intake().clock_statuses(), unix_ns()),
         state_bytes: operators.iter().filter_map(|of| of.state_bytes).reduce(|sum, more| sum + more),
         checkpoint: live.last_checkpoint().map(|(at, bytes)| (unix_ms(at), bytes)),
+        records_without_key: live.intake().records_without_key(),
     }
 }
 

@@ -52,12 +52,17 @@ pub fn inject(pipeline: &LivePipeline, tap: &Arc<Tap>, events: Vec<InjectedRecor
         fields.insert("event_type".into(), Value::String(event_type));
         ReinjectedMessage { inlet: None, topic: "".into(), payload: Value::Object(fields).to_string().into(), source }
     };
-    let_in(&pipeline.intake(), tap, events.into_iter().map(again).collect())
+    let_in(&pipeline.intake(), tap, events.into_iter().map(again).collect(), false)
 }
 
 /// Sends records that could not be used the way that they came. A connector that the program does not have any more is no way: such
 /// a record comes in as an event.
-pub fn send_again(pipeline: &LivePipeline, tap: &Arc<Tap>, letters: Vec<Letter>) -> Result<CausedAnswer, Refused> {
+pub fn send_again(
+    pipeline: &LivePipeline,
+    tap: &Arc<Tap>,
+    letters: Vec<Letter>,
+    is_routed: bool,
+) -> Result<CausedAnswer, Refused> {
     let again = |letter: Letter| {
         let payload = letter.bytes();
         let event: Option<Value> = serde_json::from_slice(&payload).ok();
@@ -69,7 +74,7 @@ pub fn send_again(pipeline: &LivePipeline, tap: &Arc<Tap>, letters: Vec<Letter>)
             payload,
         }
     };
-    let_in(&pipeline.intake(), tap, letters.into_iter().map(again).collect())
+    let_in(&pipeline.intake(), tap, letters.into_iter().map(again).collect(), is_routed)
 }
 
 /// How many dead letters those that were sent again have become, when all is through.
@@ -80,7 +85,12 @@ pub fn dead_again(answer: Result<CausedAnswer, Refused>) -> Pending<'static, Res
     })
 }
 
-fn let_in(intake: &LiveIntake, tap: &Arc<Tap>, messages: Vec<ReinjectedMessage>) -> Result<CausedAnswer, Refused> {
+fn let_in(
+    intake: &LiveIntake,
+    tap: &Arc<Tap>,
+    messages: Vec<ReinjectedMessage>,
+    is_routed: bool,
+) -> Result<CausedAnswer, Refused> {
     if messages.len() > CHUNK_ROWS {
         return Err(Refused::Cannot(format!(
             "{} events at a time are too many; send at most {CHUNK_ROWS}",
@@ -96,19 +106,27 @@ fn let_in(intake: &LiveIntake, tap: &Arc<Tap>, messages: Vec<ReinjectedMessage>)
     let caused = ways.iter().map(|_| Caused::default()).collect();
     let collected =
         Arc::new(CausedRecords { caused: Mutex::new((caused, ways.len())), answer: Mutex::new(Some(answer)) });
-    let bodies = ways.into_iter().enumerate().map(|(index, way)| (way.inlet, body(way, index, &collected, tap)));
+    let bodies =
+        ways.into_iter().enumerate().map(|(index, way)| (way.inlet, body(way, is_routed, index, &collected, tap)));
     match intake.inject(bodies.collect()) {
         true => Ok(receiver),
         false => Err(Refused::Cannot("it is not accepting input at the moment".into())),
     }
 }
 
-fn body(way: InjectionTarget, index: usize, collected: &Arc<CausedRecords>, tap: &Arc<Tap>) -> ChunkBody {
+fn body(
+    way: InjectionTarget,
+    is_routed: bool,
+    index: usize,
+    collected: &Arc<CausedRecords>,
+    tap: &Arc<Tap>,
+) -> ChunkBody {
     let (tap, collected) = (tap.clone(), collected.clone());
     ChunkBody::Injected {
         messages: way.messages,
         readings: way.readings,
         source: way.source,
+        is_routed,
         cut: Box::new(move |chunk| tap.expect(chunk, Box::new(move |caused| collected.take(index, caused)))),
     }
 }

@@ -55,6 +55,7 @@ pub fn run(
         .transpose()?;
     signals::stop_by(&context.stop, &context.reporter)?;
     let options = PipelineOptions {
+        partition: None,
         stands_by: false,
         several: pipelines.len() > 1,
         forget: args.forget,

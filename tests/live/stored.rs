@@ -1,6 +1,7 @@
 //! Pipelines resume their windows from checkpoints that earlier releases wrote: see `tests/stored`.
 
 use crate::cli::stored::copy;
+use crate::live::cluster::commands::rarog;
 use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_or_tell};
 use rarog_mqtt_tests::sums::{Windows, expected, reading, windows};
 use rarog_mqtt_tests::{Broker, Observer, Process, Publisher};
@@ -66,10 +67,17 @@ fn keyed_replicas_resume_from_checkpoint_chains_of_0_2_0() {
     let sums = Observer::subscribe(&cluster.broker.uri(), "sums", "sums", 1);
     let mut publisher = Publisher::connect(&cluster.broker.uri(), "load");
     let readings = STORED_READINGS + KEYS;
-    for n in STORED_READINGS..readings + KEYS {
+    let reading = |n: u64| {
         let ts = if n < readings { 1_700_000_000_000_u64 } else { 1_700_000_001_000 };
-        let reading = json!({"type": "Reading", "k": format!("k{}", n % KEYS), "v": n, "ts": ts});
-        publisher.publish("in", 1, reading.to_string().into_bytes());
+        json!({"type": "Reading", "k": format!("k{}", n % KEYS), "v": n, "ts": ts})
+    };
+    let rescaled_at = STORED_READINGS + KEYS / 2;
+    (STORED_READINGS..rescaled_at).for_each(|n| publisher.publish("in", 1, reading(n).to_string()));
+    publisher.finish();
+    // The replicas of 0.2.0 route whole messages, and their successors each record.
+    rarog(&cluster, &["rescale", "sums", "--replicas", "3", "--keep-state", "--wait"]);
+    for n in (rescaled_at..readings + KEYS).step_by(2) {
+        publisher.publish("in", 1, json!([reading(n), reading(n + 1)]).to_string());
     }
     publisher.finish();
     let mut wanted = Windows::new();

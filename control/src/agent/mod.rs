@@ -253,6 +253,7 @@ impl AgentConfig {
             welcomed: status.welcomed,
             stores_checkpoints: true,
             rescales: true,
+            routes_records: true,
         }
     }
 }

@@ -28,6 +28,7 @@ pub fn order(name: &str, epoch: EpochNumber) -> InstallOrder {
         last_run: None,
         checkpoint: None,
         divides_by_bins: false,
+        routes_records: false,
         takes_over: None,
         ends_at: None,
         is_in_memory: false,

@@ -185,6 +185,16 @@ pub enum Change {
         /// The revision of the group that its maker saw, and compared with this one; 0: there was none. Refused for another.
         seen: u64,
     },
+    /// Like [`Change::DeployWithSettings`], and the keyed replicas that it creates route each record after decoding.
+    DeployWithRecordRouting {
+        id: Uuid,
+        spec: GroupSpec,
+        replace: bool,
+        facts: BTreeMap<Arc<str>, ProgramFacts>,
+        settings: GroupSettings,
+        rescaled: BTreeSet<Arc<str>>,
+        seen: u64,
+    },
 }
 
 /// A checkpoint that is stored and is to count.

@@ -23,6 +23,7 @@ mod properties;
 pub mod reconcile;
 pub mod redaction;
 pub mod rescaling;
+pub mod routing;
 pub mod secret;
 pub mod settings;
 pub mod spec;

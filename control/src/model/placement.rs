@@ -41,7 +41,7 @@ impl<'a> Occupancy<'a> {
     pub fn target(&self, key: &PipelineKey, allowed: &dyn Fn(&WorkerId) -> bool) -> Option<WorkerId> {
         let workers = self.state.workers.iter();
         let fit = workers.filter(|(id, worker)| worker.takes_pipelines() && self.has_room(id) && allowed(id));
-        let candidates: Vec<_> = fit.collect();
+        let candidates: Vec<_> = fit.filter(|(id, _)| self.state.supports_routing(id, key)).collect();
         let affinity = self.state.spec_of(key).and_then(|spec| spec.worker_affinity.as_deref());
         let wanted = candidates.iter().find(|(id, _)| affinity == Some(id.as_str()));
         let best = || candidates.iter().min_by_key(|(id, _)| (self.siblings(key, id), self.load(id), *id));

@@ -37,7 +37,8 @@ impl ClusterState {
 
     /// Are the records of a pipeline divided among its replicas as operators divide their state?
     pub fn divides_by_bins(&self, key: &PipelineKey) -> bool {
-        self.rescalings.contains_key(&first(key, key.incarnation))
+        let is_single = self.pipeline(key).is_some_and(|pipeline| pipeline.replicas == 1);
+        is_single || self.routes_records(key) || self.rescalings.contains_key(&first(key, key.incarnation))
     }
 
     /// Has a pipeline ended for others that go on with its state?

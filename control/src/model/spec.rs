@@ -44,6 +44,11 @@ pub struct PipelineSpec {
 }
 
 impl PipelineSpec {
+    /// Returns the partition key if there are several replicas to partition records among.
+    pub fn effective_key(&self) -> Option<&str> {
+        self.partition_key.as_deref().filter(|_| self.replicas > 1)
+    }
+
     /// Do the sessions that replicas of one have made fit those of the other? A key means nothing to a single one.
     pub fn divides_like(&self, other: &PipelineSpec) -> bool {
         self.replicas == other.replicas && (self.replicas == 1 || self.partition_key == other.partition_key)

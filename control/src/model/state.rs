@@ -46,6 +46,8 @@ pub struct ClusterState {
     pub rescalings: BTreeMap<PipelineKey, Rescaling>,
     /// The settings of groups that have some. States of earlier versions end before it.
     pub settings: BTreeMap<Uuid, GroupSettings>,
+    /// The replicas that route each record after decoding: see [`super::routing`]. States of 0.2.0 end before it.
+    pub record_routing: BTreeSet<PipelineKey>,
 }
 
 /// What the replicas of an incarnation go on with.

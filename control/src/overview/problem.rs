@@ -51,6 +51,16 @@ impl Problem {
         Problem::new(format!("coordinator {id} at {address} does not answer"), "", to_do)
     }
 
+    /// None of the records that the replicas of a pipeline have received has its partition key.
+    pub fn missing_partition_key(pipeline: &str, key: &str, records: u64) -> Problem {
+        let because = format!(": one replica has received all {records} so far");
+        let to_do = format!(
+            "choose a top-level field of the events or a field of the topic: set partition_key and apply, or run `rarog rescale \
+             {pipeline} --replicas N --partition-key FIELD`"
+        );
+        Problem::new(format!("no record of pipeline {pipeline} has its partition key {key}"), &because, to_do)
+    }
+
     /// A worker reaches no coordinator.
     pub fn no_coordinator() -> Problem {
         let to_do = "pipelines keep running, but cannot be changed: check that the coordinators are running and that this worker \

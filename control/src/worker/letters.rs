@@ -147,7 +147,13 @@ pub trait Letters: Send + Sync {
     /// Removes letters; how many.
     fn clear(&self, pipeline: Uuid, selection: &Selection) -> io::Result<u64>;
     /// Sends letters the way that they came; when all is through, how many dead letters they have become.
-    fn send_again(&self, pipeline: &PipelineKey, letters: Vec<Letter>) -> Pending<'static, Result<u64, Refused>>;
+    /// `is_routed`: see [`ReplayRequest::to_all_replicas`].
+    fn send_again(
+        &self,
+        pipeline: &PipelineKey,
+        letters: Vec<Letter>,
+        is_routed: bool,
+    ) -> Pending<'static, Result<u64, Refused>>;
 }
 
 /// Waits until nobody else in this process sends letters of a pipeline again: both would find the same ones.
@@ -230,7 +236,7 @@ pub(super) async fn replay(
     let (key, request) = (local.key(&id)?, again.unwrap_or_default().request);
     if let Some(entries) = request.entries {
         let (replayed, last_id) = (entries.len() as u64, entries.last().map_or(0, |letter| letter.id));
-        let dead_again = send(&*local, &key, entries).await?;
+        let dead_again = send(&*local, &key, entries, request.to_all_replicas).await?;
         return Ok(Json(Replayed { replayed, dead_again, last_id, has_more: false }));
     }
     let (id, selection) = (id_of(&id)?, request.selection());
@@ -238,14 +244,19 @@ pub(super) async fn replay(
     let LetterPage { entries, has_more, .. } = on_disk(&local, move |letters| letters.find(id, &wanted)).await?;
     let Some(last_id) = entries.last().map(|letter| letter.id) else { return Ok(Json(Replayed::default())) };
     let replayed = entries.len() as u64;
-    let dead_again = send(&*local, &key, entries).await?;
+    let dead_again = send(&*local, &key, entries, false).await?;
     let sent = Selection { until: Some(last_id), limit: None, ..selection };
     on_disk(&local, move |letters| letters.clear(id, &sent)).await?;
     Ok(Json(Replayed { replayed, dead_again, last_id, has_more }))
 }
 
-async fn send(local: &dyn LocalPipelines, key: &PipelineKey, letters: Vec<Letter>) -> Result<u64, ApiError> {
-    local.letters().send_again(key, letters).await.map_err(|refused| match refused {
+async fn send(
+    local: &dyn LocalPipelines,
+    key: &PipelineKey,
+    letters: Vec<Letter>,
+    is_routed: bool,
+) -> Result<u64, ApiError> {
+    local.letters().send_again(key, letters, is_routed).await.map_err(|refused| match refused {
         Refused::Unknown(key) => ApiError::no_pipeline(&key.name),
         other => ApiError::new(StatusCode::CONFLICT, "not_accepted", other.to_string()),
     })

@@ -245,6 +245,7 @@ fn order(id: Uuid, deployed: &StandalonePipeline, program: &CompiledProgram) -> 
         last_run: None,
         checkpoint: None,
         divides_by_bins: false,
+        routes_records: false,
         takes_over: None,
         ends_at: None,
         is_in_memory: false,

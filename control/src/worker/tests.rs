@@ -109,7 +109,7 @@ impl Letters for Kept {
         Ok((before - letters.len()) as u64)
     }
 
-    fn send_again(&self, _: &PipelineKey, letters: Vec<Letter>) -> Pending<'static, Result<u64, Refused>> {
+    fn send_again(&self, _: &PipelineKey, letters: Vec<Letter>, _: bool) -> Pending<'static, Result<u64, Refused>> {
         let dead: Vec<Letter> = letters.into_iter().filter(|letter| letter.raw == "bad").collect();
         dead.iter().for_each(|letter| self.add(&letter.reason, &letter.raw));
         Box::pin(std::future::ready(Ok(dead.len() as u64)))

@@ -1,9 +1,10 @@
-//! Extracts the key by which records are partitioned across replicas, with the same value that operators see.
+//! Extracts the partition key from JSON that has not become a row, with the same value that operators would see.
 
 use super::unpack::unpacked;
 use super::value::read_as;
 use rarog_lang::eval::json::write_json_string;
 use rarog_lang::eval::written_time::TimeReader;
+use rarog_lang::plan::Plan;
 use rarog_lang::value::{Type, Value};
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
@@ -15,11 +16,25 @@ use std::sync::Arc;
 pub struct RecordKey {
     field: Arc<str>,
     ty: Type,
+    times: TimeReader,
 }
 
 impl RecordKey {
     pub fn new(field: &str, ty: Type) -> RecordKey {
-        RecordKey { field: field.into(), ty }
+        RecordKey { field: field.into(), ty, times: TimeReader::default() }
+    }
+
+    /// Creates the key for records of any event type of a plan.
+    pub fn of_plan(plan: &Plan, field: &str) -> RecordKey {
+        RecordKey::new(field, plan.type_of_field(field).unwrap_or(Type::Any))
+    }
+
+    /// Creates the key for records of one event type.
+    pub fn of_event(plan: &Plan, event: &str, field: &str) -> RecordKey {
+        let input = plan.inputs.iter().find(|input| *input.event == *event);
+        let declared = input.and_then(|input| input.declared.iter().flatten().find(|(name, _)| **name == *field));
+        let times = input.and_then(|input| TimeReader::try_from(input.times.clone()).ok()).unwrap_or_default();
+        RecordKey { field: field.into(), ty: declared.map_or(Type::Any, |(_, ty)| ty.clone()), times }
     }
 
     /// Returns the key of a message, taken from its first record that has the field.
@@ -43,8 +58,8 @@ impl RecordKey {
     }
 
     /// Returns the key for this JSON value of the field.
-    pub fn of_json(&self, json: &str) -> Value {
-        read_as(json, &self.ty, &TimeReader::default()).unwrap_or_default()
+    fn of_json(&self, json: &str) -> Value {
+        read_as(json, &self.ty, &self.times).unwrap_or_default()
     }
 
     /// The field of an object: within its `data`, else beside that.

@@ -60,7 +60,7 @@ mod window_input;
 mod window_rows;
 
 pub use enrich::{AnswerStatus, EnrichAnswer, EnrichRequest};
-pub use key::KeyEvaluator;
+pub use key::{KeyColumns, KeyEvaluator};
 pub use per_key::key_times;
 pub(crate) use view::View;
 

@@ -1,6 +1,6 @@
 //! How operator state is partitioned across replicas.
 
-use super::{Distribution, Expr, Input, InputId, LookupWait, MessageForm, NodeId, Op, Plan, Subscription};
+use super::{Distribution, Expr, Input, LookupWait, NodeId, Op, Plan};
 use crate::value::Type;
 use std::collections::HashSet;
 
@@ -64,16 +64,39 @@ impl Plan {
     ///                stream B = A.select(key: k, n: n).distinct(key)\n";
     /// assert_eq!(divided(renamed), [true, true]);
     /// assert_eq!(divided("stream C = R.partition_by(k, l).window(1m).aggregate(n: count())\n"), [false]);
-    /// // What is in a message only when it has been taken apart cannot divide messages.
-    /// let each = |topic: &str| format!("connector c = mqtt(host: \"h\")\n\
-    ///     stream D = R.from(c, topic: \"{topic}\", each: l).partition_by(k).window(1m).aggregate(n: count())\n");
-    /// assert_eq!([divided(&each("a/b")), divided(&each("a/{k}"))], [[false], [true]]);
     /// ```
     pub fn is_divided_by(&self, node: NodeId, field: &str) -> bool {
+        let keys = self.keys_by_input(node);
+        keys.iter().all(|(_, key)| key.len() == 1) && self.is_key_part(&keys, 0, field)
+    }
+
+    /// Returns whether the records that an operator combines all have the same value in this input field, so that
+    /// replicas partitioned by it compute the same results as a single one. Unlike for [`Plan::is_divided_by`], the key
+    /// may have other parts.
+    pub fn is_keyed_by(&self, node: NodeId, field: &str) -> bool {
+        let of = &self.nodes[node as usize];
+        match &of.op {
+            // Every replica has all rows.
+            Op::Table(_) | Op::Lookup(_) => true,
+            Op::Distinct { by, .. } if by.is_empty() => {
+                let input = of.inputs[0];
+                let mut columns = (0..).zip(&self.layouts[self.nodes[input as usize].layout as usize].columns);
+                columns.any(|(column, def)| !def.hidden && self.are_field(vec![(input, Expr::Column(column))], field))
+            }
+            _ => {
+                let keys = self.keys_by_input(node);
+                let parts = keys.first().map_or(0, |(_, key)| key.len());
+                (0..parts).any(|part| self.is_key_part(&keys, part, field))
+            }
+        }
+    }
+
+    /// Returns the inputs of an operator other than tables, each with the operator's key over it.
+    fn keys_by_input(&self, node: NodeId) -> Vec<(NodeId, Vec<Expr>)> {
         let of = &self.nodes[node as usize];
         let ports =
             of.inputs.iter().enumerate().filter(|(_, input)| !matches!(self.nodes[**input as usize].op, Op::Table(_)));
-        let keys = |port: usize| match &of.op {
+        let key = |port: usize| match &of.op {
             Op::Distinct { by, .. } => by.clone(),
             Op::Lookup(lookup) => lookup.key.clone(),
             op => match op.properties().distribution {
@@ -81,14 +104,12 @@ impl Plan {
                 Distribution::Anywhere | Distribution::WholeChunks | Distribution::Single => Vec::new(),
             },
         };
-        let mut values: Vec<(NodeId, Expr)> = Vec::new();
-        for (port, input) in ports {
-            match &mut keys(port)[..] {
-                [key] => values.push((*input, std::mem::replace(key, Expr::Record))),
-                _ => return false,
-            }
-        }
-        !values.is_empty() && self.are_field(values, field)
+        ports.map(|(port, input)| (*input, key(port))).collect()
+    }
+
+    fn is_key_part(&self, keys: &[(NodeId, Vec<Expr>)], part: usize, field: &str) -> bool {
+        let values: Option<Vec<_>> = keys.iter().map(|(input, key)| Some((*input, key.get(part)?.clone()))).collect();
+        values.is_some_and(|values| !values.is_empty() && self.are_field(values, field))
     }
 
     /// Returns the type of a field across all input event types that have it, or `None` if they disagree.
@@ -101,17 +122,6 @@ impl Plan {
         let mut types = self.inputs.iter().filter(|input| !input.tables_only).filter_map(of_input);
         let first = types.next().unwrap_or(Type::Any);
         types.all(|ty| ty == first).then_some(first)
-    }
-
-    /// Does each message have one value of this field, which can be told before it becomes records of this input?
-    fn is_told(&self, input: InputId, field: &str) -> bool {
-        let own = &self.inputs[input as usize].subscriptions;
-        let tells = |of: &Subscription| {
-            let is_object = of.form == MessageForm::default();
-            is_object || of.topic.iter().flat_map(|topic| topic.names()).any(|name| **name == *field)
-        };
-        let all = (0..).zip(&self.subscriptions).filter(|(number, _)| own.is_empty() || own.contains(number));
-        self.type_of_field(field).is_some() && all.into_iter().all(|(_, of)| tells(of))
     }
 
     /// Is each of these values over the records of a node that field, as it came in?
@@ -130,7 +140,7 @@ impl Plan {
                 _ => vec![(id, Expr::Record)],
             };
             match &node.op {
-                Op::Input(input) if **name == *field && self.is_told(*input, field) => {}
+                Op::Input(_) if **name == *field => {}
                 Op::Input(_) | Op::Timer { .. } | Op::Process { .. } | Op::Late { .. } => return false,
                 Op::Table(_) | Op::View(_) | Op::Changes(_) => return false,
                 Op::Lookup(_) | Op::Enrich(_) => {

@@ -73,8 +73,13 @@ pub fn redistribute(
     manifest.outputs.clear();
     manifest.input = InputPosition::Live(positions(&old, leader, new)?);
     let before = ReplicaDivision { replicas: old.len(), field: new.field_before };
-    let divided = |node: NodeId| plan.state_division(node, before, new.division);
     let nodes: BTreeMap<NodeId, StableId> = program.operators.iter().map(|(node, of)| (*node, of.id)).collect();
+    // State that only one replica has is complete whatever the key was, as after a key that no record has.
+    let undivided: BTreeSet<NodeId> = nodes.keys().copied().filter(|node| holders(&old, nodes[node]) == 1).collect();
+    let divided = |node: NodeId| {
+        let replicas = if undivided.contains(&node) { 1 } else { before.replicas };
+        plan.state_division(node, ReplicaDivision { replicas, ..before }, new.division)
+    };
     let is_put_together =
         |node: &NodeId| !matches!(divided(*node), StateDivision::Replica { .. } | StateDivision::Copy);
     put_at_one_time(&mut old, plan, new, nodes.iter().filter(|(node, _)| is_put_together(node)))?;
@@ -146,6 +151,12 @@ fn unsent(mut of_sinks: Vec<SinkOutputs>) -> Vec<SinkOutputs> {
 fn found(checkpoint: &Checkpoint, operator: StableId) -> Option<(&OperatorManifest, &OperatorState)> {
     let place = checkpoint.manifest.operators.iter().position(|of| of.id == operator)?;
     Some((&checkpoint.manifest.operators[place], &checkpoint.states[place]))
+}
+
+/// Counts the replicas in which an operator has keyed state.
+fn holders(old: &OldReplicas, operator: StableId) -> usize {
+    let states = old.values().filter_map(|checkpoint| found(checkpoint, operator));
+    states.filter(|(_, state)| state.bins.values().any(|bytes| !bytes.is_empty())).count()
 }
 
 /// Lets these operators stand at the same time in all old replicas: each had its own records, and so its own watermarks.

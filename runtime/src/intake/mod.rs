@@ -11,6 +11,7 @@ pub mod clocks;
 pub mod loading;
 mod observers;
 mod reinjection;
+mod routing;
 mod tables;
 pub mod ticker;
 
@@ -29,7 +30,8 @@ use rarog_connectors::connector::MessageSource;
 use rarog_connectors::message::{Message, Receipt};
 use rarog_dataflow::batch::{Chunk, phase};
 use rarog_dataflow::decode::{
-    DecodedMessages, Decoder, IncomingMessage, LastTime, TimeCarry, TimeCarryChain, TopicReading, batch_offset_behind,
+    DecodedMessages, Decoder, IncomingMessage, LastTime, RecordRouter, TimeCarry, TimeCarryChain, TopicReading,
+    batch_offset_behind,
 };
 use rarog_dataflow::rt::{DecodedChunk, EmissionPace, Intake, PullResult};
 use rarog_dataflow::text::TextSyntax;
@@ -84,6 +86,8 @@ pub struct IntakeParts {
     pub checkpoints: Option<Arc<Checkpoints>>,
     /// Whether to consume nothing and wait for other replicas to end.
     pub stands_by: bool,
+    /// Selects this replica's records.
+    pub router: Option<Arc<RecordRouter>>,
     /// Called when the end marker is reached.
     pub notice: Option<ChangeHook>,
     pub observers: Arc<IntakeObservers>,
@@ -463,11 +467,11 @@ impl LiveIntake {
         match body {
             ChunkBody::Messages { messages, readings, sources } => {
                 let has_waited = state.backlogs.is_unread(inlet as usize) && messages.iter().any(|of| !of.is_snapshot);
-                self.cut_messages(state, inlet, (messages, readings), &sources, has_waited, now)
+                self.cut_messages(state, inlet, (messages, readings), (&sources, true), has_waited, now)
             }
-            ChunkBody::Injected { messages, readings, source, cut } => {
+            ChunkBody::Injected { messages, readings, source, is_routed, cut } => {
                 cut(state.seq);
-                self.cut_messages(state, inlet, (messages, readings), &[source], false, now)
+                self.cut_messages(state, inlet, (messages, readings), (&[source], is_routed), false, now)
             }
             ChunkBody::Refresh(part, source) => self.cut_refresh(state, inlet, (part, source), now),
             ChunkBody::Text(records) => {
@@ -483,7 +487,7 @@ impl LiveIntake {
         state: &mut IntakeState,
         inlet: u32,
         (messages, readings): (Vec<Message>, Vec<Arc<TopicReading>>),
-        sources: &[u32],
+        (sources, is_routed): (&[u32], bool),
         has_waited: bool,
         now: Instant,
     ) -> PullResult {
@@ -503,8 +507,7 @@ impl LiveIntake {
             *taken = last.max(*taken);
         }
         let messages = Arc::new(messages);
-        let shown = || ObservedRecords::Messages(messages.clone());
-        self.parts.observers.show(chunk.seq, || messages.len() as u64, state.wall, shown);
+        let decoding = self.decoding(&messages, is_routed, (chunk.seq, state.wall));
         self.parts.progress.open(chunk.seq, inlet, ChunkOrigin::Messages(messages.clone()));
         // The other sources see the same records: a chunk each that moves nothing but their clocks.
         let owed = (sources.len() > 1).then(|| ClockPromise(SharedClocks::default()));
@@ -521,13 +524,13 @@ impl LiveIntake {
             }
         }
         let stand = self.seal(state, &mut chunk, false);
-        let (decoder, progress, clocks) = (self.decoder.clone(), self.parts.progress.clone(), self.clocks.clone());
+        let (progress, clocks) = (self.parts.progress.clone(), self.clocks.clone());
         PullResult::Chunk(Box::new(move || {
             let incoming = messages.iter().zip(&readings);
             let incoming: Vec<IncomingMessage> =
                 incoming.map(|(message, reading)| IncomingMessage { payload: &message.payload, reading }).collect();
             let seq = chunk.seq;
-            let DecodedMessages { chunk: decoded, messages: of_records } = decoder.messages(chunk, &incoming);
+            let DecodedMessages { chunk: decoded, messages: of_records } = decoding.decode(chunk, &incoming);
             let one_each = of_records.len() == messages.len() && (0..).zip(&of_records).all(|(at, of)| at == *of);
             if !one_each {
                 progress.records(seq, of_records);
@@ -738,6 +741,7 @@ mod tests {
             pace: Arc::default(),
             checkpoints: None,
             stands_by: false,
+            router: None,
             observers: Arc::default(),
             loading: Vec::new(),
             connectors: Vec::new(),

@@ -29,6 +29,7 @@ use crate::wiring::{EndpointName, SourceEndpoint, Wiring};
 use parking_lot::Mutex;
 use rarog_connectors::connector::{ConnectionState, LostMessages, MessageCounts, Sink, SourceHooks, StateHook};
 use rarog_connectors::error::OpenError;
+use rarog_dataflow::decode::RecordRouter;
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{Counters, Gauges, PipelineJob};
 use rarog_dataflow::table::Tables;
@@ -137,6 +138,7 @@ impl LivePipeline {
             pace: counters.pace.clone(),
             checkpoints: checkpoints.clone(),
             stands_by: options.stands_by,
+            router: options.partition.as_ref().map(|partition| Arc::new(RecordRouter::new(&plan, partition))),
             notice: options.notice.clone(),
         };
         let intake = Arc::new(LiveIntake::new(parts, &plan, &idle, start.chunk, position));

@@ -3,6 +3,7 @@
 use crate::checkpoint::CheckpointSettings;
 use crate::delivery::output_id::ProducerIdentity;
 use rarog_connectors::client_identity::SuccessorCheck;
+use rarog_dataflow::decode::ReplicaPartition;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ pub struct PipelineOptions {
     pub notice: Option<ChangeHook>,
     /// Whether to create the sessions and then wait for other replicas to end.
     pub stands_by: bool,
+    /// The records to keep, if replicas partition them after decoding.
+    pub partition: Option<ReplicaPartition>,
     /// Detects a takeover of the client ids.
     pub successor: Option<SuccessorCheck>,
 }

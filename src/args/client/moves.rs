@@ -54,6 +54,9 @@ pub struct RescaleArgs {
     /// Field by which records are partitioned across replicas [default: unchanged]
     #[arg(long, value_name = "FIELD")]
     pub partition_key: Option<String>,
+    /// Change nothing if an operator would lose its state
+    #[arg(long)]
+    pub keep_state: bool,
     #[command(flatten)]
     pub changing: ChangeArgs,
 }

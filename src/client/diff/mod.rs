@@ -3,9 +3,9 @@
 mod compare;
 
 use super::call::{ClusterClient, GROUPS, segment};
-use super::project;
 use super::show::{Document, print};
 use super::style::Style;
+use super::{partitioning, project};
 use crate::args::DiffArgs;
 use crate::failure::Failure;
 pub use compare::{ConnectorDiff, GroupDiff};
@@ -23,6 +23,7 @@ pub fn diff(args: &DiffArgs) -> Result<bool, Failure> {
     let of_cluster = client.connectors()?;
     let groups = projects.iter().map(|project| {
         let plans = project.compile(&of_cluster)?;
+        partitioning::warn(&partitioning::key_warnings_of_group(&project.group, &plans));
         let before: Option<GroupView> = client.find(&format!("{GROUPS}/{}", segment(&project.group.name)))?;
         GroupDiff::of(project, &plans, before, &of_cluster)
     });

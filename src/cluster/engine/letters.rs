@@ -19,8 +19,13 @@ impl Letters for LiveEngine {
         folders.map_or(Ok(0), |folders| folders.of(pipeline).clear(selection))
     }
 
-    fn send_again(&self, pipeline: &PipelineKey, letters: Vec<Letter>) -> Pending<'static, Result<u64, Refused>> {
+    fn send_again(
+        &self,
+        pipeline: &PipelineKey,
+        letters: Vec<Letter>,
+        is_routed: bool,
+    ) -> Pending<'static, Result<u64, Refused>> {
         let supervisor = self.0.supervisor(pipeline).ok_or_else(|| Refused::Unknown(pipeline.clone()));
-        inject::dead_again(supervisor.and_then(|supervisor| supervisor.send_again(letters)))
+        inject::dead_again(supervisor.and_then(|supervisor| supervisor.send_again(letters, is_routed)))
     }
 }

@@ -3,7 +3,7 @@
 use super::checkpoints::{initial_state, shared_content, stored_content};
 use super::ownership_permit::OwnershipPermit;
 use super::supervisor::PipelineSupervisor;
-use super::{EngineShared, order};
+use super::{EngineShared, order, replica};
 use crate::inspection::tap::Tap;
 use parking_lot::Mutex;
 use rarog_connectors::mqtt::Permit;
@@ -98,6 +98,7 @@ pub(super) fn open(
         identity: Some(ProducerIdentity::new(&order.id.to_string(), order.incarnation)),
         notice: Some(notice.clone()),
         stands_by,
+        partition: replica::partition(order),
         ..PipelineOptions::default()
     };
     let to_cluster = super::checkpoints::shared(assignment, &wiring.plan, supervisor_of_checkpoints);

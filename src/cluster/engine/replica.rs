@@ -1,22 +1,28 @@
 //! What one of several replicas takes.
 //!
 //! With a key each replica has a session of its own, gets everything and keeps what is its; without one the broker divides.
-//! Invariant: of each message exactly one replica thinks that it is its own, whatever is in it.
+//! Keyed replicas route each record after decoding. Those that earlier versions deployed route whole messages, in one of two ways that
+//! must not change, because their state is partitioned accordingly.
+//! Invariant: of each record exactly one replica thinks that it is its own, whatever is in it.
 
 use rarog_connectors::client_identity::{MarkerTopics, PayloadFilter, ReplicaShare};
 use rarog_control::model::names::replica_of;
 use rarog_control::wire::InstallOrder;
-use rarog_dataflow::decode::RecordKey;
-use rarog_dataflow::snapshot::{bin, hash_values, peer};
+use rarog_dataflow::decode::{RecordKey, ReplicaPartition, replica_of_key};
 use rarog_lang::plan::Plan;
-use rarog_lang::value::{Type, Value as KeyValue};
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
-use serde_json::Value;
+use serde_json::{Map, Value};
 use std::fmt;
 
-/// What the replica of an order takes, if it is one of several.
+/// The records that the replica of an order keeps, if it routes them after decoding.
+pub fn partition(order: &InstallOrder) -> Option<ReplicaPartition> {
+    let field = order.partition_key.as_deref().filter(|_| order.routes_records)?;
+    Some(ReplicaPartition { field: field.into(), replica: order.pipeline.replica, replicas: order.replicas })
+}
+
+/// The messages that the replica of an order takes, unless it decodes all of them.
 pub fn share(order: &InstallOrder) -> Option<ReplicaShare> {
-    if order.replicas <= 1 {
+    if order.replicas <= 1 || order.routes_records {
         return None;
     }
     let pipeline = &order.pipeline;
@@ -27,27 +33,25 @@ pub fn share(order: &InstallOrder) -> Option<ReplicaShare> {
     };
     let (replica, replicas) = (pipeline.replica, order.replicas);
     if order.divides_by_bins {
-        let key = key(&order.plan, &field);
+        let key = RecordKey::of_plan(&order.plan, &field);
         let of_topic = key.clone();
-        let payloads = PayloadFilter::new(move |payload| replica_by_bins(key.of_message(payload), replicas) == replica);
-        let is_its = move |value: &str| replica_by_bins(of_topic.of_topic(value), replicas) == replica;
+        let payloads = PayloadFilter::new(move |payload| replica_of_key(key.of_message(payload), replicas) == replica);
+        let is_its = move |value: &str| replica_of_key(of_topic.of_topic(value), replicas) == replica;
         return Some(ReplicaShare::Payloads(payloads.with_topics(&field, is_its)));
     }
     let is_its = move |payload: &[u8]| replica_of(&key_of(payload, &field), replicas) == replica;
     Some(ReplicaShare::Payloads(PayloadFilter::new(is_its)))
 }
 
-/// The replica that has the state of a record with this value in the field, if that is divided by its bins.
-pub fn replica_of_record(plan: &Plan, (field, value): (&str, &Value), replicas: u16) -> u16 {
-    replica_by_bins(key(plan, field).of_json(&value.to_string()), replicas)
-}
-
-fn key(plan: &Plan, field: &str) -> RecordKey {
-    RecordKey::new(field, plan.type_of_field(field).unwrap_or(Type::Any))
-}
-
-fn replica_by_bins(key: KeyValue, replicas: u16) -> u16 {
-    peer(bin(hash_values(&[key])), replicas.max(1).into()) as u16
+/// See [`rarog_control::compile::ConnectorRules::replica`].
+pub fn replica_of_record(
+    plan: &Plan,
+    field: &str,
+    (event, fields): (Option<&str>, &Map<String, Value>),
+    replicas: u16,
+) -> u16 {
+    let key = event.map_or_else(|| RecordKey::of_plan(plan, field), |event| RecordKey::of_event(plan, event, field));
+    replica_of_key(key.of_message(&serde_json::to_vec(fields).expect("JSON values can be serialized")), replicas)
 }
 
 /// What separates the records of the replica of an order from those of the replicas before and after it.
@@ -61,8 +65,8 @@ pub fn markers(order: &InstallOrder) -> MarkerTopics {
     }
 }
 
-/// The value of a field of a message, which may stand within `data`; null if there is none. Replicas that have not got the state of
-/// others are divided by it, so it stays as it is.
+/// The value of a field of a message, which may stand within `data`; null if there is none. The first deployments of 0.1.0 and
+/// 0.2.0 are partitioned by it, so it must not change.
 fn key_of(payload: &[u8], field: &str) -> Value {
     let mut json = serde_json::Deserializer::from_slice(payload);
     let found = json.deserialize_map(KeySearch { field, within: true });

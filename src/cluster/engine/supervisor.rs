@@ -286,11 +286,11 @@ impl PipelineSupervisor {
     }
 
     /// Lets records in again that could not be used.
-    pub fn send_again(&self, letters: Vec<Letter>) -> Result<CausedAnswer, Refused> {
+    pub fn send_again(&self, letters: Vec<Letter>, is_routed: bool) -> Result<CausedAnswer, Refused> {
         let Some(open) = self.open() else {
             return Err(Refused::Cannot("it has not started yet".into()));
         };
-        inject::send_again(&open.pipeline, &open.tap, letters)
+        inject::send_again(&open.pipeline, &open.tap, letters, is_routed)
     }
 
     async fn supervise(self: &Arc<Self>, shared: &Arc<EngineShared>, assignment: Assignment) {

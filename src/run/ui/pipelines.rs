@@ -191,8 +191,15 @@ impl Letters for RunPipelines {
         Ok(self.get(pipeline).map_or(0, |pipeline| pipeline.letters.clear(selection)))
     }
 
-    fn send_again(&self, key: &PipelineKey, letters: Vec<Letter>) -> Pending<'static, Result<u64, Refused>> {
+    fn send_again(
+        &self,
+        key: &PipelineKey,
+        letters: Vec<Letter>,
+        is_routed: bool,
+    ) -> Pending<'static, Result<u64, Refused>> {
         let pipeline = self.get(key.group).ok_or_else(|| Refused::Unknown(key.clone()));
-        inject::dead_again(pipeline.and_then(|pipeline| inject::send_again(&pipeline.live, &pipeline.tap, letters)))
+        inject::dead_again(
+            pipeline.and_then(|pipeline| inject::send_again(&pipeline.live, &pipeline.tap, letters, is_routed)),
+        )
     }
 }

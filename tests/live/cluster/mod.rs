@@ -4,13 +4,14 @@
 mod backlogs;
 mod budgets;
 mod changes;
-mod commands;
+pub mod commands;
 mod copies;
 mod deaths;
 mod faults;
 mod kinds;
 mod letters;
 mod once;
+mod partition_keys;
 mod raft;
 mod replicas;
 mod s3_server;

@@ -27,11 +27,15 @@ fn replicas(broker: &Broker, partition_key: Option<&str>) -> Vec<InstallOrder> {
 
 #[test]
 fn replicas_divide_what_comes() {
-    for partition_key in [Some("sensor_id"), None] {
+    let key = Some("sensor_id");
+    for (partition_key, divides_by_bins, routes_records) in
+        [(key, true, true), (key, true, false), (key, false, false), (None, false, false)]
+    {
         let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
         let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
         let (workers, authority) = ([Worker::start(), Worker::start()], Authority::new());
-        let orders = replicas(&broker, partition_key);
+        let routed = |order| InstallOrder { divides_by_bins, routes_records, ..order };
+        let orders: Vec<InstallOrder> = replicas(&broker, partition_key).into_iter().map(routed).collect();
         let of = |order: &InstallOrder| &workers[usize::from(order.pipeline.replica) % 2];
         for order in &orders {
             of(order).install(order, &authority);

@@ -215,6 +215,7 @@ pub fn order(text: &str, port: u16, pipeline: PipelineKey, epoch: EpochNumber) -
         last_run: None,
         checkpoint: None,
         divides_by_bins: false,
+        routes_records: false,
         takes_over: None,
         ends_at: None,
         is_in_memory: false,

@@ -5,7 +5,7 @@ use crate::coordinator::limits::REPLICAS;
 use crate::model::ids::Uuid;
 use crate::model::settings::{ByteSize, CheckpointInterval, PipelineSettings, StateSetting};
 use crate::model::spec::RouteSpec;
-use crate::overview::Moment;
+use crate::overview::{Moment, Problem};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,6 +49,9 @@ pub struct GroupView {
     pub sources: BTreeMap<String, String>,
     /// Increases with every change to the group.
     pub revision: u64,
+    /// Problems that the status of its placements does not show.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<Problem>,
 }
 
 /// A replica of a pipeline and the worker it runs on.

@@ -5,7 +5,7 @@
 use super::WorkerGateway;
 use crate::model::command::{Change, CommandOutcome, CommandRefusal};
 use crate::model::state::{ClusterState, WorkerRecord, WorkerStatus};
-use crate::wire::{CHECKPOINT_PROTOCOL, Hello, PROTOCOL, RESCALING_PROTOCOL};
+use crate::wire::{CHECKPOINT_PROTOCOL, Hello, PROTOCOL, RECORD_ROUTING_PROTOCOL, RESCALING_PROTOCOL};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,6 +65,7 @@ pub(super) async fn admit(gateway: &WorkerGateway, hello: &Hello) -> Result<Arc<
 /// The version that a worker is registered with.
 fn protocol(hello: &Hello) -> u16 {
     match (hello.stores_checkpoints, hello.rescales) {
+        (true, true) if hello.routes_records => RECORD_ROUTING_PROTOCOL,
         (true, true) => RESCALING_PROTOCOL,
         (true, false) => CHECKPOINT_PROTOCOL,
         (false, _) => hello.protocol,

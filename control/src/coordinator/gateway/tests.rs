@@ -161,6 +161,7 @@ fn hello(instance: u128) -> Hello {
         welcomed: false,
         stores_checkpoints: true,
         rescales: true,
+        routes_records: true,
     }
 }
 

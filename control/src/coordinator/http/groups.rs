@@ -6,6 +6,7 @@
 //! ```
 //! The same group again is the group that is there: a pipeline never runs twice.
 
+use super::missing_keys::missing_keys;
 use super::restore_times::RestoreTimes;
 use super::views::is_settled;
 use super::{RestContext, RestState, StateRead, answer, settings};
@@ -51,6 +52,7 @@ pub(super) async fn list(
     let times = RestoreTimes::of(&health);
     let view = |(id, group): (&Uuid, &Arc<PipelineGroup>)| {
         let view = GroupView::of(*id, group, &reading.state, now_ms).with_restores(group, &times);
+        let view = GroupView { problems: missing_keys(group, &health), ..view };
         if has_secrets { view } else { view.without_secrets() }
     };
     let (pipeline_groups, pagination) = page.of(groups.into_iter(), view)?;
@@ -67,6 +69,7 @@ pub(super) async fn show(
     let (id, group) = find(&reading.state, &id)?;
     let (view, health) = (GroupView::of(id, group, &reading.state, rest.clock.now_ms()), rest.monitor.health());
     let view = view.with_restores(group, &RestoreTimes::of(&health));
+    let view = GroupView { problems: missing_keys(group, &health), ..view };
     Ok(reading.answer(if rest.keys.may_see_secrets(&headers) { view } else { view.without_secrets() }))
 }
 
@@ -142,7 +145,7 @@ pub(super) async fn deploy(
     let (started, count) = (Instant::now(), spec.pipelines.len());
     let (id, seen) = (rest.new_id(), existing.map_or(0, |(_, group)| group.revision));
     let (programs, settings) = ((spec, facts), (&settings_before, settings));
-    let outcome = rest.submit(change((id, seen), programs, options.replace, settings, rescaled)).await;
+    let outcome = rest.submit(change(&reading.state, (id, seen), programs, options.replace, settings, rescaled)).await;
     rest.counters.deployed(outcome.is_ok(), count, started.elapsed());
     let CommandOutcome::Group { id, .. } = outcome? else {
         return Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "deploy_failed", "the group was not stored"));
@@ -164,12 +167,22 @@ pub(super) async fn deploy(
 
 /// What deploys a group, which had settings before and was `seen` in a revision. Those that can do without are known to all coordinators.
 fn change(
+    state: &ClusterState,
     (id, seen): (Uuid, u64),
     (spec, facts): (GroupSpec, BTreeMap<Arc<str>, ProgramFacts>),
     replace: bool,
     (before, settings): (&GroupSettings, GroupSettings),
     rescaled: BTreeSet<Arc<str>>,
 ) -> Change {
+    if spec.pipelines.iter().any(|pipeline| pipeline.effective_key().is_some()) {
+        let Some(worker) = state.worker_without_record_routing() else {
+            return Change::DeployWithRecordRouting { id, spec, replace, facts, settings, rescaled, seen };
+        };
+        tracing::warn!(
+            group = %spec.name, %worker,
+            "a worker runs an earlier version, so new replicas route whole messages instead of records: upgrade it, then rescale"
+        );
+    }
     match settings.is_empty() && before.is_empty() {
         true if rescaled.is_empty() => Change::Deploy { id, spec, replace, facts },
         true => Change::Rescale { id, spec, facts, pipelines: rescaled },
@@ -249,7 +262,7 @@ async fn go_back(rest: &RestContext, before: &ClusterState, (id, now): (Uuid, &C
     // Others of the group may have got replicas in another number, which have the state by now.
     let rescaled = rescaled(now, &old.spec, &old.facts, &settings_before);
     let programs = (old.spec.clone(), old.facts.clone());
-    let change = change((id, new.revision), programs, true, (&settings_now, settings_before), rescaled);
+    let change = change(now, (id, new.revision), programs, true, (&settings_now, settings_before), rescaled);
     if is_ours && rest.submit(change).await.is_ok() {
         settled(rest, id).await;
         let is_left = |name: &str| new.spec.pipelines.iter().any(|it| *it.name == *name);

@@ -89,7 +89,7 @@ fn target(
     let replicas = taking(group, state, &spec.name);
     let replica = replicas.first().map_or(0, |(key, pipeline)| {
         let any = || rest.next_turn() % u64::from(pipeline.replicas.max(1));
-        let of_key = if pipeline.replicas > 1 { rest.compiler.replica(state, key, &event.fields) } else { Some(0) };
+        let of_key = if pipeline.replicas > 1 { rest.compiler.replica(state, key, event) } else { Some(0) };
         of_key.unwrap_or_else(|| u16::try_from(any()).expect("it is less than the number of replicas"))
     });
     let wanted = replicas.iter().find(|(key, _)| key.replica == replica);

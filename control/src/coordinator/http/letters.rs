@@ -3,7 +3,7 @@
 //! Workers that cannot be asked are named in every answer: what they keep is missing there.
 
 use super::flows::place;
-use super::views::{label, newest};
+use super::views::{label, newest, placement};
 use super::worker_call::{WorkerCall, parse_response};
 use super::{RestContext, RestState, answer, groups};
 use crate::api::CLUSTER_BASE;
@@ -11,7 +11,8 @@ use crate::api::error::ApiError;
 use crate::api::extract::{OptionalJsonBody, PathParams, QueryParams};
 use crate::api::limits::PAGE_DEFAULT;
 use crate::api::types::{
-    Letter, LetterList, LettersCleared, PlacementView, ReplayRequest, Replayed, Selection, SilentWorker, WorkerLetters,
+    Letter, LetterList, LettersCleared, PipelineStatus, PlacementView, ReplayRequest, Replayed, Selection,
+    SilentWorker, WorkerLetters,
 };
 use crate::model::state::{ClusterState, WorkerStatus};
 use crate::worker::letters::{add, turn_to_send};
@@ -67,6 +68,31 @@ impl LetterQuery {
         let request = WorkerCall { method, path, headers: &self.headers, body };
         let answer = request.order(&self.rest, &self.state, worker).await?;
         parse_response(worker, answer)
+    }
+
+    /// Replays letters. Replicas that route records all receive them: a letter may hold other replicas' keys, or a table's row.
+    async fn send(&self, letters: Vec<Letter>) -> Result<Replayed, ApiError> {
+        let siblings = self.state.routing_siblings(self.placement.pipeline_id);
+        let request =
+            ReplayRequest { entries: Some(letters), to_all_replicas: !siblings.is_empty(), ..ReplayRequest::default() };
+        let (body, now_ms) = (Bytes::from(json!(request).to_string()), self.rest.clock.now_ms());
+        let mut targets: Vec<_> =
+            siblings.into_iter().map(|(key, it)| placement(key, it, &self.state, now_ms)).collect();
+        // Last, because it usually owns all the records, which a retry after a failure would repeat.
+        targets.push(self.placement.clone());
+        // During a rescale, a worker would route them by the previous replicas.
+        if let Some(away) = targets.iter().find(|it| request.to_all_replicas && it.status != PipelineStatus::Running) {
+            let message =
+                format!("replica {} is {}: replay when all replicas are running", away.pipeline_name, away.status);
+            return Err(ApiError::new(StatusCode::CONFLICT, "not_accepted", message));
+        }
+        let mut all = Replayed::default();
+        for target in &targets {
+            let path = format!("/api/v1/pipelines/{}/dlq/replay", target.pipeline_id);
+            let sent: Replayed = self.ask(&target.worker_id, Method::POST, &path, body.clone()).await?;
+            all = Replayed { dead_again: all.dead_again + sent.dead_again, ..sent };
+        }
+        Ok(all)
     }
 
     /// Asks every worker that is there. What each has answered, and why others have not.
@@ -180,8 +206,7 @@ pub(super) async fn replay(
     let Some(last_id) = found.entries.last().map(|letter| letter.id) else {
         return Ok(answer(StatusCode::OK, Replayed::default()));
     };
-    let body = json!(ReplayRequest { entries: Some(found.entries), ..ReplayRequest::default() }).to_string().into();
-    let sent: Replayed = asked.ask(runs, Method::POST, &asked.path("/replay"), body).await?;
+    let sent = asked.send(found.entries).await?;
     let sent_ones = Selection { until: Some(last_id), limit: None, ..selection };
     let path = asked.path(&format!("?{}", sent_ones.query()));
     asked.ask::<LettersCleared>(keeper, Method::DELETE, &path, Bytes::new()).await?;

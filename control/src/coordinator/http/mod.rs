@@ -17,6 +17,7 @@ mod letters;
 mod logs;
 mod metrics;
 mod migrations;
+mod missing_keys;
 mod observation;
 pub(crate) mod programs;
 mod raft;

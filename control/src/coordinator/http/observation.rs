@@ -1,6 +1,7 @@
 //! The cluster as this coordinator knows it, for the overview.
 
 use super::RestContext;
+use super::missing_keys::missing_keys;
 use super::views::{label, newest, since_ms, standing};
 use crate::api::types::{Activity, CheckpointSummary, CoordinatorSummary, ServerKind, WorkerSummary};
 use crate::coordinator::liveness_report::ClusterHealth;
@@ -37,11 +38,13 @@ impl OverviewSource for RestContext {
                 .map(|_| health.coordinators.get(&member.node).is_some_and(|age_ms| *age_ms < SILENCE_MS)),
         };
         let coordinators: Vec<CoordinatorSummary> = raft.membership.iter().map(coordinator).collect();
+        let mut problems = problems(&raft, &coordinators, &state);
+        problems.extend(state.groups.values().flat_map(|group| missing_keys(group, &health)));
         Observation {
             kind: ServerKind::Coordinator,
             name: format!("coordinator {}", raft.id),
             has_key: !self.keys.is_open(),
-            problems: problems(&raft, &coordinators, &state),
+            problems,
             coordinators,
             workers: state.workers.iter().map(worker).collect(),
             pipelines: pipelines(&state, &health, self.clock.now_ms()),

@@ -10,7 +10,7 @@ use crate::model::spec::PipelineSpec;
 use crate::model::state::{ClusterState, PipelineGroup};
 use crate::state_changes::{self, StatefulOperator};
 use axum::http::StatusCode;
-use rarog_lang::plan::Plan;
+use rarog_lang::plan::{MessageForm, Plan};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -57,8 +57,13 @@ pub(super) fn check_losses(
         }
         let operators = match new {
             Some(new) => {
-                let goes_on = rescaled.contains(&old.name);
-                state_changes::of_pipeline((old, &plan(old)), (&new.spec, &plan(&new.spec)), goes_on)
+                let new_plan = plan(&new.spec);
+                // Workers of earlier versions cannot find the key of such messages.
+                let is_misrouted = new.spec.replicas > 1
+                    && state.worker_without_record_routing().is_some()
+                    && new_plan.subscriptions.iter().any(|of| of.form != MessageForm::default());
+                let goes_on = rescaled.contains(&old.name) && !is_misrouted;
+                state_changes::of_pipeline((old, &plan(old)), (&new.spec, &new_plan), goes_on)
             }
             None => state_changes::of_program(&plan(old), &Plan::default()),
         };

@@ -42,6 +42,7 @@ impl GroupView {
             routes: group.spec.routes.clone(),
             sources,
             revision: group.revision,
+            problems: Vec::new(),
         }
     }
 

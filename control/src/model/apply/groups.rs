@@ -33,8 +33,8 @@ pub(super) fn deploy(
     id: Uuid,
     (spec, facts): (&GroupSpec, &BTreeMap<Arc<str>, ProgramFacts>),
     replace: bool,
-    rescaled: &BTreeSet<Arc<str>>,
-    settings: &GroupSettings,
+    (rescaled, settings): (&BTreeSet<Arc<str>>, &GroupSettings),
+    routes_records: bool,
 ) -> Result<CommandOutcome, CommandRefusal> {
     let Some(cluster) = state.cluster else {
         return Err(CommandRefusal::Invalid("the cluster has not formed: wait until it has".into()));
@@ -65,6 +65,9 @@ pub(super) fn deploy(
         None => create(state, now_ms, id, (spec, facts)),
     };
     for (key, replicas) in fresh {
+        if routes_records && spec.pipelines.iter().any(|it| it.name == key.name && it.effective_key().is_some()) {
+            state.record_routing.insert(key.clone());
+        }
         let pipeline = PipelineState {
             id: names::pipeline_id(cluster, &key),
             replicas,
@@ -309,6 +312,7 @@ fn remove(state: &mut ClusterState, now_ms: u64, key: &PipelineKey) {
     let owner = reports::owner(state, key);
     state.checkpoints.remove(key);
     state.rescalings.remove(key);
+    state.record_routing.remove(key);
     let pipeline = state.groups.get_mut(&key.group).and_then(|group| Arc::make_mut(group).pipelines.remove(key));
     let clients = pipeline.map(|it| it.clients).unwrap_or_default();
     reports::bury(state, now_ms, &owner, clients, &BTreeMap::new());

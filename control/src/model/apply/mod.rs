@@ -58,10 +58,10 @@ fn change(state: &mut ClusterState, now_ms: u64, change: &Change) -> Result<Comm
         Change::PutConnector { spec, replace } => connectors::put(state, now_ms, spec, *replace),
         Change::RemoveConnector { name } => connectors::remove(state, name),
         Change::Deploy { id, spec, replace, facts } => {
-            groups::deploy(state, now_ms, *id, (spec, facts), *replace, &BTreeSet::new(), &BTreeMap::new())
+            groups::deploy(state, now_ms, *id, (spec, facts), *replace, (&BTreeSet::new(), &BTreeMap::new()), false)
         }
         Change::Rescale { id, spec, facts, pipelines } => {
-            groups::deploy(state, now_ms, *id, (spec, facts), true, pipelines, &BTreeMap::new())
+            groups::deploy(state, now_ms, *id, (spec, facts), true, (pipelines, &BTreeMap::new()), false)
         }
         Change::Retire { pipelines } => groups::retire(state, now_ms, pipelines),
         Change::Delete { group } => groups::delete(state, now_ms, *group),
@@ -80,9 +80,11 @@ fn change(state: &mut ClusterState, now_ms: u64, change: &Change) -> Result<Comm
         Change::Checkpoints { worker, instance, checkpoints } => {
             Ok(checkpoints::commit(state, now_ms, (worker, *instance), checkpoints))
         }
-        Change::DeployWithSettings { id, spec, replace, facts, settings, rescaled, seen } => {
+        Change::DeployWithSettings { id, spec, replace, facts, settings, rescaled, seen }
+        | Change::DeployWithRecordRouting { id, spec, replace, facts, settings, rescaled, seen } => {
             groups::is_as_seen(state, spec, settings, *seen)?;
-            groups::deploy(state, now_ms, *id, (spec, facts), *replace, rescaled, settings)
+            let routes_records = matches!(change, Change::DeployWithRecordRouting { .. });
+            groups::deploy(state, now_ms, *id, (spec, facts), *replace, (rescaled, settings), routes_records)
         }
     }
 }

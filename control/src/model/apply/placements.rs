@@ -237,6 +237,9 @@ fn can_take(state: &ClusterState, id: &WorkerId, key: &PipelineKey) -> Result<()
     let keeps = has_it && worker.status == WorkerStatus::Draining && worker.protocol > 0;
     let others = pipelines().filter(|(other, pipeline)| *other != key && runs(pipeline)).count() as u64;
     let room = others < u64::from(worker.capacity.max_pipelines);
+    if !state.supports_routing(id, key) {
+        return Err(CommandRefusal::NoTarget(id.clone()));
+    }
     if (worker.takes_pipelines() || keeps) && (has_it || room) {
         Ok(())
     } else {

@@ -45,7 +45,7 @@ pub(super) fn moves(pass: &mut ReconcilePass<'_>, keys: &[PipelineKey]) -> Vec<R
         let with_state = pass.state.state_keeper(key).filter(|id| pass.observed.is_alive(id));
         let kept = placement.and_then(|it| keeper(&pass.state, it)).filter(|id| occupancy.has_room(id));
         let waits = with_state.is_none() && kept.is_some_and(|id| kept == old && is_about_to_be_fit(pass, id));
-        let kept = with_state.or_else(|| kept.filter(|id| fit(id)));
+        let kept = with_state.or_else(|| kept.filter(|id| fit(id) && pass.state.supports_routing(id, key)));
         match kept.cloned().or_else(|| occupancy.target(key, &fit)) {
             Some(target) if !waits => {
                 occupancy.put(key, &target);

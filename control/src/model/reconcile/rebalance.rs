@@ -114,7 +114,9 @@ impl<'p, 's> BalancedWorkers<'p, 's> {
     /// itself that it is apart from now.
     fn candidate(&self, from: &WorkerId, to: &WorkerId) -> Option<PipelineKey> {
         let can_go = |key: &PipelineKey| {
-            !self.is_pinned(key) && self.occupancy.siblings(key, to) <= self.occupancy.siblings(key, from)
+            self.pass.state.supports_routing(to, key)
+                && !self.is_pinned(key)
+                && self.occupancy.siblings(key, to) <= self.occupancy.siblings(key, from)
         };
         let free = self.occupancy.on(from).filter_map(|key| Some((key, self.free.get(key)?)));
         let hottest = free.filter(|(key, _)| can_go(key)).max_by(|(a, a_at), (b, b_at)| {
@@ -137,7 +139,7 @@ impl<'p, 's> BalancedWorkers<'p, 's> {
     /// The worker that a pipeline has an affinity for, if it could run there.
     fn home(&self, key: &PipelineKey) -> Option<WorkerId> {
         let affinity = self.pass.state.spec_of(key)?.worker_affinity.as_deref()?;
-        self.fit.get(&WorkerId::new(affinity)).cloned()
+        self.fit.get(&WorkerId::new(affinity)).filter(|home| self.pass.state.supports_routing(home, key)).cloned()
     }
 
     fn is_pinned(&self, key: &PipelineKey) -> bool {

@@ -5,3 +5,4 @@ mod forms;
 mod plans;
 mod random;
 mod reference;
+mod routing;

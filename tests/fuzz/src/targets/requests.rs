@@ -261,7 +261,7 @@ impl Letters for Idle {
         Ok(0)
     }
 
-    fn send_again(&self, _: &PipelineKey, letters: Vec<Letter>) -> Pending<'static, Result<u64, Refused>> {
+    fn send_again(&self, _: &PipelineKey, letters: Vec<Letter>, _: bool) -> Pending<'static, Result<u64, Refused>> {
         letters.iter().for_each(|letter| drop(letter.bytes()));
         Box::pin(std::future::ready(Ok(0)))
     }

@@ -1,0 +1,124 @@
+//! Warns about partition keys that do not fit their programs, and about state that a rescale loses.
+//!
+//! The checks run in the client, so they also work with coordinators of earlier versions.
+
+use super::apply::{loss, refuse};
+use super::call::ClusterClient;
+use super::names::PipelineName;
+use super::project::known_connectors;
+use crate::args::RescaleArgs;
+use crate::connector_kinds;
+use crate::failure::Failure;
+use rarog_control::model::group_request::GroupRequest;
+use rarog_control::model::spec::PipelineSpec;
+use rarog_control::state_changes::{self, StateChange, StatefulOperator};
+use rarog_lang::check::suggestion::nearest;
+use rarog_lang::compile::{CompileOptions, compile};
+use rarog_lang::plan::{Op, Plan};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub fn warn(warnings: &[String]) {
+    for warning in warnings {
+        say_line!("warning: {warning}");
+    }
+}
+
+/// Compiles programs with the cluster's connectors, and omits those that do not compile.
+pub fn plans<'s>(
+    client: &ClusterClient,
+    specs: impl IntoIterator<Item = &'s PipelineSpec>,
+) -> Result<BTreeMap<Arc<str>, Plan>, Failure> {
+    let known = known_connectors(&client.connectors()?, &[])?;
+    let options = CompileOptions {
+        cluster_connectors: &known,
+        connector_kinds: connector_kinds::all(),
+        ..CompileOptions::default()
+    };
+    Ok(specs.into_iter().filter_map(|spec| Some((spec.name.clone(), compile(&spec.source, &options).plan?))).collect())
+}
+
+/// Returns the warnings about a rescale, or refuses it if it would lose state despite `--keep-state`. The coordinator
+/// enforces `state = "required"`.
+pub fn check_rescale(client: &ClusterClient, named: &PipelineName, args: &RescaleArgs) -> Result<Vec<String>, Failure> {
+    let PipelineName { group, name, .. } = named;
+    let Some(view) = group.pipelines.iter().find(|it| it.name == *name) else { return Ok(Vec::new()) };
+    let old = PipelineSpec {
+        name: name.as_str().into(),
+        source: group.sources.get(name).map_or("", String::as_str).into(),
+        worker_affinity: None,
+        replicas: view.replicas,
+        partition_key: view.partition_key.clone(),
+    };
+    let partition_key = args.partition_key.clone().or_else(|| old.partition_key.clone());
+    let new = PipelineSpec { replicas: args.replicas, partition_key, ..old.clone() };
+    let pipeline = format!("{}/{name}", group.name);
+    let Some((_, plan)) = plans(client, [&old])?.pop_first() else {
+        let why =
+            format!("{pipeline}: this version of rarog cannot compile its program to check whether state is lost");
+        return match args.keep_state {
+            true => Err(Failure::failed(format!("nothing was changed: {why}; upgrade rarog, or remove --keep-state"))),
+            false => Ok(vec![why]),
+        };
+    };
+    let mut lost = state_changes::of_pipeline((&old, &plan), (&new, &plan), !view.settings().is_in_memory());
+    lost.retain(StatefulOperator::is_lost);
+    if args.keep_state {
+        refuse(&lost.iter().map(|operator| loss(&pipeline, operator)).collect::<Vec<_>>(), true)?;
+    }
+    let mut warnings = key_warnings(&pipeline, &new, &plan);
+    warnings.extend(lost.iter().map(|operator| loss_warning(&pipeline, operator)));
+    Ok(warnings)
+}
+
+pub fn loss_warning(pipeline: &str, operator: &StatefulOperator) -> String {
+    let why = match operator.state {
+        StateChange::Split => "state is redistributed only if its key is exactly the partition key, before and after",
+        _ => "with state = \"memory\", new replicas start empty",
+    };
+    format!("{pipeline}: {} may lose state: {why}; --keep-state refuses such a change", operator.name())
+}
+
+pub fn key_warnings_of_group(group: &GroupRequest, plans: &BTreeMap<Arc<str>, Plan>) -> Vec<String> {
+    let planned = group.pipelines.iter().filter_map(|it| Some((&it.spec, plans.get(&it.spec.name)?)));
+    planned.flat_map(|(spec, plan)| key_warnings(&format!("{}/{}", group.name, spec.name), spec, plan)).collect()
+}
+
+fn key_warnings(pipeline: &str, spec: &PipelineSpec, plan: &Plan) -> Vec<String> {
+    let Some(key) = spec.effective_key() else { return Vec::new() };
+    let not_keyed = state_changes::not_keyed_by(plan, key).into_iter().map(|operator| {
+        format!(
+            "{operator} is not keyed by the partition key {key}, so each replica computes its results from only a part \
+             of the records; key it with .partition_by({key}), change the partition key, or use one replica"
+        )
+    });
+    let warnings = undeclared_key(plan, key).into_iter().chain(shared_subscription(plan)).chain(not_keyed);
+    warnings.map(|warning| format!("{pipeline}: {warning}")).collect()
+}
+
+/// Warns if streams read only declared events, and none of these has the field.
+fn undeclared_key(plan: &Plan, key: &str) -> Option<String> {
+    let read = plan.nodes.iter().filter_map(|node| match node.op {
+        Op::Input(input) => Some(&plan.inputs[input as usize]),
+        _ => None,
+    });
+    let mut fields: Vec<&str> = Vec::new();
+    for input in read.filter(|input| !input.tables_only) {
+        fields.extend(input.declared.as_ref()?.iter().map(|(name, _)| &**name));
+    }
+    if fields.contains(&key) {
+        return None;
+    }
+    let meant = fields.iter().copied().find(|field| field.eq_ignore_ascii_case(key)).or_else(|| nearest(key, fields));
+    let way_out = meant.map_or_else(|| "choose a declared field".into(), |meant| format!("did you mean {meant}?"));
+    Some(format!("no event declares the partition key {key}, and records without it all go to one replica; {way_out}"))
+}
+
+fn shared_subscription(plan: &Plan) -> Option<String> {
+    let mut filters = plan.subscriptions.iter().filter_map(|subscription| Some(subscription.topic.as_ref()?.filter()));
+    let filter = filters.find(|filter| filter.starts_with("$share/"))?;
+    Some(format!(
+        "records are lost: {filter} delivers each message to one replica, which keeps only its own keys; remove $share/… \
+         from the topic"
+    ))
+}

@@ -1,0 +1,172 @@
+//! Keyed replicas give the results of a single one, and commands report partition keys that do not fit.
+
+use crate::live::cluster::PATIENCE;
+use crate::live::cluster::commands::{ended, rarog};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until, wait_until_or_tell};
+use rarog_mqtt_tests::{Observer, Publisher, Seen};
+use serde_json::{Value, json};
+use std::fs;
+
+const KEYS: u64 = 12;
+
+const COUNTS: &str = r#"event Reading { k: int, v: int, site: str }
+event Injected { k: int, site: str }
+stream Plain = Reading.from(mqtt_1, topic: "plain")
+stream Batched = Reading.from(mqtt_1, topic: "batches", each: items)
+stream ByTopic = Reading.from(mqtt_1, topic: "devices/{k}")
+stream Counts = merge(Plain, Batched, ByTopic, Injected)
+    .partition_by(k)
+    .aggregate(k: k, n: count())
+    .to(mqtt_1, topic: "out", delivery: "exactly_once")
+"#;
+
+struct Counting {
+    publisher: Publisher,
+    observer: Observer,
+    cluster: Cluster,
+}
+
+impl Counting {
+    fn start() -> Counting {
+        let cluster = Cluster::start(&Layout::raft(1, &[0, 0]).patient());
+        cluster.wait_for_leader_or_alone();
+        cluster.wait_for_workers(0, 2, PATIENCE);
+        assert_eq!(cluster.register_connector(0, 1).status, 201);
+        let uri = cluster.broker.uri();
+        Counting {
+            publisher: Publisher::connect(&uri, "load"),
+            observer: Observer::subscribe(&uri, "judge", "out", 1),
+            cluster,
+        }
+    }
+
+    /// Applies a program as `g/p` with these settings, and returns the warnings other than diagnostics.
+    fn apply(&self, program: &str, settings: &str) -> String {
+        let folder = self.cluster.directory().join("g");
+        fs::create_dir_all(&folder).expect("the directory is writable");
+        fs::write(folder.join("p.vpl"), program).expect("the directory is writable");
+        fs::write(folder.join("group.toml"), format!("[pipelines.p]\n{settings}\n"))
+            .expect("the directory is writable");
+        let stderr = self.stderr_of(&["apply", folder.to_str().expect("paths are text"), "--wait"], 0);
+        stderr.lines().filter(|line| line.starts_with("warning: ")).collect()
+    }
+
+    #[track_caller]
+    fn stderr_of(&self, words: &[&str], expected_code: i32) -> String {
+        let (code, stdout, stderr) = ended(&self.cluster, words);
+        assert_eq!(code, expected_code, "{words:?}: {stdout}{stderr}");
+        stderr
+    }
+
+    fn publish(&mut self, topic: &str, payload: impl ToString) {
+        self.publisher.publish(topic, 1, payload.to_string());
+        self.publisher.finish();
+    }
+
+    /// Publishes five events for each key.
+    fn publish_all_forms(&mut self) {
+        let all: Vec<Value> = (0..KEYS).map(|k| json!({"k": k})).collect();
+        self.publish("plain", json!(all));
+        self.publish("batches", json!({"items": all}));
+        for k in 0..KEYS {
+            self.publish("plain", json!({"k": k}));
+            self.publish("plain", json!({"k": k as f64}));
+            self.publish(&format!("devices/{k}"), json!({"v": 1}));
+        }
+    }
+
+    /// Asserts that each key is counted from 1 to `count`, each number once.
+    #[track_caller]
+    fn assert_counted(&self, count: u64) {
+        self.observer.wait_for((KEYS * count) as usize, PATIENCE);
+        let pair = |seen: &Seen| ["k", "n"].map(|field| seen.json()[field].as_u64().expect("it is a number"));
+        let mut counted: Vec<[u64; 2]> = self.observer.seen().iter().map(pair).collect();
+        counted.sort_unstable();
+        assert_eq!(counted, (0..KEYS).flat_map(|k| (1..=count).map(move |n| [k, n])).collect::<Vec<_>>());
+    }
+
+    fn dead_letters(&self, replica: &str) -> u64 {
+        let listed: Value =
+            serde_json::from_str(&rarog(&self.cluster, &["dlq", "ls", replica, "--json"])).expect("JSON");
+        listed["total"].as_u64().expect("it is a number")
+    }
+}
+
+#[test]
+fn records_are_routed_by_key_from_the_first_deployment() {
+    const REPLICAS: [&str; 3] = ["p#0", "p#1", "p#2"];
+    let mut scene = Counting::start();
+    let settings = "replicas = 3\npartition_key = \"k\"\nstate = \"required\"";
+    assert_eq!(scene.apply(COUNTS, settings), "");
+    scene.publish_all_forms();
+    scene.assert_counted(5);
+
+    scene.publish("plain", "no JSON");
+    scene.publish("batches", json!({"items": (0..KEYS).map(|k| json!({"k": k, "v": 0.5})).collect::<Vec<_>>()}));
+    for k in 0..KEYS {
+        let event = json!({"event_type": "Injected", "fields": {"k": k.to_string()}});
+        let response = scene.cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups/g/inject", &event);
+        assert_eq!(response.expect("a response").status, 200);
+    }
+    scene.publish_all_forms();
+    scene.assert_counted(11);
+    assert_eq!(REPLICAS.map(|replica| scene.dead_letters(replica)).iter().sum::<u64>(), KEYS + 1);
+
+    // The rescale moves keys away from the replicas that have their dead letters.
+    assert_eq!(scene.stderr_of(&["rescale", "p", "--replicas", "4", "--keep-state", "--wait"], 0), "");
+    scene.apply(&COUNTS.replace("v: int", "v: float"), &settings.replace('3', "4"));
+    for replica in REPLICAS {
+        rarog(&scene.cluster, &["dlq", "replay", replica, "--reason", "bad_field"]);
+    }
+    scene.assert_counted(12);
+    scene.publish_all_forms();
+    scene.assert_counted(17);
+    scene.cluster.workers[0].kill();
+    scene.publish_all_forms();
+    scene.assert_counted(22);
+}
+
+#[test]
+fn status_reports_a_key_that_no_record_has() {
+    let mut scene = Counting::start();
+    let warnings = scene.apply(COUNTS, "replicas = 3\npartition_key = \"K\"");
+    assert!(
+        warnings.contains("g/p: no event declares the partition key K") && warnings.contains("mean k?"),
+        "{warnings}"
+    );
+    scene.publish_all_forms();
+    scene.assert_counted(5);
+    let status = || ended(&scene.cluster, &["status"]);
+    let is_reported =
+        || Some(status()).filter(|(_, text, _)| text.contains("no record of pipeline g/p has its partition key K"));
+    let ((code, ..), _) = wait_until_or_tell(PATIENCE, is_reported, || status().1);
+    assert_eq!(code, 1);
+
+    rarog(&scene.cluster, &["rescale", "p", "--replicas", "3", "--partition-key", "k", "--wait"]);
+    scene.publish_all_forms();
+    scene.assert_counted(10);
+    wait_until("all is well", PATIENCE, || (ended(&scene.cluster, &["status"]).0 == 0).then_some(()));
+}
+
+#[test]
+fn commands_warn_about_keys_that_do_not_fit() {
+    let scene = Counting::start();
+    assert_eq!(scene.apply(COUNTS, ""), "");
+    let by_site = ["rescale", "p", "--replicas", "2", "--partition-key", "site", "--wait"];
+    let refusal = scene.stderr_of(&[&by_site[..], &["--keep-state"]].concat(), 1);
+    assert!(refusal.contains("nothing was changed") && refusal.contains("g/p: Counts: "), "{refusal}");
+    assert!(!rarog(&scene.cluster, &["ls"]).contains("p#1"));
+    scene.apply(COUNTS, "state = \"required\"");
+    let (code, _, refusal) = ended(&scene.cluster, &by_site);
+    assert!(code != 0 && refusal.contains("nothing was changed"), "{refusal}");
+
+    scene.apply(COUNTS, "state = \"checkpointed\"");
+    let not_keyed = "is not keyed by the partition key site";
+    let warnings = scene.stderr_of(&by_site, 0);
+    assert!(warnings.contains(not_keyed) && warnings.contains("may lose state"), "{warnings}");
+    let settings = "replicas = 2\npartition_key = \"site\"";
+    assert!(scene.apply(COUNTS, settings).contains(not_keyed));
+    assert_eq!(scene.apply(&COUNTS.replace("partition_by(k)", "partition_by(k, site)"), settings), "");
+    let shared = COUNTS.replace("\"plain\"", "\"$share/g/plain\"");
+    assert!(scene.apply(&shared, settings).contains("records are lost: $share/g/plain"));
+}
