@@ -142,6 +142,9 @@ pub struct Hello {
     /// Whether it supports [`InstallOrder::routes_records`].
     #[serde(default)]
     pub routes_records: bool,
+    /// The newest checkpoint of each pipeline on its disk, so that coordinators notice if their state is older.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub checkpoints: Vec<(PipelineKey, CheckpointId)>,
 }
 
 /// A placement that a worker holds.

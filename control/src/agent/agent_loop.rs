@@ -61,6 +61,8 @@ pub enum AgentMessage {
         /// Says whether it is kept, or why not.
         kept: DeliveryReply,
     },
+    /// A placement that waits for its state is to start from a backup.
+    Backup { pipeline: PipelineKey, epoch: EpochNumber, state: Arc<[u8]>, started: DeliveryReply },
 }
 
 /// What the agent loop works with.
@@ -190,6 +192,10 @@ impl AgentLoop {
             AgentStep::Message(AgentMessage::State { pipeline, epoch, state, kept }) => {
                 let answer = self.assignments.state_arrived(pipeline, epoch, state, now);
                 self.answers.push((kept, answer));
+            }
+            AgentStep::Message(AgentMessage::Backup { pipeline, epoch, state, started }) => {
+                let answer = self.assignments.start_from_backup(&pipeline, epoch, state, now_ms);
+                self.answers.push((started, answer));
             }
             AgentStep::Message(AgentMessage::Up { cluster, frames, said, commits_checkpoints }) => {
                 self.connect(Some(frames)).await;

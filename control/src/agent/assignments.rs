@@ -20,7 +20,7 @@ use super::engine::{
     Assignment, CheckpointContent, CheckpointKeeper, Engine, EngineEvent, OwnershipCheck, PreparedPlacement, StopMode,
 };
 use super::handover::Handover;
-use super::newest_epochs::NewestEpochs;
+use super::newest_epochs::{NewestEpochs, OUTDATED_EPOCH};
 use super::preparations::PlannedMove;
 use super::restores::{RestoreNews, RestoreProgress, StateSource, WaitingPlacement};
 use super::session_cleanups::SessionCleanups;
@@ -38,6 +38,9 @@ const LEAVE_LIMIT: Duration = Duration::from_secs(3);
 
 /// How long the answer to recorded clients may take before they are sent again.
 const RECORD_LIMIT: Duration = Duration::from_secs(3);
+
+const UNKNOWN_STATE: &str = "waiting for its state: the coordinators were restored from a backup that is older than its \
+    last rescale; restore a backup of the pipeline with `rarog restore PIPELINE FILE`, or delete it and deploy it again";
 
 pub struct Assignments {
     pub(super) engine: Arc<dyn Engine>,
@@ -311,7 +314,7 @@ impl Assignments {
     fn install(&mut self, order: Arc<InstallOrder>, now: Duration, now_ms: u64) {
         let (key, epoch) = (order.pipeline.clone(), order.epoch);
         if !self.admit(&key, epoch) {
-            return;
+            return self.report_outdated(key, epoch);
         }
         match self.assignments.get(&key).map(|assignment| (assignment.order.epoch, &assignment.stage)) {
             Some((of, AssignmentStage::Installed)) if of == epoch => {
@@ -366,6 +369,10 @@ impl Assignments {
         if assignment.order.stands_by() {
             return self.give(key, None, now_ms);
         }
+        if assignment.order.checkpoint.as_ref().is_some_and(|source| source.id == CheckpointId::UNKNOWN) {
+            assignment.stage = AssignmentStage::Restoring(Arc::default());
+            return self.set_phase(key, Phase::Degraded { reason: UNKNOWN_STATE.into() }, now_ms);
+        }
         let (epoch, last_run) = (assignment.order.epoch, assignment.order.last_run.as_ref());
         let left = self.committed.get(key).map(|id| CheckpointSource { id: *id, copies: Vec::new() });
         let ordered = assignment.order.checkpoint.clone().map(|ordered| CheckpointSource {
@@ -407,6 +414,22 @@ impl Assignments {
                 self.give(&key, state.map(|state| (state, prepared)), now_ms);
             }
         }
+    }
+
+    /// Starts a placement that cannot get its checkpoint with a state from a backup.
+    pub fn start_from_backup(
+        &mut self,
+        key: &PipelineKey,
+        epoch: EpochNumber,
+        state: Arc<[u8]>,
+        now_ms: u64,
+    ) -> Result<(), String> {
+        let waits =
+            |it: &&mut TrackedAssignment| it.order.epoch == epoch && matches!(it.stage, AssignmentStage::Restoring(_));
+        let assignment = self.assignments.get_mut(key).filter(waits);
+        assignment.ok_or("it is no longer waiting for its state; try again")?.restore = None;
+        self.give(key, Some((state.into(), None)), now_ms);
+        Ok(())
     }
 
     /// Gives it to the engine with its state.
@@ -469,7 +492,14 @@ impl Assignments {
             tracing::info!(pipeline = %key, epoch, "another worker has taken over the pipeline");
             self.assignments.remove(key);
             self.changed.insert(key.clone());
+            self.report_outdated(key.clone(), epoch);
         }
+    }
+
+    /// Coordinators that know of the newer placement ignore this report. Others would show the pipeline as running.
+    fn report_outdated(&mut self, pipeline: PipelineKey, epoch: EpochNumber) {
+        let phase = Phase::Degraded { reason: OUTDATED_EPOCH.into() };
+        self.outbox.push(ToCoordinator::Report(HeldPlacement { pipeline, epoch, phase, note: None }));
     }
 
     pub(super) fn set_phase(&mut self, key: &PipelineKey, phase: Phase, now_ms: u64) {

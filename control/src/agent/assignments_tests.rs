@@ -100,6 +100,16 @@ async fn older_orders_do_nothing_also_after_a_removal() {
 }
 
 #[tokio::test]
+async fn an_outdated_order_is_reported_with_the_recovery_command() {
+    let mut bench = AssignmentsBench::new();
+    bench.assignments.frame(ToAgent::Remove { pipeline: key("a"), epoch: 3 }, NOW, 0);
+    bench.install(order("a", 1));
+    let reports = reported(&mut bench);
+    let [(1, Phase::Degraded { reason })] = &reports[..] else { panic!("{reports:?}") };
+    assert!(reason.contains("rarog members recover --force"), "{reason}");
+}
+
+#[tokio::test]
 async fn a_newer_order_waits_until_the_older_placement_has_ended() {
     let mut bench = AssignmentsBench::new();
     bench.install(order("p", 1));

@@ -12,6 +12,7 @@
 use super::agent_loop::{AgentMessage, is_some, is_true};
 use super::coordinator_list::CoordinatorList;
 use super::coordinator_questions::CoordinatorQuestions;
+use super::copies::CopyStore;
 use super::engine::Engine;
 use super::rest_heartbeats::RestHeartbeats;
 use super::socket::{NoSocket, Socket, SocketReader, SocketWriter, connect};
@@ -50,6 +51,7 @@ pub struct CoordinatorLink {
     pub config: AgentConfig,
     pub seams: Seams,
     pub status: Arc<Mutex<AgentStatus>>,
+    pub copies: CopyStore,
     pub agent_loop: mpsc::Sender<AgentMessage>,
     pub questions: CoordinatorQuestions,
     /// Told who else there is.
@@ -101,7 +103,7 @@ impl CoordinatorLink {
                 return;
             }
             let Some(url) = candidates.current().map(String::from) else { return };
-            let hello = self.config.hello(&self.status);
+            let hello = self.config.hello(&self.status, &self.copies);
             let wait = match connect(&*self.seams.net, &url, hello).await {
                 Ok(socket) => {
                     (attempts, without) = (0, 0);
@@ -362,7 +364,7 @@ impl CoordinatorLink {
 
     /// Calls another coordinator, if there is one.
     fn call(&self, url: Option<String>, reason: &'static str) -> Option<Pending<'static, CallResult>> {
-        let (net, hello, url) = (self.seams.net.clone(), self.config.hello(&self.status), url?);
+        let (net, hello, url) = (self.seams.net.clone(), self.config.hello(&self.status, &self.copies), url?);
         Some(Box::pin(async move {
             match connect(&*net, &url, hello).await {
                 Ok(socket) => Ok(LinkChange { reason: reason.into(), socket, url }),

@@ -36,6 +36,7 @@ use crate::model::secret::Secret;
 use crate::model::state::{Capacity, Phase};
 use crate::seams::Seams;
 use crate::wire::{HeldPlacement, Hello, InstallOrder, PROTOCOL, RestoredState};
+use agent_loop::AgentMessage;
 use assignment_store::AssignmentStore;
 use coordinator_questions::CoordinatorQuestions;
 use copies::{CheckpointReplicator, CopyStore, ObjectStores, ReplicatorParts, RestoreSources};
@@ -47,9 +48,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+
+/// Keeps the hello within the size that coordinators accept.
+const HELLO_CHECKPOINTS_LIMIT_COUNT: usize = 2048;
 
 /// How a worker joins a cluster.
 #[derive(Clone, Debug)]
@@ -109,6 +113,7 @@ impl AgentPipeline {
 /// A running agent.
 pub struct Agent {
     status: Arc<Mutex<AgentStatus>>,
+    agent_loop: mpsc::Sender<AgentMessage>,
     arrivals: Arc<StateReceiver>,
     prepared: Arc<PreparedPlacements>,
     copies: CopyStore,
@@ -171,7 +176,8 @@ impl Agent {
             config: config.clone(),
             seams: seams.clone(),
             status: status.clone(),
-            agent_loop: to_loop,
+            copies: of_others.clone(),
+            agent_loop: to_loop.clone(),
             questions: questions.clone(),
             peers,
             engine: engine.clone(),
@@ -196,7 +202,17 @@ impl Agent {
         };
         let agent_loop = agent_loop::AgentLoop::new(parts, engine, stored);
         let tasks = Mutex::new(vec![tokio::spawn(agent_loop.run()), tokio::spawn(link.run())]);
-        Ok(Agent { status, arrivals, prepared, copies: of_others, api_key: config.api_key, stop, ended, tasks })
+        Ok(Agent {
+            status,
+            agent_loop: to_loop,
+            arrivals,
+            prepared,
+            copies: of_others,
+            api_key: config.api_key,
+            stop,
+            ended,
+            tasks,
+        })
     }
 
     /// Where other workers bring the states of pipelines that move here, and copies of checkpoints.
@@ -208,6 +224,15 @@ impl Agent {
     /// What the cluster has placed here.
     pub fn placed(&self) -> Vec<AgentPipeline> {
         self.status.lock().placed.values().cloned().collect()
+    }
+
+    /// Starts the placement of this order, which waits for its state, from a backup.
+    pub async fn start_from_backup(&self, order: &InstallOrder, state: Arc<[u8]>) -> Result<(), String> {
+        let (started, answer) = oneshot::channel();
+        let message = AgentMessage::Backup { pipeline: order.pipeline.clone(), epoch: order.epoch, state, started };
+        // If the loop has ended, the answer says so.
+        _ = self.agent_loop.send(message).await;
+        answer.await.unwrap_or_else(|_| Err("the worker is stopping".into()))
     }
 
     /// The coordinator that it has a socket to.
@@ -239,8 +264,11 @@ impl Agent {
 }
 
 impl AgentConfig {
-    fn hello(&self, status: &Mutex<AgentStatus>) -> Hello {
+    fn hello(&self, status: &Mutex<AgentStatus>, copies: &CopyStore) -> Hello {
+        let mut checkpoints = copies.newest_ids();
         let status = status.lock();
+        checkpoints.sort_by_key(|(pipeline, _)| !status.placed.contains_key(pipeline));
+        checkpoints.truncate(HELLO_CHECKPOINTS_LIMIT_COUNT);
         Hello {
             protocol: PROTOCOL,
             worker: self.worker.clone(),
@@ -254,6 +282,7 @@ impl AgentConfig {
             stores_checkpoints: true,
             rescales: true,
             routes_records: true,
+            checkpoints,
         }
     }
 }

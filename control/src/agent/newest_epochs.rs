@@ -10,6 +10,10 @@ use std::collections::BTreeMap;
 /// ownership check still keeps a former owner from connecting.
 pub const EPOCHS_REMEMBERED: usize = 65_536;
 
+/// Why a placement does not run although the coordinators take it for the newest.
+pub const OUTDATED_EPOCH: &str = "workers have seen a newer placement of it than the coordinators know, so these were \
+    probably restored from an older backup: run `rarog members recover --force`";
+
 /// The newest epoch seen of each pipeline.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewestEpochs(BTreeMap<PipelineKey, EpochNumber>);

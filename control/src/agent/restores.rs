@@ -4,6 +4,7 @@ use super::copies::{CheckpointReplicator, FoundCheckpoint, RestoreSources, newes
 use super::engine::{
     CheckpointContent, CheckpointKeeper, CheckpointOutcome, Engine, PreparedPlacement, RedistributedContent,
 };
+use super::newest_epochs::OUTDATED_EPOCH;
 use super::preparations::PreparedPlacements;
 use crate::model::ids::{EpochNumber, PipelineKey};
 use crate::model::state::CheckpointId;
@@ -83,12 +84,15 @@ pub async fn restore(
     // What cannot be said now is said the next time.
     let waits = |why| _ = told.try_send(progress(RestoreNews::Waits(why)));
     let found = newest_checkpoint(sources, &pipeline, epoch, &source, prepared.as_ref(), (&is_wanted, &waits)).await;
-    let Some(FoundCheckpoint { id, content, note }) = found else { return };
+    // It may have been started from a backup in the meantime.
+    let Some(FoundCheckpoint { id, content, note }) = found.filter(|_| is_wanted()) else { return };
     replicator.adopt(&pipeline, &source);
     // Input that a checkpoint covers is acknowledged when it comes again. So one that may not have been committed is, first.
     let own = CheckpointId { epoch, chunk: id.chunk };
     let is_sure = id <= source.id;
-    if !is_sure && !commit(replicator, (&pipeline, own, &content), &is_wanted).await {
+    if id.epoch > epoch || (!is_sure && !commit(replicator, (&pipeline, own, &content), &is_wanted).await) {
+        // Only coordinators that do not know of the newer placement accept this report.
+        _ = told.send(progress(RestoreNews::Waits(OUTDATED_EPOCH.into()))).await;
         return;
     }
     // The agent loop has gone with the process.

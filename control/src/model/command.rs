@@ -195,6 +195,19 @@ pub enum Change {
         rescaled: BTreeSet<Arc<str>>,
         seen: u64,
     },
+    /// A worker has seen placements that the state lacks. Issued only after coordinators were restored from a backup.
+    CatchUp { worker: WorkerId, seen: Vec<SeenPlacement> },
+}
+
+/// The newest placement of a pipeline that a worker knows of.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeenPlacement {
+    pub pipeline: PipelineKey,
+    pub epoch: EpochNumber,
+    /// Whether the worker's current process was ordered to run it.
+    pub is_running: bool,
+    /// The pipeline's newest checkpoint on the worker's disk.
+    pub checkpoint: Option<CheckpointId>,
 }
 
 /// A checkpoint that is stored and is to count.

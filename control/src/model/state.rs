@@ -68,6 +68,11 @@ pub struct CheckpointId {
     pub chunk: u64,
 }
 
+impl CheckpointId {
+    /// Stands for a state that exists but cannot be located. No placement has epoch 0.
+    pub const UNKNOWN: CheckpointId = CheckpointId { epoch: 0, chunk: 0 };
+}
+
 /// A checkpoint that counts: what its pipeline goes on from, wherever that is placed next.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommittedCheckpoint {

@@ -321,6 +321,15 @@ impl CopyStore {
         self.index.lock().pipelines.keys().cloned().collect()
     }
 
+    /// The newest checkpoint of each pipeline.
+    pub fn newest_ids(&self) -> Vec<(PipelineKey, CheckpointId)> {
+        let index = self.index.lock();
+        let newest = |(key, copies): (&PipelineKey, &PipelineCopies)| {
+            Some((key.clone(), *copies.checkpoints.keys().next_back()?))
+        };
+        index.pipelines.iter().filter_map(newest).collect()
+    }
+
     /// Removes what nobody needs any more.
     pub async fn remove_unneeded(&self, unneeded: UnneededCopies) -> io::Result<()> {
         let UnneededCopies { gone, outdated } = unneeded;

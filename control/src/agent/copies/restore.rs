@@ -139,8 +139,8 @@ fn missing(known: &CheckpointSource, silent: &[(WorkerId, String)]) -> String {
     let names = |of: Vec<&WorkerId>| of.into_iter().map(WorkerId::as_str).collect::<Vec<_>>().join(" and ");
     match silent {
         [] => format!(
-            "waiting for its state, which was on {} but is no longer readable there: restore it from a backup, or \
-             deploy the pipeline under another name",
+            "waiting for its state, which was on {} but is no longer readable there: restore a backup with \
+             `rarog restore PIPELINE FILE`, or delete the pipeline and deploy it again",
             names(known.copies.iter().collect())
         ),
         [(store, why)] if is_object_store(store) => format!("waiting for its state, which is in {store}: {why}"),

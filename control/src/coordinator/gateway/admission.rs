@@ -3,9 +3,10 @@
 //! Invariant: a worker is let in only if it is registered, as the process that calls, in the state that is given back.
 
 use super::WorkerGateway;
-use crate::model::command::{Change, CommandOutcome, CommandRefusal};
+use crate::model::command::{Change, CommandOutcome, CommandRefusal, SeenPlacement};
 use crate::model::state::{ClusterState, WorkerRecord, WorkerStatus};
-use crate::wire::{CHECKPOINT_PROTOCOL, Hello, PROTOCOL, RECORD_ROUTING_PROTOCOL, RESCALING_PROTOCOL};
+use crate::wire::{CHECKPOINT_PROTOCOL, HeldPlacement, Hello, PROTOCOL, RECORD_ROUTING_PROTOCOL, RESCALING_PROTOCOL};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,12 +29,12 @@ pub(super) async fn admit(gateway: &WorkerGateway, hello: &Hello) -> Result<Arc<
     check(gateway, hello)?;
     let consensus = &gateway.parts.consensus;
     let patience = Duration::from_millis(REGISTER_MS);
-    let no_leader = || AdmissionError::NotNow("no leader, or no quorum".into());
+    let was_ahead = catch_up(gateway, hello).await?;
     let mut state = consensus.watch().borrow().clone();
-    if state.workers.get(&hello.worker).is_some_and(|worker| is_registered(worker, hello)) {
+    if !was_ahead && state.workers.get(&hello.worker).is_some_and(|worker| is_registered(worker, hello)) {
         return check_cluster(&state, hello).map(|()| state);
     }
-    if hello.welcomed {
+    if hello.welcomed && !was_ahead {
         // It was registered before: if another one is known now, that is the newer one.
         state = consensus.read(patience).await.ok_or_else(no_leader)?;
         check_cluster(&state, hello)?;
@@ -60,6 +61,52 @@ pub(super) async fn admit(gateway: &WorkerGateway, hello: &Hello) -> Result<Arc<
     check_cluster(&state, hello)?;
     check_instance(&state, hello)?;
     Ok(state)
+}
+
+fn no_leader() -> AdmissionError {
+    AdmissionError::NotNow("no leader, or no quorum".into())
+}
+
+/// Overtakes the placements that a worker has seen and the state lacks, before the worker is told to remove them.
+/// Returns whether there were any.
+async fn catch_up(gateway: &WorkerGateway, hello: &Hello) -> Result<bool, AdmissionError> {
+    let (consensus, patience) = (&gateway.parts.consensus, Duration::from_millis(REGISTER_MS));
+    let local = consensus.watch().borrow().clone();
+    if placements_ahead(&local, hello).is_empty() {
+        return Ok(false);
+    }
+    // This coordinator may only be lagging behind the leader.
+    let state = consensus.read(patience).await.ok_or_else(no_leader)?;
+    check_cluster(&state, hello)?;
+    let (worker, seen) = (hello.worker.clone(), placements_ahead(&state, hello));
+    if seen.is_empty() {
+        return Ok(false);
+    }
+    tracing::warn!(%worker, pipelines = seen.len(), "the cluster state is older than this worker's placements: catching up");
+    let submitted = consensus.submit(Change::CatchUp { worker, seen }, patience).await;
+    submitted.map(|_| true).map_err(|error| AdmissionError::NotNow(error.to_string()))
+}
+
+fn placements_ahead(state: &ClusterState, hello: &Hello) -> Vec<SeenPlacement> {
+    let mut stored: BTreeMap<_, _> = hello.checkpoints.iter().map(|(pipeline, id)| (pipeline, *id)).collect();
+    let mut seen = Vec::new();
+    for HeldPlacement { pipeline, epoch, .. } in &hello.held {
+        let checkpoint = stored.remove(pipeline);
+        let newest = checkpoint.map_or(*epoch, |id| id.epoch.max(*epoch));
+        let is_running = hello.welcomed && newest == *epoch;
+        seen.push(SeenPlacement { pipeline: pipeline.clone(), epoch: newest, is_running, checkpoint });
+    }
+    // Copies of unknown pipelines say nothing new: they stay on disk for a while after the state has caught up.
+    for (pipeline, id) in stored.into_iter().filter(|(pipeline, _)| state.pipeline(pipeline).is_some()) {
+        seen.push(SeenPlacement {
+            pipeline: pipeline.clone(),
+            epoch: id.epoch,
+            is_running: false,
+            checkpoint: Some(id),
+        });
+    }
+    seen.retain(|seen| state.is_behind(&hello.worker, seen));
+    seen
 }
 
 /// The version that a worker is registered with.

@@ -6,11 +6,13 @@
 //!             ├── connectors   put, remove                   ├──> placements: epochs, migrations
 //!             ├── placements   place, release, fail, forget  ┘
 //!             ├── reports      report, clients, buried
+//!             ├── catch_up     overtake the epochs of workers
 //!             └── checkpoints  commit
 //! ```
 //! Invariants: same state and command, same result; a refused command changes nothing but [`ClusterState::version`]; every function
 //! below refuses before it changes anything.
 
+mod catch_up;
 mod checkpoints;
 mod connectors;
 mod groups;
@@ -76,6 +78,7 @@ fn change(state: &mut ClusterState, now_ms: u64, change: &Change) -> Result<Comm
         Change::Clients { pipeline, epoch, clients } => reports::clients(state, now_ms, (pipeline, *epoch), clients),
         Change::Buried { sessions } => Ok(reports::buried(state, sessions)),
         Change::ForgetMigrations { before_ms } => Ok(placements::forget(state, *before_ms)),
+        Change::CatchUp { worker, seen } => Ok(catch_up::catch_up(state, now_ms, worker, seen)),
         Change::Rebalanced => Ok(applied_if(state.rebalance_since_ms.take().is_some())),
         Change::Checkpoints { worker, instance, checkpoints } => {
             Ok(checkpoints::commit(state, now_ms, (worker, *instance), checkpoints))

@@ -170,11 +170,16 @@ pub(super) fn renew(state: &mut ClusterState, now_ms: u64, key: &PipelineKey) {
 pub(super) fn renew_all(state: &mut ClusterState, now_ms: u64) {
     let keys: Vec<PipelineKey> = state.pipelines_in_order().into_iter().map(|(key, _)| key.clone()).collect();
     for key in keys {
-        if let Some(pipeline) = state.pipeline_mut(&key) {
-            pipeline.epoch += LOST_EPOCHS;
-        }
-        renew(state, now_ms, &key);
+        skip_lost_epochs(state, now_ms, &key, 0);
     }
+}
+
+/// Renews the placement of a pipeline with an epoch far above its own and the one that a worker has `seen`.
+pub(super) fn skip_lost_epochs(state: &mut ClusterState, now_ms: u64, key: &PipelineKey, seen: EpochNumber) {
+    if let Some(pipeline) = state.pipeline_mut(key) {
+        pipeline.epoch = pipeline.epoch.max(seen.min(EpochNumber::MAX / 2)) + LOST_EPOCHS;
+    }
+    renew(state, now_ms, key);
 }
 
 /// A pipeline runs nowhere.
