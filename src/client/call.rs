@@ -9,6 +9,7 @@ use crate::cluster::tls;
 use crate::exit;
 use crate::failure::Failure;
 use axum::http::{Method, StatusCode};
+use bytes::Bytes;
 use rarog_control::api::types::{
     ConnectorView, DiagnosticView, ErrorBody, GroupList, GroupView, LocalPipeline, LocalPipelineList, Pagination,
     RegisteredConnectors, WorkerList, WorkerView,
@@ -78,7 +79,7 @@ impl ClusterClient {
 
     /// What is at a path; `None`: nothing.
     pub fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, Failure> {
-        let (server, answer) = self.send(Method::GET, path, None, true)?;
+        let (server, answer) = self.send(Method::GET, path, Bytes::new(), true)?;
         if answer.status == StatusCode::NOT_FOUND { Ok(None) } else { parse(read(&server, &answer)?).map(Some) }
     }
 
@@ -127,6 +128,17 @@ impl ClusterClient {
         parse(self.call(method, path, body, true)?)
     }
 
+    /// Sends and receives binary data, in a request that may be repeated.
+    pub fn exchange(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, Failure> {
+        let (server, answer) = self.send(method, path, body, true)?;
+        if answer.status.is_success() { Ok(answer.body) } else { Err(refusal(&server, &answer)) }
+    }
+
+    /// The same client with another request timeout.
+    pub fn with_timeout(self, timeout: Duration) -> ClusterClient {
+        ClusterClient { timeout, ..self }
+    }
+
     /// Refuses what a worker alone cannot tell.
     fn check(&self, path: &str) -> Result<(), Failure> {
         if self.target.is_worker && path.starts_with(OF_CLUSTERS) {
@@ -172,6 +184,7 @@ impl ClusterClient {
     }
 
     fn call(&self, method: Method, path: &str, body: Option<&Value>, repeatable: bool) -> Result<Value, Failure> {
+        let body = body.map(|body| body.to_string().into()).unwrap_or_default();
         let (server, answer) = self.send(method, path, body, repeatable)?;
         read(&server, &answer)
     }
@@ -181,14 +194,14 @@ impl ClusterClient {
         &self,
         method: Method,
         path: &str,
-        body: Option<&Value>,
+        body: Bytes,
         repeatable: bool,
     ) -> Result<(String, HttpResponse), Failure> {
         self.check(path)?;
         let (mut failures, mut is_late) = (Vec::new(), false);
         for server in self.servers() {
             let began = Instant::now();
-            let error = match self.once(server, method.clone(), path, body) {
+            let error = match self.once(server, method.clone(), path, body.clone()) {
                 Ok(answer) => return Ok((server.clone(), answer)),
                 Err(error) => error,
             };
@@ -203,10 +216,9 @@ impl ClusterClient {
         Err(if is_late { Failure { code: exit::TIMED_OUT, ..failure } } else { failure })
     }
 
-    fn once(&self, server: &str, method: Method, path: &str, body: Option<&Value>) -> Result<HttpResponse, HttpError> {
+    fn once(&self, server: &str, method: Method, path: &str, body: Bytes) -> Result<HttpResponse, HttpError> {
         let mut headers = vec![("content-type", "application/json")];
         headers.extend(self.target.key.iter().map(|key| ("x-api-key", key.as_str())));
-        let body = body.map(|body| body.to_string().into()).unwrap_or_default();
         self.wait_for(self.http.request(server, method, path, &headers, body, self.timeout))
     }
 }

@@ -1,44 +1,227 @@
-//! `rarog checkpoint` and `rarog restore`: copies of what the operators of a pipeline hold.
+//! `rarog checkpoint` and `rarog restore`: backups of a pipeline, or of one of its replicas.
+//!
+//! Invariants: a file is written only when it has every replica; no replica is restored before all have accepted the
+//! backup.
 
-use super::call::ClusterClient;
+use super::call::{ClusterClient, segment};
 use super::names::{self, PipelineUrl};
-use crate::args::{CheckpointArgs, RestoreArgs};
+use crate::args::{CheckpointArgs, Cluster, RestoreArgs};
 use crate::failure::Failure;
-use crate::{files, stdout};
+use crate::{exit, files, stdout};
 use axum::http::Method;
-use rarog_control::api::types::{CheckpointTaken, RestoreReport, RestoreRequest, RestoredOperators, StateDocument};
-use rarog_control::seams::private;
+use bytes::Bytes;
+use rarog_control::api::limits::{STATE_BYTES, TRANSFER_PART_BYTES, TRANSFER_TIMEOUT};
+use rarog_control::api::types::{
+    CheckpointTaken, PlacementView, RestoreOptions, RestoreReport, RestoreRequest, RestoredOperators, StateDocument,
+};
+use rarog_control::model::ids::Uuid;
+use rarog_control::seams::real::SystemEntropy;
+use rarog_control::seams::{Entropy, private};
 use rarog_control::units::size;
+use rarog_runtime::checkpoint::{ReplicaLayout, backup};
 use serde_json::json;
-use std::fs;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+
+/// The replicas that a name selects, and the client for them.
+struct SelectedReplicas {
+    client: ClusterClient,
+    /// The name with its group.
+    name: String,
+    replicas: Vec<ReplicaUrl>,
+    /// The id of this command's transfers.
+    transfer: Uuid,
+}
+
+struct ReplicaUrl {
+    name: String,
+    path: String,
+    worker: String,
+    /// Known only to coordinators.
+    layout: Option<ReplicaLayout>,
+}
 
 pub fn checkpoint(args: &CheckpointArgs) -> Result<(), Failure> {
-    let client = ClusterClient::of(&args.cluster)?;
-    let PipelineUrl { path, pipeline, .. } = names::place(&client, &args.pipeline)?;
-    let CheckpointTaken { checkpoint, .. } =
-        client.ensure(Method::POST, &format!("{path}/checkpoint"), Some(&json!({})))?;
-    let state = checkpoint.state().map_err(Failure::failed)?;
-    let name = pipeline.rsplit('/').next().unwrap_or_default();
+    let selected = SelectedReplicas::of(&args.cluster, &args.pipeline)?;
+    let export = |replica| selected.export(replica).map_err(|failure| selected.at(replica, failure));
+    let copies: Vec<Arc<[u8]>> = selected.replicas.iter().map(export).collect::<Result<_, _>>()?;
+    let name = selected.name.rsplit('/').next().unwrap_or_default();
     let file = args.output.clone().unwrap_or_else(|| PathBuf::from(format!("{name}.checkpoint")));
-    // Whoever is interrupted keeps the one from before.
-    let mut unfinished = file.clone().into_os_string();
-    unfinished.push(".unfinished");
-    let written = private::write(unfinished.as_ref(), &state).and_then(|()| fs::rename(&unfinished, &file));
-    written.map_err(|error| Failure::usage(files::cannot_write(&file, &error)))?;
-    stdout::print(&format!("{pipeline} in {}, {}\n", file.display(), size(Some(state.len() as u64))));
+    let bytes = save(&file, &copies).map_err(|error| Failure::usage(files::cannot_write(&file, &error)))?;
+    let replicas = if copies.len() > 1 { format!(", {} replicas", copies.len()) } else { String::new() };
+    stdout::print(&format!("{} in {}, {}{replicas}\n", selected.name, file.display(), size(Some(bytes))));
     Ok(())
 }
 
-/// Lets a pipeline go on with one.
 pub fn restore(args: &RestoreArgs) -> Result<(), Failure> {
-    let client = ClusterClient::of(&args.cluster)?;
-    let state = fs::read(&args.file).map_err(|error| Failure::usage(files::cannot_read(&args.file, &error)))?;
-    let PipelineUrl { path, pipeline, .. } = names::place(&client, &args.pipeline)?;
-    let body = json!(RestoreRequest { checkpoint: StateDocument::of(&state), force: args.force });
-    let restored: RestoreReport = client.ensure(Method::POST, &format!("{path}/restore"), Some(&body))?;
-    stdout::print(&format!("{pipeline} resumes from {}\n{}", args.file.display(), operators(&restored.operators)));
+    let backup = load(&args.files)?;
+    let selected = SelectedReplicas::of(&args.cluster, &args.pipeline)?;
+    let reports = selected.restore(backup, args.force)?;
+    let files: Vec<String> = args.files.iter().map(|file| file.display().to_string()).collect();
+    let operators = reports.first().map(|report| operators(&report.operators)).unwrap_or_default();
+    stdout::print(&format!("{} resumes from {}\n{operators}", selected.name, files.join(", ")));
+    for (replica, _) in selected.replicas.iter().zip(&reports).filter(|(_, report)| !report.restored) {
+        stdout::print(&format!("  {} keeps its current state: the backup has none of its keys\n", replica.name));
+    }
+    for warning in reports.iter().flat_map(|report| &report.warnings).collect::<BTreeSet<_>>() {
+        say_line!("warning: {warning}");
+    }
     Ok(())
+}
+
+/// Replaces the file atomically, and returns its size.
+fn save(file: &Path, copies: &[Arc<[u8]>]) -> io::Result<u64> {
+    let mut unfinished = file.as_os_str().to_owned();
+    unfinished.push(".unfinished");
+    let mut written = private::options().create(true).truncate(true).write(true).open(&unfinished)?;
+    backup::write(&mut written, &copies.iter().map(|copy| &**copy).collect::<Vec<_>>())?;
+    written.sync_all()?;
+    fs::rename(&unfinished, file)?;
+    Ok(written.metadata()?.len())
+}
+
+/// Reads a backup, or combines the copies in several files into one.
+fn load(paths: &[PathBuf]) -> Result<Bytes, Failure> {
+    let read = |path: &PathBuf| fs::read(path).map_err(|error| Failure::usage(files::cannot_read(path, &error)));
+    let mut contents: Vec<Vec<u8>> = paths.iter().map(read).collect::<Result<_, _>>()?;
+    let mut copies = Vec::new();
+    for (path, content) in paths.iter().zip(&contents) {
+        copies.extend(backup::split(content).map_err(|error| Failure {
+            code: exit::REFUSED,
+            message: format!("{} cannot be used, and nothing has changed: {error}", path.display()),
+        })?);
+    }
+    if paths.len() == 1 {
+        return Ok(contents.swap_remove(0).into());
+    }
+    let mut combined = Vec::new();
+    backup::write(&mut combined, &copies).expect("writing to a Vec cannot fail");
+    Ok(combined.into())
+}
+
+impl SelectedReplicas {
+    fn of(args: &Cluster, text: &str) -> Result<SelectedReplicas, Failure> {
+        let client = ClusterClient::of(args)?;
+        let (name, replicas) = if client.is_of_worker() {
+            let PipelineUrl { path, pipeline, .. } = names::place(&client, text)?;
+            (pipeline.clone(), vec![ReplicaUrl { name: pipeline, path, worker: String::new(), layout: None }])
+        } else {
+            in_cluster(&client, text)?
+        };
+        let client = client.with_timeout(args.timeout.unwrap_or(TRANSFER_TIMEOUT));
+        let transfer = Uuid::from_u64_pair(SystemEntropy.next_u64(), SystemEntropy.next_u64());
+        Ok(SelectedReplicas { client, name, replicas, transfer })
+    }
+
+    /// Names the replica in a failure, if there are several.
+    fn at(&self, replica: &ReplicaUrl, failure: Failure) -> Failure {
+        match self.replicas.len() {
+            1 => failure,
+            _ => Failure { message: format!("{}: {}", replica.name, failure.message), ..failure },
+        }
+    }
+
+    fn transfer_path(&self, replica: &ReplicaUrl) -> String {
+        format!("{}/transfers/{}", replica.path, self.transfer)
+    }
+
+    fn discard_transfer(&self, replica: &ReplicaUrl) {
+        // If this fails, the transfer expires.
+        _ = self.client.exchange(Method::DELETE, &self.transfer_path(replica), Bytes::new());
+    }
+
+    fn export(&self, replica: &ReplicaUrl) -> Result<Arc<[u8]>, Failure> {
+        let path = format!("{}/checkpoint?transfer={}", replica.path, self.transfer);
+        let CheckpointTaken { checkpoint, transfer, .. } = self.client.ensure(Method::POST, &path, Some(&json!({})))?;
+        // Servers before 0.3.0 return the state itself.
+        let mut copy = checkpoint.state().map_err(Failure::failed)?;
+        if let Some(transfer) = transfer {
+            let downloaded: Result<(), Failure> = (0..transfer.parts).try_for_each(|part| {
+                let path = format!("{}/parts/{part}", self.transfer_path(replica));
+                copy.extend_from_slice(&self.client.exchange(Method::GET, &path, Bytes::new())?);
+                Ok(())
+            });
+            self.discard_transfer(replica);
+            downloaded?;
+        }
+        let Some(layout) = &replica.layout else { return Ok(copy.into()) };
+        backup::label(copy.into(), layout).map_err(|error| Failure { code: exit::REFUSED, message: error.to_string() })
+    }
+
+    /// Returns one report for each replica.
+    fn restore(&self, backup: Bytes, force: bool) -> Result<Vec<RestoreReport>, Failure> {
+        if self.replicas.len() == 1 && backup.len() <= STATE_BYTES && !backup::is_framed(&backup) {
+            // Servers of every version accept this request.
+            let body = json!(RestoreRequest { checkpoint: StateDocument::of(&backup), force });
+            return Ok(vec![self.client.ensure(
+                Method::POST,
+                &format!("{}/restore", self.replicas[0].path),
+                Some(&body),
+            )?]);
+        }
+        let by_worker: BTreeMap<&str, &ReplicaUrl> = self.replicas.iter().map(|it| (&*it.worker, it)).collect();
+        let uploaded = by_worker.values().try_for_each(|replica| self.upload(replica, &backup));
+        let reports = uploaded.and_then(|()| self.restore_uploaded(force));
+        by_worker.values().for_each(|replica| self.discard_transfer(replica));
+        reports
+    }
+
+    fn upload(&self, replica: &ReplicaUrl, backup: &Bytes) -> Result<(), Failure> {
+        // An empty file is one empty part.
+        for part in 0..backup.len().div_ceil(TRANSFER_PART_BYTES).max(1) {
+            let (start, path) = (part * TRANSFER_PART_BYTES, format!("{}/parts/{part}", self.transfer_path(replica)));
+            let body = backup.slice(start..backup.len().min(start + TRANSFER_PART_BYTES));
+            self.client.exchange(Method::PUT, &path, body).map_err(|failure| {
+                let message = format!(
+                    "cannot upload the backup, and nothing has changed: {}; this needs a reachable coordinator and \
+                     worker of rarog 0.3.0 or later",
+                    failure.message
+                );
+                self.at(replica, Failure { message, ..failure })
+            })?;
+        }
+        Ok(())
+    }
+
+    fn restore_uploaded(&self, force: bool) -> Result<Vec<RestoreReport>, Failure> {
+        let all_replicas = self.replicas.len() > 1;
+        let request = |replica: &ReplicaUrl, dry_run: bool| {
+            let (path, body) = (self.transfer_path(replica), json!(RestoreOptions { force, dry_run, all_replicas }));
+            let report = self.client.ensure::<RestoreReport>(Method::POST, &format!("{path}/restore"), Some(&body));
+            report.map_err(|failure| self.at(replica, failure))
+        };
+        if !all_replicas {
+            return Ok(vec![request(&self.replicas[0], false)?]);
+        }
+        self.replicas.iter().try_for_each(|replica| request(replica, true).map(drop))?;
+        let reports: Result<_, _> = self.replicas.iter().map(|replica| request(replica, false)).collect();
+        reports.map_err(|failure: Failure| Failure {
+            message: format!("{}; the replicas before it are already restored: run the command again", failure.message),
+            ..failure
+        })
+    }
+}
+
+/// The full name and the replicas of `NAME`, `GROUP/NAME` or `NAME#REPLICA`.
+fn in_cluster(client: &ClusterClient, text: &str) -> Result<(String, Vec<ReplicaUrl>), Failure> {
+    let names::PipelineName { group, name, placements } = names::pipeline(client, text)?;
+    let spec = group.pipelines.iter().find(|spec| spec.name == name);
+    let url = |PlacementView { pipeline_name, worker_id, .. }: PlacementView| {
+        let replica = pipeline_name.split_once('#').and_then(|(_, replica)| replica.parse().ok()).unwrap_or(0);
+        let layout = spec.map(|spec| ReplicaLayout {
+            replica,
+            replicas: spec.replicas,
+            partition_key: spec.partition_key.clone(),
+            routing: None,
+        });
+        let path = format!("/api/v1/cluster/pipelines/{}/{}", group.id, segment(&pipeline_name));
+        ReplicaUrl { name: format!("{}/{pipeline_name}", group.name), path, worker: worker_id, layout }
+    };
+    let replicas: Vec<ReplicaUrl> = placements.into_iter().map(url).collect();
+    let name = if let [only] = &replicas[..] { only.name.clone() } else { format!("{}/{name}", group.name) };
+    Ok((name, replicas))
 }
 
 /// What became of each operator with state, in the words of `rarog run`.

@@ -1,6 +1,6 @@
 //! `rarog server`: a worker.
 
-use super::engine::{DeadLetterFolders, EngineSettings, LiveEngine};
+use super::engine::{DeadLetterFolders, EngineSettings, LiveEngine, WorkerStates};
 use super::keys::keys;
 use super::{cannot_start, checkpoint_stores, logging, signals, tls};
 use crate::args::ServerArgs;
@@ -23,7 +23,7 @@ use rarog_control::overview::Overview;
 use rarog_control::seams::real::FolderDisk;
 use rarog_control::seams::{Listener, Seams, real};
 use rarog_control::worker::standalone::Standalone;
-use rarog_control::worker::{Membership, NoCluster, PlacedPipeline, Queues, WorkerApi};
+use rarog_control::worker::{Membership, NoCluster, PlacedPipeline, Queues, Transfers, WorkerApi};
 use rarog_lang::eval::interpreter::set_eval_steps;
 use rarog_ui::UiSettings;
 use std::fs;
@@ -223,7 +223,8 @@ fn worker(
         outputs: engine.clone(),
         insight: engine.clone(),
         letters: engine.clone(),
-        states: engine,
+        states: Arc::new(WorkerStates::new(&engine, agent.as_ref())),
+        transfers: Transfers::default(),
         standalone,
         membership,
         keys,

@@ -42,6 +42,22 @@ fn windows_that_were_open_when_it_was_stored_are_right() {
 
 #[test]
 fn keyed_replicas_resume_from_checkpoint_chains_of_0_2_0() {
+    resume_replicas_of_0_2_0(|_| ());
+}
+
+#[test]
+fn a_backup_of_0_2_0_replicas_restores_before_and_after_a_rescale() {
+    resume_replicas_of_0_2_0(|cluster| {
+        let file = cluster.directory().join("sums.checkpoint").display().to_string();
+        rarog(cluster, &["checkpoint", "sums", "-o", &file]);
+        rarog(cluster, &["restore", "sums", &file]);
+        rarog(cluster, &["rescale", "sums", "--replicas", "3", "--wait"]);
+        rarog(cluster, &["restore", "sums", &file]);
+    });
+}
+
+/// Starts the stored cluster, runs `meanwhile`, and checks the windows that were open.
+fn resume_replicas_of_0_2_0(meanwhile: impl FnOnce(&Cluster)) {
     const KEYS: u64 = 1000;
     const STORED_READINGS: u64 = 1030;
     let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/0.2.0/cluster");
@@ -62,6 +78,7 @@ fn keyed_replicas_resume_from_checkpoint_chains_of_0_2_0() {
     assert_eq!(response.status, 200, "{}", response.body);
     let is_subscribed = || (cluster.broker.log().matches(" 1 in\n").count() >= 2).then_some(());
     wait_until_or_tell(PATIENCE, is_subscribed, || format!("both replicas subscribe\n{}", cluster.logs()));
+    meanwhile(&cluster);
 
     // One more reading per key joins the stored window; a later one per key closes it.
     let sums = Observer::subscribe(&cluster.broker.uri(), "sums", "sums", 1);

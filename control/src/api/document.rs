@@ -82,6 +82,9 @@ fn operation(
     if let Some((body, is_optional)) = call.body {
         operation["requestBody"] = json!({"required": !is_optional, "content": json_of(components.request(body))});
     }
+    if call.takes_bytes {
+        operation["requestBody"] = json!({"required": true, "content": binary()});
+    }
     if let Access::Role(role) = call.access {
         operation["security"] = json!([{"key": []}]);
         operation["x-rarog-role"] = role.name().into();
@@ -91,6 +94,10 @@ fn operation(
 
 fn json_of(schema: Value) -> Value {
     json!({"application/json": {"schema": schema}})
+}
+
+fn binary() -> Value {
+    json!({"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}})
 }
 
 fn parameters(call: &Operation, components: &mut Components) -> Vec<Value> {
@@ -108,6 +115,7 @@ fn responses(call: &Operation, components: &mut Components) -> Value {
         let content = match content {
             ResponseBody::Json(body) => json_of(components.response(*body)),
             ResponseBody::Events => json!({"text/event-stream": {"schema": {"type": "string"}}}),
+            ResponseBody::Bytes => binary(),
             ResponseBody::Metrics => json!({"text/plain": {"schema": {"type": "string"}}}),
         };
         responses.insert(status.to_string(), json!({"description": reason(*status), "content": content}));

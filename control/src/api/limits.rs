@@ -13,11 +13,18 @@ pub const BODY_BYTES: usize = 1 << 20;
 /// Bytes of the body of a batch of events.
 pub const BATCH_BODY_BYTES: usize = 16 << 20;
 
-/// Bytes of a pipeline's state that is taken out or put back over the REST interface.
+/// Bytes of a pipeline's state that is exported or restored in a single request. Larger ones need a transfer.
 pub const STATE_BYTES: usize = 40 << 20;
 
 /// Bytes of the body that holds one, as base64.
 pub const STATE_BODY_BYTES: usize = 56 << 20;
+
+/// Bytes of one part of a transfer.
+pub const TRANSFER_PART_BYTES: usize = 16 << 20;
+
+/// How long a client or coordinator waits for a transfer to be exported or restored. The worker sets a shorter limit,
+/// by the size of the state.
+pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Bytes of a program.
 pub const PROGRAM_BYTES: usize = 1 << 20;

@@ -26,6 +26,8 @@ pub struct Operation {
     pub query: Vec<BodyType>,
     /// The type of its request body, and whether the body is optional.
     pub body: Option<(BodyType, bool)>,
+    /// Whether its request body is binary.
+    pub takes_bytes: bool,
     /// What is answered when it is done.
     pub answers: Vec<(u16, ResponseBody)>,
     /// Statuses of errors, beside those that every call of its kind can have.
@@ -40,6 +42,8 @@ pub enum ResponseBody {
     Events,
     /// Text, as Prometheus reads it.
     Metrics,
+    /// Binary data.
+    Bytes,
 }
 
 /// A call and what answers it.
@@ -85,7 +89,17 @@ pub fn below<S>(base: &str, routes: Vec<ApiRoute<S>>) -> Vec<ApiRoute<S>> {
 impl<S: Clone + Send + Sync + 'static> ApiRoute<S> {
     fn new(method: Option<Method>, path: &str, access: Access, handler: MethodRouter<S>) -> ApiRoute<S> {
         let (path, answers, errors) = (path.to_owned(), Vec::new(), Vec::new());
-        let call = Operation { method, path, access, summary: None, query: Vec::new(), body: None, answers, errors };
+        let call = Operation {
+            method,
+            path,
+            access,
+            summary: None,
+            query: Vec::new(),
+            body: None,
+            takes_bytes: false,
+            answers,
+            errors,
+        };
         ApiRoute { call, handler }
     }
 
@@ -111,6 +125,12 @@ impl<S: Clone + Send + Sync + 'static> ApiRoute<S> {
     pub fn may_take<T: JsonSchema>(mut self) -> ApiRoute<S> {
         self.call.body = Some((BodyType::of::<T>(), true));
         self
+    }
+
+    /// Documents a binary request body.
+    pub fn takes_bytes(mut self) -> ApiRoute<S> {
+        self.call.takes_bytes = true;
+        self.fails(&[408, 413])
     }
 
     /// Documents a JSON response.

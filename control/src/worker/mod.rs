@@ -22,9 +22,10 @@ mod standalone_checkpoints;
 mod standalone_files;
 mod states;
 pub(crate) mod tables;
+mod transfers;
 
 pub use crate::api::types::{
-    LatestResults, Letter, OperatorFlow, RecordFilter, RestoredOperators, StreamClock, StreamResults,
+    LatestResults, Letter, OperatorFlow, RecordFilter, RestoreOptions, RestoredOperators, StreamClock, StreamResults,
 };
 pub use exposition::CallDurations;
 pub use flow::{CheckpointPauses, FlowObserver, PipelineFlow};
@@ -32,8 +33,9 @@ pub use inspection::LocalPipelines;
 pub use letters::Letters;
 pub use logs::{LogItem, OutputLogs, OutputWatch};
 pub use queues::Queues;
-pub use states::PipelineStates;
+pub use states::{PipelineStates, RestoreOutcome};
 pub use tables::{FoundRows, RowRequest};
+pub use transfers::Transfers;
 
 use crate::agent::engine::Engine;
 use crate::api::auth::ApiKeys;
@@ -107,6 +109,8 @@ pub struct WorkerApi {
     pub letters: Arc<dyn Letters>,
     /// What their operators hold.
     pub states: Arc<dyn PipelineStates>,
+    /// Backups that are being downloaded or uploaded.
+    pub transfers: Transfers,
     /// Pipelines that were deployed here directly.
     pub standalone: Standalone,
     /// Those of the cluster.

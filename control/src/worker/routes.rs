@@ -2,7 +2,7 @@
 
 use super::http::usage;
 use super::http::{deploy, event, events, health, list, pipeline_metrics, prometheus, ready, reload, remove, show};
-use super::{WorkerApi, flow, states};
+use super::{WorkerApi, flow, states, transfers};
 use crate::api::auth::Access::{self, Open};
 use crate::api::auth::ApiKeys;
 use crate::api::auth::Role::{Operator, Viewer};
@@ -13,7 +13,7 @@ use crate::api::page::Page;
 use crate::api::server::ClientAddress;
 use crate::api::types;
 use crate::api::{
-    AccessRules, ApiRoute, ResponseBody, RouteTable, below, delete, get, no_such_method, no_such_path, post,
+    AccessRules, ApiRoute, ResponseBody, RouteTable, below, delete, get, no_such_method, no_such_path, post, put,
 };
 use axum::Router;
 use axum::extract::{Request, State};
@@ -62,6 +62,7 @@ pub fn routes() -> Vec<ApiRoute<Arc<WorkerApi>>> {
         get("/usage", Viewer, usage).says("Get the totals and limits of this worker").gives::<types::WorkerUsage>(200),
         post("/pipelines/{id}/checkpoint", Operator, states::checkpoint)
             .says("Export a checkpoint of a pipeline")
+            .asks::<types::ExportOptions>()
             .gives::<types::CheckpointTaken>(200)
             .fails(&[404, 409, 413, 504]),
         post("/pipelines/{id}/restore", Operator, states::restore)
@@ -69,6 +70,23 @@ pub fn routes() -> Vec<ApiRoute<Arc<WorkerApi>>> {
             .takes::<types::RestoreRequest>()
             .gives::<types::RestoreReport>(200)
             .fails(&[404, 409, 504]),
+        get("/pipelines/{id}/transfers/{transfer}/parts/{part}", Operator, transfers::download)
+            .says("Download a part of an exported checkpoint")
+            .answers(200, ResponseBody::Bytes)
+            .fails(&[409]),
+        put("/pipelines/{id}/transfers/{transfer}/parts/{part}", Operator, transfers::upload)
+            .says("Upload the next part of a backup, of at most 16 MiB")
+            .takes_bytes()
+            .gives::<types::TransferSize>(200)
+            .fails(&[404, 409]),
+        post("/pipelines/{id}/transfers/{transfer}/restore", Operator, states::restore_transfer)
+            .says("Restore a pipeline from an uploaded backup")
+            .takes::<types::RestoreOptions>()
+            .gives::<types::RestoreReport>(200)
+            .fails(&[404, 409, 504]),
+        delete("/pipelines/{id}/transfers/{transfer}", Operator, transfers::discard)
+            .says("Discard a transfer")
+            .gives::<types::Deleted>(200),
     ];
     let mut routes = below("/api/v1", own);
     routes.extend([

@@ -7,29 +7,41 @@ use crate::agent::engine::Refused;
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::limits::{STATE_BODY_BYTES, STATE_BYTES, STATE_TIMEOUT};
-use crate::api::types::{CheckpointTaken, RestoreReport, RestoreRequest, RestoredOperators, StateDocument};
-use crate::model::ids::{EpochNumber, PipelineKey};
+use crate::api::types::{
+    CheckpointTaken, ExportOptions, RestoreOptions, RestoreReport, RestoreRequest, RestoredOperators, StateDocument,
+};
+use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
 use crate::seams::Pending;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use bytes::Bytes;
 use data_encoding::BASE64;
 use serde::Deserialize;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::timeout;
 
 /// Gets at the states of pipelines.
 pub trait PipelineStates: Send + Sync {
     /// That of a pipeline, which goes on: it stands behind one of the next records, whose outputs are confirmed then.
     fn take(&self, pipeline: &PipelineKey) -> Pending<'static, Result<Arc<[u8]>, Refused>>;
-    /// Ends a pipeline gracefully and runs it again with another state. Refuses what is none for it, and nothing changes then.
-    /// A state that has nothing for its operators is one only by `force`.
+    /// Restarts a pipeline, or starts one that waits for its state, with its share of a backup. Nothing changes if the
+    /// backup is refused.
     fn put(
         &self,
         pipeline: &PipelineKey,
-        state: Arc<[u8]>,
-        force: bool,
-    ) -> Pending<'static, Result<RestoredOperators, Refused>>;
+        backup: Vec<u8>,
+        options: RestoreOptions,
+    ) -> Pending<'static, Result<RestoreOutcome, Refused>>;
+}
+
+/// See [`RestoreReport`].
+#[derive(Debug, Default)]
+pub struct RestoreOutcome {
+    pub restored: bool,
+    pub operators: RestoredOperators,
+    pub warnings: Vec<String>,
 }
 
 impl StateDocument {
@@ -51,29 +63,38 @@ fn refused(refused: Refused) -> ApiError {
     }
 }
 
-/// Waits for something that hangs on the pipeline's brokers.
-async fn in_time<T>(what: Pending<'static, Result<T, Refused>>) -> Result<T, ApiError> {
+/// Waits for something that hangs on the pipeline's brokers, and a second longer for each MiB that is `transferred`.
+async fn in_time<T>(what: Pending<'static, Result<T, Refused>>, transferred: u64) -> Result<T, ApiError> {
+    let limit = STATE_TIMEOUT + Duration::from_secs(transferred >> 20);
     let late = |_| {
         let message = format!(
             "timed out after {} s: outputs are awaiting confirmation; check the pipeline's connectors",
-            STATE_TIMEOUT.as_secs()
+            limit.as_secs()
         );
         ApiError::new(StatusCode::GATEWAY_TIMEOUT, "timed_out", message)
     };
-    timeout(STATE_TIMEOUT, what).await.map_err(late)?.map_err(refused)
+    timeout(limit, what).await.map_err(late)?.map_err(refused)
 }
 
 pub(super) async fn checkpoint(
     State(worker): State<Arc<WorkerApi>>,
     PathParams(id): PathParams<String>,
+    QueryParams(ExportOptions { transfer }): QueryParams<ExportOptions>,
 ) -> Result<Json<CheckpointTaken>, ApiError> {
     let key = worker.find(&id)?.key();
-    let state = in_time(worker.states.take(&key)).await?;
-    if state.len() > STATE_BYTES {
-        return Err(ApiError::too_large("the state", STATE_BYTES, "bytes"));
-    }
-    let processed = worker.engine.metrics().pipelines.iter().find(|of| of.pipeline == key).map_or(0, |of| of.events_in);
-    Ok(Json(CheckpointTaken { pipeline_id: id, events_processed: processed, checkpoint: StateDocument::of(&state) }))
+    let metrics = || worker.measured().remove(&key);
+    let size = transfer.and_then(|_| metrics()).map(|of| of.checkpoint_bytes.max(of.load.state_bytes.unwrap_or(0)));
+    let state = in_time(worker.states.take(&key), size.unwrap_or(0)).await?;
+    let (checkpoint, transfer) = match transfer {
+        Some(transfer) => (StateDocument::of(&[]), Some(worker.transfers.offer(transfer, Bytes::from_owner(state))?)),
+        None if state.len() > STATE_BYTES => {
+            let unit = "bytes for one response; use `rarog checkpoint`, or the query parameter `transfer`";
+            return Err(ApiError::too_large("the state", STATE_BYTES, unit));
+        }
+        None => (StateDocument::of(&state), None),
+    };
+    let events_processed = metrics().map_or(0, |of| of.events_in);
+    Ok(Json(CheckpointTaken { pipeline_id: id, events_processed, checkpoint, transfer }))
 }
 
 /// The placement that is meant. Coordinators name it, who hand on what they were asked for.
@@ -90,6 +111,25 @@ pub(super) async fn restore(
 ) -> Result<Json<RestoreReport>, ApiError> {
     let key = worker.own_or_meant(&id, meant.epoch)?;
     let state = restore.checkpoint.state().map_err(ApiError::bad_request)?;
-    let operators = in_time(worker.states.put(&key, state.into(), restore.force)).await?;
-    Ok(Json(RestoreReport { pipeline_id: id, restored: true, operators }))
+    let options = RestoreOptions { force: restore.force, ..RestoreOptions::default() };
+    Ok(report(id, in_time(worker.states.put(&key, state, options), 0).await?))
+}
+
+pub(super) async fn restore_transfer(
+    State(worker): State<Arc<WorkerApi>>,
+    PathParams((id, transfer)): PathParams<(String, Uuid)>,
+    QueryParams(meant): QueryParams<PlacementEpoch>,
+    JsonBody(options): JsonBody<RestoreOptions>,
+) -> Result<Json<RestoreReport>, ApiError> {
+    let key = worker.own_or_meant(&id, meant.epoch)?;
+    let backup = worker.transfers.whole(transfer).await?;
+    let size = backup.len() as u64;
+    Ok(report(id, in_time(worker.states.put(&key, backup, options), size).await?))
+}
+
+fn report(
+    pipeline_id: String,
+    RestoreOutcome { restored, operators, warnings }: RestoreOutcome,
+) -> Json<RestoreReport> {
+    Json(RestoreReport { pipeline_id, restored, operators, warnings })
 }

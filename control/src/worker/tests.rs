@@ -71,9 +71,14 @@ impl PipelineStates for IdleEngine {
         Box::pin(std::future::ready(Ok(b"state".as_slice().into())))
     }
 
-    fn put(&self, _: &PipelineKey, state: Arc<[u8]>, _: bool) -> Pending<'static, Result<RestoredOperators, Refused>> {
+    fn put(
+        &self,
+        _: &PipelineKey,
+        state: Vec<u8>,
+        _: RestoreOptions,
+    ) -> Pending<'static, Result<RestoreOutcome, Refused>> {
         let done = match &*state {
-            b"state" => Ok(RestoredOperators { kept: vec!["a window".into()], ..RestoredOperators::default() }),
+            b"state" => Ok(RestoreOutcome { restored: true, ..RestoreOutcome::default() }),
             _ => Err(Refused::Cannot("it is no checkpoint".into())),
         };
         Box::pin(std::future::ready(done))
@@ -158,6 +163,7 @@ fn api(letters: Arc<Kept>, disk: Arc<MemoryDisk>, keys: ApiKeys, per_second: u32
         insight: Arc::new(IdleEngine),
         letters,
         states: Arc::new(IdleEngine),
+        transfers: Transfers::default(),
         standalone: Standalone::open(engine, parts, (2, CopyStore::in_memory()), ConnectorRules::default())
             .expect("the folder can be read"),
         membership: Arc::new(OfCluster(vec![placed()])),

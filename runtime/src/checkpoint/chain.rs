@@ -380,6 +380,7 @@ mod tests {
             operators: vec![operator],
             attachments: vec![],
             sinks: vec![],
+            layout: None,
         };
         Checkpoint { manifest, states: vec![state], attachments: vec![] }
     }

@@ -125,7 +125,7 @@ fn state(operator: &OperatorManifest, rest: &mut &[u8]) -> Result<OperatorState,
     if parts(&state) == operator.parts { Ok(state) } else { Err(damaged()) }
 }
 
-fn take<'b>(rest: &mut &'b [u8], length: u64) -> Result<&'b [u8], CheckpointFormatError> {
+pub(super) fn take<'b>(rest: &mut &'b [u8], length: u64) -> Result<&'b [u8], CheckpointFormatError> {
     let length = usize::try_from(length).ok().filter(|length| *length <= rest.len());
     let (taken, after) = rest.split_at(length.ok_or(CheckpointFormatError::Truncated)?);
     *rest = after;

@@ -39,6 +39,29 @@ pub struct Manifest {
     /// Sinks whose outputs are in the last attachments, one for each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sinks: Vec<SinkManifest>,
+    /// Which keys it holds, if it is the exported copy of one of several replicas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub layout: Option<ReplicaLayout>,
+}
+
+/// A replica, and how keys are divided between it and the others.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaLayout {
+    pub replica: u16,
+    pub replicas: u16,
+    pub partition_key: Option<String>,
+    /// `None` if the worker did not report it.
+    pub routing: Option<KeyRouting>,
+}
+
+/// The function that maps a key to its replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum KeyRouting {
+    /// By the bin that holds the key's state.
+    Bins,
+    /// By a hash of the key's JSON text, which is unrelated to its bin.
+    JsonHash,
 }
 
 /// A sink with undelivered outputs in the checkpoint.

@@ -14,6 +14,7 @@
 //! Invariants: a checkpoint is stored only when every output that its records caused is confirmed, synced to disk or part of
 //! it. Acknowledgements that wait for a checkpoint are sent only after it is stored.
 
+pub mod backup;
 mod chain;
 mod error;
 mod format;
@@ -39,6 +40,7 @@ pub use chain::{ContentBlock, SharedContent};
 pub use error::{CheckpointError, CheckpointFormatError, OutputLoss, StorageError, TruncationError};
 pub use format::Checkpoint;
 pub use manifest::{FilePosition, InputPosition, LivePosition, OutputPosition, SinkManifest, SourcePosition};
+pub use manifest::{KeyRouting, ReplicaLayout};
 pub use output::{StandardOutput, cut_back, position};
 pub use pauses::PauseSummary;
 pub use prepared::{InitialState, PreparedState};

@@ -63,7 +63,20 @@ pub fn redistribute(
         let ReadState { checkpoint, .. } = InitialState { content, prepared: None }.read(plan, &program)?;
         Ok::<_, CheckpointError>((replica, checkpoint))
     };
-    let mut old: OldReplicas = old.into_iter().map(read).collect::<Result<_, _>>()?;
+    let old = old.into_iter().map(read).collect::<Result<_, _>>()?;
+    Ok(divide(old, plan, new)?.map(|(checkpoint, note)| {
+        let chunk = checkpoint.manifest.chunk;
+        RedistributedState { chunk, content: CheckpointChain::default().extend(checkpoint), note }
+    }))
+}
+
+/// Like [`redistribute`], for parsed checkpoints. Returns the state and [`RedistributedState::note`].
+pub(super) fn divide(
+    mut old: OldReplicas,
+    plan: &Arc<Plan>,
+    new: &NewReplica<'_>,
+) -> Result<Option<(Checkpoint, Option<String>)>, CheckpointError> {
+    let program = StatefulProgram::of(plan);
     let seen = |(_, checkpoint): &(&usize, &Checkpoint)| clocks(&checkpoint.manifest);
     let Some((&leader, newest)) = old.iter().max_by_key(seen) else { return Ok(None) };
     let mut manifest = newest.manifest.clone();
@@ -130,7 +143,7 @@ pub fn redistribute(
         let lost: Vec<String> = lost.into_iter().collect();
         format!("the state of some replicas is lost, because it cannot be redistributed: {}", lost.join("; "))
     });
-    Ok(Some(RedistributedState { chunk, content: CheckpointChain::default().extend(checkpoint), note }))
+    Ok(Some((checkpoint, note)))
 }
 
 /// What several replicas have left to send, for one: no two outputs have the same number then, and no client has sent them.
@@ -277,6 +290,7 @@ mod tests {
             operators,
             attachments: vec![],
             sinks: vec![],
+            layout: None,
         };
         CheckpointChain::default().extend(Checkpoint { manifest, states, attachments: vec![] })
     }

@@ -180,6 +180,7 @@ mod tests {
             operators: vec![operator],
             attachments: vec![super::super::format::attachment(b"seen")],
             sinks: vec![],
+            layout: None,
         };
         Checkpoint { manifest, states: vec![state], attachments: vec![b"seen".to_vec()] }
     }

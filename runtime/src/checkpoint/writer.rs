@@ -81,6 +81,7 @@ impl CheckpointWriter {
             operators,
             attachments: attachments.iter().map(|bytes| format::attachment(bytes)).collect(),
             sinks: Vec::new(),
+            layout: None,
         };
         let mut checkpoint = Checkpoint { manifest, states, attachments };
         checkpoint.add_outputs(sinks);

@@ -2,6 +2,7 @@
 
 pub mod host;
 pub mod options;
+pub mod restore;
 pub mod resume;
 mod sinks;
 pub mod status;

@@ -3,16 +3,15 @@
 use crate::checkpoint::{
     self, Checkpoint, CheckpointError, CheckpointFormatError, CheckpointSettings, CheckpointStorage, Checkpoints,
     InitialState, InputPosition, LivePosition, NewReplica, PreparedState, RedistributedState, ResumePoint,
-    SeenMessages, SharedContent, SinkOutputs, SourcePosition, StandardOutput, StateFit, StatefulProgram, cut_back,
+    SeenMessages, SharedContent, SinkOutputs, SourcePosition, StandardOutput, cut_back,
 };
 use crate::intake::LiveIntake;
 use crate::intake::loading::LoadingSource;
 use crate::reporter::Reporter;
 use crate::wiring::{SourceEndpoint, SourceRoute, Wiring};
-use bytes::Bytes;
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::StartPoint;
-use rarog_lang::plan::{Plan, ReplicaDivision};
+use rarog_lang::plan::ReplicaDivision;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
@@ -169,33 +168,7 @@ pub fn redistribute(
     Ok(checkpoint::redistribute(old, &wiring.plan, &NewReplica { replica, division, field_before, sources, markers })?)
 }
 
-/// Prepares a saved state for `rarog restore`, rejecting one that does not fit the plan, and reports which operators it
-/// covers.
-///
-/// The pipeline has run on since the state was saved: brokers do not redeliver what was acknowledged meanwhile, and
-/// output files are not truncated.
-pub fn put_back(state: &[u8], plan: &Plan) -> Result<(Arc<[u8]>, StateFit), ResumeError> {
-    let mut checkpoint = Checkpoint::read(state)?;
-    let InputPosition::Live(position) = &mut checkpoint.manifest.input else {
-        return Err(CheckpointError::NotLive.into());
-    };
-    if position.ended {
-        return Err(ResumeError::SavedAfterEnd);
-    }
-    position.clients.clear();
-    // Those that have not come are known to the pipeline.
-    position.markers.clear();
-    checkpoint.manifest.outputs.clear();
-    // The pipeline has delivered them, or still has them.
-    checkpoint.take_outputs()?;
-    let fit = StatefulProgram::of(plan).fit(&checkpoint.manifest.operators);
-    let state: Arc<[u8]> = checkpoint.bytes().into();
-    let begins = InitialState::of(Bytes::from_owner(state.clone()));
-    Checkpoints::of_cluster(("", 0), plan, Some(begins), None, &Reporter::new(|_| ()))?;
-    Ok((state, fit))
-}
-
-/// Rebases a state from [`put_back`] onto the end of this intake and adds the undelivered outputs, so that later
+/// Rebases a state from [`put_back`](super::restore::put_back) onto the end of this intake and adds the undelivered outputs, so that later
 /// checkpoints are newer than all that the pipeline has stored.
 pub fn go_on_behind(state: &[u8], intake: &LiveIntake, outputs: Vec<SinkOutputs>) -> Result<Arc<[u8]>, ResumeError> {
     let mut checkpoint = Checkpoint::read(state)?;

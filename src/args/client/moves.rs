@@ -64,7 +64,7 @@ pub struct RescaleArgs {
 /// Arguments of `checkpoint`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog checkpoint sums\n  rarog checkpoint sensors/sums -o backup/sums.checkpoint\n\nThe pipeline keeps running. Planned migrations and upgrades transfer state automatically; use this file to recover after a\nworker is killed: rarog restore sums sums.checkpoint"
+    after_help = "Examples:\n  rarog checkpoint sums\n  rarog checkpoint sensors/sums -o backup/sums.checkpoint\n\nThe pipeline keeps running, and the file covers all its replicas. Failovers, migrations and upgrades transfer state\nautomatically; use this file if the state is lost, or to move it to another cluster: rarog restore sums sums.checkpoint\nWithout --timeout, the command waits as long as the size of the state requires."
 )]
 pub struct CheckpointArgs {
     /// Pipeline, as NAME or GROUP/NAME; NAME#1 selects one replica
@@ -80,16 +80,16 @@ pub struct CheckpointArgs {
 /// Arguments of `restore`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Example:\n  rarog restore sums sums.checkpoint\n\nThe pipeline pauses briefly. Its operator state is replaced, so the effects of events after the checkpoint are lost.\nAcknowledged messages are not redelivered; files and generators resume from their position in the checkpoint. If the\nprogram has changed, state is restored for the operators that still match."
+    after_help = "Example:\n  rarog restore sums sums.checkpoint\n\nThe pipeline pauses briefly. Its operator state is replaced, so the effects of events after the checkpoint are lost.\nAcknowledged messages are not redelivered; files and generators resume from their position in the checkpoint. If the\nprogram has changed, state is restored for the operators that still match. The number of replicas may differ from that\nof the backup. Without --timeout, the command waits as long as the size of the state requires."
 )]
 pub struct RestoreArgs {
     /// Pipeline, as NAME or GROUP/NAME; NAME#1 selects one replica
     #[arg(value_name = "PIPELINE")]
     pub pipeline: String,
-    /// File written by `rarog checkpoint`
-    #[arg(value_name = "FILE")]
-    pub file: PathBuf,
-    /// Restore even if the file has no state for the pipeline's operators, which then start empty
+    /// File written by `rarog checkpoint`, or one such file for each replica
+    #[arg(value_name = "FILE", required = true)]
+    pub files: Vec<PathBuf>,
+    /// Restore even if the file has no state for the pipeline's operators, or has keys of other replicas
     #[arg(long)]
     pub force: bool,
     #[command(flatten)]

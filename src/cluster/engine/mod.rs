@@ -26,6 +26,7 @@ mod states;
 mod supervisor;
 
 pub use dead_letters::DeadLetterFolders;
+pub use states::WorkerStates;
 
 use crate::inspection::logs::Logs;
 use memory::MemoryLimit;

@@ -34,6 +34,7 @@ use std::time::{Duration, Instant};
 
 /// A pipeline that is open.
 pub struct OpenPipeline {
+    pub order: Arc<InstallOrder>,
     /// Its ends.
     pub pipeline: Arc<LivePipeline>,
     /// Its dataflow.
@@ -118,11 +119,11 @@ pub(super) fn open(
     run.on_end(move || notice());
     ticker::look_after(&pipeline.intake());
     let ends_at_marker = order.ends_at.is_some() && !stands_by;
-    Ok(OpenPipeline { pipeline, run, tap, stands_by, ends_at_marker, arrivals: Mutex::default() })
+    Ok(OpenPipeline { order: order.clone(), pipeline, run, tap, stands_by, ends_at_marker, arrivals: Mutex::default() })
 }
 
 /// What the program of an order opens.
-fn wiring(
+pub(super) fn wiring(
     shared: &EngineShared,
     order: &InstallOrder,
     secrets: &Secrets,

@@ -1,53 +1,188 @@
-//! Copies of what the operators of running pipelines hold.
+//! Exports the state of running pipelines, and restores backups into pipelines that run or wait for their state.
 
-use super::LiveEngine;
+use super::supervisor::{LOOK, PipelineSupervisor, until_stored};
+use super::{EngineShared, LiveEngine, open};
+use rarog_control::agent::Agent;
 use rarog_control::agent::engine::Refused;
 use rarog_control::model::ids::PipelineKey;
+use rarog_control::model::state::Phase;
 use rarog_control::seams::Pending;
-use rarog_control::worker::{PipelineStates, RestoredOperators};
-use rarog_runtime::checkpoint::StateFit;
-use rarog_runtime::pipeline::resume::put_back;
-use std::sync::Arc;
+use rarog_control::wire::InstallOrder;
+use rarog_control::worker::{PipelineStates, RestoreOptions, RestoreOutcome, RestoredOperators};
+use rarog_runtime::checkpoint::backup::{self, Backup, BackupShare, RestoreTarget};
+use rarog_runtime::checkpoint::{KeyRouting, ReplicaLayout, StateFit};
+use rarog_runtime::pipeline::restore::{LostState, put_back};
+use std::sync::{Arc, Weak};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 
-impl PipelineStates for LiveEngine {
+const NOT_STARTED: &str = "it has not started yet";
+const RESCALING: &str =
+    "it is being rescaled; wait until that has finished, or go back to the previous number of replicas";
+
+/// The states of all pipelines on a worker.
+pub struct WorkerStates {
+    engine: Arc<EngineShared>,
+    /// Knows the pipelines that wait for their state, which the engine has not been given.
+    agent: Weak<Agent>,
+}
+
+/// The pipeline that a backup is restored into.
+#[derive(Clone)]
+enum Recipient {
+    Running(Arc<PipelineSupervisor>),
+    Waiting(Arc<Agent>),
+}
+
+impl WorkerStates {
+    pub fn new(engine: &LiveEngine, agent: Option<&Arc<Agent>>) -> WorkerStates {
+        WorkerStates { engine: engine.0.clone(), agent: agent.map(Arc::downgrade).unwrap_or_default() }
+    }
+
+    fn find(&self, pipeline: &PipelineKey) -> Result<(Recipient, Arc<InstallOrder>), Refused> {
+        let cannot = |reason: &str| Refused::Cannot(reason.into());
+        let failed = |reason: &str| cannot(&format!("it has failed, and must be deployed again first: {reason}"));
+        if let Some(supervisor) = self.engine.supervisor(pipeline) {
+            if let Phase::Failed { reason } = supervisor.phase() {
+                return Err(failed(&reason));
+            }
+            let order = supervisor.open().ok_or_else(|| cannot(NOT_STARTED))?.order.clone();
+            return Ok((Recipient::Running(supervisor), order));
+        }
+        let unknown = || Refused::Unknown(pipeline.clone());
+        let agent = self.agent.upgrade().ok_or_else(unknown)?;
+        let placed =
+            agent.placed().into_iter().find(|placed| placed.order.pipeline == *pipeline).ok_or_else(unknown)?;
+        match placed.phase {
+            Phase::Degraded { .. } => Ok((Recipient::Waiting(agent), placed.order)),
+            Phase::Failed { reason } => Err(failed(&reason)),
+            _ => Err(cannot("it is starting or moving; try again")),
+        }
+    }
+}
+
+impl PipelineStates for WorkerStates {
     fn take(&self, pipeline: &PipelineKey) -> Pending<'static, Result<Arc<[u8]>, Refused>> {
-        let supervisor = self.0.supervisor(pipeline).ok_or_else(|| Refused::Unknown(pipeline.clone()));
+        let found = self.find(pipeline);
         Box::pin(async move {
-            let pipeline = supervisor?.pipeline().ok_or_else(|| Refused::Cannot("it has not started yet".into()))?;
-            let over = || Refused::Cannot("all its inputs have ended".into());
-            let snapshot = pipeline.snapshot().ok_or_else(over)?;
-            // Whoever waits holds nothing of the pipeline, which may end meanwhile.
-            drop(pipeline);
-            snapshot.await.map_err(|_| Refused::Cannot("it stopped before its state was available".into()))
+            let (recipient, order) = found?;
+            export(recipient, &order).await.map_err(Refused::Cannot)
         })
     }
 
     fn put(
         &self,
         pipeline: &PipelineKey,
-        state: Arc<[u8]>,
-        force: bool,
-    ) -> Pending<'static, Result<RestoredOperators, Refused>> {
-        let supervisor = self.0.supervisor(pipeline).ok_or_else(|| Refused::Unknown(pipeline.clone()));
+        backup: Vec<u8>,
+        options: RestoreOptions,
+    ) -> Pending<'static, Result<RestoreOutcome, Refused>> {
+        let (found, engine) = (self.find(pipeline), self.engine.clone());
         Box::pin(async move {
-            let supervisor = supervisor?;
-            let closed = || Refused::Cannot("it has not started yet".into());
-            let plan = supervisor.pipeline().map(|live| live.plan().clone()).ok_or_else(closed)?;
-            let checked =
-                tokio::task::spawn_blocking(move || put_back(&state, &plan).map_err(|error| error.to_string())).await;
-            let broken = |_| Err("internal error while reading it".into());
-            let checked = checked.unwrap_or_else(broken).and_then(|(state, fit)| match force {
-                false => useful(&fit).map(|()| (state, fit)),
-                true => Ok((state, fit)),
-            });
-            let (state, StateFit { kept, new, dropped }) = checked.map_err(|reason| {
-                Refused::Cannot(format!("this checkpoint cannot be used, and nothing has changed: {reason}"))
-            })?;
-            let restored = supervisor.restore(state).await;
-            restored.unwrap_or_else(|_| Err("it has stopped in the meantime".into())).map_err(Refused::Cannot)?;
-            Ok(RestoredOperators { kept, new, dropped })
+            let (recipient, order) = found?;
+            restore(engine, recipient, order, backup, options).await.map_err(Refused::Cannot)
         })
     }
+}
+
+async fn export(pipeline: Recipient, order: &InstallOrder) -> Result<Arc<[u8]>, String> {
+    let Recipient::Running(supervisor) = pipeline else { return Err("it is waiting for its state".into()) };
+    if order.stands_by() {
+        return Err(RESCALING.into());
+    }
+    // Whoever waits holds nothing of the pipeline, which may end meanwhile.
+    let snapshot = supervisor.pipeline().ok_or(NOT_STARTED)?.snapshot().ok_or("all its inputs have ended")?;
+    let copy = snapshot.await.map_err(|_| "it stopped before its state was available")?;
+    if order.replicas == 1 {
+        return Ok(copy);
+    }
+    let layout = layout(order);
+    blocking(move || backup::label(copy, &layout).map_err(|error| error.to_string())).await
+}
+
+async fn restore(
+    engine: Arc<EngineShared>,
+    recipient: Recipient,
+    order: Arc<InstallOrder>,
+    backup: Vec<u8>,
+    options: RestoreOptions,
+) -> Result<RestoreOutcome, String> {
+    if order.stands_by() || order.ends_at.is_some() {
+        return Err(RESCALING.into());
+    }
+    let (of_task, is_waiting) = ((engine.clone(), order.clone()), matches!(recipient, Recipient::Waiting(_)));
+    let prepared = blocking(move || prepare(&of_task.0, &of_task.1, is_waiting, backup, options)).await;
+    let (state, outcome) =
+        prepared.map_err(|reason| format!("this checkpoint cannot be used, and nothing has changed: {reason}"))?;
+    let Some(state) = state.filter(|_| !options.dry_run) else { return Ok(outcome) };
+    match recipient {
+        Recipient::Running(supervisor) => {
+            supervisor.restore(state).await.map_err(|_| "it has stopped in the meantime")??
+        }
+        Recipient::Waiting(agent) => {
+            agent.start_from_backup(&order, state).await?;
+            until_started(&engine, &order.pipeline).await?;
+        }
+    }
+    Ok(RestoreOutcome { restored: true, ..outcome })
+}
+
+/// Verifies a backup, and builds the state that the replica of an order gets from it, if any.
+fn prepare(
+    engine: &EngineShared,
+    order: &InstallOrder,
+    is_waiting: bool,
+    file: Vec<u8>,
+    RestoreOptions { force, all_replicas, .. }: RestoreOptions,
+) -> Result<(Option<Arc<[u8]>>, RestoreOutcome), String> {
+    let wiring = open::wiring(engine, order, &engine.settings.secrets(), None)?;
+    let (layout, sources) = (&layout(order), &wiring.position_names());
+    let backup = Backup::read(&file);
+    drop(file);
+    let share =
+        backup.and_then(|it| it.share(&RestoreTarget { plan: &wiring.plan, layout, sources, all_replicas, force }));
+    let BackupShare { checkpoint, fit, warnings } = share.map_err(|error| error.to_string())?;
+    let state = checkpoint.map(|checkpoint| put_back(checkpoint, &wiring, is_waiting.then(|| lost_state(order))));
+    let state = state.transpose().map_err(|error| error.to_string())?;
+    if !force {
+        useful(&fit)?;
+    }
+    let StateFit { kept, new, dropped } = fit;
+    Ok((state, RestoreOutcome { restored: false, operators: RestoredOperators { kept, new, dropped }, warnings }))
+}
+
+fn layout(order: &InstallOrder) -> ReplicaLayout {
+    ReplicaLayout {
+        replica: order.pipeline.replica,
+        replicas: order.replicas,
+        partition_key: order.partition_key.clone(),
+        routing: Some(if order.divides_by_bins { KeyRouting::Bins } else { KeyRouting::JsonHash }),
+    }
+}
+
+fn lost_state(order: &InstallOrder) -> LostState<'_> {
+    match &order.checkpoint {
+        Some(checkpoint) => LostState { chunk: checkpoint.id.chunk, marker: None },
+        None => LostState { chunk: 0, marker: order.takes_over.as_ref().map(|takeover| &*takeover.marker) },
+    }
+}
+
+/// Waits until a pipeline that was just installed is open and has stored its state.
+async fn until_started(engine: &EngineShared, pipeline: &PipelineKey) -> Result<(), String> {
+    let open = loop {
+        let supervisor = engine.supervisor(pipeline).ok_or("it has stopped in the meantime")?;
+        match (supervisor.phase(), supervisor.open().as_ref().map(Arc::downgrade)) {
+            (Phase::Failed { reason }, _) => return Err(reason),
+            (_, Some(open)) => break open,
+            (_, None) => {}
+        }
+        sleep(LOOK).await;
+    };
+    until_stored(open).await;
+    Ok(())
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<T, String> {
+    spawn_blocking(work).await.unwrap_or_else(|_| Err("internal error while reading it".into()))
 }
 
 /// Refuses the checkpoint of another pipeline, with which all that this one knows would be lost.

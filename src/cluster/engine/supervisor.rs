@@ -41,7 +41,7 @@ use tokio::time::sleep;
 /// How long a pipeline may take to finish what is under way before it is cut.
 const GRACE: Duration = Duration::from_secs(6);
 /// How often it is looked whether a state that is awaited will not come any more.
-const LOOK: Duration = Duration::from_millis(250);
+pub(super) const LOOK: Duration = Duration::from_millis(250);
 
 /// The thread of all supervisors, and those for what waits.
 pub(super) static THREADS: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
@@ -322,7 +322,7 @@ impl PipelineSupervisor {
 
     /// Opens it and watches it until it is closed, again whenever it is to go on with another state; why it has failed, if it has.
     async fn run(self: &Arc<Self>, shared: &Arc<EngineShared>, mut assignment: Assignment) -> Option<String> {
-        let mut restored = None::<oneshot::Sender<_>>;
+        let mut restored = None::<oneshot::Sender<Result<(), String>>>;
         loop {
             if self.state.lock().command == Some(SupervisorCommand::Stop(StopMode::Now)) {
                 return None;
@@ -337,7 +337,12 @@ impl PipelineSupervisor {
                 open.pipeline.store_state();
             }
             if let Some(done) = restored.take() {
-                tokio::spawn(tell_restored(Arc::downgrade(&open), done));
+                let stored = until_stored(Arc::downgrade(&open));
+                tokio::spawn(async move {
+                    stored.await;
+                    // Whoever asked may have gone.
+                    _ = done.send(Ok(()));
+                });
             }
             match self.watch(shared, &open).await {
                 WatchEnd::Closed(failure) => return failure,
@@ -525,15 +530,13 @@ impl PipelineSupervisor {
     }
 }
 
-/// Tells whoever has put a state back that it is there: when it outlives the worker, or cannot be stored so soon.
-async fn tell_restored(open: Weak<OpenPipeline>, done: oneshot::Sender<Result<(), String>>) {
+/// Waits until a restored state would outlive the worker, unless it cannot be stored so soon.
+pub(super) async fn until_stored(open: Weak<OpenPipeline>) {
     let began = Instant::now();
     let is_stored = || open.upgrade().is_none_or(|open| open.pipeline.is_state_stored());
     while !is_stored() && began.elapsed() < GRACE {
         sleep(LOOK).await;
     }
-    // Whoever asked may have gone.
-    _ = done.send(Ok(()));
 }
 
 /// Ends a pipeline at once, which is no failure.

@@ -2,6 +2,7 @@
 //! comes out twice carries the id that it had before.
 
 mod backlogs;
+mod backups;
 mod budgets;
 mod changes;
 pub mod commands;

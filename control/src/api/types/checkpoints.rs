@@ -18,7 +18,38 @@ pub struct CheckpointTaken {
     #[schemars(with = "Uuid")]
     pub pipeline_id: String,
     pub events_processed: u64,
+    /// Its state is empty if `transfer` is present.
     pub checkpoint: StateDocument,
+    /// Present if the checkpoint is in the requested transfer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transfer: Option<TransferSize>,
+}
+
+/// How a checkpoint is exported.
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
+pub struct ExportOptions {
+    /// A new random id. The checkpoint is kept under this id for download in parts, instead of being returned.
+    pub transfer: Option<Uuid>,
+}
+
+/// The size of a backup that a worker holds for download or restore.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct TransferSize {
+    /// Parts are numbered from 0.
+    pub parts: usize,
+    pub bytes: usize,
+}
+
+/// How an uploaded backup is restored.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RestoreOptions {
+    /// Restore even if the backup has no state for any operator of the pipeline, or has keys of other replicas.
+    pub force: bool,
+    /// Only check the backup and report what would happen.
+    pub dry_run: bool,
+    /// The caller restores all replicas from this backup.
+    pub all_replicas: bool,
 }
 
 /// Restarts a pipeline from an exported checkpoint.
@@ -26,7 +57,7 @@ pub struct CheckpointTaken {
 #[schemars(rename = "Restore")]
 pub struct RestoreRequest {
     pub checkpoint: StateDocument,
-    /// Restore even if the checkpoint has no state for any operator of the pipeline.
+    /// Restore even if the checkpoint has no state for any operator of the pipeline, or has keys of other replicas.
     #[serde(default)]
     pub force: bool,
 }
@@ -38,9 +69,13 @@ pub struct RestoreRequest {
 pub struct RestoreReport {
     #[schemars(with = "Uuid")]
     pub pipeline_id: String,
+    /// False for a dry run, and if the backup has none of this replica's keys.
     pub restored: bool,
     #[serde(flatten)]
     pub operators: RestoredOperators,
+    /// What the restored state lacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// What a restore did to each stateful operator.

@@ -175,6 +175,7 @@ fn of_pipelines() -> Routes {
             .fails(&[404, 409, 503]),
         post("/pipelines/{group}/{pipeline}/checkpoint", Operator, states::checkpoint)
             .says("Export a checkpoint of a pipeline")
+            .asks::<types::ExportOptions>()
             .gives::<types::CheckpointTaken>(200)
             .fails(&[404, 409, 413, 502, 504]),
         post("/pipelines/{group}/{pipeline}/restore", Operator, states::restore)
@@ -182,6 +183,24 @@ fn of_pipelines() -> Routes {
             .takes::<types::RestoreRequest>()
             .gives::<types::RestoreReport>(200)
             .fails(&[404, 409, 502, 504]),
+        get("/pipelines/{group}/{pipeline}/transfers/{transfer}/parts/{part}", Operator, states::download)
+            .says("Download a part of an exported checkpoint")
+            .answers(200, ResponseBody::Bytes)
+            .fails(&[404, 409, 502]),
+        put("/pipelines/{group}/{pipeline}/transfers/{transfer}/parts/{part}", Operator, states::upload)
+            .says("Upload the next part of a backup, of at most 16 MiB")
+            .takes_bytes()
+            .gives::<types::TransferSize>(200)
+            .fails(&[404, 409, 502]),
+        post("/pipelines/{group}/{pipeline}/transfers/{transfer}/restore", Operator, states::restore_transfer)
+            .says("Restore a pipeline from an uploaded backup")
+            .takes::<types::RestoreOptions>()
+            .gives::<types::RestoreReport>(200)
+            .fails(&[404, 409, 502, 504]),
+        delete("/pipelines/{group}/{pipeline}/transfers/{transfer}", Operator, states::discard)
+            .says("Discard a transfer")
+            .gives::<types::Deleted>(200)
+            .fails(&[404, 502]),
         get("/migrations", Viewer, migrations::list)
             .says("List migrations")
             .asks::<Page>()

@@ -1,23 +1,35 @@
 //! Copies of what the operators of a pipeline hold, from and for the worker that runs it.
+//!
+//! A coordinator only relays them, so it holds at most one part of a transfer per request.
 
 use super::flows::place;
 use super::worker_call::WorkerCall;
-use super::{RestContext, RestState, answer};
+use super::{RestContext, RestState};
 use crate::api::error::ApiError;
-use crate::api::extract::{JsonBody, PathParams};
-use crate::api::limits::STATE_BODY_BYTES;
+use crate::api::extract::{JsonBody, PathParams, QueryParams, RawBody};
+use crate::api::limits::{STATE_BODY_BYTES, TRANSFER_PART_BYTES, TRANSFER_TIMEOUT};
+use crate::api::types::ExportOptions;
+use crate::coordinator::limits::WORKER_TIMEOUT;
+use crate::model::ids::Uuid;
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode};
-use axum::response::Response;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderMap, Method};
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde_json::Value;
+use std::time::Duration;
 
 pub(super) async fn checkpoint(
     State(rest): RestState,
     PathParams(names): PathParams<(String, String)>,
+    QueryParams(ExportOptions { transfer }): QueryParams<ExportOptions>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    hand_on(&rest, names, "checkpoint", &headers, Bytes::new()).await
+    let (path, timeout) = match transfer {
+        Some(transfer) => (format!("checkpoint?transfer={transfer}"), TRANSFER_TIMEOUT),
+        None => ("checkpoint".into(), WORKER_TIMEOUT),
+    };
+    hand_on(&rest, names, WorkerCall::post(&path, &headers, Bytes::new()), timeout).await.map(json)
 }
 
 pub(super) async fn restore(
@@ -26,20 +38,64 @@ pub(super) async fn restore(
     headers: HeaderMap,
     JsonBody(body): JsonBody<Value, STATE_BODY_BYTES>,
 ) -> Result<Response, ApiError> {
-    hand_on(&rest, names, "restore", &headers, body.to_string().into()).await
+    hand_on(&rest, names, WorkerCall::post("restore", &headers, body.to_string()), WORKER_TIMEOUT).await.map(json)
 }
 
+pub(super) async fn download(
+    State(rest): RestState,
+    PathParams((group, name, transfer, part)): PathParams<(String, String, Uuid, usize)>,
+    headers: HeaderMap,
+) -> Result<Bytes, ApiError> {
+    let path = format!("transfers/{transfer}/parts/{part}");
+    hand_on(&rest, (group, name), WorkerCall::get(&path, &headers), WORKER_TIMEOUT).await
+}
+
+pub(super) async fn upload(
+    State(rest): RestState,
+    PathParams((group, name, transfer, part)): PathParams<(String, String, Uuid, usize)>,
+    headers: HeaderMap,
+    RawBody(body): RawBody<TRANSFER_PART_BYTES>,
+) -> Result<Response, ApiError> {
+    let path = format!("transfers/{transfer}/parts/{part}");
+    let call = WorkerCall { method: Method::PUT, ..WorkerCall::post(&path, &headers, body) };
+    hand_on(&rest, (group, name), call, WORKER_TIMEOUT).await.map(json)
+}
+
+pub(super) async fn restore_transfer(
+    State(rest): RestState,
+    PathParams((group, name, transfer)): PathParams<(String, String, Uuid)>,
+    headers: HeaderMap,
+    JsonBody(body): JsonBody<Value>,
+) -> Result<Response, ApiError> {
+    let path = format!("transfers/{transfer}/restore");
+    hand_on(&rest, (group, name), WorkerCall::post(&path, &headers, body.to_string()), TRANSFER_TIMEOUT).await.map(json)
+}
+
+pub(super) async fn discard(
+    State(rest): RestState,
+    PathParams((group, name, transfer)): PathParams<(String, String, Uuid)>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let path = format!("transfers/{transfer}");
+    let call = WorkerCall { method: Method::DELETE, ..WorkerCall::get(&path, &headers) };
+    hand_on(&rest, (group, name), call, WORKER_TIMEOUT).await.map(json)
+}
+
+/// Relays a call whose path is relative to that of the pipeline.
 async fn hand_on(
     rest: &RestContext,
     (group, name): (String, String),
-    what: &str,
-    headers: &HeaderMap,
-    body: Bytes,
-) -> Result<Response, ApiError> {
+    call: WorkerCall<'_>,
+    timeout: Duration,
+) -> Result<Bytes, ApiError> {
     let state = rest.read().await.state;
     let placement = place(rest, &state, &group, &name)?;
     // Its placement is named: workers change nothing of the cluster for whoever else asks.
-    let path = format!("/api/v1/pipelines/{}/{what}?epoch={}", placement.pipeline_id, placement.epoch);
-    let answered = WorkerCall::post(&path, headers, body).order(rest, &state, &placement.worker_id).await?;
-    Ok(answer(StatusCode::OK, answered))
+    let separator = if call.path.contains('?') { '&' } else { '?' };
+    let path = format!("/api/v1/pipelines/{}/{}{separator}epoch={}", placement.pipeline_id, call.path, placement.epoch);
+    WorkerCall { path: &path, ..call }.relay(rest, &state, &placement.worker_id, timeout).await
+}
+
+fn json(body: Bytes) -> Response {
+    ([(CONTENT_TYPE, "application/json")], body).into_response()
 }

@@ -11,6 +11,7 @@ use axum::http::{HeaderMap, Method, StatusCode};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::time::Duration;
 
 /// Says to which trace a request belongs.
 const TRACE_HEADER: &str = "traceparent";
@@ -43,13 +44,24 @@ impl<'r> WorkerCall<'r> {
 
     /// The worker's answer, or 502 with what it said.
     pub async fn ask(self, rest: &RestContext, state: &ClusterState, worker: &str) -> Result<Value, ApiError> {
-        let answered = self.send(rest, state, worker).await?;
-        answered.map_err(|(status, said)| strange(worker, status, &said))
+        let answered = self.send(rest, state, worker, WORKER_TIMEOUT).await?;
+        json(worker, &answered.map_err(|(status, said)| strange(worker, status, &said))?)
     }
 
     /// The same for what depends on the state of a pipeline: what the worker refuses is refused, and no failure of the cluster.
     pub async fn order(self, rest: &RestContext, state: &ClusterState, worker: &str) -> Result<Value, ApiError> {
-        let answered = self.send(rest, state, worker).await?;
+        json(worker, &self.relay(rest, state, worker, WORKER_TIMEOUT).await?)
+    }
+
+    /// Like [`WorkerCall::order`], but returns the response body unparsed.
+    pub async fn relay(
+        self,
+        rest: &RestContext,
+        state: &ClusterState,
+        worker: &str,
+        timeout: Duration,
+    ) -> Result<Bytes, ApiError> {
+        let answered = self.send(rest, state, worker, timeout).await?;
         answered.map_err(|(status, said)| match REFUSALS.contains(&status) {
             true => ApiError::new(status, "not_accepted", said),
             false => strange(worker, status, &said),
@@ -62,7 +74,8 @@ impl<'r> WorkerCall<'r> {
         rest: &RestContext,
         state: &ClusterState,
         worker: &str,
-    ) -> Result<Result<Value, (StatusCode, String)>, ApiError> {
+        timeout: Duration,
+    ) -> Result<Result<Bytes, (StatusCode, String)>, ApiError> {
         let WorkerCall { method, path, headers, body } = self;
         let id = WorkerId::new(worker);
         let worker = state.workers.get(&id).ok_or_else(|| ApiError::routing(format!("worker {id} is unavailable")))?;
@@ -73,13 +86,11 @@ impl<'r> WorkerCall<'r> {
         if let Some(trace) = headers.get(TRACE_HEADER).and_then(|value| value.to_str().ok()) {
             sent.push((TRACE_HEADER, trace));
         }
-        let response = rest.http.request(&worker.address, method, path, &sent, body, WORKER_TIMEOUT).await?;
-        let parsed = serde_json::from_slice::<Value>(&response.body);
+        let response = rest.http.request(&worker.address, method, path, &sent, body, timeout).await?;
         if response.status.is_success() {
-            let no_json = |_| ApiError::routing(format!("the response of worker {id} is not valid JSON"));
-            return parsed.map(Ok).map_err(no_json);
+            return Ok(Ok(response.body));
         }
-        let said = parsed.ok().and_then(|body| serde_json::from_value::<ErrorBody>(body).ok()).map(|body| body.error);
+        let said = serde_json::from_slice::<ErrorBody>(&response.body).ok().map(|body| body.error);
         Ok(Err((response.status, said.unwrap_or_default())))
     }
 }
@@ -88,6 +99,11 @@ impl<'r> WorkerCall<'r> {
 pub fn parse_response<T: DeserializeOwned>(worker: &str, response: Value) -> Result<T, ApiError> {
     serde_json::from_value(response)
         .map_err(|error| ApiError::routing(format!("unexpected response from worker {worker}: {error}")))
+}
+
+fn json(worker: &str, body: &[u8]) -> Result<Value, ApiError> {
+    serde_json::from_slice(body)
+        .map_err(|_| ApiError::routing(format!("the response of worker {worker} is not valid JSON")))
 }
 
 fn strange(worker: &str, status: StatusCode, said: &str) -> ApiError {

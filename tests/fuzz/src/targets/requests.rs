@@ -17,7 +17,7 @@ use rarog_control::worker::letters::{LetterPage, Selection};
 use rarog_control::worker::standalone::Standalone;
 use rarog_control::worker::{
     FlowObserver, Letter, Letters, NoCluster, OutputLogs, OutputWatch, PipelineFlow, PipelineStates, Queues,
-    RecordFilter, RestoredOperators, WorkerApi,
+    RecordFilter, RestoreOptions, RestoreOutcome, Transfers, WorkerApi,
 };
 use std::io;
 use std::sync::Arc;
@@ -207,6 +207,7 @@ fn worker() -> Arc<WorkerApi> {
         insight: Arc::new(Idle),
         letters: Arc::new(Idle),
         states: Arc::new(Idle),
+        transfers: Transfers::default(),
         standalone: Standalone::open(engine, parts, (4, CopyStore::in_memory()), rules)
             .expect("the folder can be read"),
         membership: Arc::new(NoCluster),
@@ -247,8 +248,8 @@ impl PipelineStates for Idle {
         Box::pin(std::future::ready(Ok(b"state".as_slice().into())))
     }
 
-    fn put(&self, _: &PipelineKey, _: Arc<[u8]>, _: bool) -> Pending<'static, Result<RestoredOperators, Refused>> {
-        Box::pin(std::future::ready(Ok(RestoredOperators::default())))
+    fn put(&self, _: &PipelineKey, _: Vec<u8>, _: RestoreOptions) -> Pending<'static, Result<RestoreOutcome, Refused>> {
+        Box::pin(std::future::ready(Ok(RestoreOutcome::default())))
     }
 }
 

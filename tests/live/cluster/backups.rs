@@ -1,0 +1,218 @@
+//! Backups of pipelines and coordinators, judged by running counts per key.
+
+use crate::cli::stored::copy;
+use crate::live::cluster::PATIENCE;
+use crate::live::cluster::commands::{ended, rarog};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until, wait_until_or_tell};
+use rarog_mqtt_tests::{Observer, Publisher};
+use serde_json::json;
+use std::fs;
+
+const COUNTS: &str = r#"stream Counts = Reading
+    .from(mqtt_1, topic: "in")
+    .partition_by(k)
+    .aggregate(k: k, n: count(), text: last(text))
+    .emit(k: k, n: n)
+    .to(mqtt_1, topic: "out", delivery: "exactly_once")
+"#;
+
+const KEYS: usize = 60;
+
+/// A cluster that runs [`COUNTS`].
+struct Counting {
+    cluster: Cluster,
+    observer: Observer,
+    /// Outputs that were already checked.
+    checked: usize,
+}
+
+impl Counting {
+    fn start(layout: &Layout) -> Counting {
+        let cluster = Cluster::start(layout);
+        cluster.wait_for_leader_or_alone();
+        cluster.wait_for_workers(0, layout.homes.len() as u64, PATIENCE);
+        assert_eq!(cluster.register_connector(0, 1).status, 201);
+        let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out", 1);
+        let group = json!({"name": "g", "pipelines": [{"name": "counts", "source": COUNTS}]});
+        let answer = cluster.post_decided(0, "/api/v1/cluster/pipeline-groups", &group);
+        assert_eq!(answer.status, 201, "{answer}");
+        cluster.wait_placed(0, "counts", "", PATIENCE);
+        Counting { cluster, observer, checked: 0 }
+    }
+
+    /// Publishes one reading for each key.
+    fn publish(&self, text: &str) {
+        let mut publisher = Publisher::connect(&self.cluster.broker.uri(), "load");
+        (0..KEYS).for_each(|key| publisher.publish("in", 1, format!(r#"{{"k":"k{key}","text":"{text}"}}"#)));
+        publisher.finish();
+    }
+
+    /// The counts of the next output of each key, sorted.
+    fn next_counts(&mut self) -> Vec<u64> {
+        let has_all = self.observer.wait_until(PATIENCE, |seen| seen.len() >= self.checked + KEYS);
+        assert!(has_all, "{} outputs after {}\n{}", self.observer.count(), self.checked, self.cluster.logs());
+        let seen = self.observer.seen().split_off(self.checked);
+        self.checked += KEYS;
+        let mut counts: Vec<u64> = seen.iter().map(|output| output.json()["n"].as_u64().expect("a count")).collect();
+        counts.sort_unstable();
+        counts
+    }
+
+    fn round(&mut self) -> Vec<u64> {
+        self.publish("");
+        self.next_counts()
+    }
+
+    fn rescale(&self, replicas: &str) {
+        rarog(&self.cluster, &["rescale", "counts", "--replicas", replicas, "--partition-key", "k", "--wait"]);
+    }
+
+    fn file(&self, name: &str) -> String {
+        self.cluster.directory().join(name).display().to_string()
+    }
+
+    fn checkpoint(&self, pipeline: &str) -> String {
+        let file = self.file(&format!("{pipeline}.checkpoint"));
+        rarog(&self.cluster, &["checkpoint", pipeline, "-o", &file]);
+        file
+    }
+
+    fn assert_refused(&self, arguments: &[&str], reason: &str) {
+        let (code, _, stderr) = ended(&self.cluster, &[&["restore"], arguments].concat());
+        assert!(code == 4 && stderr.contains("nothing has changed") && stderr.contains(reason), "{code}: {stderr}");
+    }
+
+    fn wait_for_problem(&self, text: &str) {
+        let group = || self.cluster.coordinator(0).get("/api/v1/cluster/pipeline-groups/g").ok();
+        let is_shown = || group()?.body.contains(text).then_some(());
+        wait_until_or_tell(PATIENCE, is_shown, || format!("{text}\n{}", self.cluster.logs()));
+        let (code, stdout, _) = ended(&self.cluster, &["status"]);
+        assert!(code != 0 && stdout.contains(text), "{code}: {stdout}");
+    }
+
+    /// Copies the coordinator's folder, makes a change, and puts the copy back.
+    fn lose_change(&mut self, change: impl FnOnce(&mut Counting)) {
+        let backup = self.cluster.directory().join("coordinator-backup");
+        self.cluster.coordinators[0].stop();
+        copy(&self.cluster.coordinators[0].data, &backup);
+        self.cluster.coordinators[0].launch();
+        self.cluster.wait_for_leader_or_alone();
+        self.cluster.wait_for_sockets(0, self.cluster.workers.len() as u64, PATIENCE);
+        self.cluster.wait_for_workers(0, self.cluster.workers.len() as u64, PATIENCE);
+        change(self);
+        let coordinator = &mut self.cluster.coordinators[0];
+        coordinator.kill();
+        coordinator.wipe();
+        copy(&backup, &coordinator.data);
+        coordinator.launch();
+    }
+}
+
+fn workers(count: usize) -> Layout {
+    Layout::raft(1, &vec![0; count]).patient()
+}
+
+#[test]
+fn a_backup_restores_into_a_new_cluster_with_any_number_of_replicas() {
+    let mut old = Counting::start(&workers(1));
+    assert_eq!(old.round(), [1; KEYS]);
+    old.rescale("3");
+    assert_eq!(old.round(), [2; KEYS]);
+    let backup = old.checkpoint("counts");
+    let [first, second, third] = ["counts#0", "counts#1", "counts#2"].map(|replica| old.checkpoint(replica));
+
+    let mut new = Counting::start(&workers(2));
+    rarog(&new.cluster, &["restore", "counts", &backup]);
+    assert_eq!(new.round(), [3; KEYS]);
+    new.rescale("2");
+    let (bytes, broken) = (fs::read(&backup).expect("it was written"), new.file("broken"));
+    fs::write(&broken, &bytes[..bytes.len() / 2]).expect("the folder is writable");
+    new.assert_refused(&["counts", &broken], "truncated");
+    let mut damaged = bytes;
+    *damaged.last_mut().expect("it is not empty") ^= 1;
+    fs::write(&broken, damaged).expect("the folder is writable");
+    new.assert_refused(&["counts", &broken], "corrupt");
+    new.assert_refused(&["counts", &first, &third], "incomplete: it lacks replica 1");
+    new.assert_refused(&["counts#1", &first], "belong to other replicas");
+    assert_eq!(new.round(), [4; KEYS]);
+    for files in [&[&*backup][..], &[&*third, &*first, &*second]] {
+        let (code, _, stderr) = ended(&new.cluster, &[&["restore", "counts"], files].concat());
+        assert_eq!((code, &*stderr), (0, ""));
+        assert_eq!(new.round(), [3; KEYS]);
+    }
+
+    new.rescale("1");
+    let (code, _, stderr) = ended(&new.cluster, &["restore", "counts", &second]);
+    assert!(code == 0 && stderr.contains("lacks the keys (values of k) of replicas 0 and 2"), "{code}: {stderr}");
+    let mut counts = new.round();
+    counts.dedup();
+    assert_eq!(counts, [1, 3]);
+}
+
+#[test]
+fn replicas_that_wait_for_lost_state_resume_from_a_backup_with_their_sessions() {
+    let mut scene = Counting::start(&workers(2));
+    assert_eq!(scene.round(), [1; KEYS]);
+    scene.rescale("2");
+    assert_eq!(scene.round(), [2; KEYS]);
+    let backup = scene.checkpoint("counts");
+    scene.cluster.workers.iter_mut().for_each(|worker| worker.kill());
+    scene.cluster.workers.iter_mut().for_each(|worker| worker.wipe());
+    scene.publish("");
+    scene.cluster.workers.iter_mut().for_each(|worker| worker.launch());
+    wait_until("both replicas wait", PATIENCE, || {
+        let group = scene.cluster.coordinator(0).get("/api/v1/cluster/pipeline-groups/g").ok()?;
+        (group.body.matches("rarog restore").count() == 2).then_some(())
+    });
+    rarog(&scene.cluster, &["restore", "counts", &backup]);
+    assert_eq!(scene.next_counts(), [3; KEYS]);
+    assert_eq!(scene.round(), [4; KEYS]);
+}
+
+#[test]
+fn a_backup_can_exceed_40_mib() {
+    let mut scene = Counting::start(&workers(1));
+    scene.publish(&"x".repeat((41 << 20) / KEYS));
+    assert_eq!(scene.next_counts(), [1; KEYS]);
+    let backup = scene.checkpoint("counts");
+    assert!(fs::metadata(&backup).expect("it was written").len() > 40 << 20);
+    assert_eq!(scene.round(), [2; KEYS]);
+    rarog(&scene.cluster, &["restore", "counts", &backup]);
+    assert_eq!(scene.round(), [2; KEYS]);
+}
+
+#[test]
+fn a_restored_coordinator_catches_up_with_a_later_migration() {
+    let mut scene = Counting::start(&workers(2));
+    // The copy is older than the first checkpoint.
+    scene.lose_change(|scene| {
+        assert_eq!(scene.round(), [1; KEYS]);
+        let (from, _) = scene.cluster.wait_placed(0, "counts", "", PATIENCE);
+        let to = scene.cluster.workers[1 - scene.cluster.worker(&from)].name.clone();
+        rarog(&scene.cluster, &["migrate", "counts", "--to", &to, "--wait"]);
+        assert_eq!(scene.round(), [2; KEYS]);
+    });
+    scene.cluster.wait_for_sockets(0, 2, PATIENCE);
+    assert_eq!(scene.round(), [3; KEYS]);
+    scene.cluster.wait_placed(0, "counts", "", PATIENCE);
+    assert_eq!(scene.round(), [4; KEYS]);
+}
+
+#[test]
+fn a_restored_coordinator_reports_a_later_rescale() {
+    let mut scene = Counting::start(&workers(1));
+    assert_eq!(scene.round(), [1; KEYS]);
+    scene.lose_change(|scene| {
+        scene.rescale("2");
+        assert_eq!(scene.round(), [2; KEYS]);
+        scene.checkpoint("counts");
+        wait_until("the earlier sessions are removed", PATIENCE, || {
+            let groups = scene.cluster.coordinator(0).get("/api/v1/cluster/pipeline-groups").ok()?;
+            (groups.json()["sessions_to_remove"] == 0).then_some(())
+        });
+    });
+    scene.wait_for_problem("older than its last rescale");
+    rarog(&scene.cluster, &["restore", "counts", &scene.file("counts.checkpoint")]);
+    scene.cluster.wait_placed(0, "counts", "", PATIENCE);
+    assert_eq!(scene.round(), [3; KEYS]);
+}
