@@ -57,6 +57,7 @@ fn health(ends: &[EndpointStatus], silence: &dyn Fn(&str, u64) -> u64) -> Vec<Co
             messages_received: 0,
             messages_sent: 0,
             messages_maybe_repeated: 0,
+            sessions_lost: 0,
             seconds_since_last_message: 0,
         });
         let error = match &end.state {
@@ -72,6 +73,7 @@ fn health(ends: &[EndpointStatus], silence: &dyn Fn(&str, u64) -> u64) -> Vec<Co
         of_name.messages_received += end.received;
         of_name.messages_sent += end.sent;
         of_name.messages_maybe_repeated += end.maybe_repeated;
+        of_name.sessions_lost += end.sessions_lost;
     }
     let mut health: Vec<ConnectorHealth> = health.into_values().collect();
     for of_name in &mut health {

@@ -314,6 +314,8 @@ pub struct MessageCounts {
     pub lost: LostMessages,
     /// Acknowledgements that are not yet sent.
     pub due: u64,
+    /// How often the server no longer had the session, and with it the messages that waited there.
+    pub sessions_lost: u64,
 }
 
 /// The messages that a source has dropped because its buffer was full. Displayed as the count followed by the noun.

@@ -103,6 +103,9 @@ pub enum ToCoordinator {
         /// A number for the answer.
         request: u64,
         pipelines: Vec<PipelineKey>,
+        /// The same question for the ids of pipelines whose dead letters are here.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        letters: Vec<Uuid>,
     },
     /// The worker is about to close this socket on purpose.
     Farewell {
@@ -171,6 +174,9 @@ pub struct WorkerMetrics {
     /// Are those left out, because it was asked to? What was said of them before holds on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_brief: bool,
+    /// Why the worker cannot write to its disk, if it cannot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_problem: Option<String>,
 }
 
 /// What each pipeline does is told so often, not with every sign of life, where there are more than [`FEW_PIPELINES`]: writing and
@@ -279,6 +285,9 @@ pub struct ConnectorHealth {
     /// Exactly-once messages that may have been delivered twice.
     #[serde(default)]
     pub messages_maybe_repeated: u64,
+    /// How often the broker has lost the input session, and with it the messages that waited there.
+    #[serde(default)]
+    pub sessions_lost: u64,
     pub seconds_since_last_message: u64,
 }
 
@@ -363,6 +372,9 @@ pub enum ToAgent {
         /// Of others the last committed checkpoint, if other workers are to have it: this one needs nothing up to it any more.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         outdated: Vec<(PipelineKey, CheckpointId)>,
+        /// The ids that belong to no pipeline any more, not even as a removed replica.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        letters: Vec<Uuid>,
     },
     /// Remove these sessions at their brokers: clean start, no expiry.
     Bury {

@@ -29,7 +29,8 @@ pub struct OperatorCounts {
     pub busy_ns: u64,
     /// Sum of the ages of chunks when the operator received them, measured from their creation (live runs only).
     pub waited_ns: u64,
-    /// Approximate serialized size of the state, as of the last checkpoint or measurement.
+    /// Approximate serialized size of the state, as of the last checkpoint or measurement. For a view, its current
+    /// memory.
     pub state_bytes: Option<u64>,
 }
 
@@ -52,8 +53,34 @@ pub trait RecordObserver: Debug + Send + Sync {
     fn is_done(&self) -> bool;
 }
 
+/// The memory that each view of a pipeline may use, in bytes. A view that needs more fails the pipeline within its step.
+#[derive(Debug)]
+pub struct ViewLimits {
+    state: AtomicU64,
+    step: AtomicU64,
+}
+
+impl Default for ViewLimits {
+    fn default() -> ViewLimits {
+        ViewLimits { state: u64::MAX.into(), step: u64::MAX.into() }
+    }
+}
+
+impl ViewLimits {
+    /// Limits a view's total memory to `state`, and what it adds within one step to `step`.
+    pub fn set(&self, state: Option<u64>, step: Option<u64>) {
+        self.state.store(state.unwrap_or(u64::MAX), Relaxed);
+        self.step.store(step.unwrap_or(u64::MAX), Relaxed);
+    }
+
+    pub(crate) fn get(&self) -> (u64, u64) {
+        (self.state.load(Relaxed), self.step.load(Relaxed))
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct Gauges {
+    pub view_limits: ViewLimits,
     nodes: Vec<Gauge>,
     /// By input of the plan.
     inputs: Vec<Option<NodeId>>,
@@ -239,7 +266,8 @@ impl StateSizeMeter {
         self.rests_until = Some(Instant::now() + KNOWN_FOR);
     }
 
-    fn tell(&mut self, gauges: &Gauges, node: NodeId, bytes: u64) {
+    /// Records a size that the operator keeps track of itself.
+    pub fn tell(&mut self, gauges: &Gauges, node: NodeId, bytes: u64) {
         self.asked = gauges.asked.load(Relaxed);
         if let Some(gauge) = gauges.nodes.get(node as usize) {
             gauge.state_bytes.fetch_add(bytes.wrapping_sub(self.told), Relaxed);

@@ -19,4 +19,5 @@ mod run_state;
 pub mod snapshot;
 pub mod table;
 pub mod text;
+mod thread_owner;
 pub mod whole;

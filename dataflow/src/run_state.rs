@@ -8,10 +8,11 @@ use crate::operators::EnrichRequest;
 use crate::rt::{PreparedOperators, RunError};
 use crate::snapshot::{OperatorState, OperatorStates, SnapshotWriter};
 use crate::table::Tables;
+use crate::thread_owner::ThreadOwner;
 use parking_lot::Mutex;
 use rarog_lang::plan::{NodeId, Plan};
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -148,6 +149,9 @@ pub struct RunState {
     /// Wake the sources when a chunk is through.
     wakers: Mutex<Vec<SourceWaker>>,
 }
+
+/// The payload with which [`RunState::abandon_if_failed`] unwinds.
+struct AbandonedStep;
 
 type SourceWaker = Box<dyn Fn() + Send + Sync>;
 
@@ -290,14 +294,23 @@ impl RunState {
 
     /// Runs a part of the graph. A panic in it fails this pipeline and leaves its neighbours on the thread alone.
     pub(crate) fn guard<R>(&self, what: impl FnOnce() -> String, part: impl FnOnce() -> R) -> Option<R> {
-        match catch_unwind(AssertUnwindSafe(part)) {
+        match catch_unwind(AssertUnwindSafe(|| ThreadOwner::of(&self.counters.gauges).run(part))) {
             Ok(result) => Some(result),
+            Err(panic) if panic.is::<AbandonedStep>() => None,
             Err(panic) => {
                 let text = panic.downcast_ref::<String>().cloned();
                 let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_string()));
                 self.fail(format!("{} failed: {}", what(), text.unwrap_or_else(|| "it panicked".into())));
                 None
             }
+        }
+    }
+
+    /// Unwinds to [`RunState::guard`] if the run has failed or was cancelled. For callbacks of code that cannot be stopped
+    /// otherwise.
+    pub(crate) fn abandon_if_failed(&self) {
+        if self.failed() {
+            resume_unwind(Box::new(AbandonedStep));
         }
     }
 

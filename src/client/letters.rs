@@ -1,7 +1,7 @@
 //! `rarog dlq`: the dead letters of a pipeline, on whichever workers they are.
 
 use super::call::ClusterClient;
-use super::names::{self, PipelineUrl};
+use super::names;
 use super::show::{Document, print};
 use super::style::Style;
 use super::table::table;
@@ -28,18 +28,33 @@ fn missing(worker: &SilentWorker, style: Style) -> String {
 struct LetterFolder {
     client: ClusterClient,
     pipeline: String,
-    path: String,
+    /// A coordinator answers for all replicas under one path; a worker has a path for each.
+    paths: Vec<String>,
 }
 
 impl LetterFolder {
     fn of(LettersTarget { pipeline, cluster }: &LettersTarget) -> Result<LetterFolder, Failure> {
         let client = ClusterClient::of(cluster)?;
-        let PipelineUrl { path, pipeline, .. } = names::place(&client, pipeline)?;
-        Ok(LetterFolder { client, pipeline, path: format!("{path}/dlq") })
+        if client.is_of_worker() {
+            let places = names::places(&client, pipeline)?;
+            let paths = places.iter().map(|place| format!("{}/dlq", place.path)).collect();
+            return Ok(LetterFolder { client, pipeline: places[0].pipeline.clone(), paths });
+        }
+        // The replica may have been removed, so the coordinator resolves its number.
+        let name = names::base(pipeline);
+        let named = names::pipeline(&client, name)?;
+        let label = format!("{}{}", named.name, &pipeline[name.len()..]);
+        let paths = vec![format!("{}/dlq", named.path(&label))];
+        Ok(LetterFolder { client, pipeline: format!("{}/{label}", named.group.name), paths })
+    }
+
+    /// Returns the answer of each path.
+    fn find_each(&self, selection: &Selection) -> Result<Vec<LetterList>, Failure> {
+        self.paths.iter().map(|path| self.client.get(&format!("{path}?{}", selection.query()))).collect()
     }
 
     fn find(&self, selection: &Selection) -> Result<LetterList, Failure> {
-        self.client.get(&format!("{}?{}", self.path, selection.query()))
+        Ok(LetterList::merged(self.find_each(selection)?, selection))
     }
 }
 
@@ -131,6 +146,7 @@ impl Document for ShownLetter {
                 of("topic", it.topic.as_deref().filter(|topic| !topic.is_empty()).map(shown)),
                 of("at byte", it.position.map(|position| position.to_string())),
                 of("in stream", it.stream.clone()),
+                of("by replica", it.replica.map(|replica| replica.to_string())),
                 of("on", it.worker_id.clone()),
             ];
             let cut = it.raw_bytes.map(|bytes| format!("… ({bytes} bytes)")).unwrap_or_default();
@@ -160,7 +176,9 @@ struct ResentLetters {
 }
 
 fn replay(folder: &LetterFolder, reason: Option<&str>, limit: Option<u64>, as_json: bool) -> Result<bool, Failure> {
-    let found = folder.find(&Selection { limit: Some(0), ..Selection::default() })?;
+    let counts = Selection { limit: Some(0), ..Selection::default() };
+    let lists = folder.find_each(&counts)?;
+    let found = LetterList::merged(lists.clone(), &counts);
     if let Some(reason) = reason {
         known(reason, &found.reasons)?;
         if !can_come_again(reason) {
@@ -173,11 +191,11 @@ fn replay(folder: &LetterFolder, reason: Option<&str>, limit: Option<u64>, as_js
     let silent_workers = found.silent_workers.clone().unwrap_or_default();
     let mut sent =
         ResentLetters { pipeline: folder.pipeline.clone(), left, silent_workers, ..ResentLetters::default() };
-    let holders = match found.workers {
-        Some(workers) => workers.into_iter().map(|it| (Some(it.worker_id), it.last_id)).collect(),
-        None => vec![(None, found.last_id.unwrap_or_default())],
-    };
-    for (worker_id, last_id) in holders {
+    let holders = folder.paths.iter().zip(lists).flat_map(|(path, list)| match list.workers {
+        Some(workers) => workers.into_iter().map(|it| (path, Some(it.worker_id), it.last_id)).collect(),
+        None => vec![(path, None, list.last_id.unwrap_or_default())],
+    });
+    for (path, worker_id, last_id) in holders {
         // What dies again is written behind the last of now, so that it is not sent for ever.
         let (mut after, mut has_more) = (0, true);
         while has_more && limit.is_none_or(|limit| sent.replayed < limit) {
@@ -190,8 +208,7 @@ fn replay(folder: &LetterFolder, reason: Option<&str>, limit: Option<u64>, as_js
                 until: Some(last_id),
                 limit: limit.and_then(|limit| usize::try_from(limit - sent.replayed).ok())
             });
-            let path = format!("{}/replay", folder.path);
-            let some: Replayed = folder.client.change(Method::POST, &path, Some(&body))?;
+            let some: Replayed = folder.client.change(Method::POST, &format!("{path}/replay"), Some(&body))?;
             (after, has_more) = (some.last_id, some.has_more);
             sent.replayed += some.replayed;
             sent.dead_again += some.dead_again;
@@ -244,9 +261,17 @@ fn purge(folder: &LetterFolder, reason: Option<String>, yes: bool) -> Result<(),
         return Ok(());
     }
     let query = Selection { reason, ..Selection::default() }.query();
-    let answer: LettersCleared = folder.client.ensure(Method::DELETE, &format!("{}?{query}", folder.path), None)?;
-    stdout::print(&format!("deleted {} dead letters of {}\n", answer.cleared, folder.pipeline));
-    answer.silent_workers.iter().flatten().for_each(|silent| say!("rarog dlq: {}", missing(silent, Style::default())));
+    let mut cleared = 0;
+    for path in &folder.paths {
+        let answer: LettersCleared = folder.client.ensure(Method::DELETE, &format!("{path}?{query}"), None)?;
+        answer
+            .silent_workers
+            .iter()
+            .flatten()
+            .for_each(|silent| say!("rarog dlq: {}", missing(silent, Style::default())));
+        cleared += answer.cleared;
+    }
+    stdout::print(&format!("deleted {cleared} dead letters of {}\n", folder.pipeline));
     Ok(())
 }
 

@@ -1,10 +1,10 @@
-//! `rarog logs` and `rarog tap`: what a pipeline puts out, and records as they pass it, wherever it runs.
+//! `rarog logs` and `rarog tap`: what a pipeline puts out, and records as they pass it, wherever its replicas run.
 //!
 //! The pipeline may move meanwhile, or the connection break: then it is looked for again. What goes by until it is found is not shown,
 //! which is said.
 
 use super::call::{ClusterClient, segment};
-use super::names;
+use super::names::{self, PipelineUrl};
 use super::show::end_by_signals;
 use super::wording::shown;
 use crate::args::{Cluster, LogsArgs, TapArgs};
@@ -16,11 +16,17 @@ use rarog_control::http_client::HttpError;
 use rarog_runtime::reporter::is_unseen;
 use serde_json::Value;
 use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Before it is looked for again.
 pub const PAUSE: Duration = Duration::from_millis(300);
+
+/// Batches of events that may wait to be printed.
+const QUEUED_BATCHES: usize = 16;
 
 /// The kind of events that say how many outputs were missed.
 pub const MISSED: &str = "warning";
@@ -39,45 +45,118 @@ pub fn tap(args: &TapArgs) -> Result<(), Failure> {
     follow(&args.cluster, &args.pipeline, &what, (args.limit, args.json))
 }
 
+/// What the thread that follows one replica reports.
+enum ReplicaNews {
+    Events(Vec<ServerSentEvent>),
+    Connected(String),
+    /// Its stream has ended for this reason, or could not be opened.
+    Ended(PipelineUrl, Result<String, Failure>),
+}
+
+/// Follows all replicas of a pipeline, each on a thread of its own.
+struct ReplicaFollower<'f> {
+    client: Arc<ClusterClient>,
+    pipeline: &'f str,
+    /// The path below that of a replica.
+    what: &'f str,
+    news: SyncSender<ReplicaNews>,
+    /// The paths of the replicas that have a thread, and of those whose absence was reported.
+    followed: BTreeSet<String>,
+    absent: BTreeSet<String>,
+    has_run: bool,
+}
+
 fn follow(cluster: &Cluster, pipeline: &str, what: &str, (limit, as_json): (Option<u64>, bool)) -> Result<(), Failure> {
     end_by_signals()?;
-    let client = ClusterClient::of(cluster)?;
-    let mut left = limit.unwrap_or(u64::MAX);
-    let path = format!("{}/{what}", names::place(&client, pipeline)?.path);
-    let mut has_run = false;
+    let (client, (news, received)) = (Arc::new(ClusterClient::of(cluster)?), sync_channel(QUEUED_BATCHES));
+    let (followed, absent) = Default::default();
+    let mut follower = ReplicaFollower { client, pipeline, what, news, followed, absent, has_run: false };
+    let (mut left, mut resolve_at) = (limit.unwrap_or(u64::MAX), Some(Instant::now()));
     loop {
-        match client.follow(&path) {
-            Ok(mut stream) => {
-                has_run = true;
-                let Some(why) = show_all(|| client.wait_for(stream.chunk()), &mut left, as_json) else { return Ok(()) };
-                say_line!("rarog: {why}; records are not shown until {pipeline} is found again");
+        if resolve_at.take_if(|at| *at <= Instant::now()).is_some() {
+            match follower.follow_missing() {
+                Err(failure) if follower.has_run && is_transient(&failure) => resolve_at = Some(Instant::now() + PAUSE),
+                result => result?,
             }
-            Err(failure) if has_run && failure.code == exit::UNREACHABLE => {}
-            Err(failure) => return Err(failure),
         }
-        thread::sleep(PAUSE);
+        match received.recv_timeout(PAUSE) {
+            Ok(ReplicaNews::Events(events)) => {
+                for event in events {
+                    left -= u64::from(event.kind != MISSED);
+                    if !show(&event, as_json) || left == 0 {
+                        return Ok(());
+                    }
+                }
+            }
+            Ok(ReplicaNews::Connected(path)) => {
+                follower.absent.remove(&path);
+                follower.has_run = true;
+            }
+            Ok(ReplicaNews::Ended(place, end)) => {
+                follower.ended(place, end)?;
+                resolve_at.get_or_insert(Instant::now() + PAUSE);
+            }
+            Err(_) => {}
+        }
     }
 }
 
-/// Prints what comes until it ends: why. `None`: there were enough, or nobody reads them.
-fn show_all(
+fn is_transient(failure: &Failure) -> bool {
+    [exit::UNREACHABLE, exit::TIMED_OUT].contains(&failure.code)
+}
+
+impl ReplicaFollower<'_> {
+    /// Resolves the name again, because a rescale changes the replicas, and follows those that have no thread.
+    fn follow_missing(&mut self) -> Result<(), Failure> {
+        for place in names::places(&self.client, self.pipeline)? {
+            if !self.followed.insert(place.path.clone()) {
+                continue;
+            }
+            let (client, news, path) =
+                (self.client.clone(), self.news.clone(), format!("{}/{}", place.path, self.what));
+            // Sending fails only when the command is over.
+            let follow = move || {
+                let end = client.follow(&path).map(|mut stream| {
+                    _ = news.send(ReplicaNews::Connected(place.path.clone()));
+                    forward(|| client.wait_for(stream.chunk()), |events| _ = news.send(ReplicaNews::Events(events)))
+                });
+                _ = news.send(ReplicaNews::Ended(place, end));
+            };
+            let started = thread::Builder::new().name("replica".into()).spawn(follow);
+            started.map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))?;
+        }
+        Ok(())
+    }
+
+    /// Reports that a replica is missing. Fails if the request is refused, or if no replica could ever be reached.
+    fn ended(&mut self, place: PipelineUrl, end: Result<String, Failure>) -> Result<(), Failure> {
+        self.followed.remove(&place.path);
+        let why = match end {
+            Ok(why) => why,
+            Err(failure) if is_transient(&failure) && (self.has_run || !self.followed.is_empty()) => failure.message,
+            // A rescale has removed it since the name was resolved.
+            Err(failure) if failure.code == exit::FAILED && self.has_run => failure.message,
+            Err(failure) => return Err(failure),
+        };
+        if self.absent.insert(place.path) {
+            say_line!("rarog: {why}; records are not shown until {} is found again", place.pipeline);
+        }
+        Ok(())
+    }
+}
+
+/// Passes on the events of a stream until it ends; returns why it has.
+fn forward(
     mut next: impl FnMut() -> Result<Option<Bytes>, HttpError>,
-    left: &mut u64,
-    as_json: bool,
-) -> Option<String> {
+    mut send: impl FnMut(Vec<ServerSentEvent>),
+) -> String {
     let mut events = EventStreamParser::default();
     loop {
-        let chunk = match next() {
-            Ok(Some(chunk)) => chunk,
-            Ok(None) => return Some("it has stopped on its worker".into()),
-            Err(HttpError::Unknown { url, reason }) => return Some(format!("{url}: {reason}")),
-            Err(error) => return Some(error.to_string()),
-        };
-        for event in events.take(&chunk) {
-            *left -= u64::from(event.kind != MISSED);
-            if !show(&event, as_json) || *left == 0 {
-                return None;
-            }
+        match next() {
+            Ok(Some(chunk)) => send(events.take(&chunk)),
+            Ok(None) => return "it has stopped on its worker".into(),
+            Err(HttpError::Unknown { url, reason }) => return format!("{url}: {reason}"),
+            Err(error) => return error.to_string(),
         }
     }
 }
@@ -155,8 +234,8 @@ mod tests {
     #[test]
     fn an_end_that_nobody_asked_for_has_a_reason() {
         let reset = || Err(HttpError::Unknown { url: "http://h".into(), reason: "connection reset".into() });
-        assert!(show_all(reset, &mut 1, true).is_some_and(|why| why.contains("connection reset")));
-        assert!(show_all(|| Ok(None), &mut 1, true).is_some());
+        assert!(forward(reset, drop).contains("connection reset"));
+        assert!(forward(|| Ok(None), drop).contains("has stopped"));
     }
 
     #[test]

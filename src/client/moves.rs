@@ -9,8 +9,8 @@ use crate::failure::Failure;
 use crate::stdout;
 use axum::http::Method;
 use rarog_control::api::types::{
-    DrainRequest, GroupView, MigrateRequest, MigrationProgress, MigrationStarted, MigrationView, Rebalanced,
-    RescaleRequest, WorkerView,
+    DrainRequest, GroupView, MigrateRequest, MigrationProgress, MigrationStarted, MigrationView, PipelineStatus,
+    Rebalanced, RescaleRequest, WorkerView,
 };
 use rarog_control::model::ids::Uuid;
 use rarog_control::model::state::WorkerStatus;
@@ -23,7 +23,7 @@ pub fn migrate(args: &MigrateArgs) -> Result<(), Failure> {
     let placement = named.only()?;
     let target = names::worker(&client, &args.to)?.id;
     let (group, name) = (&named.group, &placement.pipeline_name);
-    if placement.worker_id == target {
+    if placement.worker_id == target && placement.status != PipelineStatus::Failed {
         stdout::print(&format!("{}/{name} is on {target} already\n", group.name));
         return Ok(());
     }

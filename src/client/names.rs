@@ -2,7 +2,7 @@
 
 use super::call::{ClusterClient, GROUPS, PIPELINES, WORKERS, segment};
 use crate::failure::Failure;
-use rarog_control::api::types::{GroupView, PipelineStatus, PlacementView, WorkerView};
+use rarog_control::api::types::{GroupView, LocalPipeline, PipelineStatus, PlacementView, WorkerView};
 use rarog_lang::check::suggestion::nearest;
 
 /// So many names are told when none is near.
@@ -49,6 +49,23 @@ pub struct PipelineName {
 }
 
 impl PipelineName {
+    /// The REST path of `NAME` or `NAME#REPLICA` in its group.
+    pub fn path(&self, label: &str) -> String {
+        format!("/api/v1/cluster/pipelines/{}/{}", self.group.id, segment(label))
+    }
+
+    fn url(&self, placement: &PlacementView) -> PipelineUrl {
+        let PlacementView { pipeline_name, worker_id, status, reason, .. } = placement.clone();
+        PipelineUrl {
+            path: self.path(&pipeline_name),
+            pipeline: format!("{}/{pipeline_name}", self.group.name),
+            worker: Some(worker_id),
+            status,
+            reason,
+            source: self.group.sources.get(&self.name).cloned().unwrap_or_default(),
+        }
+    }
+
     /// The one that is meant, if it is one.
     pub fn only(&self) -> Result<&PlacementView, Failure> {
         match self.placements.as_slice() {
@@ -74,31 +91,47 @@ pub struct PipelineUrl {
     pub source: String,
 }
 
+impl PipelineUrl {
+    fn of_worker(pipeline: &LocalPipeline) -> PipelineUrl {
+        PipelineUrl {
+            path: format!("{PIPELINES}/{}", pipeline.id),
+            pipeline: pipeline.name.clone(),
+            worker: None,
+            status: pipeline.status,
+            reason: pipeline.reason.clone(),
+            source: pipeline.source.clone(),
+        }
+    }
+}
+
 /// The one pipeline, or replica, that a name means.
 pub fn place(client: &ClusterClient, name: &str) -> Result<PipelineUrl, Failure> {
     if client.is_of_worker() {
-        let all = client.pipelines()?;
-        let meant = all.iter().find(|it| it.name == name || it.id.to_string() == name);
-        let meant = meant.ok_or_else(|| unknown("pipeline", name, all.iter().map(|it| it.name.as_str())))?;
-        return Ok(PipelineUrl {
-            path: format!("{PIPELINES}/{}", meant.id),
-            pipeline: meant.name.clone(),
-            worker: None,
-            status: meant.status,
-            reason: meant.reason.clone(),
-            source: meant.source.clone(),
-        });
+        return Ok(PipelineUrl::of_worker(&local(client, name)?.1));
     }
     let named = pipeline(client, name)?;
-    let PlacementView { pipeline_name, worker_id, status, reason, .. } = named.only()?.clone();
-    Ok(PipelineUrl {
-        path: format!("/api/v1/cluster/pipelines/{}/{}", named.group.id, segment(&pipeline_name)),
-        pipeline: format!("{}/{pipeline_name}", named.group.name),
-        worker: Some(worker_id),
-        status,
-        reason,
-        source: named.group.sources.get(&named.name).cloned().unwrap_or_default(),
-    })
+    Ok(named.url(named.only()?))
+}
+
+/// All replicas that a name means.
+pub fn places(client: &ClusterClient, name: &str) -> Result<Vec<PipelineUrl>, Failure> {
+    if !client.is_of_worker() {
+        let named = pipeline(client, name)?;
+        return Ok(named.placements.iter().map(|placement| named.url(placement)).collect());
+    }
+    let (all, first) = local(client, name)?;
+    // A worker lists the replicas that it runs under the same name.
+    let is_replica =
+        |it: &&LocalPipeline| it.read_only && first.read_only && it.name == name && it.source == first.source;
+    Ok(all.iter().filter(|it| it.id == first.id || is_replica(it)).map(PipelineUrl::of_worker).collect())
+}
+
+/// The pipelines of a worker, and the first that has this name or id.
+fn local(client: &ClusterClient, name: &str) -> Result<(Vec<LocalPipeline>, LocalPipeline), Failure> {
+    let all = client.pipelines()?;
+    let meant = all.iter().find(|it| it.name == name || it.id.to_string() == name).cloned();
+    let meant = meant.ok_or_else(|| unknown("pipeline", name, all.iter().map(|it| it.name.as_str())))?;
+    Ok((all, meant))
 }
 
 /// The pipeline that `NAME`, `GROUP/NAME` or `NAME#REPLICA` means.

@@ -20,17 +20,48 @@ struct StalledStreams {
     status: PipelineStatus,
     reason: Option<String>,
     event_times: Vec<StreamClock>,
+    /// If there are several. The other fields then have the first problem and the clocks of all.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    replicas: Vec<StalledStreams>,
 }
 
 /// Says it; is there nothing that holds it?
 pub fn why_stalled(args: &WhyStalledArgs) -> Result<bool, Failure> {
     let client = ClusterClient::of(&args.cluster)?;
-    let PipelineUrl { path, pipeline, status, reason, .. } = names::place(&client, &args.pipeline)?;
-    let graph: PipelineGraph = client.get(&format!("{path}/topology"))?;
-    let event_times = graph.event_times.unwrap_or_default();
-    let found = StalledStreams { pipeline, status, reason, event_times };
+    let places = names::places(&client, &args.pipeline)?;
+    let has_replicas = places.len() > 1;
+    let of_replica = |PipelineUrl { path, pipeline, status, reason, .. }| {
+        let event_times = match client.get::<PipelineGraph>(&format!("{path}/topology")) {
+            Ok(graph) => graph.event_times.unwrap_or_default(),
+            // A replica without a worker must not hide the others, and its status says why it has no clocks.
+            Err(_) if has_replicas && status != PipelineStatus::Running => Vec::new(),
+            Err(failure) => return Err(failure),
+        };
+        Ok(StalledStreams { pipeline, status, reason, event_times, replicas: Vec::new() })
+    };
+    let mut replicas = places.into_iter().map(of_replica).collect::<Result<Vec<_>, _>>()?;
+    let found = if has_replicas { StalledStreams::of_replicas(replicas) } else { replicas.remove(0) };
     print(&found, args.json);
     Ok(found.is_well())
+}
+
+impl StalledStreams {
+    fn of_replicas(replicas: Vec<StalledStreams>) -> StalledStreams {
+        let worst = replicas.iter().find(|replica| replica.status != PipelineStatus::Running).unwrap_or(&replicas[0]);
+        StalledStreams {
+            pipeline: names::base(&worst.pipeline).to_owned(),
+            status: worst.status,
+            reason: worst.reason.clone(),
+            event_times: replicas.iter().flat_map(|replica| replica.event_times.clone()).collect(),
+            replicas,
+        }
+    }
+
+    /// The text of one among several replicas.
+    fn replica_text(&self, style: Style) -> String {
+        let text = self.text(style);
+        if text.starts_with(&format!("{} ", self.pipeline)) { text } else { format!("{}:\n{text}", self.pipeline) }
+    }
 }
 
 fn is_held(clock: &StreamClock) -> bool {
@@ -66,6 +97,9 @@ impl Document for StalledStreams {
     const SCHEMA: &'static str = "rarog.why-stalled/1";
 
     fn text(&self, style: Style) -> String {
+        if !self.replicas.is_empty() {
+            return self.replicas.iter().map(|replica| replica.replica_text(style)).collect();
+        }
         let reason = because(self.reason.as_deref());
         let mut text = match self.status {
             PipelineStatus::Running => String::new(),

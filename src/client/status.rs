@@ -100,12 +100,18 @@ impl ServerHealth {
             ServerHealth::Worker(health) => health.has_key == Some(false),
         }
     }
+
+    fn disk_problem(&self) -> Option<Problem> {
+        let ServerHealth::Worker(health) = self else { return None };
+        Some(Problem::of_disk(&health.worker_id, health.disk_problem.as_ref()?))
+    }
 }
 
 fn look(client: &ClusterClient) -> Result<ClusterStatus, Failure> {
-    let is_open = client.get::<ServerHealth>("/health")?.is_open();
+    let health: ServerHealth = client.get("/health")?;
+    let is_open = health.is_open();
     if client.is_of_worker() {
-        return client.pipelines().map(|pipelines| judge_alone(is_open, &pipelines));
+        return client.pipelines().map(|pipelines| judge_alone(is_open, health.disk_problem(), &pipelines));
     }
     let raft = raft(client)?;
     let workers = client.workers()?;
@@ -114,10 +120,11 @@ fn look(client: &ClusterClient) -> Result<ClusterStatus, Failure> {
 }
 
 /// One worker without its cluster.
-fn judge_alone(is_open: bool, pipelines: &[LocalPipeline]) -> ClusterStatus {
+fn judge_alone(is_open: bool, of_disk: Option<Problem>, pipelines: &[LocalPipeline]) -> ClusterStatus {
     let is_under_way = |it: &&LocalPipeline| matches!(it.status, PipelineStatus::Deploying | PipelineStatus::Moving);
     let troubled = pipelines.iter().filter(|it| it.status.is_problem());
-    let problems: Vec<Problem> = troubled.map(|it| of_pipeline(&it.name, it.status, &it.reason, None)).collect();
+    let troubled = troubled.map(|it| of_pipeline(&it.name, it.status, &it.reason, None));
+    let problems: Vec<Problem> = of_disk.into_iter().chain(troubled).collect();
     let under_way = pipelines.iter().filter(is_under_way);
     ClusterStatus {
         ok: problems.is_empty(),
@@ -178,6 +185,9 @@ fn of_coordinators(raft: &RaftView) -> Vec<Problem> {
 }
 
 fn of_worker(worker: &WorkerView) -> Option<Problem> {
+    if let Some(error) = &worker.disk_problem {
+        return Some(Problem::of_disk(&worker.id, error));
+    }
     let problem = || Problem::worker_unhealthy(&worker.id, &because(worker.reason.as_deref()));
     (worker.status == WorkerStatus::Unhealthy).then(|| problem().since(Some(worker.since)))
 }
@@ -314,8 +324,8 @@ mod tests {
             assert!(status.is_well() && status.text(Style::default()).starts_with("all is well: "));
             status.without_key
         };
-        assert_eq!(named(judge_alone(worker_health(Some(false)), &[])), ["this worker"]);
-        assert_eq!(named(judge_alone(worker_health(None), &[])), [""; 0]);
+        assert_eq!(named(judge_alone(worker_health(Some(false)), None, &[])), ["this worker"]);
+        assert_eq!(named(judge_alone(worker_health(None), None, &[])), [""; 0]);
         let mut workers = [("a", false), ("b", true)].map(|(id, has_key)| {
             let mut worker = worker("ready");
             (worker["id"], worker["has_key"]) = (id.into(), has_key.into());

@@ -1,8 +1,10 @@
 //! What makes this process part of a cluster: a coordinator, or a worker with the engine that runs what coordinators order.
 
+mod address_space;
 mod checkpoint_stores;
 mod coordinator;
 pub mod engine;
+mod housekeeping;
 mod keys;
 mod logging;
 mod server;

@@ -1,8 +1,9 @@
 //! `rarog server`: a worker.
 
-use super::engine::{DeadLetterFolders, EngineSettings, LiveEngine, WorkerStates};
+use super::engine::{DeadLetterFolders, EngineSettings, LiveEngine, WorkerStates, delay_aborts};
+use super::housekeeping::Housekeeping;
 use super::keys::keys;
-use super::{cannot_start, checkpoint_stores, logging, signals, tls};
+use super::{address_space, cannot_start, checkpoint_stores, logging, signals, tls};
 use crate::args::ServerArgs;
 use crate::connector_kinds;
 use crate::exit;
@@ -21,7 +22,7 @@ use rarog_control::model::secret::Secret;
 use rarog_control::model::state::Capacity;
 use rarog_control::overview::Overview;
 use rarog_control::seams::real::FolderDisk;
-use rarog_control::seams::{Listener, Seams, real};
+use rarog_control::seams::{Disk, Listener, Seams, real};
 use rarog_control::worker::standalone::Standalone;
 use rarog_control::worker::{Membership, NoCluster, PlacedPipeline, Queues, Transfers, WorkerApi};
 use rarog_lang::eval::interpreter::set_eval_steps;
@@ -48,6 +49,7 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
         return Err(Failure::usage(format!("{option} is not supported by this build; remove it")));
     }
     logging::start(args.log_format).map_err(Failure::usage)?;
+    address_space::share_c_arena();
     if let Some(folder) = &args.workdir {
         let failed = |error| Failure::usage(format!("--workdir {}: {error}", folder.display()));
         std::env::set_current_dir(folder).map_err(failed)?;
@@ -83,12 +85,15 @@ async fn serve_until_stopped(args: &ServerArgs) -> Result<(), Failure> {
         .map_err(|error| Failure::usage(error.to_string()))?;
     say_what_is_unlimited(&policy);
     let max_memory = args.max_memory.map(|mib| mib << 20);
-    let dead_letters = Some(Arc::new(dead_letters));
-    let engine = EngineSettings { dead_letters, secrets_dir, max_memory, policy };
+    let (letters, mut disks) = (Arc::new(dead_letters), vec![seams.disk.clone()]);
+    let engine = EngineSettings { dead_letters: Some(letters.clone()), secrets_dir, max_memory, policy };
     let engine = Arc::new(LiveEngine::new(engine));
-    let agent = join(args, (&name, &folder), &reached, engine.clone(), &seams)?;
+    let agent = join(args, (&name, &folder), &reached, engine.clone(), &seams, &mut disks)?;
     keys.warn_if_open("worker", &address);
-    let (worker, handover) = worker(args, (&name, &folder), keys, engine.clone(), &agent, &seams)?;
+    let (worker, handover) = worker(args, (&name, &folder), keys, engine.clone(), &agent, &seams, &mut disks)?;
+    tokio::spawn(
+        Housekeeping { disks, letters, engine: engine.clone(), worker: worker.clone(), agent: agent.clone() }.run(),
+    );
     let (closing, closed) = watch::channel(false);
     if args.metrics {
         let listener = listen(&seams, &args.bind, args.metrics_port, "--metrics-port").await?;
@@ -162,6 +167,7 @@ fn join(
     reached: &str,
     engine: Arc<LiveEngine>,
     seams: &Seams,
+    disks: &mut Vec<Arc<dyn Disk>>,
 ) -> Result<Option<Arc<Agent>>, Failure> {
     let coordinators: Vec<String> = args.coordinator.iter().map(|url| url.trim_end_matches('/').to_owned()).collect();
     if coordinators.is_empty() {
@@ -177,6 +183,7 @@ fn join(
         }));
         return Ok(None);
     }
+    delay_aborts().map_err(|error| Failure::failed(format!("cannot listen to signals: {error}")))?;
     let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u32);
     let config = AgentConfig {
         worker: WorkerId::new(name),
@@ -187,15 +194,16 @@ fn join(
         capacity: Capacity { cpu_cores: cores, pipelines_running: 0, max_pipelines: args.max_pipelines },
     };
     let objects = checkpoint_stores::open(&args.checkpoint_store, args.checkpoint_store_interval, &seams.entropy)?;
-    let copies = checkpoints(&folder.join("checkpoints"))?;
+    let copies = checkpoints(&folder.join("checkpoints"), disks)?;
     let agent = Agent::start(config, engine, seams.clone(), (copies, objects));
     agent.map(|agent| Some(Arc::new(agent))).map_err(|error| Failure::failed(format!("cannot read the state: {error}")))
 }
 
-/// The checkpoints in a folder.
-fn checkpoints(folder: &Path) -> Result<CopyStore, Failure> {
-    let disk = FolderDisk::open(folder).map_err(|error| cannot_start(&error))?;
-    let store = CopyStore::open(Arc::new(disk));
+/// The checkpoints in a folder, which is added to `disks`.
+fn checkpoints(folder: &Path, disks: &mut Vec<Arc<dyn Disk>>) -> Result<CopyStore, Failure> {
+    let disk = Arc::new(FolderDisk::open(folder).map_err(|error| cannot_start(&error))?);
+    disks.push(disk.clone());
+    let store = CopyStore::open(disk);
     store.map_err(|error| Failure::failed(format!("cannot read the checkpoints in {}: {error}", folder.display())))
 }
 
@@ -207,9 +215,10 @@ fn worker(
     engine: Arc<LiveEngine>,
     agent: &Option<Arc<Agent>>,
     seams: &Seams,
+    disks: &mut Vec<Arc<dyn Disk>>,
 ) -> Result<(Arc<WorkerApi>, RouteTable), Failure> {
     let parts = (seams.disk.clone(), seams.clock.clone(), seams.entropy.clone());
-    let limits = (args.max_pipelines, checkpoints(&folder.join("standalone-checkpoints"))?);
+    let limits = (args.max_pipelines, checkpoints(&folder.join("standalone-checkpoints"), disks)?);
     let standalone = Standalone::open(engine.clone(), parts, limits, connector_kinds::rules());
     let standalone = standalone.map_err(|error| Failure::failed(error.to_string()))?;
     let membership: Arc<dyn Membership> = match agent {

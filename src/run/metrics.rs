@@ -47,7 +47,7 @@ async fn metrics(State(shown): MetricsState) -> impl IntoResponse {
         events_processed: pipelines.iter().map(|of| of.events_in).sum(),
         pipelines_running: shown.pipelines.iter().filter(|pipeline| !pipeline.stop.is_requested()).count() as u32,
         pipelines,
-        is_brief: false,
+        ..Counted::default()
     };
     let at_risk =
         shown.pipelines.iter().filter(|pipeline| pipeline.is_at_risk()).map(|pipeline| ("", pipeline.name(), true));

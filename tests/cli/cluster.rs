@@ -58,11 +58,31 @@ impl Cluster {
 
     /// One more worker, with its state in this folder.
     pub fn add_worker(&mut self, name: &str, folder: &str, options: &[&str]) {
+        self.add_worker_by(Command::new(env!("CARGO_BIN_EXE_rarog")), name, folder, options);
+    }
+
+    /// Adds a worker that a shell starts after these commands, such as `ulimit`, and waits until it has joined.
+    pub fn add_limited_worker(&mut self, name: &str, limits: &str) {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!("ulimit -c 0; {limits}; exec \"$@\""), "sh", env!("CARGO_BIN_EXE_rarog")]);
+        self.add_worker_by(shell, name, name, &[]);
+        let deadline = Instant::now() + LIMIT;
+        while !self.rarog(&["workers"]).stdout.lines().any(|line| line.starts_with(name) && line.contains("ready")) {
+            assert!(Instant::now() < deadline, "{name} does not join");
+        }
+    }
+
+    fn add_worker_by(&mut self, command: Command, name: &str, folder: &str, options: &[&str]) {
         let port = free_port().to_string();
         self.workers.push(format!("http://127.0.0.1:{port}"));
         let (url, data) = (self.url.clone(), self.scratch.path(folder));
         let always = ["server", "--worker-id", name, "--port", &port, "--coordinator", &url, "--state-dir", &data];
-        self.spawn(&[&always, options].concat());
+        self.spawn_by(command, &[&always, options].concat());
+    }
+
+    /// The process id of the worker with this number.
+    pub fn pid(&self, worker: usize) -> u32 {
+        self.processes[worker].id()
     }
 
     /// A worker without a coordinator that goes on with the state in this folder; its address.
@@ -107,7 +127,10 @@ impl Cluster {
     }
 
     fn spawn(&mut self, args: &[&str]) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_rarog"));
+        self.spawn_by(Command::new(env!("CARGO_BIN_EXE_rarog")), args);
+    }
+
+    fn spawn_by(&mut self, mut command: Command, args: &[&str]) {
         let command = command.args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         self.processes.push(command.spawn().expect("the binary starts"));
     }

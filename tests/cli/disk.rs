@@ -6,7 +6,7 @@ use crate::cli::process::{Finished, drain, finish};
 use crate::cli::rarog;
 use crate::cli::scratch::Scratch;
 use serde_json::Value;
-use std::fs::{File, canonicalize, create_dir};
+use std::fs::{File, canonicalize, create_dir, read_dir, read_link};
 use std::process::{Command, Stdio};
 
 /// Fails the second `fdatasync` of one file, as the kernel does after an error of the disk: the next one succeeds. Notes which files and
@@ -171,5 +171,56 @@ fn a_pipeline_whose_dead_letters_find_no_room_has_failed_and_says_why() {
         until_said(&["apply", &program], "p  ");
         let status = until_said(&["status"], "cannot write dead letters");
         assert!(status.contains("failed"), "{status}");
+    }
+}
+
+#[test]
+fn deleted_pipelines_leave_no_dead_letters_open_or_on_disk() {
+    let mut cluster = Cluster::start("deleted-letters", 1);
+    let lone = cluster.add_lone_worker("alone", &[]);
+    // A sink refers to the dead letters too.
+    let program =
+        format!("connector out = file(path: \"{}\")\n{UNUSABLE}    .to(out)\n", cluster.scratch.path("out.jsonl"));
+    let programs = ["deleted", "kept"].map(|name| (name, cluster.scratch.file(&format!("{name}.vpl"), &program)));
+    let servers = [(1, "worker-1", ["--coordinator", &cluster.url]), (2, "alone", ["--server", &lone])];
+    let wait_for_letters = |name: &str, server: &[&str]| {
+        until(|| {
+            let listed = rarog(&[&["dlq", "ls", name], server].concat()).stdout;
+            if listed.contains("bad_field") { Ok(()) } else { Err(listed) }
+        })
+    };
+    until(|| if rarog(&["health", &lone]).code == Some(0) { Ok(()) } else { Err("it is not up".into()) });
+    for (.., server) in &servers {
+        for (name, program) in &programs {
+            rarog(&[&["apply", program][..], server].concat()).exits(0);
+            wait_for_letters(name, server);
+        }
+        rarog(&[&["delete", "deleted"][..], server].concat()).exits(0);
+    }
+    for (worker, folder, server) in &servers {
+        until(|| {
+            let entries = |path: String| read_dir(path).expect("it exists").flatten();
+            let open = entries(format!("/proc/{}/fd", cluster.pid(*worker))).filter_map(|fd| read_link(fd.path()).ok());
+            let open = open.filter(|file| file.to_string_lossy().contains("/dead-letters/")).count();
+            let folders = entries(cluster.scratch.path(&format!("{folder}/dead-letters"))).count();
+            if (open, folders) == (1, 1) { Ok(()) } else { Err(format!("{open} open files, {folders} folders")) }
+        });
+        wait_for_letters("kept", server);
+    }
+}
+
+#[test]
+fn status_reports_a_worker_that_cannot_write() {
+    let mut cluster = Cluster::start("full-disk", 1);
+    cluster.add_limited_worker("worker-2", "trap '' XFSZ; ulimit -f 0");
+    for server in [["--coordinator", &cluster.url], ["--server", &cluster.workers[1]]] {
+        let status = until(|| {
+            let Finished { code, stdout, .. } = rarog(&[&["status"][..], &server].concat());
+            if code == Some(1) { Ok(stdout) } else { Err(stdout) }
+        });
+        assert!(
+            status.starts_with("1 problem") && status.contains("worker worker-2 cannot write to its disk"),
+            "{status}"
+        );
     }
 }

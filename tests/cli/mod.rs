@@ -27,6 +27,8 @@ mod life;
 mod limits;
 mod look;
 mod looks;
+#[cfg(target_os = "linux")]
+mod memory;
 #[path = "../support/process.rs"]
 mod process;
 mod projects;

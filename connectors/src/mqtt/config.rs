@@ -200,6 +200,8 @@ pub struct SourceConfig {
     pub session_expiry: Duration,
     /// Whether each connection starts a new session. With MQTT 3.1.1 the session also ends with the connection.
     pub clean_start: bool,
+    /// Whether an earlier process has left a session, so that its absence is a loss.
+    pub expects_session: bool,
     /// The maximum number of unacknowledged messages in flight. Ignored with MQTT 3.1.1.
     pub receive_maximum: u16,
     /// The maximum size of the messages buffered for [`super::MqttSource::receive`]. At the limit, the connection is
@@ -229,6 +231,7 @@ impl SourceConfig {
             unwanted: Vec::new(),
             session_expiry: Duration::from_secs(3600),
             clean_start: false,
+            expects_session: false,
             receive_maximum: u16::MAX,
             inbox_limit_bytes: 64 * 1024 * 1024,
             seen: Vec::new(),

@@ -102,6 +102,7 @@ impl SourceSetup for MqttSourceEnd {
 
     fn resume(&mut self, state: &ResumeState) {
         self.0.seen = deserialize_seen(state);
+        self.0.expects_session = true;
     }
 
     fn overlaps(&self, filter: &str, other: &str) -> bool {
@@ -193,6 +194,7 @@ impl MessageSource for MqttSource {
             passed_over: counters.passed_over,
             lost: lost_messages(counters.lost),
             due: counters.due,
+            sessions_lost: counters.sessions_lost,
         }
     }
 }

@@ -432,6 +432,7 @@ impl Session for SourceSession {
             }
             (inner.taken, inner.passed_over, inner.fetching) = (0, false, false);
         }
+        self.report_lost_session(session_present);
         if let Some(end) = gate.bars().await {
             return end;
         }
@@ -531,6 +532,19 @@ impl SourceSession {
             let (topic, qos) = (Bytes::from(topic), Qos::AtMostOnce);
             let (packet_id, dup, user_properties) = (0, false, Vec::new());
             self.take_in(ReceivedMessage { topic, payload, packet_id, dup, retain, qos, user_properties });
+        }
+    }
+
+    /// Warns if the broker no longer has a session that it was asked to keep.
+    fn report_lost_session(&mut self, session_present: bool) {
+        let was_expected = std::mem::take(&mut self.config.expects_session) || self.subscribed;
+        if was_expected && !session_present && !self.config.clean_start {
+            self.shared.inner.lock().counters.sessions_lost += 1;
+            self.status.say(&format!(
+                "warning: the broker has lost the session {}: the messages that waited in it, and those published until \
+                 now, are missing; turn on the broker's persistence, and keep session_expiry longer than an outage",
+                self.config.mqtt.client_id
+            ));
         }
     }
 

@@ -99,6 +99,8 @@ pub struct SourceCounters {
     pub passed_over: u64,
     /// QoS 0 messages dropped because the buffer was full.
     pub lost: u64,
+    /// Connections at which the broker no longer had the session.
+    pub sessions_lost: u64,
     /// Acknowledgements sent.
     pub acknowledged: u64,
     /// Acknowledgements that the current connection has not yet sent.

@@ -279,6 +279,11 @@ pub trait Engine: Send + Sync {
     /// What all pipelines do.
     fn metrics(&self) -> WorkerMetrics;
 
+    /// Returns why the worker cannot write to its disk, if it cannot.
+    fn disk_problem(&self) -> Option<String> {
+        None
+    }
+
     /// What became of a pipeline; `None`: it is gone.
     fn phase(&self, pipeline: &PipelineKey) -> Option<Phase>;
 

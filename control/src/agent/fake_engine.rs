@@ -196,7 +196,7 @@ impl Engine for FakeEngine {
             events_processed: 0,
             pipelines_running: running.len() as u32,
             pipelines: running.keys().map(pipeline).collect(),
-            is_brief: false,
+            ..WorkerMetrics::default()
         }
     }
 

@@ -3,6 +3,7 @@
 //! Data only. Coordinators of different versions send it to each other as JSON, so the names of its fields there stay.
 
 use crate::model::ids::{CoordinatorId, Uuid, WorkerId};
+use crate::model::state::{WorkerRecord, WorkerStatus};
 use crate::wire::WorkerMetrics;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,6 +87,14 @@ pub struct ClusterHealth {
     /// Does that leader understand brief reports? Earlier versions do not.
     #[serde(default)]
     pub takes_brief: bool,
+}
+
+impl ClusterHealth {
+    /// Returns why a live worker cannot write to its disk, if it cannot.
+    pub fn disk_problem(&self, id: &WorkerId, worker: &WorkerRecord) -> Option<&str> {
+        let seen = self.workers.get(id).filter(|seen| seen.instance == Some(worker.instance))?;
+        seen.metrics.disk_problem.as_deref().filter(|_| worker.status != WorkerStatus::Unhealthy)
+    }
 }
 
 /// Outcome of looking after the workers.

@@ -10,6 +10,7 @@
 
 pub mod apply;
 pub mod command;
+mod fatal_failure;
 #[cfg(test)]
 pub(crate) mod fixture;
 pub mod group_request;
@@ -22,6 +23,7 @@ pub mod placement;
 mod properties;
 pub mod reconcile;
 pub mod redaction;
+mod replica_ids;
 pub mod rescaling;
 pub mod routing;
 pub mod secret;

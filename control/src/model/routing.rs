@@ -3,22 +3,13 @@
 //! Replicas that 0.1.0 or 0.2.0 deployed route whole messages, and so do those deployed while a worker of these versions is in use.
 //! Invariant: all replicas of an incarnation route in the same way for as long as it exists, on whichever worker they run.
 
-use super::ids::{PipelineKey, Uuid, WorkerId};
-use super::rescaling::first;
-use super::state::{ClusterState, PipelineState, WorkerRecord};
+use super::ids::{PipelineKey, WorkerId};
+use super::state::{ClusterState, WorkerRecord};
 use crate::wire::RECORD_ROUTING_PROTOCOL;
 
 impl ClusterState {
     pub fn routes_records(&self, key: &PipelineKey) -> bool {
         self.record_routing.contains(key)
-    }
-
-    /// Returns the other replicas of the newest incarnation with this pipeline id, if they route records.
-    pub fn routing_siblings(&self, id: Uuid) -> Vec<(&PipelineKey, &PipelineState)> {
-        let has_id = |key: &&PipelineKey| self.pipeline(key).is_some_and(|pipeline| pipeline.id == id);
-        let is_newest = |key: &&PipelineKey| self.groups.get(&key.group).is_some_and(|group| !group.is_retiring(key));
-        let Some(key) = self.record_routing.iter().filter(has_id).find(is_newest) else { return Vec::new() };
-        self.replicas(&first(key, key.incarnation)).into_iter().filter(|(other, _)| *other != key).collect()
     }
 
     /// Returns whether a worker would route the input of a replica as the other replicas do.

@@ -79,6 +79,12 @@ impl Problem {
         Problem::new(format!("worker {id} is unhealthy"), because, to_do)
     }
 
+    /// A worker's disk is full or broken.
+    pub fn of_disk(worker: &str, error: &str) -> Problem {
+        let to_do = "free space on that disk or repair it: until then the worker stores no checkpoints or dead letters";
+        Problem::new(format!("worker {worker} cannot write to its disk"), &format!(": {error}"), to_do)
+    }
+
     /// The server that an `.enrich` asks does not answer as it should.
     pub(super) fn requests_fail(connector: &str, error: &str, way_out: &str) -> Problem {
         Problem::new(format!("requests from .enrich to {connector} are failing"), &format!(": {error}"), way_out)

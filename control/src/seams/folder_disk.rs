@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
+use std::time::{Duration, Instant};
 
 /// Name of the file whose lock says that a folder is in use.
 const LOCK: &str = "lock";
@@ -20,6 +21,12 @@ const FLUSHES: usize = 4;
 
 /// End of the names of files that are being written.
 const UNFINISHED: &str = ".unfinished";
+
+/// The size of the file that tests whether the folder is writable.
+const PROBE_BYTES: usize = 16 << 10;
+
+/// A failed write is reported for this long, even if the smaller probe succeeds.
+const FAILURE_MEMORY: Duration = Duration::from_secs(10);
 
 /// Why a folder cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -61,6 +68,8 @@ pub struct FolderDisk {
     open: Mutex<BTreeMap<String, Arc<File>>>,
     /// Number of the next file that is written beside the one whose place it takes: several may be for the same place.
     next: AtomicU64,
+    /// The last write that failed.
+    failure: Mutex<Option<(Instant, String)>>,
     /// Held for the lock alone.
     _lock: File,
 }
@@ -77,8 +86,13 @@ impl FolderDisk {
             Err(TryLockError::WouldBlock) => return Err(FolderError::InUse(folder.to_owned())),
             Err(TryLockError::Error(source)) => return Err(failed(source)),
         }
-        let disk =
-            FolderDisk { folder: folder.to_owned(), open: Mutex::default(), next: AtomicU64::new(0), _lock: lock };
+        let disk = FolderDisk {
+            folder: folder.to_owned(),
+            open: Mutex::default(),
+            next: AtomicU64::new(0),
+            failure: Mutex::default(),
+            _lock: lock,
+        };
         disk.sweep().map_err(failed)?;
         Ok(disk)
     }
@@ -117,9 +131,16 @@ impl FolderDisk {
     /// Writes what is to take the place of a file beside it, durably.
     fn write_unfinished(&self, (name, number): (&str, u64), bytes: &[u8]) -> io::Result<()> {
         let path = self.unfinished(name, number);
-        let mut file = private::options().create(true).truncate(true).write(true).open(path)?;
-        file.write_all(bytes)?;
-        file.sync_all()
+        let file = private::options().create(true).truncate(true).write(true).open(path);
+        let written = file.and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
+        written.inspect_err(|error| *self.failure.lock() = Some((Instant::now(), error.to_string())))
+    }
+
+    /// Writes and removes a file. Without a sync, its content normally never reaches the device.
+    fn probe(&self) -> io::Result<()> {
+        let written = private::write(&self.unfinished("probe", 0), &[0; PROBE_BYTES]);
+        self.discard("probe", 0);
+        written
     }
 
     /// Puts it there; durable when the folder is.
@@ -231,6 +252,12 @@ impl Disk for FolderDisk {
             }
         }
         replaced
+    }
+
+    fn problem(&self) -> Option<String> {
+        let recent = self.failure.lock().clone().filter(|(at, _)| at.elapsed() < FAILURE_MEMORY);
+        let error = recent.map(|(_, error)| error).or_else(|| Some(self.probe().err()?.to_string()))?;
+        Some(format!("{}: {error}", self.place()))
     }
 
     fn blocks(&self) -> bool {

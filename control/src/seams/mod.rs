@@ -88,6 +88,10 @@ pub trait Disk: Send + Sync {
             None => self.remove(name),
         })
     }
+    /// Tests whether files can be written; returns the reason if not.
+    fn problem(&self) -> Option<String> {
+        None
+    }
     /// Do calls wait for a device? Then they are for threads that nobody else needs meanwhile.
     fn blocks(&self) -> bool;
     /// The names of all files.

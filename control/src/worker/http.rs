@@ -333,6 +333,7 @@ pub(super) async fn health(State(worker): WorkerState) -> Json<WorkerHealthRepor
         version: env!("CARGO_PKG_VERSION").into(),
         uptime_seconds: worker.uptime_s(worker.started_ms),
         relay: RelayStatus { connected: worker.membership.is_connected() },
+        disk_problem: worker.engine.disk_problem(),
         has_key: Some(!worker.keys.is_open()),
     })
 }

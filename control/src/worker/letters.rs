@@ -5,13 +5,13 @@
 
 pub use crate::api::types::{Letter, ReasonCount, Selection};
 
-use super::LocalPipelines;
 use super::inspection::LocalState;
+use super::{LocalPipelines, WorkerApi};
 use crate::agent::engine::Refused;
 use crate::api::error::ApiError;
 use crate::api::extract::{OptionalJsonBody, PathParams, QueryParams};
 use crate::api::limits::{BATCH_BODY_BYTES, PAGE_DEFAULT, PAGE_ENTRIES};
-use crate::api::types::{LetterList, LettersCleared, ReplayRequest, Replayed};
+use crate::api::types::{LetterList, LetterOwners, LettersCleared, ReplayRequest, Replayed};
 use crate::model::ids::{PipelineKey, Uuid};
 use crate::model::redaction::without_url_secrets;
 use crate::seams::Pending;
@@ -107,6 +107,35 @@ impl ReplayRequest {
     }
 }
 
+impl LetterList {
+    /// Merges the answers of several stores to one selection.
+    pub fn merged(lists: impl IntoIterator<Item = LetterList>, selection: &Selection) -> LetterList {
+        let mut all = LetterList::default();
+        for list in lists {
+            all.total += list.total;
+            all.has_more |= list.has_more;
+            list.reasons.iter().for_each(|sum| add(&mut all.reasons, sum));
+            list.dropped.iter().for_each(|sum| add(&mut all.dropped, sum));
+            all.entries.extend(list.entries);
+            list.silent_workers
+                .into_iter()
+                .for_each(|silent| all.silent_workers.get_or_insert_default().extend(silent));
+        }
+        // Ids are times.
+        all.entries.sort_by_key(|letter| letter.id);
+        let limit = selection.limit.unwrap_or(PAGE_DEFAULT);
+        let over = all.entries.len().saturating_sub(limit);
+        all.has_more |= over > 0;
+        // With a place to begin at the first ones are wanted, else the newest.
+        if selection.after.is_some() {
+            all.entries.truncate(limit)
+        } else {
+            _ = all.entries.drain(..over)
+        }
+        all
+    }
+}
+
 /// The result of a query to a dead-letter store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LetterPage {
@@ -144,6 +173,10 @@ pub fn add(sums: &mut Vec<ReasonCount>, more: &ReasonCount) {
 pub trait Letters: Send + Sync {
     /// What there is of a pipeline, wherever that runs now.
     fn find(&self, pipeline: Uuid, selection: &Selection) -> io::Result<LetterPage>;
+    /// Returns the pipelines that may have letters here.
+    fn stored(&self) -> Vec<Uuid> {
+        Vec::new()
+    }
     /// Removes letters; how many.
     fn clear(&self, pipeline: Uuid, selection: &Selection) -> io::Result<u64>;
     /// Sends letters the way that they came; when all is through, how many dead letters they have become.
@@ -183,6 +216,11 @@ async fn on_disk<T: Send + 'static>(
 /// The pipeline may have moved on: its letters are still here.
 fn id_of(text: &str) -> Result<Uuid, ApiError> {
     Uuid::parse_str(text).map_err(|_| ApiError::no_pipeline(text))
+}
+
+pub(super) async fn owners(State(worker): State<Arc<WorkerApi>>) -> Result<Json<LetterOwners>, ApiError> {
+    let local: Arc<dyn LocalPipelines> = worker;
+    Ok(Json(LetterOwners { pipeline_ids: on_disk(&local, |letters| Ok(letters.stored())).await? }))
 }
 
 pub(super) async fn list(

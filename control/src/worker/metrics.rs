@@ -46,6 +46,7 @@ pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) ->
     let running = alone(u64::from(metrics.pipelines_running));
     let letters = "Dead letters: events that were unreadable, late or rejected.";
     let connected = by_connector(|of| of.connected.into());
+    let of_lost = "Input sessions that the broker has lost, with the messages that waited in them.";
     let sent = by_connector(|of| of.messages_sent);
     let repeated = by_connector(|of| of.messages_maybe_repeated);
     let of_repeated = "Exactly-once outputs that may have been delivered twice because the broker lost its session.";
@@ -57,6 +58,7 @@ pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) ->
         counter("varpulis_dlq_events_total", letters, by_pipeline(|of| of.dead_letters)),
         // One replica that is cut off is to be seen.
         gauge("varpulis_connector_health", "1: connected.", u64::min, connected),
+        counter("rarog_connector_sessions_lost_total", of_lost, by_connector(|of| of.sessions_lost)),
         counter("varpulis_connector_events_sent", "Messages sent and confirmed.", sent),
         counter("rarog_connector_events_maybe_repeated", of_repeated, repeated),
     ]
@@ -89,6 +91,7 @@ mod tests {
             messages_received: 1,
             messages_sent: 4,
             messages_maybe_repeated: 5,
+            sessions_lost: 2,
             seconds_since_last_message: 0,
         };
         PipelineMetrics {
@@ -111,7 +114,7 @@ mod tests {
             events_processed: 2,
             pipelines_running: 1,
             pipelines: [replica(0, true)].into(),
-            is_brief: false,
+            ..WorkerMetrics::default()
         };
         let text = text(&metrics, &[], true, 0.5);
         assert!(
@@ -120,14 +123,14 @@ mod tests {
         assert!(text.contains("varpulis_events_total 2\n"));
         let families = text.lines().filter(|line| line.starts_with("# TYPE")).count();
         assert!(text.contains("varpulis_queue_pressure_ratio 0.5\n"));
-        assert_eq!(families, 14, "{text}");
+        assert_eq!(families, 15, "{text}");
     }
 
     #[test]
     fn replicas_are_counted_together_and_one_that_is_cut_off_shows() {
         let pipelines = [replica(0, true), replica(1, false), replica(2, true)].into();
         let text = of_pipelines(
-            &WorkerMetrics { events_processed: 6, pipelines_running: 3, pipelines, is_brief: false },
+            &WorkerMetrics { events_processed: 6, pipelines_running: 3, pipelines, ..WorkerMetrics::default() },
             &|_| "g",
         );
         let samples: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
@@ -141,6 +144,7 @@ mod tests {
             format!("varpulis_output_events_total{of_pipeline} 3"),
             format!("varpulis_dlq_events_total{of_pipeline} 9"),
             format!("varpulis_connector_health{of_connector} 0"),
+            format!("rarog_connector_sessions_lost_total{of_connector} 6"),
             format!("varpulis_connector_events_sent{of_connector} 12"),
             format!("varpulis_connector_events_sent_total{of_connector} 12"),
             format!("rarog_connector_events_maybe_repeated{of_connector} 15"),

@@ -62,11 +62,16 @@ impl OverviewSource for WorkerApi {
                 ..ObservedPipeline::default()
             });
         }
+        let of_disk = self.engine.disk_problem().map(|error| Problem::of_disk(&self.name, &error));
         Observation {
             kind: ServerKind::Worker,
             name: format!("worker {}", self.name),
             has_key: !self.keys.is_open(),
-            problems: Vec::from_iter((!self.membership.is_connected()).then(Problem::no_coordinator)),
+            problems: (!self.membership.is_connected())
+                .then(Problem::no_coordinator)
+                .into_iter()
+                .chain(of_disk)
+                .collect(),
             pipelines,
             ..Observation::default()
         }

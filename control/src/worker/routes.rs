@@ -2,7 +2,7 @@
 
 use super::http::usage;
 use super::http::{deploy, event, events, health, list, pipeline_metrics, prometheus, ready, reload, remove, show};
-use super::{WorkerApi, flow, states, transfers};
+use super::{WorkerApi, flow, letters, states, transfers};
 use crate::api::auth::Access::{self, Open};
 use crate::api::auth::ApiKeys;
 use crate::api::auth::Role::{Operator, Viewer};
@@ -59,6 +59,10 @@ pub fn routes() -> Vec<ApiRoute<Arc<WorkerApi>>> {
             .gives::<types::LocalPipelineMetrics>(200)
             .fails(&[404]),
         get("/flows", Viewer, flow::flows).says("Get the live counters of all pipelines").gives::<types::FlowList>(200),
+        get("/dlq", Viewer, letters::owners)
+            .says("List the pipelines whose dead letters this worker stores")
+            .gives::<types::LetterOwners>(200)
+            .fails(&[500]),
         get("/usage", Viewer, usage).says("Get the totals and limits of this worker").gives::<types::WorkerUsage>(200),
         post("/pipelines/{id}/checkpoint", Operator, states::checkpoint)
             .says("Export a checkpoint of a pipeline")

@@ -25,11 +25,12 @@ mod unread;
 mod worker;
 
 pub use crate::emission_pace::EmissionPace;
-pub use crate::gauge::{Gauges, OperatorCounts, RecordObserver};
+pub use crate::gauge::{Gauges, OperatorCounts, RecordObserver, ViewLimits};
 pub use crate::run_state::{
     CompletedChunk, Counters, DeadRecord, Host, OutputRows, RecordRemark, RunState, SnapshotPause, StartPoint,
     StreamCounts,
 };
+pub use crate::thread_owner::ThreadOwner;
 pub use outputs::outputs_in_order;
 pub use prepared::PreparedOperators;
 pub use replicas::{ReplicaStates, join_watermarks};

@@ -41,6 +41,12 @@ impl Tables {
         self.running.lock().insert(node, table);
     }
 
+    /// Frees the rows of a run that has ended.
+    pub fn clear(&self) {
+        let tables = std::mem::take(&mut *self.running.lock());
+        drop(tables);
+    }
+
     pub(crate) fn get(&self, node: NodeId) -> Option<SharedTable> {
         self.running.lock().get(&node).cloned()
     }

@@ -143,7 +143,7 @@ impl LivePipeline {
             notice: options.notice.clone(),
         };
         let intake = Arc::new(LiveIntake::new(parts, &plan, &idle, start.chunk, position));
-        stop_with(&context.stop, &stop, intake.clone());
+        stop_with(&context.stop, &stop, Arc::downgrade(&intake));
         let on_failure = trouble.clone();
         let parts = host::HostParts {
             sinks: sinks.clone(),
@@ -611,6 +611,10 @@ impl LivePipeline {
             let lost = LostMessages { count: sum(|counts| counts.lost.count), ..first.lost };
             say(format!("{lost} lost: the buffer was full"));
         }
+        let sessions = sum(|counts| counts.sessions_lost);
+        if sessions > 0 {
+            say(format!("input sessions lost by the broker, with the messages that waited in them: {sessions}"));
+        }
         if passed_over > 0 {
             say(format!("{passed_over} messages did not fit in the buffer and were fetched from the broker again"));
         }
@@ -675,8 +679,9 @@ fn tell_of_stored(
 }
 
 /// Ends the intake when the pipeline is to stop, and the pipeline when the run is.
-fn stop_with(of_run: &Arc<Stop>, of_pipeline: &Arc<Stop>, intake: Arc<LiveIntake>) {
-    of_pipeline.on_request(move || intake.stop());
+fn stop_with(of_run: &Arc<Stop>, of_pipeline: &Arc<Stop>, intake: Weak<LiveIntake>) {
+    // The intake owns the stop signal through its sinks, so a strong reference would keep all of them alive forever.
+    of_pipeline.on_request(move || intake.upgrade().iter().for_each(|intake| intake.stop()));
     let of_pipeline = of_pipeline.clone();
     of_run.on_request(move || of_pipeline.request());
 }

@@ -14,6 +14,10 @@ impl Letters for LiveEngine {
         folders.map_or_else(|| Ok(LetterPage::default()), |folders| folders.of(pipeline).find(selection))
     }
 
+    fn stored(&self) -> Vec<Uuid> {
+        self.0.settings.dead_letters.as_ref().map(|folders| folders.stored()).unwrap_or_default()
+    }
+
     fn clear(&self, pipeline: Uuid, selection: &Selection) -> io::Result<u64> {
         let folders = self.0.settings.dead_letters.as_ref();
         folders.map_or(Ok(0), |folders| folders.of(pipeline).clear(selection))

@@ -12,23 +12,32 @@ const ENDING_SHARE: f64 = 0.85;
 /// What is free again shows late. Only if this much more is used does another pipeline have to end.
 const GROWTH: f64 = 0.03;
 
+/// The address space of a thread's stack.
+const STACK_BYTES: u64 = 2 << 20;
+
 /// What the process may use, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MemoryLimit {
     resident: Option<u64>,
-    /// Much of it is reserved when the process starts, and never used: only what is taken from then on counts.
-    address_space: Option<AddressSpace>,
+    address_space: Option<u64>,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct AddressSpace {
-    at_start: u64,
-    limit: u64,
+/// The resident memory of the process and its limit, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryUse {
+    pub bytes: u64,
+    pub limit: u64,
 }
 
-impl AddressSpace {
-    fn used(self, now: u64) -> f64 {
-        now.saturating_sub(self.at_start) as f64 / self.limit.saturating_sub(self.at_start).max(1) as f64
+impl MemoryUse {
+    pub fn share(self) -> f64 {
+        self.bytes as f64 / self.limit.max(1) as f64
+    }
+
+    /// Returns how much a view may add within one step. Applying its changes takes about twice as much again. The
+    /// minimum keeps a small view from failing because others have filled the memory.
+    pub fn view_step_bytes(self) -> u64 {
+        (self.limit.saturating_sub(self.bytes) / 2).max(self.limit / 32)
     }
 }
 
@@ -40,27 +49,33 @@ impl MemoryLimit {
         let least = groups.lines().filter_map(of_group).chain(machine).min();
         MemoryLimit {
             resident: configured.or(least),
-            address_space: number_of("/proc/self/limits", "Max address space")
-                .zip(used_by_process("VmSize:"))
-                .map(|(limit, at_start)| AddressSpace { at_start, limit }),
+            address_space: number_of("/proc/self/limits", "Max address space"),
         }
     }
 
-    /// The share of it that is used; `None`: this system does not tell.
-    pub fn used(&self) -> Option<f64> {
-        let resident = self.resident.zip(used_by_process("VmRSS:")).map(|(limit, used)| used as f64 / limit as f64);
-        let address_space = self.address_space.zip(used_by_process("VmSize:")).map(|(space, now)| space.used(now));
-        [resident, address_space].into_iter().flatten().reduce(f64::max)
+    /// Returns the current use, or `None` if this system does not report it.
+    pub fn used(&self) -> Option<MemoryUse> {
+        self.used_by(&fs::read_to_string("/proc/self/status").ok()?)
     }
-}
 
-fn used_by_process(name: &str) -> Option<u64> {
-    number_of("/proc/self/status", name).map(|kib| kib << 10)
+    /// The allocator reserves address space long before it uses it, so reservations do not count as use. Address space that
+    /// can never hold data, such as code and stacks, lowers the limit instead.
+    fn used_by(&self, status: &str) -> Option<MemoryUse> {
+        let bytes = |name| number_in(status, name).map(|kib| kib << 10);
+        let usable = self.address_space.and_then(|limit| {
+            let stacks = number_in(status, "Threads:")? * STACK_BYTES;
+            Some(limit.saturating_sub(bytes("VmSize:")?.saturating_sub(bytes("VmData:")?) + stacks))
+        });
+        Some(MemoryUse { bytes: bytes("VmRSS:")?, limit: self.resident.into_iter().chain(usable).min()? })
+    }
 }
 
 /// The number behind a name in a file of the kernel.
 fn number_of(file: &str, name: &str) -> Option<u64> {
-    let text = fs::read_to_string(file).ok()?;
+    number_in(&fs::read_to_string(file).ok()?, name)
+}
+
+fn number_in(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse().ok()
 }
@@ -87,6 +102,11 @@ pub struct MemoryWatch {
 }
 
 impl MemoryWatch {
+    /// A pipeline has failed. Its memory may still be resident, which is no reason to end another one.
+    pub fn note_failure(&mut self, used: f64) {
+        self.ended_at = Some(used);
+    }
+
     /// The place of the pipeline that has to end, among the sizes of all states.
     pub fn judge(&mut self, used: f64, states: &[u64]) -> Option<usize> {
         if used < ENDING_SHARE {
@@ -120,16 +140,24 @@ mod tests {
     }
 
     #[test]
-    fn address_space_that_was_reserved_at_the_start_is_not_used() {
-        let space = AddressSpace { at_start: 1400, limit: 1600 };
-        assert_eq!([1300, 1400, 1500, 1600].map(|now| space.used(now)), [0.0, 0.0, 0.5, 1.0]);
+    fn memory_of_a_failed_pipeline_ends_no_other() {
+        let mut watch = MemoryWatch::default();
+        watch.note_failure(0.95);
+        assert_eq!(watch.judge(0.95, &[5, 0]), None);
+    }
+
+    #[test]
+    fn reserved_address_space_is_not_used() {
+        let status = "VmSize:\t1945600 kB\nVmRSS:\t55296 kB\nVmData:\t1126400 kB\nThreads:\t10\n";
+        let limit = MemoryLimit { resident: Some(8 << 30), address_space: Some(2000 << 20) };
+        assert_eq!(limit.used_by(status), Some(MemoryUse { bytes: 54 << 20, limit: 1180 << 20 }));
     }
 
     #[test]
     fn the_process_uses_some_of_its_memory() {
-        let used = MemoryLimit::of_process(None).used();
+        let used = MemoryLimit::of_process(None).used().map(MemoryUse::share);
         assert!(used.is_none_or(|used| used > 0.0 && used < 1.0), "{used:?}");
-        let little = MemoryLimit::of_process(Some(1)).used();
+        let little = MemoryLimit::of_process(Some(1)).used().map(MemoryUse::share);
         assert!(little.is_none_or(|used| used > 1.0), "{little:?}");
     }
 }

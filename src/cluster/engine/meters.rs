@@ -19,6 +19,7 @@ pub(super) fn read(shared: &EngineShared) -> WorkerMetrics {
         pipelines_running: u32::try_from(running).unwrap_or(u32::MAX),
         pipelines,
         is_brief: false,
+        disk_problem: shared.disk_problem.lock().clone(),
     }
 }
 

@@ -8,6 +8,7 @@
 //! Invariants: those of [`rarog_control::agent::engine`]. A supervisor starts only when the one before it for the same
 //! pipeline is gone. No hook is called under a lock. An idle pipeline has no thread and wakes none.
 
+mod aborts;
 mod checkpoints;
 mod dead_letters;
 mod letters;
@@ -25,6 +26,7 @@ mod state_budget;
 mod states;
 mod supervisor;
 
+pub use aborts::delay_aborts;
 pub use dead_letters::DeadLetterFolders;
 pub use states::WorkerStates;
 
@@ -51,7 +53,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 use supervisor::{PipelineSupervisor, SupervisorCommand};
-use tokio::sync::{Semaphore, broadcast};
+use tokio::sync::{Notify, Semaphore, broadcast};
 
 /// Pipelines at the most: each of their connections is an open file.
 const PIPELINES_LIMIT: usize = 1024;
@@ -99,6 +101,10 @@ struct EngineShared {
     preparing: tokio::sync::Mutex<()>,
     /// Records of pipelines that are gone.
     retired: AtomicU64,
+    memory: MemoryLimit,
+    /// Notified when a pipeline starts to open.
+    alert: Arc<Notify>,
+    disk_problem: Mutex<Option<String>>,
 }
 
 /// What there is, and was.
@@ -148,7 +154,7 @@ impl EngineShared {
 impl LiveEngine {
     /// An engine without pipelines.
     pub fn new(settings: EngineSettings) -> LiveEngine {
-        let limit = MemoryLimit::of_process(settings.max_memory);
+        let memory = MemoryLimit::of_process(settings.max_memory);
         let shared = Arc::new(EngineShared {
             settings,
             workers: WorkerPool::new(),
@@ -160,9 +166,22 @@ impl LiveEngine {
             session_remover: SessionRemover::default(),
             preparing: tokio::sync::Mutex::default(),
             retired: AtomicU64::new(0),
+            memory,
+            alert: Arc::default(),
+            disk_problem: Mutex::default(),
         });
-        supervisor::begin_watching(monitor::watch(Arc::downgrade(&shared), limit));
+        supervisor::begin_watching(monitor::watch(Arc::downgrade(&shared), shared.alert.clone()));
         LiveEngine(shared)
+    }
+
+    /// Sets what the worker reports about its disk.
+    pub fn set_disk_problem(&self, problem: Option<String>) {
+        let before = std::mem::replace(&mut *self.0.disk_problem.lock(), problem.clone());
+        match (before, problem) {
+            (None, Some(error)) => tracing::warn!(error, "cannot write to the disk"),
+            (Some(_), None) => tracing::info!("the disk is writable again"),
+            _ => {}
+        }
     }
 
     /// What a pipeline puts out from now on, in JSON Lines, as far as the reader keeps up; `None`: there is no such pipeline.
@@ -266,6 +285,10 @@ impl Engine for LiveEngine {
 
     fn metrics(&self) -> WorkerMetrics {
         meters::read(&self.0)
+    }
+
+    fn disk_problem(&self) -> Option<String> {
+        self.0.disk_problem.lock().clone()
     }
 
     fn phase(&self, pipeline: &PipelineKey) -> Option<Phase> {

@@ -1,58 +1,153 @@
 //! Looks at all pipelines of a worker now and then: whether one of them keeps its thread busy with one part of its input,
 //! whether checkpoints cannot be stored, and whether they outgrow the memory.
 
-use super::EngineShared;
-use super::memory::{MemoryLimit, MemoryWatch, RELIEF_SHARE, WEIGHING_SHARE};
+use super::memory::{MemoryUse, MemoryWatch, RELIEF_SHARE, WEIGHING_SHARE};
 use super::supervisor::PipelineSupervisor;
+use super::{EngineShared, aborts};
+use rarog_control::model::ids::PipelineKey;
 use rarog_control::model::state::Phase;
+use rarog_dataflow::rt::ThreadOwner;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
 const LOOK: Duration = Duration::from_millis(250);
+/// The interval while memory may run out between two ordinary looks.
+const QUICK_LOOK: Duration = Duration::from_millis(10);
+/// How long looks are quick after a pipeline was opened: what has killed its last worker is redelivered first.
+const ALERT: Duration = Duration::from_secs(3);
+/// Looks are quick during a step that has taken this share of the memory limit.
+const SUSPICIOUS_SHARE: f64 = 0.02;
+/// A step that has taken this share is a runaway, which pausing the input would not stop.
+const RUNAWAY_SHARE: f64 = 0.25;
+const WAY_OUT: &str = "give the worker more memory (--max-memory sets its limit)";
 /// An operator that takes longer for a part of the input is said.
 pub const LONG_TURN: Duration = Duration::from_secs(3);
 /// A checkpoint that could not be stored for longer is said.
 pub const OVERDUE: Duration = Duration::from_secs(5);
 
-/// Looks until the engine is gone.
-pub(super) async fn watch(shared: Weak<EngineShared>, limit: MemoryLimit) {
-    let (mut memory, mut tick) = (MemoryWatch::default(), tokio::time::interval(LOOK));
+/// Looks until the engine is gone. `alert` is notified when a pipeline starts to open.
+pub(super) async fn watch(shared: Weak<EngineShared>, alert: Arc<Notify>) {
+    let (mut memory, mut looked, mut alert_until) = (MemoryMonitor::default(), Instant::now(), Instant::now());
     loop {
-        tick.tick().await;
+        let is_quick = Instant::now() < alert_until || memory.runaway(SUSPICIOUS_SHARE).is_some();
+        if timeout(if is_quick { QUICK_LOOK } else { LOOK }, alert.notified()).await.is_ok() {
+            alert_until = Instant::now() + ALERT;
+        }
         let Some(shared) = shared.upgrade() else { return };
         let supervisors: Vec<Arc<PipelineSupervisor>> = shared.held().supervisors.values().cloned().collect();
-        supervisors.iter().for_each(|supervisor| supervisor.look_for_trouble());
-        let used = limit.used().unwrap_or_default();
-        if used < WEIGHING_SHARE {
-            memory.judge(used, &[]);
-            supervisors.iter().for_each(|supervisor| supervisor.unbound_state());
+        if let Some(owner) = aborts::culprit() {
+            // The thread that has aborted may hold locks that the other checks need.
+            memory.report_abort(&shared, &supervisors, owner);
             continue;
         }
-        if used < RELIEF_SHARE {
-            supervisors.iter().for_each(|supervisor| supervisor.unbound_state());
+        if let Some(used) = shared.memory.used() {
+            memory.follow_steps(&supervisors, used);
+            memory.judge(&shared, &supervisors, used);
         }
-        let states: Vec<u64> = supervisors.iter().map(|supervisor| state_bytes(supervisor)).collect();
-        if let Some(largest) = memory.judge(used, &states) {
-            let used = (used * 100.0).round();
-            let why = format!("the worker uses {used} % of its memory limit, and this pipeline has the largest state");
-            if supervisors[largest].bound_state(states[largest], why.clone()) {
-                continue;
-            }
-            let reason = format!(
-                "it ran out of memory: {why}, {} MiB when serialized; give the worker more memory (--max-memory \
-                 sets its limit) or use shorter windows",
-                states[largest] >> 20
-            );
-            supervisors[largest].fail(reason);
+        if looked.elapsed() >= LOOK {
+            supervisors.iter().for_each(|supervisor| supervisor.look_for_trouble());
+            looked = Instant::now();
         }
     }
 }
 
-/// How large the state of a pipeline was when it was last weighed; asks for it to be weighed again. One that has failed has none.
-fn state_bytes(supervisor: &PipelineSupervisor) -> u64 {
-    if matches!(supervisor.phase(), Phase::Failed { .. }) {
-        return 0;
+#[derive(Default)]
+struct MemoryMonitor {
+    watch: MemoryWatch,
+    last: Option<(Instant, MemoryUse)>,
+    /// For each pipeline that is in the middle of a step, by how much the process has grown during that step. State sizes do
+    /// not show that memory yet.
+    growth: BTreeMap<PipelineKey, u64>,
+    /// The number of failed pipelines at the last look.
+    failed: usize,
+}
+
+impl MemoryMonitor {
+    fn follow_steps(&mut self, supervisors: &[Arc<PipelineSupervisor>], used: MemoryUse) {
+        let Some((then, before)) = self.last.replace((Instant::now(), used)) else { return };
+        let (interval, grown) = (then.elapsed(), used.bytes as i64 - before.bytes as i64);
+        let growth = |supervisor: &Arc<PipelineSupervisor>| {
+            let age = supervisor.step_age()?;
+            let bytes = match age < interval {
+                true => (grown as f64 * age.div_duration_f64(interval)) as u64,
+                false => self.growth_of(supervisor).saturating_add_signed(grown),
+            };
+            Some((supervisor.pipeline.clone(), bytes))
+        };
+        self.growth = supervisors.iter().filter_map(growth).collect();
     }
-    let open = supervisor.open();
+
+    fn growth_of(&self, supervisor: &PipelineSupervisor) -> u64 {
+        self.growth.get(&supervisor.pipeline).copied().unwrap_or(0)
+    }
+
+    /// Returns the pipeline whose current step has taken the most memory, if that exceeds this share of the limit.
+    fn runaway(&self, share: f64) -> Option<&PipelineKey> {
+        let (pipeline, bytes) = self.growth.iter().max_by_key(|(_, bytes)| **bytes)?;
+        (*bytes as f64 > self.last?.1.limit as f64 * share).then_some(pipeline)
+    }
+
+    /// Pauses or ends the pipeline that uses the most memory, if the worker is short of it.
+    fn judge(&mut self, shared: &EngineShared, supervisors: &[Arc<PipelineSupervisor>], used: MemoryUse) {
+        supervisors.iter().for_each(|supervisor| supervisor.limit_views(used.view_step_bytes()));
+        let used = used.share();
+        let failed = supervisors.iter().filter(|supervisor| is_gone(supervisor)).count();
+        if failed > std::mem::replace(&mut self.failed, failed) {
+            self.watch.note_failure(used);
+        }
+        if used < RELIEF_SHARE {
+            supervisors.iter().for_each(|supervisor| supervisor.unbound_state());
+        }
+        if used < WEIGHING_SHARE {
+            self.watch.judge(used, &[]);
+            return;
+        }
+        let states: Vec<u64> = supervisors.iter().map(|supervisor| state_bytes(supervisor)).collect();
+        let sizes: Vec<u64> = supervisors.iter().zip(&states).map(|(of, state)| state + self.growth_of(of)).collect();
+        let Some(largest) = self.watch.judge(used, &sizes) else { return };
+        let (supervisor, state) = (&supervisors[largest], states[largest]);
+        let used = format!("the worker uses {} % of its memory limit", (used * 100.0).round());
+        let why = format!("{used}, and this pipeline has the largest state");
+        let reason = if self.runaway(RUNAWAY_SHARE) == Some(&supervisor.pipeline) {
+            let step = self.growth_of(supervisor) >> 20;
+            format!("{used}, and one step of this pipeline has taken {step} MiB; {WAY_OUT} or compute less per event")
+        } else if supervisor.bound_state(state, why.clone()) {
+            return;
+        } else {
+            format!("{why}, {} MiB; {WAY_OUT} or use shorter windows", state >> 20)
+        };
+        supervisor.fail_for_worker(shared, format!("it ran out of memory: {reason}"));
+    }
+
+    /// Blames the owner of the thread that has aborted, unless another pipeline has taken the memory that it lacked.
+    fn report_abort(&self, shared: &EngineShared, supervisors: &[Arc<PipelineSupervisor>], owner: ThreadOwner) {
+        if supervisors.iter().any(|supervisor| supervisor.phase().danger().is_some()) {
+            return;
+        }
+        let runaway = self.runaway(RUNAWAY_SHARE);
+        let is_culprit =
+            |of: &&Arc<PipelineSupervisor>| runaway.map_or_else(|| of.is(owner), |key| *key == of.pipeline);
+        if let Some(supervisor) = supervisors.iter().find(is_culprit) {
+            let reason = format!(
+                "it aborted the process, probably by running out of memory (see the worker's log); {WAY_OUT} or compute \
+                 less per event"
+            );
+            supervisor.fail_for_worker(shared, reason);
+        }
+    }
+}
+
+/// Has it failed, and released its memory?
+fn is_gone(supervisor: &PipelineSupervisor) -> bool {
+    let phase = supervisor.phase();
+    matches!(phase, Phase::Failed { .. }) && phase.danger().is_none()
+}
+
+/// How large the state of a pipeline was when it was last weighed; asks for it to be weighed again. One that is gone has none.
+fn state_bytes(supervisor: &PipelineSupervisor) -> u64 {
+    let open = supervisor.open().filter(|_| !is_gone(supervisor));
     open.map_or(0, |open| open.pipeline.gauges().read().iter().filter_map(|of| of.state_bytes).sum())
 }

@@ -1,11 +1,14 @@
 //! Opens what an order asks for: both ends of a pipeline, and its dataflow between them.
 
 use super::checkpoints::{initial_state, shared_content, stored_content};
+use super::dead_letters::FolderLease;
+use super::memory::MemoryUse;
 use super::ownership_permit::OwnershipPermit;
 use super::supervisor::PipelineSupervisor;
 use super::{EngineShared, order, replica};
 use crate::inspection::tap::Tap;
 use parking_lot::Mutex;
+use rarog_connectors::message::ResumeState;
 use rarog_connectors::mqtt::Permit;
 use rarog_control::agent::copies::SegmentId;
 use rarog_control::agent::engine::{
@@ -47,6 +50,7 @@ pub struct OpenPipeline {
     pub ends_at_marker: bool,
     /// By connector, how many messages had come when they were last counted, and since when it was no more.
     arrivals: Mutex<BTreeMap<String, (u64, Instant)>>,
+    _letters: Option<FolderLease>,
 }
 
 impl OpenPipeline {
@@ -81,13 +85,16 @@ pub(super) fn open(
         wiring.sinks.clear();
     }
     let name = shown(order);
+    let letters = shared.settings.dead_letters.as_ref().map(|folders| folders.of(order.id).begin());
     let context = RunContext {
         output: ResultFormat::None,
-        dead: dead_letters(shared, order),
+        dead: letters.as_ref().map_or(DeadFile::None, |lease| DeadFile::Store(lease.0.clone())),
         reporter: reporter(&name),
         stop: Arc::default(),
         secrets,
     };
+    expect_sessions(order, &mut wiring);
+    let max_state = supervisor.max_state;
     let supervisor = Arc::downgrade(supervisor);
     let supervisor_of_checkpoints = supervisor.clone();
     let notice: ChangeHook = Arc::new(move || {
@@ -113,13 +120,32 @@ pub(super) fn open(
     let (pipeline, job) =
         LivePipeline::open(&name, wiring, beginning, &context, &options).map_err(|error| error.to_string())?;
     pipeline.observe(tap.clone());
+    pipeline.gauges().view_limits.set(max_state, shared.memory.used().map(MemoryUse::view_step_bytes));
     let opened = OpenedPipeline { job, stop: pipeline.stop.clone() };
     let run = shared.workers.start(opened, 1).inspect_err(|_| pipeline.cut());
     let run = run.map_err(|error| error.to_string())?;
     run.on_end(move || notice());
     ticker::look_after(&pipeline.intake());
     let ends_at_marker = order.ends_at.is_some() && !stands_by;
-    Ok(OpenPipeline { order: order.clone(), pipeline, run, tap, stands_by, ends_at_marker, arrivals: Mutex::default() })
+    Ok(OpenPipeline {
+        order: order.clone(),
+        pipeline,
+        run,
+        tap,
+        stands_by,
+        ends_at_marker,
+        arrivals: Mutex::default(),
+        _letters: letters,
+    })
+}
+
+/// Tells the sources that an earlier placement has left them sessions. Without a checkpoint they would not know.
+fn expect_sessions(order: &InstallOrder, wiring: &mut Wiring) {
+    for end in wiring.sources.iter_mut().filter(|_| order.last_run.is_some()) {
+        if end.setup.session().is_some_and(|session| order.clients.contains_key(&session.client_id)) {
+            end.setup.resume(&ResumeState::default());
+        }
+    }
 }
 
 /// What the program of an order opens.
@@ -204,6 +230,7 @@ fn reporter(name: &str) -> Reporter {
         Some("warn") => tracing::warn!(pipeline = %name, "{line}"),
         Some("debug") => tracing::debug!(pipeline = %name, "{line}"),
         Some("trace") => tracing::trace!(pipeline = %name, "{line}"),
+        _ if line.contains(" (in): warning: ") => tracing::warn!(pipeline = %name, "{}", without_url_secrets(line)),
         _ if is_of_connection(line) => tracing::info!(pipeline = %name, "{}", without_url_secrets(line)),
         _ => tracing::info!(pipeline = %name, "{line}"),
     })
@@ -212,14 +239,6 @@ fn reporter(name: &str) -> Reporter {
 /// Does a line tell of a connection, which it calls by its URL? All others are what programs print.
 fn is_of_connection(line: &str) -> bool {
     [" (in): ", " (out): "].iter().any(|end| line.contains(end))
-}
-
-/// Where a pipeline's dead letters go, if they are kept.
-fn dead_letters(shared: &EngineShared, order: &InstallOrder) -> DeadFile {
-    let Some(folders) = &shared.settings.dead_letters else { return DeadFile::None };
-    let folder = folders.of(order.id);
-    folder.begin();
-    DeadFile::Store(folder)
 }
 
 #[cfg(test)]

@@ -57,6 +57,7 @@ mod tests {
             received: 0,
             sent: 0,
             maybe_repeated: 0,
+            sessions_lost: 0,
         };
         states.iter().map(end).collect()
     }

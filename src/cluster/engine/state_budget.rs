@@ -38,7 +38,7 @@ pub enum BudgetVerdict {
     Ends(String),
 }
 
-/// The state of a pipeline by what it takes as it is stored.
+/// The state of a pipeline by what it takes as it is stored, and the memory of its views.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StateSizes {
     pub all: u64,
@@ -52,10 +52,16 @@ impl StateSizes {
     /// From what the operators of a plan have counted.
     pub fn new(plan: &Plan, counts: &[OperatorCounts]) -> StateSizes {
         let mut sizes = StateSizes::default();
-        for (node, count) in plan.nodes.iter().zip(counts) {
+        let has_ttl = plan.tables().any(|(.., table)| table.ttl.is_some());
+        for ((id, node), count) in (0..).zip(&plan.nodes).zip(counts) {
             let Some(bytes) = count.state_bytes else { continue };
             let is_endless = matches!(&node.op, Op::Sequence(sequence) if sequence.within.is_none());
-            let is_kept = is_endless || !node.op.goes_by_watermark();
+            // A table keeps past versions only for its lookups.
+            let has_past = || plan.nodes.iter().any(|of| matches!(of.op, Op::Lookup(_)) && of.inputs[1] == id);
+            let is_kept = match node.op {
+                Op::Table(_) | Op::View(_) => !has_ttl && !has_past(),
+                _ => is_endless || !node.op.goes_by_watermark(),
+            };
             sizes.all += bytes;
             sizes.kept += if is_kept { bytes } else { 0 };
             let stream = plan.streams.get(node.stream as usize).map_or("", |stream| &stream.name);

@@ -22,6 +22,7 @@ use rarog_control::model::redaction::without_url_secrets;
 use rarog_control::model::state::{CheckpointId, Phase};
 use rarog_control::wire::InstallOrder;
 use rarog_control::worker::Letter;
+use rarog_dataflow::rt::ThreadOwner;
 use rarog_runtime::checkpoint::FinalCheckpoint;
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::resume::go_on_behind;
@@ -68,7 +69,7 @@ pub struct PipelineSupervisor {
     changed: Notify,
     open: Mutex<Option<Arc<OpenPipeline>>>,
     /// What its state may take, as it was ordered.
-    max_state: Option<u64>,
+    pub max_state: Option<u64>,
     budget: Mutex<StateBudget>,
     gone: watch::Sender<bool>,
 }
@@ -89,6 +90,8 @@ struct SupervisorState {
     failure: Option<String>,
     /// What keeps it from its work although its connections stand.
     trouble: Option<String>,
+    /// Since when it is being opened, which includes restoring its state.
+    opening: Option<Instant>,
 }
 
 /// Looks at all pipelines, beside what supervises each.
@@ -151,6 +154,7 @@ impl PipelineSupervisor {
             restore: None,
             failure: None,
             trouble: None,
+            opening: None,
         };
         PipelineSupervisor {
             pipeline,
@@ -189,6 +193,34 @@ impl PipelineSupervisor {
     pub fn fail(&self, reason: String) {
         self.state.lock().failure = Some(reason);
         self.notice();
+    }
+
+    /// Ends a pipeline that threatens to kill the worker. That is reported first, because the worker may not survive until
+    /// the pipeline is gone.
+    pub(super) fn fail_for_worker(&self, shared: &EngineShared, reason: String) {
+        if !matches!(self.phase(), Phase::Failed { .. }) {
+            tracing::warn!(pipeline = %self.pipeline, reason, "stopping a pipeline to protect the worker");
+            self.say(shared, Phase::endangering(&reason));
+            self.fail(reason);
+        }
+    }
+
+    /// Returns for how long it has been opening, or one of its operators has been processing one chunk.
+    pub fn step_age(&self) -> Option<Duration> {
+        let opening = self.state.lock().opening;
+        opening.map(|since| since.elapsed()).or_else(|| Some(self.pipeline()?.gauges().turn()?.1))
+    }
+
+    /// Returns whether a thread with this owner is opening or running the pipeline.
+    pub fn is(&self, owner: ThreadOwner) -> bool {
+        ThreadOwner::of(self) == owner || self.pipeline().is_some_and(|of| ThreadOwner::of(of.gauges()) == owner)
+    }
+
+    /// Sets how much memory a view may add within one step.
+    pub fn limit_views(&self, step_bytes: u64) {
+        if let Some(pipeline) = self.pipeline() {
+            pipeline.gauges().view_limits.set(self.max_state, Some(step_bytes));
+        }
     }
 
     /// The worker is short of memory, and this one has the largest state: it may take no more than it has now. False if it waits for
@@ -299,8 +331,13 @@ impl PipelineSupervisor {
         if let Some(reason) = failure {
             if let Some(pipeline) = self.pipeline() {
                 // Whatever it was doing. What fails now has failed before.
-                _ = guarded(aside(move || pipeline.cut())).await;
+                let release = move || {
+                    pipeline.cut();
+                    pipeline.tables().clear();
+                };
+                _ = guarded(aside(release)).await;
             }
+            self.state.lock().opening = None;
             self.say(shared, Phase::Failed { reason });
             while self.state.lock().command.is_none() {
                 self.changed.notified().await;
@@ -317,6 +354,8 @@ impl PipelineSupervisor {
         if let Some(open) = self.open.lock().take() {
             shared.retired.fetch_add(open.pipeline.records(), Ordering::Relaxed);
             open.tap.close();
+            // Freeing large tables takes time.
+            spawn_blocking(move || drop(open));
         }
     }
 
@@ -363,8 +402,12 @@ impl PipelineSupervisor {
     ) -> Result<OpenPipeline, String> {
         // Fails only for a closed semaphore.
         let _turn = shared.opening.acquire().await;
+        self.state.lock().opening = Some(Instant::now());
+        shared.alert.notify_one();
         let (this, shared, assignment) = (self.clone(), shared.clone(), assignment.clone());
-        aside(move || open(&shared, &assignment, &this)).await
+        let opened = aside(move || ThreadOwner::of(&*this).run(|| open(&shared, &assignment, &this))).await;
+        self.state.lock().opening = None;
+        opened
     }
 
     /// Watches it until it is closed.
@@ -521,7 +564,8 @@ impl PipelineSupervisor {
         };
         {
             let mut state = self.state.lock();
-            if state.phase == phase {
+            let is_failed = |phase: &Phase| matches!(phase, Phase::Failed { .. });
+            if state.phase == phase || (is_failed(&state.phase) && !is_failed(&phase)) {
                 return;
             }
             state.phase = phase.clone();

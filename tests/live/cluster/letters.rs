@@ -3,7 +3,7 @@
 use crate::live::cluster::PATIENCE;
 use crate::live::cluster::commands::{ended, rarog};
 use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
-use rarog_mqtt_tests::{Observer, Publisher};
+use rarog_mqtt_tests::{Observer, Process, Publisher};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -105,4 +105,74 @@ fn dead_letters_go_to_the_corrected_program() {
     let missing = format!("dead letters on worker {first} are missing from this list");
     let look = || rarog(&cluster, &["dlq", "ls", "letters"]).contains(&missing).then_some(());
     wait_until("the killed worker is named", PATIENCE, look);
+}
+
+/// Counts by a key that is in the topic; `kind` is the type of the temperature.
+fn counts(kind: &str, replicas: u16) -> Value {
+    let source = format!(
+        "event Reading:\n    temperature: {kind}\nstream Counts = Reading\n    .from(mqtt_1, topic: \"in/{{device}}\")\n    \
+         .partition_by(device)\n    .aggregate(device: device, n: count(), top: max(temperature))\n    .to(mqtt_1, topic: \"out\")\n"
+    );
+    json!({"name": "g", "pipelines": [{"name": "letters", "source": source, "replicas": replicas, "partition_key": "device"}]})
+}
+
+#[test]
+fn commands_cover_all_replicas_and_letters_of_removed_ones() {
+    const DEVICES: u64 = 30;
+    let cluster = Cluster::start(&Layout::raft(1, &[0, 0]).patient());
+    cluster.wait_for_leader_or_alone();
+    cluster.wait_for_workers(0, 2, PATIENCE);
+    assert_eq!(cluster.register_connector(0, 1).status, 201);
+    let deploy = |kind: &str, replicas: u16| {
+        let answer = cluster.post_decided(0, "/api/v1/cluster/pipeline-groups?replace=true", &counts(kind, replicas));
+        assert!(matches!(answer.status, 200 | 201), "{answer}");
+        rarog(&cluster, &["status", "--wait"]);
+    };
+    let mut publisher = Publisher::connect(&cluster.broker.uri(), "load");
+    let mut publish = |temperature: &str| {
+        let reading = format!(r#"{{"temperature":{temperature}}}"#);
+        (0..DEVICES).for_each(|device| publisher.publish(&format!("in/d{device}"), 1, reading.clone()));
+        publisher.finish();
+    };
+    deploy("int", 1);
+    deploy("int", 3);
+    publish("0.5");
+    wait_for_letters(&cluster, DEVICES);
+    let total = |name: &str| answer(&cluster, &["dlq", "ls", name], 0)["total"].as_u64().expect("a number");
+    let of_replicas = ["letters#0", "letters#1", "letters#2"].map(total);
+    assert!(of_replicas.iter().sum::<u64>() == DEVICES && !of_replicas.contains(&0), "{of_replicas:?}");
+    let stalled = answer(&cluster, &["why-stalled", "letters"], 0);
+    let names: Vec<&Value> = stalled["replicas"].as_array().into_iter().flatten().map(|it| &it["pipeline"]).collect();
+    assert_eq!(names, ["g/letters#0", "g/letters#1", "g/letters#2"]);
+
+    deploy("int", 2);
+    assert_eq!((total("letters"), total("letters#2")), (DEVICES, of_replicas[2]));
+    let shown = answer(&cluster, &["dlq", "show", "letters", "--limit", "100"], 0);
+    let of_removed = shown["entries"].as_array().into_iter().flatten().filter(|letter| letter["replica"] == 2);
+    assert_eq!(of_removed.count() as u64, of_replicas[2], "{shown}");
+
+    // Each letter must reach the replica that has its key now, or the next event would be counted from 1 again.
+    deploy("float", 2);
+    let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out", 1);
+    assert_eq!(answer(&cluster, &["dlq", "replay", "letters", "--limit", "7"], 0)["replayed"], 7);
+    assert_eq!(answer(&cluster, &["dlq", "replay", "letters"], 0)["replayed"], DEVICES - 7);
+    publish("1.5");
+    observer.wait_for(2 * DEVICES as usize, PATIENCE);
+    let with_count = |n: u64| observer.seen().iter().filter(|seen| seen.json()["n"] == n).count() as u64;
+    assert_eq!((with_count(1), with_count(2), total("letters")), (DEVICES, DEVICES, 0));
+
+    let url = format!("http://127.0.0.1:{}", cluster.coordinators[0].port);
+    for command in ["logs", "tap"] {
+        let process = Process::rarog(cluster.directory(), command, &[command, "letters", "--coordinator", &url]);
+        wait_until(&format!("{command} shows all devices"), PATIENCE, || {
+            publish("1.5");
+            let shown = process.stdout();
+            (0..DEVICES).all(|device| shown.contains(&format!("\"d{device}\""))).then_some(())
+        });
+    }
+
+    publish("\"hot\"");
+    wait_for_letters(&cluster, DEVICES);
+    deploy("float", 1);
+    assert_eq!(rarog(&cluster, &["dlq", "purge", "letters", "--yes"]), "deleted 30 dead letters of g/letters\n");
 }

@@ -19,6 +19,7 @@ mod s3_server;
 mod scaling;
 mod scene;
 mod secure;
+mod sessions;
 mod state_faults;
 mod states;
 mod stores;

@@ -112,6 +112,9 @@ pub struct WorkerHealthReport {
     pub version: String,
     pub uptime_seconds: u64,
     pub relay: RelayStatus,
+    /// Why it cannot write to its disk. Absent if it can.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_problem: Option<String>,
     /// Whether the worker requires an API key. Absent in 0.1.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool", !skip_serializing_if)]

@@ -2,6 +2,7 @@
 
 use super::SilentWorker;
 use crate::api::limits::PAGE_ENTRIES;
+use crate::model::ids::Uuid;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +35,16 @@ pub struct Letter {
     /// Coordinators only: the worker that stores it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub worker_id: Option<String>,
+    /// Coordinators only: the replica that wrote it, unless the pipeline has only ever had one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replica: Option<u16>,
+}
+
+/// The pipelines whose dead letters a worker stores.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct LetterOwners {
+    /// Includes pipelines that have moved and replicas that were removed.
+    pub pipeline_ids: Vec<Uuid>,
 }
 
 /// Query parameters that select dead letters.

@@ -45,6 +45,9 @@ pub struct WorkerView {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool", !skip_serializing_if)]
     pub has_key: Option<bool>,
+    /// Why it cannot write to its disk. Absent if it can.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_problem: Option<String>,
     /// The coordinator that holds its WebSocket.
     pub home: Option<CoordinatorId>,
     pub seconds_since_heartbeat: Option<f64>,

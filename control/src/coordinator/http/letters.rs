@@ -1,26 +1,28 @@
-//! The dead letters of a pipeline, wherever it has run: each worker keeps those that it met.
+//! The dead letters of a pipeline, wherever it has run: each worker keeps those that it met, by replica.
 //!
-//! Workers that cannot be asked are named in every answer: what they keep is missing there.
+//! A name without a replica number covers all replicas, including removed ones. Workers that cannot be asked are named in
+//! every answer: what they keep is missing there.
 
-use super::flows::place;
-use super::views::{label, newest, placement};
+use super::inject::taking;
+use super::views::{newest, placement};
 use super::worker_call::{WorkerCall, parse_response};
-use super::{RestContext, RestState, answer, groups};
+use super::{RestContext, RestState, answer, groups, letter_routing};
 use crate::api::CLUSTER_BASE;
 use crate::api::error::ApiError;
 use crate::api::extract::{OptionalJsonBody, PathParams, QueryParams};
 use crate::api::limits::PAGE_DEFAULT;
 use crate::api::types::{
-    Letter, LetterList, LettersCleared, PipelineStatus, PlacementView, ReplayRequest, Replayed, Selection,
-    SilentWorker, WorkerLetters,
+    Letter, LetterList, LetterOwners, LettersCleared, PipelineStatus, ReplayRequest, Replayed, Selection, SilentWorker,
+    WorkerLetters,
 };
-use crate::model::state::{ClusterState, WorkerStatus};
-use crate::worker::letters::{add, turn_to_send};
+use crate::model::ids::{PipelineKey, Uuid, WorkerId};
+use crate::model::state::{ClusterState, WorkerRecord, WorkerStatus};
+use crate::worker::letters::turn_to_send;
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
@@ -34,12 +36,29 @@ pub(super) struct LetterPath {
     pipeline: Option<String>,
 }
 
+/// The number and the id of a replica.
+type ReplicaId = (u16, Uuid);
+
+/// What one worker has answered for each replica.
+type ReplicaAnswers<T> = Vec<(ReplicaId, T)>;
+
 /// A request about a pipeline, and what it is answered from.
 struct LetterQuery {
     rest: Arc<RestContext>,
     state: Arc<ClusterState>,
-    placement: PlacementView,
+    /// The first of its newest replicas, and its id.
+    first: (PipelineKey, Uuid),
+    /// The replicas that every worker is asked about.
+    named: Vec<ReplicaId>,
+    /// Those that it may have had before, which only the workers with letters of them are asked about.
+    removed: Vec<ReplicaId>,
+    /// Whether it has or may have had several replicas.
+    is_replicated: bool,
     headers: HeaderMap,
+}
+
+fn dlq_path(id: Uuid, below: &str) -> String {
+    format!("/api/v1/pipelines/{id}/dlq{below}")
 }
 
 impl LetterQuery {
@@ -49,13 +68,22 @@ impl LetterQuery {
         headers: HeaderMap,
     ) -> Result<LetterQuery, ApiError> {
         let state = rest.read().await.state;
-        let name = pipeline.map_or_else(|| only(&state, &group), Ok)?;
-        let placement = place(&rest, &state, &group, &name)?;
-        Ok(LetterQuery { rest, state, placement, headers })
-    }
-
-    fn path(&self, below: &str) -> String {
-        format!("/api/v1/pipelines/{}/dlq{below}", self.placement.pipeline_id)
+        let label = pipeline.map_or_else(|| only(&state, &group), Ok)?;
+        let (name, number) = label.split_once('#').map_or((&*label, None), |(name, number)| (name, Some(number)));
+        let replicas: Vec<_> = newest(groups::find(&state, &group)?.1).filter(|(key, _)| *key.name == *name).collect();
+        let first = replicas.first().map(|(key, pipeline)| ((*key).clone(), pipeline.id));
+        let first = first.ok_or_else(|| ApiError::no_pipeline(&label))?;
+        let mut named: Vec<ReplicaId> = replicas.iter().map(|(key, pipeline)| (key.replica, pipeline.id)).collect();
+        let mut removed = state.removed_replicas(&first.0);
+        let is_replicated = named.len() + removed.len() > 1;
+        if let Some(number) = number {
+            named.append(&mut removed);
+            named.retain(|(replica, _)| number.parse() == Ok(*replica));
+        }
+        if named.is_empty() {
+            return Err(ApiError::no_pipeline(&label));
+        }
+        Ok(LetterQuery { rest, state, first, named, removed, is_replicated, headers })
     }
 
     async fn ask<T: DeserializeOwned>(
@@ -70,41 +98,96 @@ impl LetterQuery {
         parse_response(worker, answer)
     }
 
-    /// Replays letters. Replicas that route records all receive them: a letter may hold other replicas' keys, or a table's row.
-    async fn send(&self, letters: Vec<Letter>) -> Result<Replayed, ApiError> {
-        let siblings = self.state.routing_siblings(self.placement.pipeline_id);
-        let request =
-            ReplayRequest { entries: Some(letters), to_all_replicas: !siblings.is_empty(), ..ReplayRequest::default() };
-        let (body, now_ms) = (Bytes::from(json!(request).to_string()), self.rest.clock.now_ms());
-        let mut targets: Vec<_> =
-            siblings.into_iter().map(|(key, it)| placement(key, it, &self.state, now_ms)).collect();
-        // Last, because it usually owns all the records, which a retry after a failure would repeat.
-        targets.push(self.placement.clone());
-        // During a rescale, a worker would route them by the previous replicas.
-        if let Some(away) = targets.iter().find(|it| request.to_all_replicas && it.status != PipelineStatus::Running) {
-            let message =
-                format!("replica {} is {}: replay when all replicas are running", away.pipeline_name, away.status);
-            return Err(ApiError::new(StatusCode::CONFLICT, "not_accepted", message));
+    /// Sends a worker the same request for each of these replicas.
+    async fn ask_each<T: DeserializeOwned>(
+        &self,
+        worker: &str,
+        replicas: &[ReplicaId],
+        (method, selection): (&Method, &Selection),
+    ) -> Result<ReplicaAnswers<T>, ApiError> {
+        let paths: Vec<String> =
+            replicas.iter().map(|(_, id)| dlq_path(*id, &format!("?{}", selection.query()))).collect();
+        let asked: Vec<_> = paths.iter().map(|path| self.ask(worker, method.clone(), path, Bytes::new())).collect();
+        let answers = join_all(asked).await;
+        replicas.iter().zip(answers).map(|(replica, answer)| Ok((*replica, answer?))).collect()
+    }
+
+    /// Returns the removed replicas whose letters a worker stores. A worker of 0.2.0 cannot tell.
+    async fn removed_on(&self, worker: &str) -> Vec<ReplicaId> {
+        if self.removed.is_empty() {
+            return Vec::new();
         }
-        let mut all = Replayed::default();
-        for target in &targets {
-            let path = format!("/api/v1/pipelines/{}/dlq/replay", target.pipeline_id);
-            let sent: Replayed = self.ask(&target.worker_id, Method::POST, &path, body.clone()).await?;
-            all = Replayed { dead_again: all.dead_again + sent.dead_again, ..sent };
+        let owners: LetterOwners = self.ask(worker, Method::GET, "/api/v1/dlq", Bytes::new()).await.unwrap_or_default();
+        self.removed.iter().filter(|(_, id)| owners.pipeline_ids.contains(id)).copied().collect()
+    }
+
+    /// Asks one worker about all replicas.
+    async fn ask_worker<T: DeserializeOwned>(
+        &self,
+        worker: &str,
+        request: (&Method, &Selection),
+    ) -> Result<ReplicaAnswers<T>, ApiError> {
+        let of_removed = async { self.ask_each(worker, &self.removed_on(worker).await, request).await };
+        let (named, removed) = join(self.ask_each(worker, &self.named, request), of_removed).await;
+        Ok(named?.into_iter().chain(removed?).collect())
+    }
+
+    /// Replays the letters that one replica wrote to the replicas that own them now. Returns how many died again.
+    async fn send(&self, writer: u16, letters: Vec<Letter>) -> Result<u64, ApiError> {
+        let (key, state) = (&self.first.0, &*self.state);
+        let replicas = taking(&state.groups[&key.group], state, &key.name);
+        let now_ms = self.rest.clock.now_ms();
+        let placements: Vec<_> = replicas.iter().map(|(key, it)| placement(key, it, state, now_ms)).collect();
+        let to_all_replicas = replicas.len() > 1 && state.routes_records(replicas[0].0);
+        let parts: Vec<(usize, Vec<Letter>)> = if to_all_replicas {
+            // During a rescale, a worker would route them by the previous replicas.
+            if let Some(away) = placements.iter().find(|it| it.status != PipelineStatus::Running) {
+                let message =
+                    format!("replica {} is {}: replay when all replicas are running", away.pipeline_name, away.status);
+                return Err(ApiError::new(StatusCode::CONFLICT, "not_accepted", message));
+            }
+            // Each replica keeps its own records. The writer goes last, because it usually owns them all, and a retry
+            // after a failure would repeat them.
+            (1..=replicas.len()).map(|step| ((usize::from(writer) + step) % replicas.len(), letters.clone())).collect()
+        } else {
+            letter_routing::divide(&self.rest, state, &replicas, (writer, letters)).into_iter().collect()
+        };
+        let mut dead_again = 0;
+        for (index, letters) in parts {
+            let request = ReplayRequest { entries: Some(letters), to_all_replicas, ..ReplayRequest::default() };
+            let (path, body) = (dlq_path(replicas[index].1.id, "/replay"), json!(request).to_string().into());
+            let sent: Replayed = self.ask(&placements[index].worker_id, Method::POST, &path, body).await?;
+            dead_again += sent.dead_again;
         }
-        Ok(all)
+        Ok(dead_again)
+    }
+
+    /// Returns the worker of the first replica that is meant, or of the very first if that one was removed.
+    fn default_keeper(&self) -> String {
+        let replicas = self.state.replicas(&self.first.0);
+        let meant = replicas.get(usize::from(self.named[0].0)).or(replicas.first());
+        let now_ms = self.rest.clock.now_ms();
+        meant.map(|(key, pipeline)| placement(key, pipeline, &self.state, now_ms).worker_id).unwrap_or_default()
+    }
+
+    async fn ask_if_there<T: DeserializeOwned>(
+        &self,
+        (id, worker): (&WorkerId, &WorkerRecord),
+        request: (&Method, &Selection),
+    ) -> (String, Result<ReplicaAnswers<T>, String>) {
+        let answer = match matches!(worker.status, WorkerStatus::Ready | WorkerStatus::Draining) {
+            true => self.ask_worker(id.as_str(), request).await.map_err(|it| it.to_string()),
+            false => Err("the worker is unavailable".into()),
+        };
+        (id.to_string(), answer)
     }
 
     /// Asks every worker that is there. What each has answered, and why others have not.
-    async fn ask_all<T: DeserializeOwned>(&self, method: Method, path: &str) -> (Vec<(String, T)>, Vec<SilentWorker>) {
-        let is_there = |status| matches!(status, WorkerStatus::Ready | WorkerStatus::Draining);
-        let asked = self.state.workers.iter().map(async |(id, worker)| {
-            let answer = match is_there(worker.status) {
-                true => self.ask(id.as_str(), method.clone(), path, Bytes::new()).await.map_err(|it| it.to_string()),
-                false => Err("the worker is unavailable".into()),
-            };
-            (id.to_string(), answer)
-        });
+    async fn ask_all<T: DeserializeOwned>(
+        &self,
+        request: (&Method, &Selection),
+    ) -> (Vec<(String, ReplicaAnswers<T>)>, Vec<SilentWorker>) {
+        let asked: Vec<_> = self.state.workers.iter().map(|worker| self.ask_if_there(worker, request)).collect();
         let (mut answers, mut silent) = (Vec::new(), Vec::new());
         for (worker, answer) in join_all(asked).await {
             match answer {
@@ -119,7 +202,7 @@ impl LetterQuery {
 /// The pipeline of a group that has one.
 fn only(state: &ClusterState, group: &str) -> Result<String, ApiError> {
     let (_, found) = groups::find(state, group)?;
-    let names: Vec<String> = newest(found).map(|(key, pipeline)| label(key, pipeline)).collect();
+    let names: Vec<String> = found.spec.pipelines.iter().map(|spec| spec.name.to_string()).collect();
     match names.as_slice() {
         [name] => Ok(name.clone()),
         names => Err(ApiError::bad_request(format!(
@@ -137,34 +220,23 @@ pub(super) async fn list(
 ) -> Result<Response, ApiError> {
     selection.check()?;
     let asked = LetterQuery::about(path, rest, headers).await?;
-    let limit = selection.limit.unwrap_or(PAGE_DEFAULT);
-    let path = asked.path(&format!("?{}", Selection { limit: Some(limit), ..selection.clone() }.query()));
-    let (answers, silent) = asked.ask_all::<LetterList>(Method::GET, &path).await;
-    let (mut all, mut workers) = (LetterList::default(), Vec::new());
-    for (worker, of_worker) in answers {
-        all.total += of_worker.total;
-        all.has_more |= of_worker.has_more;
-        of_worker.reasons.iter().for_each(|sum| add(&mut all.reasons, sum));
-        of_worker.dropped.iter().for_each(|sum| add(&mut all.dropped, sum));
-        if of_worker.total > 0 {
-            workers.push(WorkerLetters {
-                worker_id: worker.clone(),
-                total: of_worker.total,
-                last_id: of_worker.last_id.unwrap_or_default(),
-            });
+    let selection = Selection { limit: selection.limit.or(Some(PAGE_DEFAULT)), ..selection };
+    let (answers, silent) = asked.ask_all::<LetterList>((&Method::GET, &selection)).await;
+    let (mut lists, mut workers) = (Vec::new(), Vec::new());
+    for (worker_id, of_worker) in answers {
+        let (mut total, mut last_id) = (0, 0);
+        for ((replica, _), mut list) in of_worker {
+            (total, last_id) = (total + list.total, last_id.max(list.last_id.unwrap_or_default()));
+            for letter in &mut list.entries {
+                (letter.worker_id, letter.replica) = (Some(worker_id.clone()), asked.is_replicated.then_some(replica));
+            }
+            lists.push(list);
         }
-        let entries = of_worker.entries.into_iter();
-        all.entries.extend(entries.map(|letter| Letter { worker_id: Some(worker.clone()), ..letter }));
+        if total > 0 {
+            workers.push(WorkerLetters { worker_id, total, last_id });
+        }
     }
-    all.entries.sort_by(|a, b| a.timestamp.cmp(&b.timestamp));
-    let over = all.entries.len().saturating_sub(limit);
-    all.has_more |= over > 0;
-    // With a place to begin at the first ones are wanted, else the newest.
-    if selection.after.is_some() {
-        all.entries.truncate(limit)
-    } else {
-        _ = all.entries.drain(..over)
-    }
+    let all = LetterList::merged(lists, &selection);
     Ok(answer(StatusCode::OK, LetterList { workers: Some(workers), silent_workers: Some(silent), ..all }))
 }
 
@@ -176,9 +248,8 @@ pub(super) async fn clear(
 ) -> Result<Response, ApiError> {
     selection.check()?;
     let asked = LetterQuery::about(path, rest, headers).await?;
-    let path = asked.path(&format!("?{}", selection.query()));
-    let (answers, silent) = asked.ask_all::<LettersCleared>(Method::DELETE, &path).await;
-    let cleared: u64 = answers.iter().map(|(_, answer)| answer.cleared).sum();
+    let (answers, silent) = asked.ask_all::<LettersCleared>((&Method::DELETE, &selection)).await;
+    let cleared: u64 = answers.iter().flat_map(|(_, of_worker)| of_worker).map(|(_, answer)| answer.cleared).sum();
     Ok(answer(StatusCode::OK, LettersCleared { cleared, silent_workers: Some(silent) }))
 }
 
@@ -199,16 +270,48 @@ pub(super) async fn replay(
     OptionalJsonBody(again): OptionalJsonBody<CoordinatorReplayBody>,
 ) -> Result<Response, ApiError> {
     let (asked, request) = (LetterQuery::about(path, rest, headers).await?, again.unwrap_or_default().request);
-    let (runs, _turn) = (&asked.placement.worker_id, turn_to_send(asked.placement.pipeline_id).await);
-    let (keeper, selection) = (request.worker_id.as_ref().unwrap_or(runs), request.selection());
-    let path = asked.path(&format!("?{}", selection.query()));
-    let found: LetterList = asked.ask(keeper, Method::GET, &path, Bytes::new()).await?;
-    let Some(last_id) = found.entries.last().map(|letter| letter.id) else {
+    let _turn = turn_to_send(asked.first.1).await;
+    let (selection, keeper) = (request.selection(), request.worker_id.unwrap_or_else(|| asked.default_keeper()));
+    let pages: ReplicaAnswers<LetterList> = asked.ask_worker(&keeper, (&Method::GET, &selection)).await?;
+    let Some(last_id) = end_of_page(&pages, selection.limit.unwrap_or(usize::MAX)) else {
         return Ok(answer(StatusCode::OK, Replayed::default()));
     };
-    let sent = asked.send(found.entries).await?;
-    let sent_ones = Selection { until: Some(last_id), limit: None, ..selection };
-    let path = asked.path(&format!("?{}", sent_ones.query()));
-    asked.ask::<LettersCleared>(keeper, Method::DELETE, &path, Bytes::new()).await?;
-    Ok(answer(StatusCode::OK, Replayed { last_id, has_more: found.has_more, ..sent }))
+    let sent = Selection { until: Some(last_id), limit: None, ..selection };
+    let mut all = Replayed { last_id, ..Replayed::default() };
+    for (replica, LetterList { mut entries, has_more, .. }) in pages {
+        all.has_more |= has_more || entries.last().is_some_and(|letter| letter.id > last_id);
+        entries.retain(|letter| letter.id <= last_id);
+        if !entries.is_empty() {
+            all.replayed += entries.len() as u64;
+            all.dead_again += asked.send(replica.0, entries).await?;
+            asked.ask_each::<LettersCleared>(&keeper, &[replica], (&Method::DELETE, &sent)).await?;
+        }
+    }
+    Ok(answer(StatusCode::OK, all))
+}
+
+/// Returns the highest id up to which the pages of all replicas are complete and hold about `limit` letters together.
+fn end_of_page(pages: &[(ReplicaId, LetterList)], limit: usize) -> Option<u64> {
+    let mut ids: Vec<u64> = pages.iter().flat_map(|(_, page)| &page.entries).map(|letter| letter.id).collect();
+    ids.sort_unstable();
+    ids.truncate(limit);
+    let cut_short = pages.iter().filter(|(_, page)| page.has_more).filter_map(|(_, page)| page.entries.last());
+    Some(cut_short.fold(ids.pop()?, |end, letter| end.min(letter.id)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replay_page_skips_no_letter_of_any_replica() {
+        let page = |ids: &[u64], has_more| {
+            let entries = ids.iter().map(|id| Letter { id: *id, ..Letter::default() }).collect();
+            ((0, Uuid::nil()), LetterList { entries, has_more, ..LetterList::default() })
+        };
+        assert_eq!(end_of_page(&[page(&[], false)], 5), None);
+        assert_eq!(end_of_page(&[page(&[1, 5], false), page(&[2, 9], false)], 5), Some(9));
+        assert_eq!(end_of_page(&[page(&[1, 5], false), page(&[2, 9], false)], 2), Some(2));
+        assert_eq!(end_of_page(&[page(&[1, 5], true), page(&[2, 9], false)], 5), Some(5));
+    }
 }

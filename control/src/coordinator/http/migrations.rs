@@ -11,7 +11,7 @@ use crate::api::types::{
 use crate::model::command::{Change, Relocation};
 use crate::model::ids::{PipelineKey, Uuid, WorkerId};
 use crate::model::reconcile;
-use crate::model::state::{ClusterState, Migration, MigrationReason, MigrationStatus, WorkerStatus};
+use crate::model::state::{ClusterState, Migration, MigrationReason, MigrationStatus, Phase, WorkerStatus};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -77,7 +77,9 @@ pub(super) async fn migrate(
     }
     let group = &state.groups[&key.group];
     let pipeline = &group.pipelines[&key];
-    let here = pipeline.placement.as_ref().is_some_and(|placement| placement.worker == to);
+    // A failed pipeline can be restarted where it is.
+    let alive = pipeline.placement.as_ref().filter(|placement| !matches!(placement.phase, Phase::Failed { .. }));
+    let here = alive.is_some_and(|placement| placement.worker == to);
     if here {
         return Err(ApiError::invalid(format!("pipeline {name} is already on worker {to}")));
     }

@@ -13,6 +13,7 @@ mod groups;
 mod health;
 mod inject;
 mod inject_batch;
+mod letter_routing;
 mod letters;
 mod logs;
 mod metrics;

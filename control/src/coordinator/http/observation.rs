@@ -38,7 +38,7 @@ impl OverviewSource for RestContext {
                 .map(|_| health.coordinators.get(&member.node).is_some_and(|age_ms| *age_ms < SILENCE_MS)),
         };
         let coordinators: Vec<CoordinatorSummary> = raft.membership.iter().map(coordinator).collect();
-        let mut problems = problems(&raft, &coordinators, &state);
+        let mut problems = problems(&raft, &coordinators, &state, &health);
         problems.extend(state.groups.values().flat_map(|group| missing_keys(group, &health)));
         Observation {
             kind: ServerKind::Coordinator,
@@ -58,7 +58,12 @@ impl OverviewSource for RestContext {
     }
 }
 
-fn problems(raft: &RaftMetrics, coordinators: &[CoordinatorSummary], state: &ClusterState) -> Vec<Problem> {
+fn problems(
+    raft: &RaftMetrics,
+    coordinators: &[CoordinatorSummary],
+    state: &ClusterState,
+    health: &ClusterHealth,
+) -> Vec<Problem> {
     let mut problems = Vec::from_iter(raft.current_leader.is_none().then(Problem::no_leader));
     problems.extend(raft.problem.as_deref().map(Problem::of_consensus));
     let away = coordinators.iter().filter(|of| of.is_heard == Some(false) && !of.is_current);
@@ -68,6 +73,8 @@ fn problems(raft: &RaftMetrics, coordinators: &[CoordinatorSummary], state: &Clu
         let because = worker.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         Problem::worker_unhealthy(id.as_str(), &because).since(Some(Moment(worker.since_ms)))
     }));
+    let of_disk = |(id, worker): (&WorkerId, _)| Some(Problem::of_disk(id.as_str(), health.disk_problem(id, worker)?));
+    problems.extend(state.workers.iter().filter_map(of_disk));
     problems
         .extend((!state.workers.values().any(|worker| worker.status == WorkerStatus::Ready)).then(Problem::no_worker));
     problems

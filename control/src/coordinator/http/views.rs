@@ -95,6 +95,7 @@ impl WorkerView {
             events_processed: seen.map_or(0, |seen| seen.metrics.events_processed),
             instance: worker.instance,
             has_key: Some(worker.api_key.is_some()),
+            disk_problem: health.disk_problem(id, worker).map(String::from),
             home: seen.map(|seen| seen.home),
             seconds_since_heartbeat: seen.map(|seen| seen.age_ms as f64 / 1000.0),
         }
@@ -189,6 +190,15 @@ pub fn standing<'s>(
         return (None, PipelineStatus::Degraded, Some(message));
     };
     let here = Some(&placement.worker);
+    if let Some(why) = state.fatal_failure(key) {
+        let message = format!(
+            "it has killed worker {}, so it is not started elsewhere: {why}; to retry it unchanged, run `rarog migrate {} \
+             --to WORKER`",
+            placement.worker,
+            label(key, pipeline)
+        );
+        return (here, PipelineStatus::Failed, Some(message));
+    }
     let is_late = now_ms.saturating_sub(placement.since_ms) > PATIENCE_MS;
     // One that is only watched runs nothing of ours, also if it has the name of one that did.
     let worker = state.workers.get(&placement.worker).filter(|worker| worker.protocol > 0);

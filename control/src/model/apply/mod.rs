@@ -22,6 +22,8 @@ mod reports;
 mod tests;
 mod workers;
 
+pub(super) use groups::REPLICA_LIMIT_COUNT;
+
 use super::command::{Change, CommandOutcome, CommandRefusal, ModelCommand};
 use super::ids::{CoordinatorId, Uuid};
 use super::state::ClusterState;

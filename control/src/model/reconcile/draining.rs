@@ -47,6 +47,10 @@ fn plan(pass: &ReconcilePass<'_>, id: &WorkerId) -> Vec<(PipelineKey, WorkerId)>
 
 /// One that keeps state is asked for it once it runs; without state there is nothing to wait for.
 fn can_go(pass: &ReconcilePass<'_>, key: &PipelineKey, placement: &Placement) -> bool {
+    let is_stopping = pass.state.workers.get(&placement.worker).is_some_and(|worker| worker.leaves);
+    if is_stopping && placement.phase.danger().is_some() {
+        return false;
+    }
     let has_come = !matches!(placement.phase, Phase::Deploying | Phase::Released);
     pass.state.pending(key).is_none() && (has_come || !pass.state.is_stateful(key)) && !has_just_failed(pass, key)
 }

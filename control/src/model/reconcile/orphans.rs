@@ -1,5 +1,5 @@
 //! Pipelines that no living worker has: they get one. While there is none they keep their placement, for it counts again should
-//! its process come back.
+//! its process come back. One that has [killed its worker](crate::model::fatal_failure) gets none.
 
 use super::ReconcilePass;
 use crate::model::command::{Change, Relocation};
@@ -38,6 +38,9 @@ pub(super) fn moves(pass: &mut ReconcilePass<'_>, keys: &[PipelineKey]) -> Vec<R
     for key in keys {
         let Some(pipeline) = pass.state.pipeline(key) else { continue };
         let placement = pipeline.placement.as_ref();
+        if placement.is_some_and(|it| it.phase.danger().is_some()) {
+            continue;
+        }
         let old = placement.map(|it| &it.worker);
         for worker in old.into_iter().chain(pass.state.pending(key).map(|(_, it)| &it.target)) {
             occupancy.take(key, worker);

@@ -605,3 +605,25 @@ fn a_rebalance_can_be_asked_for() {
     let changes = rebalance(&state, BTreeMap::new(), 0, &mut || cluster.fixture.draw());
     assert!(matches!(&changes[..], [Change::Place { moves }] if moves.len() == 2), "{changes:?}");
 }
+
+#[test]
+fn a_pipeline_that_killed_its_worker_stays_and_its_neighbours_move() {
+    let mut cluster = Cluster::of(1, 3);
+    let [killer, failed] = [1, 2].map(|number| cluster.fixture.filter(number));
+    cluster.fixture.report(&killer, Phase::endangering("no memory"));
+    cluster.fixture.report(&failed, Phase::Failed { reason: "no memory".into() });
+    assert_eq!(cluster.fixture.state.fatal_failure(&killer), None, "its worker is still alive");
+    cluster.join(2, 2);
+    cluster.lose(1);
+    cluster.pass();
+    assert_eq!(cluster.filters(3), ["worker-1", "worker-2", "worker-2"]);
+    // Neither a restart of its worker nor a shutdown starts it again.
+    cluster.join(1, 100);
+    cluster.pass();
+    cluster.fixture.done(Change::Leave { worker: worker(1), instance: id(100) });
+    cluster.pass();
+    assert_eq!(cluster.fixture.state.fatal_failure(&killer), Some("no memory"));
+    let moves = vec![cluster.fixture.move_to(&killer, 2, Some(MigrationReason::Manual))];
+    cluster.fixture.done(Change::Place { moves });
+    assert_eq!(cluster.fixture.placement(&killer).phase, Phase::Deploying);
+}

@@ -9,6 +9,7 @@
 //! A change costs `reduce` as much as a key has values, so the extremes of a group are those of the extremes of its buckets.
 
 use super::collections::{CapturedUpdates, NestedWorker, Pair, PairInput, Pairs, Round, capture, map};
+use super::memory::{ViewMemory, row_bytes};
 use super::totals::Totals;
 use super::{Deltas, ViewTurn};
 use crate::column::{Column, from_values};
@@ -33,6 +34,8 @@ const BUCKETS: u8 = 64;
 const LEVELS: usize = 2;
 /// Stands for a call where the rows of a group are counted.
 const ROWS: u32 = u32::MAX;
+/// The memory of a group for each call and once more for its key: its totals and its current results.
+const CALL_BYTES: i64 = 96;
 
 pub struct ViewAggregate {
     keys: Vec<(Kernel, Type)>,
@@ -48,6 +51,7 @@ pub struct ViewAggregate {
     /// The results of the calls, for each group that has rows.
     groups: HashMap<Packed, Vec<Value>, FixedState>,
     nested: NestedWorker,
+    memory: Rc<ViewMemory>,
 }
 
 /// A result for a group, which comes or goes.
@@ -75,13 +79,17 @@ fn call_and_group(key: &[u8]) -> (u32, &[u8]) {
 }
 
 /// For each key the result of its call over its values.
-fn reduce<'scope>(values: Pairs<'scope>, functions: &Rc<[AggregateFn]>) -> Pairs<'scope> {
-    let functions = functions.clone();
+fn reduce<'scope>(values: Pairs<'scope>, functions: &Rc<[AggregateFn]>, memory: &Rc<ViewMemory>) -> Pairs<'scope> {
+    let (functions, memory) = (functions.clone(), memory.clone());
     values.reduce(move |key, values, results| {
         let function = functions[call_and_group(key).0 as usize];
         let result = if is_extreme(&function) {
             aggregate_of(function, values.iter().map(|(value, _)| unpack(value)))
         } else {
+            let bytes = values
+                .iter()
+                .map(|(value, count)| (size_of::<Value>() + value.len()).saturating_mul(count.unsigned_abs()));
+            memory.charge_briefly(bytes.fold(0, usize::saturating_add) as u64);
             let mut values = values.to_vec();
             values.sort_by(|a, b| compare_cells(a.0, b.0));
             aggregate_of(
@@ -91,7 +99,9 @@ fn reduce<'scope>(values: Pairs<'scope>, functions: &Rc<[AggregateFn]>) -> Pairs
                     .flat_map(|(value, count)| std::iter::repeat_n(unpack(value), count.max(0).unsigned_abs())),
             )
         };
-        results.push((Packed::of(&result, CellForm::Exact), 1));
+        let result = Packed::of(&result, CellForm::Exact);
+        memory.charge(row_bytes(key, &result));
+        results.push((result, 1));
     })
 }
 
@@ -102,6 +112,7 @@ impl ViewAggregate {
         aggregate: &Aggregate,
         layout: &Layout,
         context: &OperatorContext,
+        memory: &Rc<ViewMemory>,
     ) -> ViewAggregate {
         let mut this = ViewAggregate {
             keys: keys.iter().map(|(key, ty)| (context.kernel(&key.value, layout), ty.clone())).collect(),
@@ -118,7 +129,8 @@ impl ViewAggregate {
             counted: CapturedUpdates::default(),
             reduced: CapturedUpdates::default(),
             groups: HashMap::default(),
-            nested: NestedWorker::new(),
+            nested: NestedWorker::new(memory.clone()),
+            memory: memory.clone(),
         };
         this.render();
         this
@@ -142,11 +154,14 @@ impl ViewAggregate {
             }
             let mut values = self.values.to_collection(scope);
             if self.functions.iter().any(is_extreme) {
-                let level =
-                    |below, _| map(reduce(below, &self.functions), |(key, value)| (key[..key.len() - 1].into(), value));
+                let level = |below, _| {
+                    map(reduce(below, &self.functions, &self.memory), |(key, value)| {
+                        (key[..key.len() - 1].into(), value)
+                    })
+                };
                 values = values.concat((0..LEVELS).fold(self.extremes.to_collection(scope), level));
             }
-            capture(reduce(values, &self.functions), &self.reduced, &self.nested.probe);
+            capture(reduce(values, &self.functions, &self.memory), &self.reduced, &self.nested.probe);
         });
     }
 
@@ -164,7 +179,10 @@ impl ViewAggregate {
         round.close(&mut self.totals);
         [&mut self.distinct, &mut self.extremes, &mut self.values].into_iter().for_each(|input| round.close(input));
         self.nested.run();
-        self.changed_groups(round, turn)
+        let before = self.groups.len() as i64;
+        let changed = self.changed_groups(round, turn);
+        self.memory.hold((self.groups.len() as i64 - before) * (self.functions.len() as i64 + 1) * CALL_BYTES);
+        changed
     }
 
     /// A group has so many more rows with these arguments.

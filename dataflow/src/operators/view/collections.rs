@@ -4,12 +4,15 @@
 //! Its time counts *moments*: all changes of one cause are one, so a view is never seen half changed. All collections have one type,
 //! and closures are boxed, because each instance of a differential operator takes long to compile.
 
+use super::memory::ViewMemory;
 use crate::table::packed::Packed;
 use differential_dataflow::difference::Semigroup;
 use differential_dataflow::input::InputSession;
+use differential_dataflow::logging::DifferentialEventBuilder;
 use differential_dataflow::{Data, VecCollection};
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::time::Instant;
 use timely::WorkerConfig;
 use timely::communication::Allocator;
 use timely::dataflow::ProbeHandle;
@@ -58,9 +61,17 @@ impl Round {
 }
 
 impl NestedWorker {
-    /// Without a dataflow.
-    pub fn new() -> NestedWorker {
-        let worker = Worker::new(WorkerConfig::default(), Allocator::Thread(Default::default()), None);
+    /// Creates a worker without a dataflow, whose arrangements count towards `memory`.
+    pub fn new(memory: Rc<ViewMemory>) -> NestedWorker {
+        // Only a worker with a start time has a log.
+        let worker = Worker::new(WorkerConfig::default(), Allocator::Thread(Default::default()), Some(Instant::now()));
+        if let Some(mut log) = worker.log_register() {
+            log.insert::<DifferentialEventBuilder, _>("differential/arrange", move |_, events| {
+                events.iter().flatten().for_each(|(_, event)| memory.count_entries(event));
+                // The logger reuses the buffer.
+                events.iter_mut().for_each(Vec::clear);
+            });
+        }
         NestedWorker { worker, probe: ProbeHandle::new(), now: 0 }
     }
 

@@ -4,10 +4,12 @@
 //! nothing else are one tuple with a count, and a change of any other field costs nothing.
 
 use super::collections::{CapturedUpdates, NestedWorker, Pair, PairInput, Pairs, capture, map};
+use super::memory::{ViewMemory, row_bytes};
 use crate::table::packed::{NULL, Packed, cells};
 use differential_dataflow::consolidation::consolidate_updates;
 use differential_dataflow::operators::ThresholdTotal;
 use rarog_lang::plan::JoinKind;
+use std::rc::Rc;
 
 /// What a cell of a tuple is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,8 +34,8 @@ pub struct TableJoin {
 
 impl TableJoin {
     /// Of inputs whose tuples have these cells; the cells of its results.
-    pub fn new(kind: JoinKind, of_inputs: Vec<Vec<TupleCell>>) -> (TableJoin, Vec<TupleCell>) {
-        let (mut nested, output) = (NestedWorker::new(), CapturedUpdates::default());
+    pub fn new(kind: JoinKind, of_inputs: Vec<Vec<TupleCell>>, memory: &Rc<ViewMemory>) -> (TableJoin, Vec<TupleCell>) {
+        let (mut nested, output) = (NestedWorker::new(memory.clone()), CapturedUpdates::default());
         let mut inputs: Vec<PairInput> = of_inputs.iter().map(|_| PairInput::new()).collect();
         let cells = nested.worker.dataflow(|scope| {
             let mut rest: Vec<TupleCollection> =
@@ -42,7 +44,7 @@ impl TableJoin {
             while !rest.is_empty() {
                 // One that is compared with what there is, so that not all rows meet all others.
                 let next = rest.iter().position(|(_, cells)| cells.iter().any(|cell| joined.1.contains(cell)));
-                joined = join(kind, joined, rest.remove(next.unwrap_or_default()));
+                joined = join(kind, joined, rest.remove(next.unwrap_or_default()), memory);
             }
             capture(joined.0, &output, &nested.probe);
             joined.1
@@ -70,21 +72,28 @@ fn join<'scope>(
     kind: JoinKind,
     left: TupleCollection<'scope>,
     right: TupleCollection<'scope>,
+    memory: &Rc<ViewMemory>,
 ) -> TupleCollection<'scope> {
     let compared: Vec<TupleCell> = left.1.iter().copied().filter(|cell| right.1.contains(cell)).collect();
     let [(left, left_cells), (right, right_cells)] = [left, right].map(|side| keyed(side, &compared));
     let both = |left: &Packed, right: &Packed| (Packed::default(), Packed::join(&[left, right]));
-    let pair = move |_: &Packed, left: &Packed, right: &Packed| Some(both(left, right));
+    let memory = memory.clone();
+    // Differential produces all pairs of a key before it yields, so this is the only place to stop it.
+    let pair = move |_: &Packed, left: &Packed, right: &Packed| {
+        let (key, tuple) = both(left, right);
+        memory.charge(row_bytes(&key, &tuple));
+        Some((key, tuple))
+    };
     let nulls = |cells: &[TupleCell]| Packed::from(&NULL.repeat(cells.len())[..]);
     let keys = |side: &Pairs<'scope>, nulls: Packed| {
         map(side.clone(), move |(key, _)| (key, nulls.clone())).distinct_total().arrange_by_key()
     };
     let (of_left, of_right) = (left.clone().arrange_by_key(), right.clone().arrange_by_key());
-    let mut joined = of_left.clone().join_core(of_right.clone(), pair);
+    let mut joined = of_left.clone().join_core(of_right.clone(), pair.clone());
     // All rows of a side that is kept get nulls, and those that have a partner are taken back.
     if kind.keeps(0) {
         let nulls = nulls(&right_cells);
-        joined = joined.concat(of_left.join_core(keys(&right, nulls.clone()), pair).negate());
+        joined = joined.concat(of_left.join_core(keys(&right, nulls.clone()), pair.clone()).negate());
         joined = joined.concat(map(left.clone(), move |(_, row)| both(&row, &nulls)));
     }
     if kind.keeps(1) {

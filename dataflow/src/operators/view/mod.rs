@@ -11,6 +11,7 @@ mod aggregate;
 mod collections;
 mod input;
 mod join;
+mod memory;
 mod totals;
 
 use super::{OperatorContext, StatelessOperator};
@@ -23,9 +24,11 @@ use aggregate::ViewAggregate;
 use differential_dataflow::consolidation::consolidate;
 use input::ViewInput;
 use join::{TableJoin, TupleCell, TupleUpdate};
+use memory::{ViewMemory, row_bytes};
 use rarog_lang::plan::{self, ColumnDef, Expr, Layout, LayoutId, TableCommand, ViewStep};
 use rarog_lang::value::Type;
 use std::ops::RangeInclusive;
+use std::rc::Rc;
 use std::sync::Arc;
 
 /// Tuples that are joined at a time. One may meet any number of others, so it begins with few.
@@ -45,6 +48,7 @@ pub struct View {
     stages: Vec<(ViewStage, Layout)>,
     /// By input the rows that the run begins with, until its first chunk.
     first: Option<Vec<Arc<Vec<RowChange>>>>,
+    memory: Rc<ViewMemory>,
 }
 
 enum ViewStage {
@@ -106,7 +110,7 @@ impl ViewTurn<'_> {
 }
 
 /// Compiles the steps. An aggregate gives its calls and keys, and a projection makes the items of them.
-fn stages(view: &plan::View, context: &OperatorContext) -> Vec<(ViewStage, Layout)> {
+fn stages(view: &plan::View, context: &OperatorContext, memory: &Rc<ViewMemory>) -> Vec<(ViewStage, Layout)> {
     let (mut stages, mut before) = (Vec::new(), view.joined);
     for (step, behind) in &view.steps {
         let layout = context.plan().layouts[std::mem::replace(&mut before, *behind) as usize].clone();
@@ -118,7 +122,7 @@ fn stages(view: &plan::View, context: &OperatorContext) -> Vec<(ViewStage, Layou
                 .push((ViewStage::Project(items.iter().map(|item| context.kernel(item, &layout)).collect()), layout)),
             ViewStep::Aggregate(keys, aggregate) => {
                 stages.push((
-                    ViewStage::Aggregate(Box::new(ViewAggregate::new(keys, aggregate, &layout, context))),
+                    ViewStage::Aggregate(Box::new(ViewAggregate::new(keys, aggregate, &layout, context, memory))),
                     layout,
                 ));
                 let column = ColumnDef { name: "".into(), ty: Type::Any, keep_null: false, hidden: true };
@@ -141,11 +145,12 @@ impl View {
     pub fn new(view: &plan::View, context: &OperatorContext) -> View {
         let inputs: Vec<ViewInput> =
             (0..).take(view.conditions.len()).map(|port| ViewInput::new(view, port, context)).collect();
+        let memory = Rc::new(ViewMemory::new(context));
         let (join, cells) = (inputs.len() > 1)
-            .then(|| TableJoin::new(view.kind, inputs.iter().map(ViewInput::cells).collect()))
+            .then(|| TableJoin::new(view.kind, inputs.iter().map(ViewInput::cells).collect(), &memory))
             .unzip();
         let cells = cells.unwrap_or_else(|| inputs[0].cells());
-        View { plan: view.clone(), inputs, join, cells, stages: stages(view, context), first: None }
+        View { plan: view.clone(), inputs, join, cells, stages: stages(view, context, &memory), first: None, memory }
     }
 
     /// What these changes of each input ask of the view's table: moment by moment, in the order of keys.
@@ -156,18 +161,12 @@ impl View {
             tuples.extend(of_input.flatten().map(|tuple| (port, tuple)));
         }
         tuples.sort_by_key(|(_, (_, moment, _))| *moment);
-        let (mut updates, mut rest, mut most) = (Vec::new(), &tuples[..], *SLICE_TUPLES.start());
-        while !rest.is_empty() && !turn.context.shared.failed() {
-            let slice;
-            (slice, rest) = rest.split_at(most.min(rest.len()));
-            let joined = match &mut self.join {
-                Some(join) => join.update(slice),
-                None => slice.iter().map(|(_, tuple)| tuple.clone()).collect(),
-            };
-            most = (most * SLICE_ROWS / joined.len().max(1)).clamp(1, (most * 4).min(*SLICE_TUPLES.end()));
-            updates.extend(self.through_stages(&joined, turn).unwrap_or_default());
-        }
+        self.memory.sample(tuples.iter().map(|(_, (tuple, ..))| tuple));
+        let mut updates = self.in_slices(&tuples, turn);
         consolidate(&mut updates);
+        let net = updates.iter().map(|((_, key, row), count)| count.signum() as i64 * row_bytes(key, row) as i64);
+        self.memory.hold(net.sum());
+        self.memory.end_slice(0);
         // Of a key's row that goes and one that comes, the latter says all.
         updates.sort_by(|((a, x, _), m), ((b, y, _), n)| a.cmp(b).then_with(|| compare_cells(x, y)).then(n.cmp(m)));
         updates.dedup_by(|((a, x, _), _), ((b, y, _), _)| a == b && x == y);
@@ -183,6 +182,37 @@ impl View {
             )
         };
         updates.into_iter().map(record).collect()
+    }
+
+    /// Passes the tuples of a step through the join and the stages, a few at a time.
+    fn in_slices(&mut self, tuples: &[(usize, TupleUpdate)], turn: &ViewTurn<'_>) -> Vec<ViewUpdate> {
+        let bytes = |updates: &[ViewUpdate]| updates.iter().map(|((_, key, row), _)| row_bytes(key, row)).sum::<u64>();
+        // Whole tables arrive in one moment, one after the other. The first tuple of the second may meet all of the first,
+        // and most changes of groups cancel each other.
+        let is_bulk = turn.moments.len() == 1 && tuples.len() > *SLICE_TUPLES.start();
+        let cancels = is_bulk && self.stages.iter().any(|(stage, _)| matches!(stage, ViewStage::Aggregate(_)));
+        let (mut updates, mut pending, mut consolidated) = (Vec::new(), 0, SLICE_ROWS);
+        for mut rest in tuples.chunk_by(|a, b| !is_bulk || a.0 == b.0) {
+            let mut most = if is_bulk { 1 } else { *SLICE_TUPLES.start() };
+            while !rest.is_empty() {
+                let slice;
+                (slice, rest) = rest.split_at(most.min(rest.len()));
+                let joined = match &mut self.join {
+                    Some(join) => join.update(slice),
+                    None => slice.iter().map(|(_, tuple)| tuple.clone()).collect(),
+                };
+                most = (most * SLICE_ROWS / joined.len().max(1)).clamp(1, (most * 4).min(*SLICE_TUPLES.end()));
+                let of_slice = self.through_stages(&joined, turn).unwrap_or_default();
+                pending += bytes(&of_slice);
+                updates.extend(of_slice);
+                if cancels && updates.len() > 2 * consolidated {
+                    consolidate(&mut updates);
+                    (pending, consolidated) = (bytes(&updates), updates.len().max(SLICE_ROWS));
+                }
+                self.memory.end_slice(pending);
+            }
+        }
+        updates
     }
 
     fn through_stages(&mut self, joined: &[TupleUpdate], turn: &ViewTurn<'_>) -> Option<Vec<ViewUpdate>> {

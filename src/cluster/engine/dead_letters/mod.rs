@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -61,6 +62,17 @@ impl DeadLetterFolders {
         DeadLetterFolders { folder, limit_bytes, open: Mutex::default() }
     }
 
+    /// Returns the pipelines that have a folder.
+    pub fn stored(&self) -> Vec<Uuid> {
+        let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+    }
+
+    /// Returns whether a pipeline is open on this worker.
+    pub fn is_leased(&self, pipeline: Uuid) -> bool {
+        self.of(pipeline).leases.load(Ordering::Acquire) > 0
+    }
+
     /// The folder of a pipeline: one for all who ask.
     pub fn of(&self, pipeline: Uuid) -> Arc<DeadLetterFolder> {
         let mut open = self.open.lock();
@@ -72,6 +84,7 @@ impl DeadLetterFolders {
             folder: self.folder.join(pipeline.to_string()),
             limit_bytes: self.limit_bytes,
             inner: Mutex::default(),
+            leases: AtomicUsize::new(0),
         });
         open.insert(pipeline, Arc::downgrade(&folder));
         folder
@@ -92,6 +105,18 @@ pub struct DeadLetterFolder {
     folder: PathBuf,
     limit_bytes: u64,
     inner: Mutex<LetterWriter>,
+    leases: AtomicUsize,
+}
+
+/// Held by an open pipeline. The folder's file is closed with the last lease, whoever still refers to the folder.
+pub struct FolderLease(pub Arc<DeadLetterFolder>);
+
+impl Drop for FolderLease {
+    fn drop(&mut self) {
+        if self.0.leases.fetch_sub(1, Ordering::AcqRel) == 1 {
+            self.0.inner.lock().segment = None;
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -200,8 +225,22 @@ impl DeadLetterFolder {
     }
 
     /// A pipeline begins: what went wrong before is not its fault.
-    pub fn begin(&self) {
+    pub fn begin(self: Arc<Self>) -> FolderLease {
+        self.leases.fetch_add(1, Ordering::AcqRel);
         self.inner.lock().failure = None;
+        FolderLease(self)
+    }
+
+    /// Removes the folder, unless a pipeline has it open.
+    pub fn remove(&self) {
+        let mut inner = self.inner.lock();
+        if self.leases.load(Ordering::Acquire) > 0 {
+            return;
+        }
+        inner.segment = None;
+        if let Err(error) = fs::remove_dir_all(&self.folder) {
+            tracing::warn!(folder = %self.folder.display(), %error, "cannot remove the dead letters of a deleted pipeline");
+        }
     }
 
     /// All letters in numbers, and some of them whole.
