@@ -438,6 +438,7 @@ impl<'c, 'a> Chain<'c, 'a> {
             windowed: true,
             replaced,
             matched,
+            lost_match: self.record.lost_match || self.record.matched.is_some(),
             ..self.record.clone()
         };
     }

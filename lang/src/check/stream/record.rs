@@ -1,5 +1,6 @@
 //! The scope of a stream's records: fields, the names that the record goes by, the bounds of its window.
 
+use super::aggregate::is_aggregate;
 use super::graph::Graph;
 use super::in_vain::warn_of_absent;
 use super::match_scope::MatchScope;
@@ -35,6 +36,8 @@ pub(super) struct StreamRecord {
     pub matched: Option<Arc<MatchShape>>,
     /// Are there `match_start`, `match_end` and `match_duration_ms`?
     pub matches: bool,
+    /// Whether they were matches before a refused operator, so that their aliases are unknown.
+    pub lost_match: bool,
     /// Is there a `_revision`?
     pub revised: bool,
     /// Of late records of a sequence or join, its name and the fields that they can have, if all are known.
@@ -53,6 +56,7 @@ impl StreamRecord {
             event: None,
             matched: None,
             matches: false,
+            lost_match: false,
             revised: false,
             late_fields: None,
         }
@@ -349,8 +353,11 @@ impl Scope for RecordScope<'_> {
     fn call(&mut self, name: &Ident, args: &[Arg], span: Span, expressions: &mut Expressions) -> Option<Resolution> {
         let Some(matched) = self.record.matched.as_deref() else {
             let is_replaced = expressions.declared().function(&name.name).is_some();
+            let takes_alias = is_aggregate(&name.name, args.len()) || &*name.name == "event_time";
             return if is_replaced {
                 None
+            } else if self.record.lost_match && takes_alias {
+                Some(Resolution::Refused)
             } else {
                 self.time_of(name, args).or_else(|| self.property(name, args, expressions))
             };
