@@ -101,7 +101,7 @@ pub fn places(order: &ArrivalOrder, port: usize, rows: &Rows) -> Vec<ArrivalPlac
     (0..rows.len()).map(place).collect()
 }
 
-/// Numbers the rows of all ports among those of one position. `all`: the places of the rows of all peers.
+/// Numbers the rows of all ports among those that one record caused. `all`: the places of the rows of all peers.
 pub fn number(order: &ArrivalOrder, ports: &mut [Option<Rows>], all: Option<Vec<ArrivalPlace>>) {
     let of_port = |(port, rows): (usize, &Option<Rows>)| rows.as_ref().map(|rows| places(order, port, rows));
     let own: Vec<Vec<ArrivalPlace>> = ports.iter().enumerate().map(|port| of_port(port).unwrap_or_default()).collect();
@@ -113,8 +113,9 @@ pub fn number(order: &ArrivalOrder, ports: &mut [Option<Rows>], all: Option<Vec<
         let Some(rows) = rows else { continue };
         let (mut before, mut first) = (None, 0);
         let number = |place: ArrivalPlace| {
-            if before != Some(place.0) {
-                (before, first) = (Some(place.0), all.partition_point(|other| other.0 < place.0));
+            let record = place.0 >> phase::BITS;
+            if before != Some(record) {
+                (before, first) = (Some(record), all.partition_point(|other| other.0 >> phase::BITS < record));
             }
             (all[first..].partition_point(|other| *other < place)) as u32
         };

@@ -323,25 +323,28 @@ fn ways_to_all(plan: &Plan) -> Vec<Option<ResultPaths>> {
 /// The ways to the output of a node, given those to the nodes before it.
 fn ways_to(plan: &Plan, node: &Node, known: &[Option<ResultPaths>]) -> Option<ResultPaths> {
     let of = |input: &NodeId| known.get(*input as usize).cloned().flatten();
+    let merged = |node: &Node| {
+        let all: Vec<ResultPaths> = node.inputs.iter().map(of).collect::<Option<_>>()?;
+        let ways: BTreeSet<ResultPath> = all.into_iter().flatten().map(|(way, _)| way).collect();
+        let ranks = Ranks::new(&ways.iter().collect::<Vec<_>>());
+        let places: Vec<PartRanks> = ways.iter().map(|way| ranks.of(way)).collect();
+        Some(ways.into_iter().map(|way| way.through(node.stream)).zip(places).collect::<ResultPaths>())
+    };
     let ways: ResultPaths = match &node.op {
         Op::Input(_) => vec![(ResultPath::default(), PartRanks::default())],
         Op::Timer { .. } => {
             let begun = ResultPath { timer: Some(node.stream), ..ResultPath::default() };
             vec![(begun.through(node.stream), PartRanks::default())]
         }
-        Op::Merge(_) => {
-            let all: Vec<ResultPaths> = node.inputs.iter().map(of).collect::<Option<_>>()?;
-            let ways: BTreeSet<ResultPath> = all.into_iter().flatten().map(|(way, _)| way).collect();
-            let ranks = Ranks::new(&ways.iter().collect::<Vec<_>>());
-            let places: Vec<PartRanks> = ways.iter().map(|way| ranks.of(way)).collect();
-            ways.into_iter().map(|way| way.through(node.stream)).zip(places).collect()
-        }
+        Op::Merge(_) => merged(node)?,
         Op::Late { .. } => {
-            // Rows that are late at an operator of several inputs do not say by which of them they came.
-            let Some((operator, first)) = node.inputs.first().zip(sources(plan, node).first()) else {
+            let Some(operator) = node.inputs.first().map(|operator| &plan.nodes[*operator as usize]) else {
                 return Some(ResultPaths::new());
             };
-            let in_front = enter(of(first)?, plan, *first, plan.nodes[*operator as usize].stream);
+            let in_front = match &operator.inputs[..] {
+                [only] => enter(of(only)?, plan, *only, operator.stream),
+                _ => merged(operator)?,
+            };
             in_front.into_iter().map(|(way, places)| (way.through(node.stream), places)).collect()
         }
         _ => match sources(plan, node).first() {

@@ -136,12 +136,13 @@ pub struct Rows {
     pub columns: Vec<Column>,
     /// The original records, if a downstream operator needs them whole.
     pub whole: Option<Whole>,
-    /// The window that released each row. Set after a window without a fused aggregate.
+    /// The window that produced each row. After a merge, only time and session windows are kept, and other rows have
+    /// [`Released::NONE`].
     pub released: Option<Arc<Vec<Released>>>,
     /// The rank of each row among the direct results of one record, or among the rows that one record fired with the
     /// same result time. With `None`, the row order applies.
     pub rank: Option<Arc<Vec<ResultRank>>>,
-    /// The number of each row among those with the same position across all peers, if an operator needs it. `None`
+    /// The number of each row among those that the same record caused across all peers, if an operator needs it. `None`
     /// means all 0.
     pub numbers: Option<Arc<Vec<u32>>>,
 }
@@ -160,6 +161,9 @@ pub struct Released {
 }
 
 impl Released {
+    /// Marks a row that no window produced. No time or session window has these bounds.
+    pub const NONE: Released = Released { instance: 0, start: 0, end: 0, revision: 0 };
+
     /// Describes the first firing of a window with these bounds.
     pub fn first(start: i64, end: i64) -> Released {
         Released { instance: 0, start, end, revision: 0 }
@@ -171,9 +175,18 @@ impl Rows {
     pub fn begins_window(&self, row: usize) -> bool {
         let window = |row: usize| {
             let instance = self.released.as_ref().map(|released| released[row].instance);
-            (instance, self.pos[row], self.time[row])
+            (instance, self.pos[row], self.result_time(row))
         };
         row == 0 || window(row) != window(row - 1)
+    }
+
+    /// Returns the time by which a fired row is ordered. It differs from the event time only between a window and its
+    /// aggregate, where records keep their own time.
+    pub fn result_time(&self, row: usize) -> i64 {
+        match &self.released {
+            Some(windows) if windows[row] != Released::NONE => windows[row].end,
+            _ => self.time[row],
+        }
     }
 
     pub fn len(&self) -> usize {

@@ -33,6 +33,8 @@ impl Term {
 #[derive(Clone, Debug)]
 pub struct Watermark {
     terms: Vec<Term>,
+    /// The terms of each upstream window that reads only some of the sources; see [`Watermark::following`].
+    producers: Vec<Vec<Term>>,
     /// Clock of each source behind the last chunk.
     clocks: Vec<i64>,
     floor: i64,
@@ -73,7 +75,39 @@ impl Watermark {
                 Term { all: named.is_empty(), sources: named, delay: term.delay }
             })
             .collect();
-        Watermark { terms, clocks: vec![NEVER; sources.max(1)], floor: NEVER, were: None, backlog_delay: None }
+        Watermark {
+            terms,
+            producers: Vec::new(),
+            clocks: vec![NEVER; sources.max(1)],
+            floor: NEVER,
+            were: None,
+            backlog_delay: None,
+        }
+    }
+
+    /// Keeps this watermark from overtaking `producer` while that one advances with the wall clock because all its
+    /// sources are idle. While one of them is active, it already bounds both watermarks.
+    pub fn following(mut self, producer: Watermark) -> Watermark {
+        self.producers.push(producer.terms);
+        self
+    }
+
+    /// Returns the watermark of these terms if all their sources are idle and some advance with the wall clock.
+    fn while_idle(terms: &[Term], chunk: &Chunk) -> Option<i64> {
+        let mut runs_on = None;
+        for (source, mark) in (0..).zip(chunk.idle.as_deref()?) {
+            for term in terms.iter().filter(|term| term.reads(source)) {
+                match mark {
+                    _ if source == chunk.source => return None,
+                    IdleClock::Idle => {}
+                    IdleClock::RunsOn(time) => {
+                        runs_on = Some(runs_on.unwrap_or(FOREVER).min(time.saturating_sub(term.delay)));
+                    }
+                    IdleClock::Active => return None,
+                }
+            }
+        }
+        runs_on
     }
 
     /// Returns the state to serialize.
@@ -164,6 +198,7 @@ impl Watermark {
         if let (None, FOREVER) = (delay, bound) {
             bound = runs_on.unwrap_or(NEVER);
         }
+        let bound = self.producers.iter().filter_map(|terms| Watermark::while_idle(terms, chunk)).fold(bound, i64::min);
         let run_on = match chunk.idle.as_deref().and_then(|idle| idle.get(own as usize)) {
             Some(IdleClock::RunsOn(time) | IdleClock::AtWallClock(time)) => *time,
             _ => NEVER,
@@ -300,6 +335,20 @@ mod tests {
             let silent = Chunk { idle: idle.clone(), ..chunk(2, 1, clocks) };
             let over = w.over(&silent);
             assert_eq!((over.before(0), over.reaches(10), over.last()), (5, 0, last));
+        }
+    }
+
+    #[test]
+    fn a_reader_waits_for_a_producer_whose_sources_are_idle() {
+        let of_sources = |sources: Vec<u32>| Watermark {
+            terms: vec![Term { sources, all: false, delay: 0 }],
+            clocks: vec![50, 55],
+            ..watermark(0)
+        };
+        let reader = of_sources(vec![0, 1]).following(of_sources(vec![0]));
+        for (mark, expected) in [(IdleClock::Active, 50), (IdleClock::RunsOn(52), 52), (IdleClock::Idle, 70)] {
+            let chunk = Chunk { idle: Some(Arc::new(vec![mark, IdleClock::Active])), ..chunk(0, 1, vec![70]) };
+            assert_eq!(reader.over(&chunk).last(), expected, "{mark:?}");
         }
     }
 

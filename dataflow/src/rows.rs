@@ -1,6 +1,6 @@
 //! Row-wise operations on batches: selection, concatenation, and reordering the parts of a chunk.
 
-use crate::batch::{EventTypes, Rows, phase};
+use crate::batch::{EventTypes, Released, Rows, phase};
 use crate::column::Column;
 use crate::result_rank::ResultRank;
 use crate::whole::Whole;
@@ -82,8 +82,8 @@ impl Rows {
             .map(|index| Column::concat(&parts.iter().map(|part| &part.columns[index]).collect::<Vec<_>>()))
             .collect();
         let wholes = parts.iter().map(|part| part.whole.as_ref()).collect::<Option<Vec<_>>>();
-        let released = concat_all(parts.iter().map(|part| part.released.as_ref()));
-        let rank = concat_ranks(&parts);
+        let released = concat_hidden(&parts, |part| part.released.as_ref(), Released::NONE);
+        let rank = concat_hidden(&parts, |part| part.rank.as_ref(), ResultRank::default());
         Some(Rows {
             pos: Arc::new(parts.iter().flat_map(|part| part.pos.iter().copied()).collect()),
             time: Arc::new(parts.iter().flat_map(|part| part.time.iter().copied()).collect()),
@@ -110,7 +110,7 @@ impl Rows {
             let pos = self.pos[row as usize];
             let timed = pos & ((1 << phase::BITS) - 1) != phase::DIRECT;
             let rank = ResultRank::of(&self, row as usize);
-            (pos, if timed { self.time[row as usize] } else { 0 }, rank)
+            (pos, if timed { self.result_time(row as usize) } else { 0 }, rank)
         };
         let mut order: Vec<u32> = (0..self.len() as u32).collect();
         if order.is_sorted_by_key(|&row| key(row)) {
@@ -125,14 +125,19 @@ fn take_all<T: Copy>(all: &Option<Arc<Vec<T>>>, rows: &[u32]) -> Option<Arc<Vec<
     all.as_ref().map(|all| Arc::new(rows.iter().map(|&row| all[row as usize]).collect()))
 }
 
-fn concat_all<'a, T: Copy + 'a>(parts: impl Iterator<Item = Option<&'a Arc<Vec<T>>>>) -> Option<Arc<Vec<T>>> {
-    let parts = parts.collect::<Option<Vec<_>>>()?;
-    Some(Arc::new(parts.into_iter().flat_map(|part| part.iter().copied()).collect()))
-}
-
-/// Ranks of all rows; those of parts without ranks, which nothing fired, come first.
-fn concat_ranks(parts: &[Rows]) -> Option<Arc<Vec<ResultRank>>> {
-    parts.iter().find(|part| part.rank.is_some())?;
-    let ranks = parts.iter().flat_map(|part| (0..part.len()).map(|row| ResultRank::of(part, row)));
-    Some(Arc::new(ranks.collect()))
+/// Concatenates an optional hidden column, if any part has it. The rows of the other parts get `missing`.
+fn concat_hidden<T: Copy>(
+    parts: &[Rows],
+    column: impl Fn(&Rows) -> Option<&Arc<Vec<T>>>,
+    missing: T,
+) -> Option<Arc<Vec<T>>> {
+    parts.iter().find_map(&column)?;
+    let mut all = Vec::with_capacity(parts.iter().map(Rows::len).sum());
+    for part in parts {
+        match column(part) {
+            Some(values) => all.extend_from_slice(values),
+            None => all.resize(all.len() + part.len(), missing),
+        }
+    }
+    Some(Arc::new(all))
 }

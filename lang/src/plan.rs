@@ -15,6 +15,7 @@ mod emission;
 mod join_key;
 mod key_clock;
 mod operator;
+mod placing;
 mod subscription;
 mod table;
 mod window;
@@ -29,6 +30,7 @@ pub use operator::{
     Distribution, EventName, Op, OperatorKind, OperatorProperties, PartitionKey, ResultOrder, StateKind,
     TimeDependence, TopicPart,
 };
+pub use placing::result_producers;
 pub use subscription::{Input, MessageForm, MessageFormat, MessageProperty, Subscription, UntypedMessage};
 pub use table::{
     CHANGE_MEMBER, Changes, ColumnSource, ColumnSources, ENRICH_FIELDS, Enrich, Lookup, LookupWait, TABLE_MEMBER,

@@ -60,7 +60,10 @@ fn a_run_on_a_file_goes_on_behind_its_checkpoint() {
         let command = ["run", program, "--input", "input.jsonl", "--checkpoint-dir", folder];
         let finished = rarog_in(&scratch, &command).exits(0).says(&["resuming from checkpoint"]);
         assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
-        assert_eq!(finished.stdout, scratch.read(&format!("{folder}/rest.jsonl")));
+        // 0.1.0 counted the minute that ends at 08:03 for the window after it.
+        let high = |value: &str| format!(r#""Highs","timestamp":"2026-01-01T08:06:00Z","data":{{"high":{value}}}"#);
+        let expected = scratch.read(&format!("{folder}/rest.jsonl")).replace(&high("50.5"), &high("49.5"));
+        assert_eq!(finished.stdout, expected);
     }
 }
 

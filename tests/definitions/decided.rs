@@ -1,5 +1,5 @@
 //! Is the result of a program decided by the language? Rows of joins and matches that come at one time and of one cause may be
-//! exchanged, and so may results of windows whose records came out of order, or that are corrected: what reads them by position
+//! exchanged, and so may results of windows that are corrected: what reads them by position
 //! is not decided.
 //!
 //! Kinds of values go by names: a field whose name begins with `k` or `v` may hold 1 as well as 1.0, which are one key of
@@ -11,12 +11,25 @@ use std::collections::BTreeSet;
 
 /// Does no order that is free decide anything?
 pub fn is_decided(program: &Program) -> bool {
+    is_decided_with(program, false)
+}
+
+/// The same for any arrival order, which determines the order of the keys of a window.
+pub fn is_decided_when_shuffled(program: &Program) -> bool {
+    is_decided_with(program, true)
+}
+
+fn is_decided_with(program: &Program, shuffled: bool) -> bool {
     let (mut loose, mut released): (BTreeSet<&str>, BTreeSet<&str>) = Default::default();
     for index in program.in_order() {
         let stream = &program.streams[index];
         let reads = |names: &BTreeSet<&str>| stream.reads().iter().any(|name| names.contains(name));
         let reads_released = reads(&released);
-        let Some(is_loose) = order_behind(stream, reads(&loose), reads_released) else { return false };
+        let reads_loose = match &stream.source {
+            Source::Late(of) => has_loose_late_records(program, of, &loose),
+            _ => reads(&loose),
+        };
+        let Some(is_loose) = order_behind(stream, reads_loose, reads_released, shuffled) else { return false };
         if is_loose {
             loose.insert(&stream.name);
         }
@@ -27,6 +40,12 @@ pub fn is_decided(program: &Program) -> bool {
     true
 }
 
+/// Late records are in the order of the stream's inputs, whatever the order of its results.
+fn has_loose_late_records(program: &Program, of: &str, loose: &BTreeSet<&str>) -> bool {
+    let mut inputs = program.streams.iter().filter(|stream| stream.name == of).flat_map(Stream::reads);
+    inputs.any(|input| loose.contains(input))
+}
+
 /// Does the stream release several records at one time?
 fn releases(stream: &Stream) -> bool {
     stream.ops.iter().any(|op| matches!(op, Op::Window(_)))
@@ -34,7 +53,7 @@ fn releases(stream: &Stream) -> bool {
 }
 
 /// Is the order of a stream's results partly free? `None`: it decides something in the stream.
-fn order_behind(stream: &Stream, reads_loose: bool, reads_released: bool) -> Option<bool> {
+fn order_behind(stream: &Stream, reads_loose: bool, reads_released: bool, shuffled: bool) -> Option<bool> {
     let mut loose = match &stream.source {
         Source::One(_) | Source::Merge(_) | Source::Late(_) => reads_loose,
         Source::Join(_) => true,
@@ -52,10 +71,9 @@ fn order_behind(stream: &Stream, reads_loose: bool, reads_released: bool) -> Opt
             }
             Op::Distinct(..) | Op::Limit(_) if loose => return None,
             Op::Window(Window::Count { .. }) if loose => return None,
-            Op::Window(window) => {
+            Op::Window(_) => {
                 windowed = true;
-                let slides = matches!(window, Window::Time { slide: Some(_), .. } | Window::Calendar(_));
-                loose |= keyed && (slides || stream.allowed_lateness() > 0);
+                loose |= keyed && (shuffled || stream.allowed_lateness() > 0);
             }
             Op::Aggregate(items) => {
                 if loose && !(windowed && items.iter().all(is_order_free)) {
@@ -67,7 +85,7 @@ fn order_behind(stream: &Stream, reads_loose: bool, reads_released: bool) -> Opt
                     }
                 }
                 // Records that were released together go to their keys, and come back in any order.
-                loose |= keyed && (windowed || reads_released);
+                loose |= keyed && reads_released;
             }
             _ => {}
         }

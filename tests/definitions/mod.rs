@@ -26,6 +26,7 @@ mod per_key;
 mod program;
 mod random;
 mod record;
+mod refused;
 mod run;
 mod shrink;
 mod shuffled;
@@ -58,6 +59,26 @@ fn sequences() {
 #[test]
 fn merges() {
     run::area(Area::Merges, 300);
+}
+
+#[test]
+fn rollups() {
+    run::area(Area::Rollups, 300);
+}
+
+#[test]
+fn keys_in_order() {
+    run::area(Area::Keys, 100);
+}
+
+#[test]
+fn late_order() {
+    run::area(Area::Late, 150);
+}
+
+#[test]
+fn a_refused_operator_causes_no_other_error() {
+    refused::all(300);
 }
 
 #[test]

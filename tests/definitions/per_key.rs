@@ -11,7 +11,7 @@ use crate::definitions::value::{MILLI, SECOND};
 use std::collections::BTreeMap;
 
 /// Programs, `W` being what is said of the watermark. None of them depends on the order of records with one time.
-const PROGRAMS_BY_KEY: [&str; 8] = [
+const PROGRAMS_BY_KEY: [&str; 10] = [
     "stream S = A W .partition_by(k) .window(4s) .aggregate(n: count(), s: sum(v)) .emit(k, n, s)",
     "stream S = A W .where(v > 3) .partition_by(k) .window(6s, sliding: 2s) .aggregate(n: count(), s: sum(v)) .emit(k, n, s)",
     "stream S = A W .partition_by(k) .allowed_lateness(3s) .window(4s) .aggregate(n: count()) .emit(k, n)",
@@ -21,6 +21,10 @@ const PROGRAMS_BY_KEY: [&str; 8] = [
     "stream S = join(A as a, B as b) .on(a.k == b.k) .window(3s) W .emit(k: a.k, v: a.v, w: b.v)",
     "stream F = A W .partition_by(k) .window(2s) .aggregate(n: count()) .emit(k, n)\n\
      stream S = F .partition_by(k) .window(6s) .aggregate(n: sum(n)) .emit(k, n)",
+    "stream F = A W .partition_by(k) .window(session: 1s) .aggregate(n: count()) .emit(k, n)\n\
+     stream S = F .partition_by(k) .window(2s) .aggregate(n: sum(n)) .emit(k, n)",
+    "stream F = A W .partition_by(k) .window(2s) .aggregate(v: count()) .emit(k, v)\n\
+     stream S = merge(F, A) .partition_by(k) .window(4s) .where(v > 0) .aggregate(t: max(event_time())) .emit(k, t)",
 ];
 
 /// A record: type, key, time in ms, number.
@@ -81,7 +85,7 @@ fn agree(found: &(Vec<String>, usize), expected: &(Vec<String>, usize), about: &
     );
 }
 
-fn seeds(programs: u64) -> std::ops::Range<u64> {
+pub fn seeds(programs: u64) -> std::ops::Range<u64> {
     match number(SEED) {
         Some(seed) => seed..seed + 1,
         None => 0..number(PROGRAMS).unwrap_or(programs),

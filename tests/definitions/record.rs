@@ -17,6 +17,8 @@ pub struct Rec {
     pub bounds: Option<(i64, i64)>,
     /// Number of the release that it belongs to, behind a window.
     pub release: Option<u64>,
+    /// Whether it is a result of a time or session window.
+    pub is_result: bool,
     /// How often its window had fired before.
     pub revision: i64,
     /// What was joined or captured, by input or alias.
@@ -36,6 +38,11 @@ pub struct Part {
 }
 
 impl Rec {
+    /// The instant by which a time window places it.
+    pub fn instant(&self) -> i64 {
+        self.time - i64::from(self.is_result)
+    }
+
     /// The value of a field, null if it has none.
     pub fn field(&self, name: &str) -> V {
         self.fields.iter().find(|(other, _)| other == name).map_or(V::Null, |(_, value)| value.clone())

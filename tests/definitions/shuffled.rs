@@ -5,6 +5,7 @@
 //! would be in order of arrival.
 
 use crate::definitions::case::{Case, compare};
+use crate::definitions::decided::is_decided_when_shuffled;
 use crate::definitions::engine::{self, Answer};
 use crate::definitions::events::Event;
 use crate::definitions::generate::{self, Area};
@@ -29,7 +30,7 @@ pub fn all(seeds: u64) {
     for seed in seeds {
         let area = [Area::Windows, Area::Joins, Area::Sequences][(seed % 3) as usize];
         let mut case = generate::case(area, seed);
-        if !goes_by_time(&case.program) {
+        if !goes_by_time(&case.program) || !is_decided_when_shuffled(&case.program) {
             continue;
         }
         tolerate(&mut case.program);

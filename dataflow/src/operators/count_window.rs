@@ -265,7 +265,9 @@ impl CountWindow {
         if let (Some(groups), Some(states)) = (&mut groups, states) {
             groups.restore(0, states)?;
         }
-        let records = records.into_owned().into_iter().map(|held| realign.held(held)).collect();
+        let mut records: Vec<_> = records.into_owned().into_iter().map(|held| realign.held(held)).collect();
+        // Up to 0.2.0, records were stored with time 0. The closest time in their pane stands in for it.
+        records.iter_mut().for_each(|held| held.rank.0 = held.rank.0.max(min).min(max));
         Ok(CountPane { count, key, min, max, groups, rest: None, records })
     }
 }
@@ -321,7 +323,7 @@ impl Operator for CountWindow {
             let pane = self.contents[slot].pane(self.pane, time, key, self.calls.as_ref());
             match (&arguments, &mut pane.groups) {
                 (Some(arguments), Some(groups)) => groups.add(0, arguments, row, arrival),
-                _ => pane.records.push(WindowRecord::of(&rows, row, arrival)),
+                _ => pane.records.push(WindowRecord::of(&rows, row, (time, chunk.seq, pos))),
             }
             if !self.full(slot) {
                 continue;
@@ -338,7 +340,7 @@ impl Operator for CountWindow {
                     self.instances += 1;
                     let (start, end) = content.bounds();
                     let released = Released { instance: self.instances, ..Released::first(start, end) };
-                    releases.push(pos, end, rank, released, content.panes.iter().flat_map(|pane| &pane.records));
+                    releases.push(pos, rank, released, content.panes.iter().flat_map(|pane| &pane.records));
                 }
             }
             self.forget(slot);

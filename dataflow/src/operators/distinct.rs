@@ -162,15 +162,20 @@ fn memory(within: i64) -> i64 {
     within.max(MEMORY_NS)
 }
 
-/// Rows that are the first of their values in their window.
-fn select_per_window(rows: &Rows, values: &KeyColumns) -> Vec<u32> {
+/// Rows that are the first of their values in their window, or at least `within` after the last one that passed.
+fn select_per_window(rows: &Rows, values: &KeyColumns, within: Option<i64>) -> Vec<u32> {
     let mut seen = KeyTable::default();
+    // By slot, the time of the row that passed last.
+    let mut passed: Vec<i64> = Vec::new();
     let mut selected = Vec::new();
     for row in 0..rows.len() {
         if row > 0 && rows.begins_window(row) {
             seen = KeyTable::default();
         }
-        if seen.slot(values, row).1 {
+        let (slot, is_new) = seen.slot(values, row);
+        passed.resize(seen.slots(), 0);
+        if is_new || within.is_some_and(|within| rows.time[row].saturating_sub(passed[slot]) >= within) {
+            passed[slot] = rows.time[row];
             selected.push(row as u32);
         }
     }
@@ -226,7 +231,7 @@ impl Operator for Distinct {
                 context.limit_hits(chunk, rows, &kernel.limit_hits());
             }
             match self.per_window {
-                true => select_per_window(rows, &values),
+                true => select_per_window(rows, &values, self.within),
                 false => self.select(rows, &values, &progress),
             }
         });

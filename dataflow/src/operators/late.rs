@@ -14,6 +14,7 @@ use super::clock_mover::ClockMovers;
 use crate::batch::{Chunk, Rows, phase};
 use crate::column::Column;
 use crate::encode::Encoder;
+use crate::result_rank::ResultRank;
 use crate::run_state::DeadRecord;
 use crate::whole::Whole;
 use rarog_lang::eval::text::to_text;
@@ -78,8 +79,15 @@ impl OperatorContext {
         }
         let count: usize = noted.iter().map(|noted| noted.late.len()).sum();
         self.shared.counters.late.fetch_add(count as u64, Ordering::Relaxed);
-        let parts =
-            noted.into_iter().map(|LateRows { port, rows, late }| (port, self.whole(chunk, port, rows.take(&late))));
+        let order = (self.node().inputs.len() > 1).then(|| self.arrival_order());
+        let has_ranks = noted.iter().any(|noted| noted.rows.rank.is_some());
+        let parts = noted.into_iter().map(|LateRows { port, rows, late }| {
+            let rows = self.whole(chunk, port, rows.take(&late));
+            match &order {
+                Some(order) => (port, order.ranked(port, rows, has_ranks)),
+                None => (port, rows),
+            }
+        });
         let Some(reader) = self.late.reader else {
             self.late_letters(chunk, &parts.collect::<Vec<_>>());
             return None;
@@ -114,10 +122,13 @@ impl OperatorContext {
     /// Rows by port, as dead letters in the order in which they came.
     fn late_letters(&self, chunk: &Chunk, parts: &[(usize, Rows)]) {
         let encoders: Vec<Encoder> = parts.iter().map(|(port, _)| Encoder::new(self.input_layout(*port))).collect();
-        let rows_of = |part: usize| (0..parts[part].1.len()).map(move |row| (parts[part].1.pos[row], part, row));
-        let mut letters: Vec<(u64, usize, usize)> = (0..parts.len()).flat_map(rows_of).collect();
+        let rows_of = |part: usize| {
+            let rows = &parts[part].1;
+            (0..rows.len()).map(move |row| (rows.pos[row], ResultRank::of(rows, row), part, row))
+        };
+        let mut letters: Vec<_> = (0..parts.len()).flat_map(rows_of).collect();
         letters.sort_unstable();
-        for (pos, part, row) in letters {
+        for (pos, _, part, row) in letters {
             let (mut raw, index) = (Vec::new(), pos >> phase::BITS);
             encoders[part].flat(&mut raw, &parts[part].1, row);
             self.shared.dead(DeadRecord {

@@ -6,7 +6,7 @@ use crate::batch::{Chunk, Rows};
 use crate::column::Column;
 use crate::kernel::Kernel;
 use crate::whole::Whole;
-use rarog_lang::plan::{Branch, Op, Plan};
+use rarog_lang::plan::{Branch, Op, Plan, result_producers};
 use std::sync::Arc;
 
 struct MergeInput {
@@ -15,6 +15,8 @@ struct MergeInput {
     conditions: Vec<Kernel>,
     unconditional: bool,
     columns: Vec<Option<u32>>,
+    /// Whether the rows keep [`Rows::released`], by which a downstream time window recognizes window results.
+    keeps_windows: bool,
 }
 
 pub struct Merge {
@@ -28,6 +30,8 @@ impl Merge {
     /// One entry per input that the branches name.
     pub fn new(branches: &[Branch], context: &OperatorContext) -> Merge {
         let mut entries: Vec<MergeInput> = Vec::new();
+        let nodes = &context.plan().nodes;
+        let precedes_window = nodes[context.node as usize..].iter().any(|node| node.op.is_time_window());
         for branch in branches {
             let port = branch.input as usize;
             let condition = branch.condition.as_ref().map(|expr| context.kernel(expr, context.input_layout(port)));
@@ -38,6 +42,7 @@ impl Merge {
                     conditions: vec![],
                     unconditional: false,
                     columns: branch.columns.clone(),
+                    keeps_windows: precedes_window && !result_producers(nodes, context.node().inputs[port]).is_empty(),
                 });
                 entries.len() - 1
             });
@@ -99,7 +104,7 @@ impl MergeInput {
             .iter()
             .map(|column| column.map_or(Column::Null(rows.len()), |index| rows.columns[index as usize].clone()))
             .collect();
-        Some(Rows { columns, ..rows })
+        Some(Rows { columns, released: rows.released.filter(|_| self.keeps_windows), ..rows })
     }
 }
 

@@ -40,6 +40,7 @@ mod merge;
 mod numbers;
 mod panes;
 mod per_key;
+mod placing;
 mod print;
 mod process;
 mod project;
@@ -83,6 +84,9 @@ pub struct OperatorContext {
     /// The number of sources, and whether this is a replay.
     pub clock_mode: ClockMode,
     late: late::LateCollector,
+    placing: placing::Placing,
+    /// Whether this is a window whose released records go on to an aggregate, and so keep their own time.
+    feeds_aggregate: bool,
 }
 
 /// The number of source clocks and what drives them.
@@ -99,7 +103,9 @@ impl OperatorContext {
     pub fn new(shared: Arc<RunState>, node: NodeId, clock_mode: ClockMode) -> OperatorContext {
         let late = late::LateCollector::new(&shared.plan, node);
         let functions = shared.plan.functions.clone().into();
-        OperatorContext { shared, node, functions, clock_mode, late }
+        let placing = placing::Placing::of(&shared.plan, node);
+        let feeds_aggregate = window_rows::feeds_aggregate(&shared.plan, node);
+        OperatorContext { shared, node, functions, clock_mode, late, placing, feeds_aggregate }
     }
 
     /// Compiles an expression for records of this layout. Its evaluation is cancelled when the run ends.
@@ -157,8 +163,7 @@ impl OperatorContext {
             let clock = ClockTerm { input: None, delay: 0 };
             return crate::clock::Watermark::new(self.plan(), &[clock], 1, true);
         }
-        self.watermark_of(&self.plan().streams[self.node().stream as usize].clock)
-            .held_by_backlogs(self.plan().backlog_delay(self.node))
+        self.reader_watermark().held_by_backlogs(self.plan().backlog_delay(self.node))
     }
 
     /// The table that is the input at a port.

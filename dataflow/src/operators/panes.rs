@@ -25,6 +25,9 @@ pub struct Pane<P> {
     pub earliest: (i64, Arrival),
     /// Where the record stood that came first.
     pub began: Arrival,
+    /// Whether a later pane of the key may have begun before this one.
+    #[serde(skip)]
+    pub is_overtaken: bool,
     /// What is kept of the records.
     pub state: P,
 }
@@ -46,7 +49,7 @@ pub type SavedPanes<S> = (Arc<[Value]>, Vec<Pane<S>>, Vec<(i128, u64)>);
 
 /// A record on its way into a pane.
 pub struct PaneRecord {
-    /// Event time, ns.
+    /// The instant by which it is placed, ns.
     pub time: i64,
     /// Where it stands.
     pub began: Arrival,
@@ -75,6 +78,13 @@ impl<P> KeyContent<P> {
     pub fn between(&self, start: i128, end: i128) -> std::ops::Range<usize> {
         let at = |time: i128| self.panes.partition_point(|pane| pane.start < time);
         at(start)..at(end)
+    }
+
+    /// Returns the arrival of the first record in these panes. Panes after one that is not overtaken began later, so
+    /// for ordered input this reads only the first pane.
+    pub fn began(&self, panes: std::ops::Range<usize>) -> Arrival {
+        let count = self.panes.range(panes.clone()).position(|pane| !pane.is_overtaken).map_or(usize::MAX, |at| at + 1);
+        self.panes.range(panes).take(count).map(|pane| pane.began).min().unwrap_or_default()
     }
 }
 
@@ -160,7 +170,8 @@ impl<P> Panes<P> {
             }
             Err(place) => {
                 let key = columns.like(row, self.keys.key(slot));
-                panes.insert(place, Pane { start, key, earliest: came, began: record.began, state: state() });
+                let (began, is_overtaken) = (record.began, place < panes.len());
+                panes.insert(place, Pane { start, key, earliest: came, began, is_overtaken, state: state() });
                 self.expect(slot, start, w);
                 place
             }
@@ -196,15 +207,16 @@ impl<P> Panes<P> {
     }
 
     /// Slots of the keys that have a record in the window with this end, in the order in which they are reported: by where
-    /// the first record of their first pane in it stood.
+    /// their first record in it stood.
     pub fn reported(&self, end: i128) -> Vec<u32> {
         let start = self.grid.start(end);
         let mut reported: Vec<(Arrival, u64, u32)> = Vec::with_capacity(self.waiting.len());
         for &slot in &self.waiting {
             let content = &self.contents[slot as usize];
             let has_fired = content.fired.iter().any(|(fired, _)| *fired == end);
-            if let Some(pane) = content.panes.range(content.between(start, end)).next().filter(|_| !has_fired) {
-                reported.push((pane.began, self.keys.hash(slot as usize), slot));
+            let panes = content.between(start, end);
+            if !panes.is_empty() && !has_fired {
+                reported.push((content.began(panes), self.keys.hash(slot as usize), slot));
             }
         }
         reported.sort_unstable();
@@ -320,6 +332,7 @@ impl<P> Panes<P> {
             key: pane.key.clone(),
             earliest: pane.earliest,
             began: pane.began,
+            is_overtaken: pane.is_overtaken,
             state: state(&pane.state),
         };
         let panes = content.panes.iter().map(pane).collect();
@@ -327,7 +340,12 @@ impl<P> Panes<P> {
     }
 
     /// Takes over a key that was written down when the watermark was w; its slot.
-    pub fn restore(&mut self, (key, panes, mut fired): SavedPanes<P>, w: i128) -> usize {
+    pub fn restore(&mut self, (key, mut panes, mut fired): SavedPanes<P>, w: i128) -> usize {
+        let mut later: Option<Arrival> = None;
+        for pane in panes.iter_mut().rev() {
+            pane.is_overtaken = later.is_some_and(|later| later < pane.began);
+            later = if pane.is_overtaken { later } else { Some(pane.began) };
+        }
         // It may have been written before some of its windows were fired.
         fired.retain(|(fired, _)| fired + self.lateness > w);
         let slot = self.keys.restore(SavedKey::of(key));

@@ -52,7 +52,7 @@ impl StatelessOperator for ReleasedFilter {
         };
         let windows = Rows {
             pos: Arc::new(first.iter().map(|row| rows.pos[*row as usize]).collect()),
-            time: Arc::new(first.iter().map(|row| rows.time[*row as usize]).collect()),
+            time: Arc::new(first.iter().map(|row| rows.result_time(*row as usize)).collect()),
             event: EventTypes::One(context.stream()),
             columns: vec![from_values((0..first.len()).map(list).collect())],
             whole: None,

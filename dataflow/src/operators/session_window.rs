@@ -157,7 +157,7 @@ impl SessionWindow {
                 self.instances += 1;
                 session.records.sort_by_key(|held| held.rank);
                 let released = Released { instance: self.instances, ..Released::first(session.first, end) };
-                fired.releases.push(pos, end, rank, released, session.records.iter());
+                fired.releases.push(pos, rank, released, session.records.iter());
             }
         }
         self.free.push(session.id);

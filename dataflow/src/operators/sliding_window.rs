@@ -80,7 +80,7 @@ struct FiringCause {
 }
 
 fn pane_record(input: &WindowInput, row: usize) -> PaneRecord {
-    PaneRecord { time: input.rows.time[row], began: Arrival::of(input.chunk.seq, input.rows, row) }
+    PaneRecord { time: input.instants[row], began: Arrival::of(input.chunk.seq, input.rows, row) }
 }
 
 impl SlidingWindow {
@@ -183,6 +183,7 @@ impl SlidingWindow {
         let content = self.panes.content(slot);
         let window = content.between(start, end);
         let first = &content.panes[window.start];
+        let rank = cause.rank.unwrap_or_else(|| content.began(window.clone()).rank(self.panes.keys.hash(slot)));
         let (groups, group) = if window.len() == 1 {
             (self.parts.groups(), first.state.slot)
         } else if cause.prepared {
@@ -206,7 +207,6 @@ impl SlidingWindow {
             }
             (&self.scratch, 0)
         };
-        let rank = cause.rank.unwrap_or_else(|| first.began.rank(self.panes.keys.hash(slot)));
         let time = clamp(end);
         let window = Some(Released { revision: cause.revision, ..Released::first(clamp(start), time) });
         results.push(&self.calls, cause.pos, &GroupResult { key: &first.key, groups, slot: group, window, time, rank });
@@ -226,7 +226,7 @@ impl SlidingWindow {
         let mut row = first;
         while row < rows.len() && input.index(row) <= reached {
             let w = input.progress.before(input.index(row)).into();
-            let start = self.grid.pane(rows.time[row]);
+            let start = self.grid.pane(input.instants[row]);
             if self.panes.is_late(start, w) {
                 context.late(0, rows, row);
                 row += 1;
@@ -258,7 +258,7 @@ impl SlidingWindow {
             self.slots.push(part.slot as u32);
         }
         let (rows, seq) = (input.rows, input.chunk.seq);
-        let rank = |row: usize| (rows.time[row], seq, rows.pos[row]);
+        let rank = |row: usize| (input.instants[row], seq, rows.pos[row]);
         self.parts.groups_mut().add_rows(&self.slots, run, &input.arguments, &rank);
     }
 
@@ -310,7 +310,7 @@ impl SlidingWindow {
             && prefix.block <= start
             && start < prefix.until
         {
-            let rank = (rows.time[row], seq, rows.pos[row]);
+            let rank = (input.instants[row], seq, rows.pos[row]);
             self.merged.groups_mut().add(prefix.slot, &input.arguments, row, rank);
         }
         let block = self.grid.block(start);
@@ -358,10 +358,11 @@ impl Operator for SlidingWindow {
             |(key, prefix): (SavedPanes<SavedAccumulators<'_>>, Option<(i128, i128, SavedAccumulators<'_>)>)| {
                 let (key, panes, fired) = key;
                 let mut parts = Vec::with_capacity(panes.len());
-                for Pane { start, key, earliest, began, state } in panes {
+                for Pane { start, key, earliest, began, is_overtaken, state } in panes {
                     let slot = self.parts.take();
                     self.parts.groups_mut().restore(slot, state)?;
-                    parts.push(Pane { start, key, earliest, began, state: PaneSlots { slot, rest: None } });
+                    let state = PaneSlots { slot, rest: None };
+                    parts.push(Pane { start, key, earliest, began, is_overtaken, state });
                 }
                 let slot = self.panes.restore((key, parts, fired), w);
                 let Some((block, until, states)) = prefix else { return Ok(()) };
@@ -384,7 +385,8 @@ impl Operator for SlidingWindow {
         if let Some(rows) = &rows {
             let columns = self.keys.of(rows);
             let arguments = self.calls.arguments(chunk, rows, context);
-            let input = WindowInput { chunk, progress: &progress, rows, columns, arguments };
+            let instants = context.placing.instants(rows);
+            let input = WindowInput { chunk, progress: &progress, rows, instants: &instants, columns, arguments };
             let mut row = 0;
             while row < rows.len() {
                 self.fire(progress.before(input.index(row)).into(), &progress, &mut results);

@@ -67,15 +67,15 @@ impl TimeRelease {
         let (start, time) = (self.grid.start(end), clamp(end));
         let released = Released { instance: self.instances, revision, ..Released::first(clamp(start), time) };
         let content = self.panes.content(slot);
-        let panes = content.panes.range(content.between(start, end));
-        let began = panes.clone().next().map_or_else(Arrival::default, |pane| pane.began);
-        let rank = rank.unwrap_or_else(|| began.rank(self.panes.keys.hash(slot)));
+        let window = content.between(start, end);
+        let panes = content.panes.range(window.clone());
+        let rank = rank.unwrap_or_else(|| content.began(window).rank(self.panes.keys.hash(slot)));
         match only {
-            Some(held) => releases.push(pos, time, rank, released, std::iter::once(held)),
+            Some(held) => releases.push(pos, rank, released, std::iter::once(held)),
             None => {
                 let mut records: Vec<&WindowRecord> = panes.flat_map(|pane| &pane.state).collect();
                 records.sort_by_key(|held| held.rank);
-                releases.push(pos, time, rank, released, records.into_iter());
+                releases.push(pos, rank, released, records.into_iter());
             }
         }
     }
@@ -83,11 +83,11 @@ impl TimeRelease {
     fn add(
         &mut self,
         (chunk, rows, columns): (&Chunk, &Rows, &KeyColumns),
-        row: usize,
+        (row, time): (usize, i64),
         w: i128,
         releases: &mut ReleasedRows,
     ) {
-        let (time, pos) = (rows.time[row], rows.pos[row]);
+        let pos = rows.pos[row];
         let start = self.grid.pane(time);
         let slot = self.panes.slot(columns, row);
         let corrected: Vec<i128> = match self.lateness > 0 && self.panes.has_fired(start, w) {
@@ -99,7 +99,7 @@ impl TimeRelease {
             self.panes.times_fired(slot, *end, held)
         };
         let times: Vec<u64> = corrected.iter().map(times).collect();
-        let held = WindowRecord::of(rows, row, (time, chunk.seq, pos));
+        let held = WindowRecord::placed(rows, row, time, chunk.seq);
         let arrived = PaneRecord { time, began: Arrival::of(chunk.seq, rows, row) };
         let only = (!corrected.is_empty() && !self.again).then(|| held.clone());
         self.panes.pane((slot, start, w), &arrived, (columns, row), Vec::new).push(held);
@@ -146,13 +146,13 @@ impl Operator for TimeRelease {
         let mut releases = ReleasedRows::new(context);
         if let Some(rows) = &rows {
             let columns = self.keys.of(rows);
-            for row in 0..rows.len() {
+            for (row, &instant) in context.placing.instants(rows).iter().enumerate() {
                 let w = progress.before((rows.pos[row] >> phase::BITS) as usize).into();
                 self.fire(w, &progress, &mut releases);
-                if self.panes.is_late(self.grid.pane(rows.time[row]), w) {
+                if self.panes.is_late(self.grid.pane(instant), w) {
                     context.late(0, rows, row);
                 } else {
-                    self.add((chunk, rows, &columns), row, w, &mut releases);
+                    self.add((chunk, rows, &columns), (row, instant), w, &mut releases);
                 }
             }
         }

@@ -85,7 +85,7 @@ impl TimeWindow {
         let mut reached = reaches(next);
         let mut row = first;
         while row < rows.len() && input.index(row) <= reached {
-            let time = rows.time[row];
+            let time = input.instants[row];
             self.closed = self.closed.max(input.progress.before(input.index(row)).into());
             let start = self.grid.pane(time);
             let end = self.grid.last_end(start);
@@ -116,11 +116,11 @@ impl TimeWindow {
         let Some((_, content)) = around.next() else { return };
         let known = around.next().map(|(_, content)| &content.keys);
         let (rows, seq) = (input.rows, input.chunk.seq);
-        let at = |row: usize| (rows.time[row], Arrival::of(seq, rows, row));
+        let at = |row: usize| (input.instants[row], Arrival::of(seq, rows, row));
         content.keys.slots_of(&input.columns, run.clone(), at, known, &mut self.slots);
         content.keys.touch_all(&self.slots);
         content.groups.grow(content.keys.slots());
-        content.groups.add_rows(&self.slots, run, &input.arguments, &|row| (rows.time[row], seq, rows.pos[row]));
+        content.groups.add_rows(&self.slots, run, &input.arguments, &|row| (input.instants[row], seq, rows.pos[row]));
     }
 }
 
@@ -176,7 +176,8 @@ impl Operator for TimeWindow {
         if let Some(rows) = &rows {
             let columns = self.keys.of(rows);
             let arguments = self.calls.arguments(chunk, rows, context);
-            let input = WindowInput { chunk, progress: &progress, rows, columns, arguments };
+            let instants = context.placing.instants(rows);
+            let input = WindowInput { chunk, progress: &progress, rows, instants: &instants, columns, arguments };
             let mut row = 0;
             while row < rows.len() {
                 self.fire(progress.before(input.index(row)).into(), &progress, &mut results);

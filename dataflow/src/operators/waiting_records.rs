@@ -71,11 +71,14 @@ impl WaitingRecords {
             self.changed.remove(|| waiting.id());
             positions.push(pos);
             ranks.push(ResultRank::fired(number, 0, 0));
-            released.extend(waiting.released);
+            released.push(waiting.released);
             records.push(waiting.record);
         }
         (!records.is_empty()).then(|| {
-            let released = (released.len() == records.len()).then(|| Arc::new(released));
+            let released = released
+                .iter()
+                .any(Option::is_some)
+                .then(|| Arc::new(released.iter().map(|window| window.unwrap_or(Released::NONE)).collect()));
             Rows { released, rank: Some(Arc::new(ranks)), ..WindowRecord::rows(records, positions, columns) }
         })
     }

@@ -12,6 +12,8 @@ pub struct WindowInput<'p> {
     /// The watermark at each of its records.
     pub progress: &'p Progress<'p>,
     pub rows: &'p Rows,
+    /// The instant by which each row is placed.
+    pub instants: &'p [i64],
     pub columns: KeyColumns,
     /// What the aggregate functions take of them.
     pub arguments: Arguments,
@@ -28,7 +30,7 @@ impl WindowInput<'_> {
     /// that is not.
     pub fn end_of_run(&self, first: usize, reached: usize, span: RangeInclusive<i64>) -> usize {
         let before_fire = self.rows.pos[first..].partition_point(|pos| (pos >> phase::BITS) as usize <= reached);
-        first + times_within(&self.rows.time[first..first + before_fire], *span.start(), *span.end())
+        first + times_within(&self.instants[first..first + before_fire], *span.start(), *span.end())
     }
 }
 

@@ -2,14 +2,25 @@
 
 use super::OperatorContext;
 use super::accumulator::Rank;
-use crate::batch::{EventTypes, Released, Rows};
+use crate::batch::{EventTypes, Released, Rows, phase};
 use crate::column::{Column, from_values};
 use crate::result_rank::{ResultRank, number_ties};
 use crate::whole::Whole;
-use rarog_lang::plan::{ColumnDef, Layout};
+use rarog_lang::plan::{ColumnDef, Layout, NodeId, Op, Plan};
 use rarog_lang::value::Value;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+
+/// The one value of the phase bits that is not a phase. In the rank of a held record it marks a window result, which is
+/// ranked 1 ns before its timestamp. This keeps the stored format readable by earlier releases.
+const WINDOW_RESULT: u64 = (1 << phase::BITS) - 1;
+
+/// Returns whether `node` is a window that releases its records to an aggregate.
+pub fn feeds_aggregate(plan: &Plan, node: NodeId) -> bool {
+    let (window, later) = (&plan.nodes[node as usize], &plan.nodes[node as usize..]);
+    matches!(window.op, Op::Window { aggregate: None, .. })
+        && later.iter().any(|node| node.stream == window.stream && matches!(node.op, Op::AggregateReleased { .. }))
+}
 
 /// A record that a window holds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -30,6 +41,18 @@ impl WindowRecord {
             values: rows.columns.iter().map(|column| column.get(row)).collect(),
             whole: rows.whole.as_ref().map(|whole| whole.get(row)),
         }
+    }
+
+    /// Holds a row of chunk `seq` that a time window places at `instant`.
+    pub fn placed(rows: &Rows, row: usize, instant: i64, seq: u64) -> WindowRecord {
+        let mark = if instant == rows.time[row] { 0 } else { WINDOW_RESULT };
+        WindowRecord::of(rows, row, (instant, seq, rows.pos[row] | mark))
+    }
+
+    /// Returns the event time of a record that a window holds.
+    fn time(&self) -> i64 {
+        let (instant, _, pos) = self.rank;
+        instant.saturating_add((pos & WINDOW_RESULT == WINDOW_RESULT).into())
     }
 
     /// Records with so many columns as a batch, at these positions and with the times of their ranks.
@@ -75,6 +98,8 @@ impl ColumnAlignment {
 /// Collects released records.
 pub struct ReleasedRows {
     names: Vec<Arc<str>>,
+    /// Whether the records keep their own time instead of taking the window's.
+    keep_time: bool,
     pos: Vec<u64>,
     time: Vec<i64>,
     event: Vec<Arc<str>>,
@@ -91,6 +116,7 @@ impl ReleasedRows {
         let columns = vec![Vec::new(); names.len()];
         ReleasedRows {
             names,
+            keep_time: context.feeds_aggregate,
             columns,
             pos: vec![],
             time: vec![],
@@ -101,11 +127,10 @@ impl ReleasedRows {
         }
     }
 
-    /// Releases the content of a window, in its order, at a result time.
+    /// Releases the content of a window, in its order.
     pub fn push<'h>(
         &mut self,
         pos: u64,
-        time: i64,
         rank: ResultRank,
         released: Released,
         content: impl Iterator<Item = &'h WindowRecord>,
@@ -114,7 +139,7 @@ impl ReleasedRows {
         let released = Released { instance: rank.fingerprint(released.instance), ..released };
         for held in content {
             self.pos.push(pos);
-            self.time.push(time);
+            self.time.push(if self.keep_time { held.time() } else { released.end });
             self.event.push(held.event.clone());
             self.released.push(released);
             self.rank.push(rank);
@@ -135,7 +160,8 @@ impl ReleasedRows {
         if self.pos.is_empty() {
             return None;
         }
-        number_ties(&self.pos, &self.time, &mut self.rank);
+        let ends: Vec<i64> = self.released.iter().map(|window| window.end).collect();
+        number_ties(&self.pos, &ends, &mut self.rank);
         let whole = (self.whole.len() == self.pos.len()).then(|| Whole::Values(Arc::new(self.whole)));
         Some(Rows {
             pos: Arc::new(self.pos),

@@ -122,6 +122,11 @@ fn matches() {
 }
 
 #[test]
+fn rollups() {
+    check("rollups.vpl");
+}
+
+#[test]
 fn streams() {
     check("streams.vpl");
 }

@@ -41,7 +41,8 @@ pub fn result(items: &[Item], records: &[Rec], time: i64) -> Rec {
     if first.revision > 0 {
         set(&mut fields, "_revision", V::Int(first.revision));
     }
-    Rec { time, fields, bounds: first.bounds, revision: first.revision, ..Rec::default() }
+    let is_result = first.is_result && first.bounds.is_some();
+    Rec { time, fields, bounds: first.bounds, is_result, revision: first.revision, ..Rec::default() }
 }
 
 /// Adds items: null is left out unless it is written as `null`.

@@ -21,6 +21,8 @@ pub struct Chain<'p> {
     pub late: Vec<Rec>,
     /// The watermark by which records are judged that come now.
     before: i128,
+    /// Whether the current records were fired by the watermark.
+    is_firing: bool,
     /// The watermark up to which it has fired.
     pub fired_up_to: i128,
 }
@@ -69,7 +71,7 @@ struct Passed {
 
 impl<'p> Chain<'p> {
     /// A stream that has seen nothing.
-    pub fn new(stream: &'p Stream) -> Chain<'p> {
+    pub fn new(stream: &'p Stream, reads_sessions: bool) -> Chain<'p> {
         let front = match &stream.source {
             Source::One(_) | Source::Late(_) => Front::Pass,
             Source::Merge(inputs) => Front::Merge(inputs),
@@ -77,7 +79,8 @@ impl<'p> Chain<'p> {
             Source::Sequence(sequence) => Front::Sequence(Box::new(Matching::new(sequence))),
         };
         let (outputs, late) = (Vec::new(), Vec::new());
-        Chain { front, stages: stages(stream), outputs, late, before: super::BEFORE, fired_up_to: super::BEFORE }
+        let stages = stages(stream, reads_sessions);
+        Chain { front, stages, outputs, late, before: super::BEFORE, is_firing: false, fired_up_to: super::BEFORE }
     }
 
     /// Has it more to do than anybody would wait for? Then it has not found everything.
@@ -87,9 +90,20 @@ impl<'p> Chain<'p> {
 
     /// Takes a record; gives what comes out at the end.
     pub fn take(&mut self, from: &str, record: Rec) -> Vec<Rec> {
+        self.take_all([(from.into(), record)], false)
+    }
+
+    /// Takes the records of one cause, each with the name of its source.
+    pub fn take_all(&mut self, records: impl IntoIterator<Item = (String, Rec)>, are_fired: bool) -> Vec<Rec> {
         let w = self.fired_up_to;
-        self.before = w;
-        let passed = match &mut self.front {
+        (self.before, self.is_firing) = (w, are_fired);
+        let passed = records.into_iter().filter_map(|(from, record)| self.enter(&from, record, w)).collect();
+        passed_on(self.through(passed, 0, w))
+    }
+
+    /// Gives a record to the source; returns it if it goes on at once.
+    fn enter(&mut self, from: &str, record: Rec, w: i128) -> Option<Rec> {
+        match &mut self.front {
             Front::Pass => Some(record),
             Front::Merge(inputs) => {
                 let enters = |input: &&Input| {
@@ -115,15 +129,13 @@ impl<'p> Chain<'p> {
                 sequence.take(from, record);
                 None
             }
-        };
-        let results = self.through(passed.into_iter().collect(), 0, w);
-        passed_on(results)
+        }
     }
 
     /// The watermark is w: gives what that brings out at the end.
     pub fn fire(&mut self, w: i128) -> Vec<Rec> {
         let before = std::mem::replace(&mut self.fired_up_to, w);
-        self.before = before;
+        (self.before, self.is_firing) = (before, true);
         let matched = match &mut self.front {
             Front::Pass | Front::Merge(_) => Vec::new(),
             Front::Join(join) => join.fire(before, w),
@@ -173,6 +185,9 @@ impl<'p> Chain<'p> {
                             Taken::Released(content) => released.extend(content),
                         }
                     }
+                    if self.is_firing {
+                        released.sort_by_key(|record| record.bounds.map(|(_, end)| end));
+                    }
                     released
                 }
                 Stage::Aggregate { items, running: None } => aggregate_releases(items, records),
@@ -199,7 +214,7 @@ impl<'p> Chain<'p> {
     }
 }
 
-fn stages(stream: &Stream) -> Vec<Stage<'_>> {
+fn stages(stream: &Stream, reads_sessions: bool) -> Vec<Stage<'_>> {
     let (mut stages, mut windowed) = (Vec::new(), false);
     for op in &stream.ops {
         stages.push(match op {
@@ -211,7 +226,7 @@ fn stages(stream: &Stream) -> Vec<Stage<'_>> {
             Op::Window(window) => {
                 windowed = true;
                 let aggregated = stream.ops.iter().any(|op| matches!(op, Op::Aggregate(_)));
-                Stage::Window(Windowed::new(*window, stream.allowed_lateness(), aggregated))
+                Stage::Window(Windowed::new(*window, stream.allowed_lateness(), aggregated, reads_sessions))
             }
             Op::Aggregate(items) => {
                 let running = (!windowed).then(Vec::new);
@@ -232,9 +247,10 @@ fn stages(stream: &Stream) -> Vec<Stage<'_>> {
     stages
 }
 
-/// Readers see an ordinary record.
+/// Readers see its time and fields, and whether it is a result of a window.
 fn passed_on(results: Vec<Rec>) -> Vec<Rec> {
-    results.into_iter().map(|record| Rec { time: record.time, fields: record.fields, ..Rec::default() }).collect()
+    let passed = |Rec { time, fields, is_result, .. }| Rec { time, fields, is_result, ..Rec::default() };
+    results.into_iter().map(passed).collect()
 }
 
 fn output(event: &str, record: &Rec) -> Output {
@@ -260,7 +276,8 @@ fn aggregate_releases(items: &[Item], records: Vec<Rec>) -> Vec<Rec> {
     let releases = records.chunk_by(|a, b| a.release == b.release);
     let of_release = |release: &[Rec]| {
         let groups = key::group(release.to_vec(), key::of);
-        groups.into_iter().map(|(_, group)| aggregate::result(items, &group, group[0].time)).collect::<Vec<_>>()
+        let (_, end) = release[0].bounds.expect("a window released it");
+        groups.into_iter().map(|(_, group)| aggregate::result(items, &group, end)).collect::<Vec<_>>()
     };
     releases.flat_map(of_release).collect()
 }

@@ -16,7 +16,7 @@ pub mod sequence;
 pub mod window;
 
 use crate::definitions::events::Event;
-use crate::definitions::program::{FieldType, Program, Source, Stream};
+use crate::definitions::program::{FieldType, Op, Program, Source, Stream, Window};
 use crate::definitions::record::{Output, Rec};
 use crate::definitions::value::V;
 use chain::Chain;
@@ -66,7 +66,7 @@ struct Run<'p> {
 
 /// Runs a program; `None`: it takes too long.
 pub fn run(program: &Program, events: &[Event]) -> Option<Outcome> {
-    let chains = program.streams.iter().map(Chain::new).collect();
+    let chains = program.streams.iter().map(|stream| Chain::new(stream, reads_sessions(program, stream))).collect();
     let mut run = Run { program, chains, outcome: Outcome::default(), clock: BEFORE };
     for event in events {
         run.direct(&event.of, declared(program, event));
@@ -79,6 +79,21 @@ pub fn run(program: &Program, events: &[Event]) -> Option<Outcome> {
     run.clock = END;
     run.fire();
     (!run.chains.iter().any(Chain::is_lost)).then_some(run.outcome)
+}
+
+/// Whether results of sessions reach the stream, directly or rolled up by time windows.
+fn reads_sessions(program: &Program, stream: &Stream) -> bool {
+    let gives_sessions = |producer: &Stream| {
+        let window = producer.ops.iter().find_map(|op| if let Op::Window(window) = op { Some(window) } else { None });
+        match window {
+            Some(Window::Session { .. }) => true,
+            Some(Window::Count { .. }) => false,
+            None if producer.ops.iter().any(|op| matches!(op, Op::Aggregate(_))) => false,
+            _ => reads_sessions(program, producer),
+        }
+    };
+    matches!(stream.source, Source::One(_) | Source::Merge(_))
+        && program.streams.iter().filter(|other| stream.reads().contains(&other.name.as_str())).any(gives_sessions)
 }
 
 /// The record with its fields as the event declares them. The generator makes no misfits.
@@ -147,11 +162,8 @@ impl Run<'_> {
             }
             // What one record fires enters by result time; at one time in the order of the producers in the text.
             sent.sort_by_key(|sent| sent.record.time);
-            let mut results = Vec::new();
-            for Sent { from, record } in sent {
-                let taken = self.chains[index].take(&from, record);
-                results.extend(self.collect(index, taken));
-            }
+            let taken = self.chains[index].take_all(sent.into_iter().map(|sent| (sent.from, sent.record)), true);
+            let mut results = self.collect(index, taken);
             let w = self.watermark(stream, self.clock);
             let of_time = self.chains[index].fire(w);
             results.extend(self.collect(index, of_time));

@@ -30,6 +30,8 @@ pub struct Windowed {
     lateness: i128,
     /// An aggregate follows: corrections release the whole content again.
     aggregated: bool,
+    /// A time window over sessions closes only when the watermark is past its end.
+    closes_after_end: bool,
     /// In order of arrival.
     kept: Vec<Kept>,
     /// How often windows have fired.
@@ -49,15 +51,26 @@ pub enum Taken {
 
 impl Windowed {
     /// A window by the records' keys.
-    pub fn new(window: Window, lateness: i64, aggregated: bool) -> Windowed {
+    pub fn new(window: Window, lateness: i64, aggregated: bool, reads_sessions: bool) -> Windowed {
         let (kept, fired) = (Vec::new(), Vec::new());
-        Windowed { window, lateness: lateness.into(), aggregated, kept, fired, w: super::BEFORE, releases: 0 }
+        let closes_after_end = reads_sessions && matches!(window, Window::Time { .. } | Window::Calendar(_));
+        Windowed {
+            window,
+            lateness: lateness.into(),
+            aggregated,
+            closes_after_end,
+            kept,
+            fired,
+            w: super::BEFORE,
+            releases: 0,
+        }
     }
 
     /// Takes a record while the watermark is w.
     pub fn take(&mut self, record: Rec, w: i128) -> Taken {
         let (time, key) = (i128::from(record.time), key::of(&record));
-        let windows = covering(self.window, record.time);
+        let w = w - i128::from(self.closes_after_end);
+        let windows = covering(self.window, record.instant());
         let kept = Kept { record, key, w, closed: None, windows };
         match self.window {
             Window::Time { .. } | Window::Calendar(_) => {
@@ -114,13 +127,13 @@ impl Windowed {
         touched.flatten().min().map(|first| (*first, self.kept[*first].w))
     }
 
-    /// The records of a time window, in order of (t, arrival): those that were not late for it.
+    /// The records of a time window, in order of (instant, arrival): those that were not late for it.
     fn content(&self, key: &[V], window: Bounds) -> Vec<Rec> {
         let inside = |kept: &&Kept| {
             key::same(&kept.key, key) && kept.windows.contains(&window) && kept.w < window.1 + self.lateness
         };
         let mut content: Vec<Rec> = self.kept.iter().filter(inside).map(|kept| kept.record.clone()).collect();
-        content.sort_by_key(|record| record.time);
+        content.sort_by_key(Rec::instant);
         content
     }
 
@@ -156,12 +169,17 @@ impl Windowed {
     fn release(&mut self, content: Vec<Rec>, bounds: (i64, i64), revision: i64) -> Vec<Rec> {
         self.releases += 1;
         let release = Some(self.releases);
-        let released = |record: Rec| Rec { time: bounds.1, bounds: Some(bounds), release, revision, ..record };
+        let is_result = !matches!(self.window, Window::Count { .. });
+        let released = |record: Rec| {
+            let time = if self.aggregated { record.time } else { bounds.1 };
+            Rec { time, bounds: Some(bounds), release, is_result, revision, ..record }
+        };
         content.into_iter().map(released).collect()
     }
 
     /// The watermark has reached w: what that fires, by end.
     pub fn fire(&mut self, w: i128) -> Vec<Rec> {
+        let w = w - i128::from(self.closes_after_end);
         let before = std::mem::replace(&mut self.w, w);
         match self.window {
             Window::Time { .. } | Window::Calendar(_) => self.fire_times(before, w),

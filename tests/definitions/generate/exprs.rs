@@ -133,6 +133,10 @@ impl Maker<'_> {
         if windowed && self.random.once_in(4) {
             items.push(Item { name: "tw".into(), value: Ex::name("window_end") });
         }
+        if self.random.once_in(3) {
+            let agg = self.random.pick(&[Agg::Min, Agg::Max]);
+            items.push(Item { name: "te".into(), value: Ex::Agg(agg, Some(Box::new(Ex::EventTime(None)))) });
+        }
         if !keys.is_empty() && self.random.once_in(6) {
             let value = Ex::Call(Func::TypeOf, vec![Ex::name(&keys[0].name)]);
             items.push(Item { name: "st".into(), value });

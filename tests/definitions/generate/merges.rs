@@ -57,7 +57,7 @@ impl Maker<'_> {
     }
 
     /// A merge of several, each once.
-    fn met_again(&mut self) -> (Source, Readable) {
+    pub(super) fn met_again(&mut self) -> (Source, Readable) {
         let mut all = self.readable.clone();
         self.random.shuffle(&mut all);
         all.truncate(2 + self.random.below(2));

@@ -5,8 +5,10 @@
 mod events;
 mod exprs;
 mod joins;
+mod late;
 mod merges;
 mod pace;
+mod rollups;
 mod sequences;
 mod windows;
 
@@ -31,6 +33,12 @@ pub enum Area {
     Sequences,
     /// Streams that part and meet again in merges.
     Merges,
+    /// Windows over the results of windows, also merged with events, and the order of their results.
+    Rollups,
+    /// The order of the late records of joins and sequences.
+    Late,
+    /// The order of the keys that a window fires together.
+    Keys,
 }
 
 /// Something that can be read: its name and its fields.
@@ -74,7 +82,7 @@ pub fn case(area: Area, seed: u64) -> Case {
             let (events, format) = events::make(&mut random, &program, pace);
             let mut case = Case { program, events, format };
             // Joins of joins have many more rows than there are events.
-            while area == Area::Joins && case.expected().is_none() {
+            while matches!(area, Area::Joins | Area::Late) && case.expected().is_none() {
                 case.events.truncate(case.events.len() / 2);
             }
             return case;
@@ -101,7 +109,13 @@ fn program(area: Area, pace: Pace, random: &mut Random) -> Program {
         .collect();
     let mut maker = Maker { random, area, pace, program: Program::default(), readable };
     maker.declare();
-    let count = if area == Area::Merges { 3 + maker.random.below(4) } else { 1 + maker.random.below(3) };
+    let count = match area {
+        Area::Merges => 3 + maker.random.below(4),
+        Area::Rollups => 2 + maker.random.below(3),
+        Area::Keys => 2 + maker.random.below(2),
+        Area::Late => 3 + maker.random.below(2),
+        _ => 1 + maker.random.below(3),
+    };
     for index in 0..count {
         let name = format!("S{index}");
         let (stream, fields) = match area {
@@ -109,7 +123,14 @@ fn program(area: Area, pace: Pace, random: &mut Random) -> Program {
             Area::Sequences if index == 0 || maker.random.once_in(2) => maker.sequence_stream(name),
             Area::Merges if index + 1 < count && !maker.random.once_in(4) => maker.plain_stream(name),
             Area::Merges if !maker.random.once_in(8) => maker.positional_stream(name),
-            _ if maker.random.once_in(8) && maker.area == Area::Lateness => maker.late_stream(name),
+            Area::Rollups if index > 0 && maker.random.once_in(3) => maker.ordered_rollup(name),
+            Area::Keys if index + 1 == count => maker.numbered_keys(name),
+            Area::Keys => maker.keyed_counts(name),
+            Area::Late if index + 1 == count => maker.first_late_records(name),
+            Area::Late if index + 2 < count => maker.plain_stream(name),
+            Area::Late if maker.random.once_in(2) => maker.joined_stream(name),
+            Area::Late => maker.sequence_stream(name),
+            _ if maker.random.once_in(8) && matches!(area, Area::Lateness | Area::Rollups) => maker.late_stream(name),
             _ => maker.windowed_stream(name),
         };
         maker.add(stream, fields);
@@ -153,7 +174,8 @@ impl Maker<'_> {
     /// Something to read, mostly the newest.
     fn readable(&mut self) -> Readable {
         let all = self.readable.len();
-        let index = if self.random.once_in(2) { all - 1 } else { self.random.below(all) };
+        let is_newest = if self.area == Area::Rollups { !self.random.once_in(4) } else { self.random.once_in(2) };
+        let index = if is_newest { all - 1 } else { self.random.below(all) };
         self.readable[index].clone()
     }
 

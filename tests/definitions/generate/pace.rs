@@ -20,7 +20,7 @@ pub struct Pace {
 impl Pace {
     /// For a program of an area.
     pub fn pick(area: Area, random: &mut Random) -> Pace {
-        if !matches!(area, Area::Windows | Area::Lateness) || !random.once_in(4) {
+        if !matches!(area, Area::Windows | Area::Lateness | Area::Rollups) || !random.once_in(4) {
             return Pace { begin: 0, unit: SECOND, zones: None };
         }
         let all: &[Zone] = if random.once_in(8) { &IN_2011 } else { &IN_2026 };

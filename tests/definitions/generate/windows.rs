@@ -155,7 +155,7 @@ impl Maker<'_> {
         keys
     }
 
-    fn bounds(&mut self) -> Window {
+    pub(super) fn bounds(&mut self) -> Window {
         if let Some(zone) = self.pace.zone(self.random)
             && !self.random.once_in(4)
         {
@@ -201,7 +201,8 @@ impl Maker<'_> {
     /// A window and, mostly, an aggregate. True if there is one.
     fn window(&mut self, ops: &mut Vec<Op>, of: &mut Readable, keys: &[Item]) -> bool {
         let bounds = self.bounds();
-        let late = self.area == Area::Lateness && matches!(bounds, Window::Time { .. } | Window::Calendar(_));
+        let corrects = self.area == Area::Lateness || (self.area == Area::Rollups && self.random.once_in(2));
+        let late = corrects && matches!(bounds, Window::Time { .. } | Window::Calendar(_));
         let mut between = true;
         if late && !self.random.once_in(3) {
             let lateness = self.span();
@@ -229,12 +230,14 @@ impl Maker<'_> {
         let aggregated = !self.random.once_in(5);
         between |= !aggregated;
         if between && self.random.once_in(6) {
-            ops.push(Op::Where(self.condition(of, 1), false));
+            let after_start = Ex::bin(Binary::Gt, Ex::EventTime(None), Ex::name("window_start"));
+            ops.push(Op::Where(if self.random.once_in(3) { after_start } else { self.condition(of, 1) }, false));
         }
         let by =
             if between && self.random.once_in(if aggregated { 8 } else { 3 }) { self.field(of, "kns") } else { None };
         if let Some(by) = by {
-            ops.push(Op::Distinct(vec![Ex::Name(by)], None));
+            let within = (aggregated && self.random.once_in(2)).then_some(self.pace.unit);
+            ops.push(Op::Distinct(vec![Ex::Name(by)], within));
         }
         if !aggregated {
             return false;

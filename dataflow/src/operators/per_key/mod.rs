@@ -132,7 +132,7 @@ impl PerKey {
         let first = build_operator(context)?;
         Ok(PerKey {
             number,
-            out_of_order: of.out_of_order,
+            out_of_order: of.out_of_order.saturating_add(context.placing.lag),
             keys: (0..).zip(&of.key).map(|(port, key)| KeyEvaluator::of_port([key], port, context)).collect(),
             clocks: KeyClocks::new((0..sources).map(reads).collect(), of.idle, MAX_KEYS),
             held: IndexMap::default(),

@@ -125,7 +125,9 @@ impl<'c> KeySteps<'c> {
         if has_rows && self.of_key.operator.is_none() {
             match self.spare.pop().map_or_else(|| build_operator(self.of.context), Ok) {
                 Ok(mut operator) => {
-                    operator.rewind(began);
+                    // When another source becomes idle, the key's clock jumps before the results that this fires arrive.
+                    let may_jump = self.of.context.clock_mode.sources > 1 && self.of.context.placing.reads_results();
+                    operator.rewind(if may_jump { self.of_key.watermark } else { began });
                     self.of_key.operator = Some(operator);
                 }
                 Err(error) => return self.of.context.shared.fail(error),

@@ -33,6 +33,7 @@ mod output_topic;
 mod own_alias;
 mod partition;
 mod record;
+mod rollups;
 mod routing;
 mod sequence;
 mod shape;
@@ -390,6 +391,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let untyped_event = untyped_event(&self.graph);
         let key_clocks = key_clocks(&self.graph, &self.streams, &self.key_clauses, &mut self.expressions);
         lookup::set_waits(&mut self.graph, &self.streams, &key_clocks);
+        rollups::warn(&self.graph, &self.streams, &key_clocks, &mut self.expressions);
         let checked = self.expressions.finish();
         let plan = Plan {
             version: PLAN_VERSION,

@@ -1,0 +1,62 @@
+//! Which records are results of time or session windows. A time window places those by their last instant instead of
+//! their timestamp (docs/language.md, "Windows over windows").
+
+use super::{Lookup, LookupWait, Node, NodeId, Op, Window};
+use std::collections::BTreeSet;
+
+impl Op {
+    /// Returns whether this is a tumbling, sliding or calendar window.
+    pub fn is_time_window(&self) -> bool {
+        matches!(self, Op::Window { window: Window::Time { .. } | Window::Calendar(_), .. })
+    }
+
+    /// Returns whether this is a time or session window.
+    pub fn produces_window_results(&self) -> bool {
+        self.is_time_window() || matches!(self, Op::Window { window: Window::Session { .. }, .. })
+    }
+
+    /// Returns whether the operator emits a record only when the watermark is past its timestamp, rather than at it.
+    pub fn emits_after_watermark(&self) -> bool {
+        matches!(
+            self,
+            Op::Window { window: Window::Session { .. }, .. } | Op::Lookup(Lookup { wait: LookupWait::Watermark, .. })
+        )
+    }
+}
+
+impl Node {
+    /// Returns all inputs except the table of a lookup.
+    pub fn record_inputs(&self) -> &[NodeId] {
+        if matches!(self.op, Op::Lookup(_)) { &self.inputs[..1] } else { &self.inputs }
+    }
+
+    /// Returns the inputs whose window results are still window results in this node's output.
+    pub fn placing_inputs(&self) -> &[NodeId] {
+        match &self.op {
+            Op::Window { .. } if self.op.is_time_window() => &self.inputs,
+            Op::Merge(_) | Op::Filter(_) | Op::Project { .. } | Op::Retype(_) | Op::Enrich(_) => &self.inputs,
+            Op::AggregateReleased { .. } | Op::ReleasedFilter(_) | Op::Distinct { .. } | Op::Limit(_) => &self.inputs,
+            Op::Process { .. } | Op::Print(_) | Op::Log { .. } | Op::Alert { .. } | Op::Send { .. } => &self.inputs,
+            Op::Emit | Op::Lookup(_) => self.record_inputs(),
+            Op::Window { .. } | Op::AggregateRunning { .. } | Op::Join(_) | Op::Sequence(_) => &[],
+            Op::Input(_) | Op::Timer { .. } | Op::Late { .. } | Op::Table(_) | Op::View(_) | Op::Changes(_) => &[],
+        }
+    }
+}
+
+/// Returns the operators that the window results in the output of `node` have waited in: the windows that produced
+/// them, directly or through other time windows, and the lookups that buffer them. Empty if there are no such results.
+pub fn result_producers(nodes: &[Node], node: NodeId) -> Vec<NodeId> {
+    let (mut open, mut upstream) = (vec![node], BTreeSet::from([node]));
+    while let Some(id) = open.pop() {
+        open.extend(nodes[id as usize].placing_inputs().iter().filter(|input| upstream.insert(**input)));
+    }
+    let mut with_results = BTreeSet::new();
+    for id in upstream {
+        let node = &nodes[id as usize];
+        if node.op.produces_window_results() || node.placing_inputs().iter().any(|input| with_results.contains(input)) {
+            with_results.insert(id);
+        }
+    }
+    with_results.into_iter().filter(|id| nodes[*id as usize].op.waits_for_watermark()).collect()
+}
