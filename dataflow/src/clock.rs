@@ -103,7 +103,7 @@ impl Watermark {
                     IdleClock::RunsOn(time) => {
                         runs_on = Some(runs_on.unwrap_or(FOREVER).min(time.saturating_sub(term.delay)));
                     }
-                    IdleClock::Active => return None,
+                    IdleClock::Active | IdleClock::AtWallClock(_) => return None,
                 }
             }
         }

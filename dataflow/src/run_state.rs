@@ -186,6 +186,8 @@ pub struct StartPoint {
     pub sources: Option<Arc<Vec<Option<u32>>>>,
     /// Whether the run exists only to hand its state over to other replicas. If so, the key limit does not apply.
     pub hands_over: bool,
+    /// The tables that have no state and are loaded from their sources.
+    pub new_tables: Vec<NodeId>,
 }
 
 impl StartPoint {

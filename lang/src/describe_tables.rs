@@ -34,6 +34,7 @@ pub fn table(plan: &Plan, node: &Node, table: &Table) -> String {
         }
         _ => format!(".delete_when({})", names.expr(condition)),
     }));
+    parts.extend(table.clears.iter().map(|condition| format!(".clear_when({})", names.expr(condition))));
     parts.extend(table.ttl.map(|ttl| format!(".ttl({})", duration(ttl))));
     parts.join(" ")
 }

@@ -33,8 +33,8 @@ pub use operator::{
 pub use placing::result_producers;
 pub use subscription::{Input, MessageForm, MessageFormat, MessageProperty, Subscription, UntypedMessage};
 pub use table::{
-    CHANGE_MEMBER, Changes, ColumnSource, ColumnSources, ENRICH_FIELDS, Enrich, Lookup, LookupWait, TABLE_MEMBER,
-    Table, TableCommand, TableField, TableSubscription, View, ViewStep,
+    CHANGE_MEMBER, Changes, ColumnSource, ColumnSources, ENRICH_FIELDS, Enrich, Lookup, LookupWait, ROW_MEMBER,
+    TABLE_MEMBER, Table, TableCommand, TableField, TableSubscription, View, ViewStep,
 };
 pub use window::{Calendar, DAY, Period, Window};
 

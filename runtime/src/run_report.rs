@@ -148,6 +148,13 @@ impl RunReport {
             let (kind, rows) =
                 (if table.is_view { "view" } else { "table" }, counters.tables.count(node).unwrap_or_default());
             line(format!("{kind} {name}: {rows} {}", if rows == 1 { "row" } else { "rows" }));
+            match counters.tables.ignored_removals(node) {
+                0 => {}
+                1 => line(format!("table {name}: 1 removal ignored because it was older than the row")),
+                ignored => {
+                    line(format!("table {name}: {ignored} removals ignored because they were older than the row"))
+                }
+            }
         }
         if count(&counters.no_row) > 0 {
             line(format!("{} dropped by a lookup that found no row; outer: true keeps them", count(&counters.no_row)));

@@ -42,6 +42,12 @@ pub fn read(live: &LivePipeline, counts: fn(&Gauges) -> Vec<OperatorCounts>) -> 
             .tables()
             .filter_map(|(node, name, _)| Some((name.clone(), live.tables().count(node)?)))
             .collect(),
+        ignored_removals: live
+            .plan()
+            .tables()
+            .filter(|(.., table)| !table.is_view)
+            .map(|(node, name, _)| (name.clone(), live.tables().ignored_removals(node)))
+            .collect(),
         event_times: event_time::of_streams(live.plan(), &live.intake().clock_statuses(), unix_ns()),
     }
 }

@@ -99,7 +99,8 @@ fn arrival(object: Option<&serde_json::Map<String, Value>>, now: i64, decoder: &
 /// The line of a row that was fetched for a table.
 fn row_line(row: &str, TableRoute { name, event, .. }: &TableRoute, now: i64, decoder: &Decoder) -> String {
     let Ok(Value::Object(object)) = serde_json::from_str(row) else { return comment(row) };
-    let (arrival, separator) = (arrival(Some(&object), now, decoder), if object.is_empty() { "" } else { "," });
+    let timed = Some(&object).filter(|_| !decoder.is_by_arrival(event));
+    let (arrival, separator) = (arrival(timed, now, decoder), if object.is_empty() { "" } else { "," });
     format!("{arrival}{{\"event_type\":\"{event}\",\"{TABLE_MEMBER}\":\"{name}\"{separator}{}", &row.trim()[1..])
 }
 
@@ -110,7 +111,7 @@ fn line(message: &Message, now: i64, decoder: &Decoder) -> String {
         Ok(Value::Object(object)) => Some(object),
         _ => None,
     };
-    let mut line = arrival(object.as_ref(), now, decoder);
+    let mut line = arrival(object.as_ref().filter(|_| !decoder.readings().is_by_arrival(topic)), now, decoder);
     line += "{\"@topic\":";
     write_json_string(&mut line, topic);
     line += if *is_snapshot { ",\"@retained\":true" } else { "" };
@@ -147,6 +148,14 @@ mod tests {
 
     fn message(payload: &'static [u8]) -> Message {
         Message::new("x/oven".into(), payload.into())
+    }
+
+    #[test]
+    fn messages_with_a_null_timestamp_keep_their_arrival_time() {
+        let program = "connector M = mqtt(host: \"h\")\ntable T = R .from(M, topic: \"x/+\", timestamp: null) .key(k)\n\
+                       stream S = A .from(M, topic: \"a\") .emit(x)\n";
+        let decoder = Decoder::new(&compile(program, &CompileOptions::default()).plan.expect("it is right"));
+        assert_eq!(line(&message(br#"{"ts":5}"#), 7_000_000, &decoder), r#"@7 {"@topic":"x/oven","ts":5}"#);
     }
 
     #[test]

@@ -50,3 +50,45 @@ fn rows_of_an_undeclared_event_have_the_columns_that_are_read_and_their_own_time
         .says(&["no column for w"]);
     assert_eq!(finished.stdout, "{\"event_type\":\"S\",\"timestamp\":\"2026-01-01T00:00:00Z\",\"data\":{\"v\":20}}\n");
 }
+
+/// Runs a program on `.evt` lines and returns its standard error.
+fn warnings(name: &str, program: &str, input: &str) -> String {
+    let scratch = Scratch::new(name);
+    rarog(&["run", &scratch.file("p.vpl", program), "--input", &scratch.file("in.evt", input)]).exits(0).stderr
+}
+
+#[test]
+fn ignored_removals_are_counted_and_reported_once() {
+    let program = "table T = R .key(k) .delete_when(gone) .clear_when(wipe)\nstream S = T.changes() .emit(key)\n";
+    let input = "@9s R { k: 1 }\n@9s R { k: 2 }\n@0s R { k: 1, gone: true }\n@0s R { k: 3, gone: true }\n\
+                 @5s R { wipe: true }\n@9s R { k: 2, gone: true }\n@1s R { k: 4 }\n@2s R { k: 5 }\n";
+    let stderr = warnings("ignored-removals", program, input);
+    for text in [
+        "table T: a removal of 1970-01-01T00:00:00Z is ignored because it is older than the row of 1970-01-01T00:00:09Z",
+        "is ignored because it is older than a clear of 1970-01-01T00:00:05Z",
+        "table T: 1 row",
+        "table T: 2 removals ignored",
+    ] {
+        assert_eq!(stderr.matches(text).count(), 1, "{text}\n{stderr}");
+    }
+    assert_eq!(stderr.matches(".from(…, timestamp: null)").count(), 2, "{stderr}");
+}
+
+#[test]
+fn lookups_report_a_mismatch_of_number_and_text_once() {
+    let program = "table T = R .key(a, b) .delete_when(gone)\n\
+                   stream S = E .lookup(T as t, on: a == t.a and b == t.b, outer: true) .emit(a)\n";
+    let rows = "@1s R { a: 1001, b: \"7\" }\n@1s R { a: \"A17\", b: 1 }\n@1s R { a: 5, b: 5 }\n\
+                @2s R { a: 5, b: 5, gone: true }\n";
+    for (key, expected) in [
+        (r#"a: "1001", b: "7""#, Some(r#"the text "1001" finds no row, because T has the number 1001 as its a"#)),
+        ("a: 1001, b: 7", Some(r#"the number 7 finds no row, because T has the text "7" as its b"#)),
+        (r#"a: "1001", b: 7"#, Some(r#"the text "1001" finds no row"#)),
+        (r#"a: "1001", b: "8""#, None),
+        (r#"a: "5", b: 5"#, None),
+    ] {
+        let stderr = warnings("number-or-text", program, &format!("{rows}@3s E {{ {key} }}\n@4s E {{ {key} }}\n"));
+        assert_eq!(stderr.matches("a number never equals a text").count(), usize::from(expected.is_some()), "{stderr}");
+        assert!(stderr.contains(expected.unwrap_or_default()), "{stderr}");
+    }
+}

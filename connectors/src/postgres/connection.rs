@@ -75,7 +75,7 @@ impl PostgresConnection {
         let (mut writer, mut lines, mut refused) = (RowWriter::default(), Vec::new(), None);
         loop {
             match self.receive().await {
-                Ok(Message::RowDescription(columns)) => writer = RowWriter::new(&columns)?,
+                Ok(Message::RowDescription(columns)) => writer = RowWriter::new(&columns, key.is_none())?,
                 Ok(Message::DataRow(row)) => writer.write(&row, &mut lines)?,
                 Ok(Message::NoData) => refused = Some("the query does not return rows; use a SELECT".to_owned()),
                 Ok(Message::ErrorResponse(error)) => refused = Some(refusal(&error)),

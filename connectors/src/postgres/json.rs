@@ -71,22 +71,32 @@ impl JsonForm {
 pub(super) struct RowWriter {
     /// By column, what stands before its value, and its form.
     columns: Vec<(Vec<u8>, JsonForm)>,
+    /// Whether each row is wrapped in an envelope, so that none of its columns is mistaken for one.
+    is_wrapped: bool,
+}
+
+/// Whether a member with this name has a meaning in the envelope of an event.
+fn is_envelope_member(name: &str) -> bool {
+    matches!(name, "data" | "event_type" | "type") || name.starts_with('@')
 }
 
 impl RowWriter {
-    pub(super) fn new(description: &RowDescriptionBody) -> io::Result<RowWriter> {
+    /// `is_table`: the rows are decoded as events.
+    pub(super) fn new(description: &RowDescriptionBody, is_table: bool) -> io::Result<RowWriter> {
+        let is_wrapped = is_table && description.fields().any(|field| Ok(is_envelope_member(field.name())))?;
         let columns = description.fields().enumerate().map(|(number, field)| {
             let mut head = if number == 0 { Vec::new() } else { vec![b','] };
             write_text(field.name(), &mut head);
             head.push(b':');
             Ok((head, JsonForm::of(field.type_oid())))
         });
-        Ok(RowWriter { columns: columns.collect()? })
+        Ok(RowWriter { columns: columns.collect()?, is_wrapped })
     }
 
     pub(super) fn write(&self, row: &DataRowBody, out: &mut Vec<u8>) -> io::Result<()> {
         let mut values = row.ranges();
-        out.push(b'{');
+        let (begin, end) = if self.is_wrapped { (r#"{"@row":true,"data":{"#, "}}\n") } else { ("{", "}\n") };
+        out.extend(begin.bytes());
         for (head, form) in &self.columns {
             out.extend(head);
             match values.next()?.ok_or_else(not_postgres)? {
@@ -94,7 +104,7 @@ impl RowWriter {
                 None => out.extend(b"null"),
             }
         }
-        out.extend(b"}\n");
+        out.extend(end.bytes());
         Ok(())
     }
 }

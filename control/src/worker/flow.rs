@@ -44,6 +44,8 @@ pub struct PipelineFlow {
     pub event_times: Vec<StreamClock>,
     /// How many rows its tables and views have.
     pub table_rows: Vec<(Arc<str>, usize)>,
+    /// By table, the removals that were ignored because they were older than the row.
+    pub ignored_removals: Vec<(Arc<str>, u64)>,
     /// Records that lookups have left out.
     pub lookup_misses: u64,
     /// Records for which `.enrich` has got no answer.

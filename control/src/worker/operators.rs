@@ -49,6 +49,13 @@ pub fn text(pipelines: &[RunningPipeline]) -> String {
                 .iter()
                 .flat_map(|it| it.flow.table_rows.iter().map(|(table, rows)| (it.labels(&[("table", table)]), *rows))),
         ),
+        counter(
+            "rarog_table_ignored_removals_total",
+            "Removals that a table ignored because they were older than the row.",
+            pipelines.iter().flat_map(|it| {
+                it.flow.ignored_removals.iter().map(|(table, count)| (it.labels(&[("table", table)]), *count))
+            }),
+        ),
         summary_with_quantiles(
             "rarog_checkpoint_pause_seconds",
             "Time for which a checkpoint pauses a pipeline.",

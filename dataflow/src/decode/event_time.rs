@@ -8,12 +8,15 @@ use super::recipe::Recipe;
 use super::row_builder::{DefaultTime, RowBuilder, ScannedRecord, decode_error, shown};
 use super::tables::{InputTable, NAMED};
 use super::token::{JsonKind, JsonToken};
-use super::value::{read_member, read_time};
+use super::value::{is_open_end, read_member, read_time};
 use rarog_lang::eval::text::to_text;
 use rarog_lang::eval::time::parse_rfc3339;
 use rarog_lang::eval::written_time::{TimeProblem, TimeReader};
 use rarog_lang::value::{Type, Value};
 use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The remedy for a time field that is not the time of its record.
+const BY_ARRIVAL: &str = "If it is a business date, use the arrival time: .from(…, timestamp: null)";
 
 /// A field that tells the time of a record, or should.
 struct TimeField<'r> {
@@ -40,14 +43,18 @@ impl<'t> RowBuilder<'t> {
         if let Some(token) = recipe.time.map(|index| tokens[index as usize])
             && token.kind != JsonKind::Null
         {
-            let time = self.told_time(token, recipe);
-            return time.map(Some).ok_or_else(|| self.bad_time(record));
+            match self.told_time(token, recipe) {
+                Some(time) => return Ok(Some(time)),
+                None => self.check_unreadable(record)?,
+            }
         }
         if recipe.nested_time.is_some()
             && let Some(field) = self.declared_time(record)
         {
-            let time = read_time(field.json, self.tables.times(recipe.input));
-            return time.map(Some).map_err(|_| self.bad_time(record));
+            match read_time(field.json, self.tables.times(recipe.input)) {
+                Ok(time) => return Ok(Some(time)),
+                Err(_) => self.check_unreadable(record)?,
+            }
         }
         if record.offset.is_some() {
             return Ok(record.offset);
@@ -104,7 +111,7 @@ impl<'t> RowBuilder<'t> {
         fields.filter(|field| field.json != "null")
     }
 
-    fn table(&self, record: ScannedRecord<'_>) -> Option<&'t InputTable> {
+    pub(super) fn table(&self, record: ScannedRecord<'_>) -> Option<&'t InputTable> {
         record.recipe.input.map(|input| &self.tables.inputs[input as usize])
     }
 
@@ -116,10 +123,60 @@ impl<'t> RowBuilder<'t> {
         format!("field {} of {event} has the invalid timestamp {}: {why}", field.name, shown(field.json))
     }
 
+    /// Rejects a record whose declared time field cannot be parsed, unless it is an open end such as 9999-12-31.
     #[cold]
-    fn bad_time(&self, record: ScannedRecord<'_>) -> Box<DecodeError> {
-        let detail = self.declared_time(record).map(|field| self.complaint(record, &field));
-        decode_error(Reason::BadEventTime, detail.unwrap_or_default())
+    fn check_unreadable(&mut self, record: ScannedRecord<'_>) -> Result<(), Box<DecodeError>> {
+        match self.declared_time(record) {
+            Some(field) if self.accept_open_end(record, &field) => Ok(()),
+            field => {
+                let detail = field.map(|field| self.complaint(record, &field));
+                Err(decode_error(Reason::BadEventTime, detail.unwrap_or_default()))
+            }
+        }
+    }
+
+    /// Returns whether the field is an open end, and warns of the first one.
+    fn accept_open_end(&mut self, record: ScannedRecord<'_>, field: &TimeField<'_>) -> bool {
+        let times = self.tables.times(record.recipe.input);
+        let Some(table) = self.table(record).filter(|_| is_open_end(field.json, times)) else { return false };
+        let text = || {
+            format!(
+                "field {} of {} is {}, which cannot be an event time: the record is treated as having no timestamp. {BY_ARRIVAL}",
+                field.name,
+                table.event,
+                shown(field.json)
+            )
+        };
+        self.remarks.extend(said_once(&table.said.untimed, table, record, text));
+        true
+    }
+
+    /// Live: rejects a record that is ahead of the wall clock, unless it has its own clock or is a row.
+    #[cold]
+    pub(super) fn check_future(&mut self, record: ScannedRecord<'_>) -> Result<(), Box<DecodeError>> {
+        match self.table(record) {
+            Some(table) if table.has_own_clocks => {}
+            Some(table) if table.is_time_only_a_version => {
+                let text = || {
+                    format!(
+                        "{} of {} is in the future, and it is the version of the row: the row is kept, and rows with \
+                         an earlier time do not replace it. {BY_ARRIVAL}; if it is local time, specify the zone: \
+                         .from(…, time_zone: …)",
+                        table.time_name.as_deref().unwrap_or("the timestamp"),
+                        table.event
+                    )
+                };
+                self.remarks.extend(said_once(&table.said.future, table, record, text));
+            }
+            _ => {
+                let detail = format!(
+                    "its timestamp is more than a minute ahead of the clock. If it is local time, specify the zone: \
+                     .from(…, time_zone: …); to use each device's own clock for windows: .watermark(per: …). {BY_ARRIVAL}"
+                );
+                return Err(decode_error(Reason::Future, detail));
+            }
+        }
+        Ok(())
     }
 
     /// A record has none of the usual fields for the time, or none that can be read. The latter must not pass for a record
@@ -130,6 +187,9 @@ impl<'t> RowBuilder<'t> {
         let (Some(field), Some(table), true) = (self.usual_times(record).next(), self.table(record), is_taken) else {
             return Ok(());
         };
+        if self.accept_open_end(record, &field) {
+            return Ok(());
+        }
         let declared = record.recipe.input.map_or(&[][..], |input| &self.tables.declared[input as usize].fields);
         let is_else = declared.iter().any(|(name, ty)| **name == *field.name && *ty != Type::Time);
         let complaint = || {
@@ -199,8 +259,19 @@ impl Decoder {
     /// Does a record that has this as `@timestamp`, `timestamp` or `ts` tell its time, or is it refused because it does not? Else
     /// it has the time of its arrival.
     pub fn heeds_time(&self, json: &str) -> bool {
-        let inputs = || self.tables.inputs.iter().zip(self.tables.declared.iter()).filter(|(table, _)| table.read);
+        let inputs = || {
+            self.tables
+                .inputs
+                .iter()
+                .zip(self.tables.declared.iter())
+                .filter(|(table, _)| table.read && !table.by_arrival)
+        };
         json != "null" && inputs().any(|(table, of)| table.needs_time || read_time(json, &of.times).is_ok())
+    }
+
+    /// Returns whether an event type has `timestamp: null`.
+    pub fn is_by_arrival(&self, event: &str) -> bool {
+        self.tables.input(event).is_some_and(|input| self.tables.inputs[input as usize].by_arrival)
     }
 }
 

@@ -14,7 +14,7 @@ use super::tables::TIME_NAMES;
 use super::unpack::unpacked;
 use indexmap::IndexMap;
 use rarog_lang::eval::text::write_json_string;
-use rarog_lang::plan::{CHANGE_MEMBER, MessageFormat, TABLE_MEMBER, TableCommand};
+use rarog_lang::plan::{CHANGE_MEMBER, MessageFormat, ROW_MEMBER, TABLE_MEMBER, TableCommand};
 use serde_json::value::RawValue;
 use std::fmt::Write;
 use std::sync::Arc;
@@ -208,12 +208,14 @@ fn object<'m>(
         as_it_is(buffer);
         return Ok(());
     };
-    if outer.contains_key(TABLE_MEMBER) && each.split('.').chain([&**each]).all(|name| !outer.contains_key(name)) {
+    let envelope = unwrap_row(&mut outer);
+    let top = envelope.as_ref().unwrap_or(&outer);
+    if top.contains_key(TABLE_MEMBER) && each.split('.').chain([&**each]).all(|name| !outer.contains_key(name)) {
         // It is a row or a command already.
         as_it_is(buffer);
         return Ok(());
     }
-    let told = |key: &str| outer.get(key).and_then(|value| serde_json::from_str::<String>(value.get()).ok());
+    let told = |key: &str| top.get(key).and_then(|value| serde_json::from_str::<String>(value.get()).ok());
     let told_type = || told("type").filter(|_| !reading.untyped.type_is_field);
     let is_other = |event: String| !reading.stands_on(&event);
     let (of_event, of_type) = (told("event_type"), told_type().filter(|event| !reading.knows(event)));
@@ -280,7 +282,10 @@ fn object<'m>(
         };
         text += if text.is_empty() || own_members.is_empty() { "" } else { "," };
         text += &own_members;
-        let part = MessagePart::Each { own_begins, is_object: own.is_some() };
+        let (text, part) = match &envelope {
+            Some(envelope) => (format!("{},\"data\":{{{text}}}", members(envelope.iter())), MessagePart::Element),
+            None => (text, MessagePart::Each { own_begins, is_object: own.is_some() }),
+        };
         buffer.push(place, reading, part, |bytes| {
             bytes.push(b'{');
             bytes.extend_from_slice(text.as_bytes());
@@ -289,6 +294,14 @@ fn object<'m>(
         within_limit(buffer, start, whole)?;
     }
     Ok(())
+}
+
+/// Replaces an object that has [`ROW_MEMBER`] with the row in it, and returns the other members.
+fn unwrap_row<'t>(object: &mut Members<'t>) -> Option<Members<'t>> {
+    let data = *object.get("data").filter(|_| object.contains_key(ROW_MEMBER))?;
+    let mut envelope = std::mem::replace(object, serde_json::from_str(data.get()).ok()?);
+    envelope.shift_remove("data");
+    Some(envelope)
 }
 
 /// The value to which a path leads in an object, and the object without it.

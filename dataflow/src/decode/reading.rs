@@ -180,6 +180,12 @@ impl TopicReadings {
         fields.into_iter().find_map(|(name, value)| (*name == *field).then_some(value))
     }
 
+    /// Returns whether all subscriptions that match a topic have `timestamp: null`, and there is one.
+    pub fn is_by_arrival(&self, topic: &str) -> bool {
+        let matches = |of: &&Subscription| of.topic.as_ref().is_some_and(|pattern| pattern.matches(topic));
+        self.subscriptions.iter().filter(matches).map(|of| of.by_arrival).reduce(|a, b| a && b) == Some(true)
+    }
+
     /// Returns the rules for recorded lines that name this topic.
     pub fn of_recorded(&self, topic: &Arc<str>, retained: bool) -> TopicReading {
         let takes = |(_, of): &Numbered<'_>| of.topic.as_ref().is_none_or(|pattern| pattern.matches(topic));

@@ -1,7 +1,7 @@
 //! Recipes: which token of a known sequence of keys goes into which column of an input, worked out once per sequence.
 
 use super::paths::PathToken;
-use super::tables::{DATA, EVENT_TYPE, InputTables, KeyId, OTHER, TIMES, TYPE};
+use super::tables::{DATA, EVENT_TYPE, InputTables, KeyId, OTHER, ROW, TIMES, TYPE};
 use super::value::holds_times;
 use rarog_lang::value::Type;
 
@@ -84,6 +84,8 @@ impl Recipe {
         let table = input.map(|input| &tables.inputs[input as usize]);
         let (declares_type, declares_data) =
             table.map_or((false, false), |table| (table.declares_type, table.declares_data));
+        // The `data` of a row is always the envelope. A field of that name is inside it.
+        let declares_data = declares_data && !tokens.iter().any(|token| token.key == ROW && token.inside.is_none());
         let data = (0..).zip(tokens).filter(|(_, token)| token.key == DATA && token.inside.is_none()).last();
         let envelope = data.filter(|(_, token)| token.opens).map(|(index, _)| index);
         // Of a double key the last counts.
@@ -96,7 +98,8 @@ impl Recipe {
             }
         }
         let told = |of: &Vec<Option<u32>>| TIMES.map(|key| Some((of[key as usize]?, key)));
-        let times = [&inner, &outer].into_iter().flat_map(told).flatten().collect();
+        let by_arrival = table.is_some_and(|table| table.by_arrival);
+        let times = [&inner, &outer].into_iter().flat_map(told).flatten().filter(|_| !by_arrival).collect();
         let left_out = if type_key == 2 && declares_type { 0 } else { type_key };
         let of_record = if envelope.is_some() { &mut outer } else { &mut inner };
         match left_out {

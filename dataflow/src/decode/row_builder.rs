@@ -234,23 +234,26 @@ impl<'t> RowBuilder<'t> {
     #[inline(always)]
     fn time_in_range(&mut self, record: ScannedRecord<'_>) -> Result<Option<i64>, Box<DecodeError>> {
         let time = self.time(record)?;
-        let has_own_clock =
-            |input: Option<u32>| input.is_some_and(|input| self.tables.inputs[input as usize].has_own_clocks);
-        match time.is_some_and(|time| time > self.latest) && !has_own_clock(record.recipe.input) {
-            true => Err(decode_error(
-                Reason::Future,
-                "its timestamp is more than a minute ahead of the clock. If it is local time, specify the zone: \
-                 .from(…, time_zone: …); to use each device's own clock for windows: .watermark(per: …)",
-            )),
-            false => Ok(time),
+        if time.is_some_and(|time| time > self.latest) {
+            self.check_future(record)?;
         }
+        Ok(time)
+    }
+
+    /// The clock after a record that is ahead of it. A row's future version counts as its arrival, so that it makes no
+    /// event late.
+    #[cold]
+    fn clock_of_future(&self, record: ScannedRecord<'_>) -> i64 {
+        let is_version = self.table(record).is_some_and(|table| table.is_time_only_a_version);
+        if is_version { self.latest - MAX_AHEAD_NS } else { self.latest }
     }
 
     /// A record counts: its time, and where it stands.
     #[inline(always)]
     fn move_clock(&mut self, record: ScannedRecord<'_>, time: Option<i64>) {
         match time {
-            Some(time) => self.clock = self.clock.max(time.min(self.latest)),
+            Some(time) if time > self.latest => self.clock = self.clock.max(self.clock_of_future(record)),
+            Some(time) => self.clock = self.clock.max(time),
             None => self.untimed += 1,
         }
         self.clocks.push(self.clock);

@@ -4,7 +4,7 @@ use super::advice::{Advice, DottedName, key_columns};
 use crate::whole::{DeclaredFields, DeclaredInputs};
 use hashbrown::HashMap;
 use rarog_lang::eval::written_time::TimeReader;
-use rarog_lang::plan::{Input, InputId, MessageProperty, Op, Plan};
+use rarog_lang::plan::{Input, InputId, MessageProperty, Op, Plan, ROW_MEMBER};
 use rarog_lang::value::Type;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -25,8 +25,10 @@ pub(super) const TIMES: [KeyId; 3] = [3, 4, 5];
 pub(super) const TOPIC: KeyId = 6;
 /// `@payload`: a line has a message that is no JSON object.
 pub(super) const PAYLOAD: KeyId = 7;
-pub(super) const NAMED: [&str; 8] =
-    ["event_type", "type", "data", "@timestamp", "timestamp", "ts", "@topic", "@payload"];
+/// See [`ROW_MEMBER`].
+pub(super) const ROW: KeyId = 8;
+pub(super) const NAMED: [&str; 9] =
+    ["event_type", "type", "data", "@timestamp", "timestamp", "ts", "@topic", "@payload", ROW_MEMBER];
 /// Names of fields that tell the time if none is declared to.
 pub(super) const TIME_NAMES: [&str; 3] = [NAMED[3], NAMED[4], NAMED[5]];
 
@@ -53,6 +55,10 @@ pub(super) struct InputTable {
     pub time_name: Option<Arc<str>>,
     /// If that is a path such as `meta.at`: the key of the outer object, and what leads on from there.
     pub nested_time: Option<(KeyId, Box<[Arc<str>]>)>,
+    /// `timestamp: null`
+    pub by_arrival: bool,
+    /// See [`Plan::is_time_only_a_version`].
+    pub is_time_only_a_version: bool,
     /// Does anything go by the time of its records?
     pub needs_time: bool,
     /// Do streams go by a clock for each of its devices?
@@ -92,6 +98,7 @@ pub(super) enum RestOfRecord {
 #[derive(Debug, Default)]
 pub(super) struct SaidOfTimes {
     pub early: AtomicBool,
+    pub future: AtomicBool,
     pub unreadable: AtomicBool,
     pub untimed: AtomicBool,
 }
@@ -125,12 +132,13 @@ impl InputTables {
             })
             .collect();
         let events = (0..).zip(&plan.inputs).map(|(id, input)| (input.event.clone(), id)).collect();
-        let declared_input = |input: &Input| {
+        let declared_input = |(id, input): (InputId, &Input)| {
             // The checker has refused notations that nothing can be read by.
             let times = TimeReader::try_from(input.times.clone()).unwrap_or_default();
+            let times = times.with_open_ends(plan.feeds_table(id));
             DeclaredFields { fields: declared_fields(plan, input).unwrap_or_default(), times }
         };
-        let declared = Arc::new(plan.inputs.iter().map(declared_input).collect());
+        let declared = Arc::new((0..).zip(&plan.inputs).map(declared_input).collect());
         let open = inputs
             .iter()
             .zip(&plan.inputs)
@@ -239,6 +247,8 @@ fn input_table(
         time,
         time_name: input.time_field.clone(),
         nested_time,
+        by_arrival: input.by_arrival,
+        is_time_only_a_version: plan.is_time_only_a_version(id),
         needs_time: plan.needs_event_time(id),
         has_own_clocks: plan.key_clocks.iter().any(|clock| clock.columns.iter().any(|(input, _)| *input == id)),
         said: SaidOfTimes::default(),

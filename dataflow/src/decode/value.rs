@@ -26,8 +26,8 @@ pub(crate) fn read_as(text: &str, ty: &Type, times: &TimeReader) -> Option<Value
             let json = reader.json();
             // The first and the last time of many programs stand for none.
             let is_none = ["\"0001-01-01T00:00:00", "\"9999-12-31T23:59:59"].iter().any(|none| json.starts_with(none));
-            let time = read_time(json, times).map(Value::Time);
-            time.or(if is_none { Ok(Value::Null) } else { Err(()) }).ok()
+            let time = read_time(json, times).map(Value::Time).ok();
+            time.or_else(|| (is_none || is_open_end(json, times)).then_some(Value::Null))
         }
         (Type::Array(element), b'[') => {
             let items: Option<_> =
@@ -49,6 +49,13 @@ pub(crate) fn read_time(json: &str, times: &TimeReader) -> Result<i64, TimeProbl
         b'-' | b'0'..=b'9' => times.number(reader.json()),
         _ => Err(TimeProblem::Kind),
     }
+}
+
+/// See [`TimeReader::is_open_end`].
+#[cold]
+pub(super) fn is_open_end(json: &str, times: &TimeReader) -> bool {
+    let mut reader = ValueReader { text: json, pos: 0 };
+    if reader.peek() == b'"' { times.is_open_end(&reader.string()) } else { times.is_open_end(json) }
 }
 
 /// What a path of names leads to in nested objects; `None`: nothing, or null.

@@ -14,7 +14,7 @@ use crate::column::Column;
 use crate::kernel::Kernel;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::table::TableRows;
-use crate::table::packed::{CellForm, NULL, PackedRows, cells};
+use crate::table::packed::{CellForm, NULL, Packed, PackedRows, cells, unpack};
 use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::{self, LookupWait};
 use rarog_lang::value::Value;
@@ -30,6 +30,7 @@ pub struct Lookup {
     watermark: Watermark,
     /// Has it said that a record is older than what the table remembers?
     has_warned: bool,
+    has_warned_of_key_kind: bool,
 }
 
 impl Lookup {
@@ -42,6 +43,7 @@ impl Lookup {
             waiting: WaitingRecords::default(),
             watermark: context.watermark(),
             has_warned: false,
+            has_warned_of_key_kind: false,
         }
     }
 
@@ -103,6 +105,14 @@ impl Lookup {
         // Views have rows for null, which is equal to nothing.
         let has_key = |row: usize| cells(keys.get(row)).all(|cell| cell != NULL);
         let (mut matched, mut all) = with_rows(table.table.is_view.then_some(&has_key));
+        if matched.len() < rows.len() && !self.has_warned_of_key_kind {
+            let mut found = matched.iter().peekable();
+            let missed = (0..rows.len()).filter(|row| found.next_if_eq(&&(*row as u32)).is_none());
+            if let Some(keys) = table.find_other_spelling(&keys, at, missed) {
+                self.has_warned_of_key_kind = true;
+                warn_of_key_kind(&keys, &table.table, context);
+            }
+        }
         // The store is not locked meanwhile: a condition may take long, and others use it.
         if let Some(residual) = &mut self.residual {
             let candidates = all.take(&matched);
@@ -133,6 +143,24 @@ impl Lookup {
         );
         context.shared.host.log("warn", text);
     }
+}
+
+/// Reports that the key `missed` found no row only because the table has it as `stored`.
+fn warn_of_key_kind([missed, stored]: &[Packed; 2], table: &plan::Table, context: &OperatorContext) {
+    let mut parts = table.key.iter().zip(cells(missed).zip(cells(stored)));
+    let Some((part, (missed, stored))) = parts.find(|(_, (missed, stored))| missed != stored) else { return };
+    let [missed, stored] = [missed, stored].map(|cell| match unpack(cell) {
+        Value::Str(text) => format!("the text {text:?}"),
+        number => format!("the number {}", to_text(&number)),
+    });
+    let (plan, part) = (context.plan(), &part.name);
+    let name = &plan.streams[plan.nodes[context.node().inputs[1] as usize].stream as usize].name;
+    let text = format!(
+        "stream {}: a lookup of {missed} finds no row, because {name} has {stored} as its {part}, and a number never \
+         equals a text; declare the field as str in both events, or convert it with to_string(…) or to_int(…)",
+        context.stream()
+    );
+    context.shared.host.log("warn", text);
 }
 
 impl Operator for Lookup {

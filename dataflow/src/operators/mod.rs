@@ -52,6 +52,7 @@ mod session_window;
 mod sliding_window;
 mod sparse;
 mod table;
+mod table_warnings;
 mod time_release;
 mod time_window;
 mod timer;

@@ -2,6 +2,7 @@
 //!
 //! Readers take changes out of the table: its own records have values only while somebody looks at them.
 
+use super::table_warnings::TableWarnings;
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
 use crate::clock::{Progress, Watermark};
@@ -13,7 +14,7 @@ use crate::table::row_format::key_column;
 use crate::table::writer::{TableWriter, WaitedRows};
 use crate::table::{RowChange, SharedTable, TIMELESS, TableRows};
 use rarog_lang::plan::{self, CHANGE_MEMBER, ColumnSource, Expr, Op, TABLE_MEMBER, TableCommand};
-use rarog_lang::value::Value;
+use rarog_lang::value::{Type, Value};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -29,6 +30,12 @@ pub struct Table {
     /// Addressee, command, and whether a record deletes.
     meaning: [Kernel; 3],
     condition: Option<Kernel>,
+    clears: Option<Kernel>,
+    /// The indices and names of the fields without a declared type.
+    undeclared: Vec<(usize, Arc<str>)>,
+    /// Whether its records can be ahead of the wall clock.
+    has_future_rows: bool,
+    warnings: TableWarnings,
     refresh: Option<OpenRefresh>,
     /// By which rows expire.
     watermark: Watermark,
@@ -73,6 +80,8 @@ impl Table {
             plan.nodes.iter().filter(|node| matches!(node.op, Op::Lookup(_)) && node.inputs[1] == context.node);
         let clocks: Vec<_> =
             lookups.chain([context.node()]).flat_map(|node| plan.streams[node.stream as usize].clock.clone()).collect();
+        let undeclared = table.fields.iter().enumerate().filter(|(_, field)| field.ty == Type::Any && !table.is_view);
+        let mut inputs = plan.streams[context.node().stream as usize].clock.iter().filter_map(|term| term.input);
         Table {
             rows: Arc::new(TableRows::new(plan, context.node, table).into()),
             key: table.key.iter().map(|part| kernel(&part.value)).collect(),
@@ -83,6 +92,10 @@ impl Table {
             meaning: [&table.addressee, &table.command, &table.deletes]
                 .map(|expr| kernel(expr.as_ref().unwrap_or(&null))),
             condition: table.condition.as_ref().map(kernel),
+            clears: table.clears.as_ref().map(kernel),
+            undeclared: undeclared.map(|(index, field)| (index, field.name.clone())).collect(),
+            has_future_rows: inputs.any(|input| plan.is_time_only_a_version(input)),
+            warnings: TableWarnings::default(),
             refresh: None,
             watermark: context.watermark(),
             of_lookups: context.watermark_of(&clocks),
@@ -101,9 +114,13 @@ impl Table {
         let keys = PackedRows::of(&self.key.iter_mut().map(eval).collect::<Vec<_>>(), records.len(), CellForm::Key);
         let read: Vec<_> = self.read_others.iter_mut().map(|(name, value)| (name.clone(), eval(value))).collect();
         let others = self.others.as_mut().map(|others| only_fields(&eval(others), &read));
+        if let (Some(others), false) = (&others, self.required.is_empty()) {
+            self.warnings.check_member_digits(others, context);
+        }
         let fields: Vec<Column> = self.fields.iter_mut().map(eval).chain(others).collect();
+        self.undeclared.iter().for_each(|(index, name)| self.warnings.check_digits(name, &fields[*index], context));
         let [addressees, names, deletes] = self.meaning.each_mut().map(eval);
-        let counts = self.condition.as_mut().map(eval);
+        let [counts, clears] = [&mut self.condition, &mut self.clears].map(|kernel| kernel.as_mut().map(eval));
         let (table, mut requests) = (context.stream(), Vec::with_capacity(records.len()));
         for record in 0..records.len() {
             let is_fetched = match addressees.get(record) {
@@ -115,8 +132,10 @@ impl Table {
             let missing = self.required.iter().zip(cells(keys.get(record))).find(|(_, cell)| *cell == NULL);
             let is_ignored =
                 command.is_none() && counts.as_ref().is_some_and(|counts| counts.get(record) != Value::Bool(true));
+            let is_clear = !is_ignored && clears.as_ref().is_some_and(|clears| clears.get(record) == Value::Bool(true));
+            let command = command.or(is_clear.then_some(TableCommand::Clear));
             let detail = missing.filter(|_| !is_ignored).and_then(|(part, _)| match command {
-                Some(TableCommand::Begin | TableCommand::End | TableCommand::Merge) => None,
+                Some(TableCommand::Begin | TableCommand::End | TableCommand::Merge | TableCommand::Clear) => None,
                 Some(TableCommand::Delete) => Some(format!(
                     "an empty message deletes a row only if its topic contains the key: topic: \"…/{{{part}}}\""
                 )),
@@ -156,7 +175,7 @@ impl Updates {
     fn write(
         &self,
         writer: &mut TableWriter<'_>,
-        refresh: &mut Option<OpenRefresh>,
+        (refresh, warnings): (&mut Option<OpenRefresh>, &mut TableWarnings),
         clocks: &mut TableClocks<'_>,
         context: &OperatorContext,
     ) {
@@ -183,11 +202,21 @@ impl Updates {
                     Some(_) => writer.refresh(end == TableCommand::End, pos, time),
                     None => {}
                 },
+                (Some(TableCommand::Clear), Some(refresh)) => {
+                    writer.drop_staged();
+                    refresh.has_keys = Some(true);
+                }
+                (Some(TableCommand::Clear), None) => {
+                    writer.clear(pos, time).into_iter().for_each(|why| warnings.superseded(why, time, context));
+                }
                 _ if !has_key || is_ignored => {}
                 (Some(TableCommand::Update), _) => writer.update(pos, key, time, row),
                 (Some(TableCommand::Delete), _) => writer.replace(pos, key, time, None),
                 (None, Some(_)) => writer.stage(key, time, (!deletes).then_some(row)),
-                (None, None) => writer.put(pos, key, time, (!deletes).then_some(row)),
+                (None, None) => {
+                    let superseded = writer.put(pos, key, time, (!deletes).then_some(row));
+                    superseded.into_iter().for_each(|why| warnings.superseded(why, time, context));
+                }
             }
         }
     }
@@ -242,6 +271,7 @@ impl Operator for Table {
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+        self.warnings.check_load(chunk, context);
         let updates = ports.pop().flatten().map(|records| self.updates(chunk, records, context));
         let own = self.watermark.over(chunk);
         let (records, last) = (own.records(), if chunk.end { own.before(own.records()) } else { own.last() });
@@ -260,7 +290,10 @@ impl Operator for Table {
                 writer.note_loading();
             }
             writer.note_backlog(waited);
-            updates.iter().for_each(|updates| updates.write(writer, &mut self.refresh, &mut clocks, context));
+            writer.note_wall_clock(chunk.now.filter(|_| self.has_future_rows));
+            if let Some(updates) = &updates {
+                updates.write(writer, (&mut self.refresh, &mut self.warnings), &mut clocks, context);
+            }
             clocks.advance(writer, records);
         });
         let (pos, time) = changes.iter().map(|change| (change.pos, change.time)).unzip();

@@ -1,11 +1,11 @@
 //! Exports all row versions of a table as records that can rebuild it.
 
-use super::TableRows;
 use super::packed::Packed;
 use super::row_format::RowFormat;
 use super::versions::Version;
-use rarog_lang::plan::{CHANGE_MEMBER, TableCommand};
-use rarog_lang::value::Value;
+use super::{CLEARS, TableRows};
+use rarog_lang::plan::{CHANGE_MEMBER, ROW_MEMBER, TableCommand};
+use rarog_lang::value::{Map, Value};
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -37,13 +37,30 @@ impl TableExport {
             self.versions.iter().filter_map(|(_, key, row)| Some((key.clone(), row.clone()?))).collect();
         self.versions.sort_unstable();
         self.versions.into_iter().filter_map(move |(time, key, row)| {
+            if *key == *CLEARS {
+                return Some((time, object([(CHANGE_MEMBER, Value::Str(TableCommand::Clear.name().into()))])));
+            }
             let mut record = self.format.map(row.as_ref().or_else(|| rows.get(&key))?);
             if let (Value::Map(members), None) = (&mut record, row) {
                 let members = Arc::make_mut(members);
                 members.retain(|name, _| Some(name) != self.time_field.as_ref());
                 members.insert(CHANGE_MEMBER.into(), Value::Str(TableCommand::Delete.name().into()));
             }
-            Some((time, record))
+            Some((time, enveloped(record)))
         })
     }
+}
+
+/// Wraps a row that has fields which would be mistaken for its envelope.
+fn enveloped(row: Value) -> Value {
+    match &row {
+        Value::Map(fields) if ["data", "event_type", "type"].iter().any(|name| fields.contains_key(*name)) => {
+            object([(ROW_MEMBER, Value::Bool(true)), ("data", row)])
+        }
+        _ => row,
+    }
+}
+
+fn object<const N: usize>(members: [(&str, Value); N]) -> Value {
+    Value::Map(Arc::new(members.into_iter().map(|(name, value)| (Arc::from(name), value)).collect::<Map>()))
 }

@@ -12,6 +12,7 @@
 mod expiry;
 mod export;
 mod interner;
+mod key_kinds;
 pub(crate) mod packed;
 mod pages;
 mod query;
@@ -26,7 +27,9 @@ pub use export::TableExport;
 pub use query::{QueryResult, Tables};
 
 use crate::clock::NEVER;
+use crate::decode::MAX_AHEAD_NS;
 use interner::NONE;
+use key_kinds::KeyKinds;
 use packed::{Packed, PackedRows};
 use parking_lot::RwLock;
 use rarog_lang::plan::{LookupWait, NodeId, Op, Plan, Table};
@@ -39,6 +42,10 @@ use versions::{DELETED, Version, Versions};
 
 /// The event time of rows that have always been valid. They never expire.
 pub const TIMELESS: i64 = i64::MIN;
+
+/// The key whose deletions record when the table was cleared, so that they are checkpointed and compacted like any other
+/// version. No row has it: only views can have an empty key, and they are never cleared.
+const CLEARS: &[u8] = &[];
 
 /// The row of a key has become another one.
 #[derive(Clone, Debug)]
@@ -65,6 +72,11 @@ pub(crate) struct TableRows {
     undo_log: UndoLog,
     /// The field of its records that is their event time, unless that is part of the key.
     time_field: Option<Arc<str>>,
+    /// `timestamp: null`
+    by_arrival: bool,
+    key_kinds: KeyKinds,
+    /// The removals in this run that left a row in place because it is newer.
+    pub ignored_removals: u64,
     /// Without lookups nobody asks for the past.
     has_lookups: bool,
     /// Do all of them wait until tables are loaded?
@@ -86,7 +98,8 @@ impl TableRows {
     pub fn new(plan: &Plan, node: NodeId, table: &Table) -> TableRows {
         let readers =
             || plan.nodes.iter().flat_map(|of| of.inputs.iter().filter(|input| **input == node).map(|_| &of.op));
-        let time_field = plan.input_of_table(node).and_then(|input| plan.inputs[input as usize].time_field.clone());
+        let input = plan.input_of_table(node).map(|input| &plan.inputs[input as usize]);
+        let time_field = input.and_then(|input| input.time_field.clone());
         let name = &plan.streams[plan.nodes[node as usize].stream as usize].name;
         TableRows {
             table: table.clone(),
@@ -95,6 +108,9 @@ impl TableRows {
             versions: Versions::new(table.ttl),
             undo_log: UndoLog::default(),
             time_field: time_field.filter(|name| table.key.iter().all(|part| part.name != *name)),
+            by_arrival: input.is_some_and(|input| input.by_arrival),
+            key_kinds: KeyKinds::default(),
+            ignored_removals: 0,
             has_lookups: readers().any(|op| matches!(op, Op::Lookup(_))),
             do_lookups_wait: !readers().any(|op| matches!(op, Op::Lookup(of) if of.wait == LookupWait::Nothing)),
             staged: Vec::new(),
@@ -141,6 +157,25 @@ impl TableRows {
         read(numbers.iter().map(|row| (*row > DELETED).then(|| &**store.rows.get(*row))).collect())
     }
 
+    /// Returns one of the `missed` keys that would have found a row as a number instead of a text, or the reverse, and
+    /// the key of that row. `keys` and `at` are as in [`TableRows::look_up`].
+    pub fn find_other_spelling(
+        &self,
+        keys: &PackedRows,
+        at: impl Fn(usize) -> (RecordStamp, i64),
+        missed: impl Iterator<Item = usize>,
+    ) -> Option<[Packed; 2]> {
+        let mut spellings: Vec<(usize, Packed)> = Vec::new();
+        for row in missed {
+            spellings.extend(self.key_kinds.other_spellings(keys.get(row)).into_iter().map(|key| (row, key)));
+        }
+        spellings.first()?;
+        let others = PackedRows::of_packed(spellings.iter().map(|(_, key)| key));
+        let found = self.look_up(&others, |index| at(spellings[index].0), |rows| rows.iter().position(Option::is_some));
+        let (row, other) = spellings.swap_remove(found?);
+        Some([keys.get(row).into(), other])
+    }
+
     /// A reader is done with a chunk, but for its changes. Each says that once of each chunk.
     pub fn pass(&mut self, chunk: u64) -> Arc<Vec<RowChange>> {
         let Some((left, changes)) = self.unread.get_mut(&chunk) else { return Arc::default() };
@@ -170,6 +205,11 @@ impl TableRows {
 /// The event time of a change.
 fn shown_time(time: i64) -> i64 {
     if time == TIMELESS { 0 } else { time }
+}
+
+/// Returns the wall clock `now` instead of a time in the future. A change dated then would hold back all later ones.
+pub(crate) fn not_ahead(time: i64, now: Option<i64>) -> i64 {
+    now.filter(|now| time > now.saturating_add(MAX_AHEAD_NS)).unwrap_or(time)
 }
 
 /// Each version refers to its key and its row.

@@ -255,6 +255,16 @@ fn text(cell: &[u8]) -> Option<&[u8]> {
 }
 
 #[inline]
+pub fn is_text(cell: &[u8]) -> bool {
+    text(cell).is_some()
+}
+
+#[inline]
+pub fn is_number(cell: &[u8]) -> bool {
+    matches!(cell[0], INT | FLOAT)
+}
+
+#[inline]
 fn number(cell: &[u8]) -> [u8; 8] {
     cell.last_chunk().copied().unwrap_or_default()
 }
@@ -342,6 +352,16 @@ impl PackedRows {
         bounds.push(0);
         for row in 0..rows {
             columns.iter().for_each(|column| pack_at(&mut bytes, column, row, form));
+            bounds.push(bytes.len());
+        }
+        PackedRows { bytes, bounds }
+    }
+
+    /// Of rows that are already packed.
+    pub fn of_packed<'r>(rows: impl Iterator<Item = &'r Packed>) -> PackedRows {
+        let (mut bytes, mut bounds) = (Vec::new(), vec![0]);
+        for row in rows {
+            bytes.extend_from_slice(row);
             bounds.push(bytes.len());
         }
         PackedRows { bytes, bounds }

@@ -56,6 +56,11 @@ impl Tables {
         Some(self.get(node)?.read().versions.count())
     }
 
+    /// Returns how many removals a table has ignored in this run because they were older than the row.
+    pub fn ignored_removals(&self, node: NodeId) -> u64 {
+        self.get(node).map_or(0, |table| table.read().ignored_removals)
+    }
+
     /// Returns at most `limit` rows whose key starts with the given parts (as typed by a user), skipping the first
     /// `offset`. Returns `None` if the table is not running yet, and an error if the key is invalid.
     pub fn query(

@@ -68,6 +68,7 @@ impl TableRows {
         from.each(|version| {
             let mut store = self.store.write();
             let (slot, version) = acquired(&mut store, version);
+            self.key_kinds.note(store.keys.get(slot));
             release(&mut store, slot, self.versions.set(slot, version));
             Ok(())
         })?;

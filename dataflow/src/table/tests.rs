@@ -22,7 +22,7 @@ fn table_of(group: &str, text: &str) -> TableRows {
 fn put(rows: &mut TableRows, keys: std::ops::Range<i64>, time: i64, has_rows: bool) {
     let int = |int| Packed::of(&Value::Int(int), CellForm::Key);
     rows.write(0, |writer| {
-        keys.for_each(|key| writer.put(1, &int(key), time, has_rows.then(|| int(key + time)).as_deref()));
+        keys.for_each(|key| _ = writer.put(1, &int(key), time, has_rows.then(|| int(key + time)).as_deref()));
         writer.compact(0, time + 1);
     });
     rows.pass(0);
@@ -86,4 +86,19 @@ fn the_past_is_kept_until_there_is_much_of_it() {
     assert_eq!(row(&rows, 7, 1), Some(Value::Int(7)));
     put(&mut rows, 0..1000, 51 * HOUR, true);
     assert_eq!((stored(&rows), row(&rows, 7, 1), rows.horizon()), ((1000, 51_000), Some(Value::Int(HOUR + 7)), HOUR));
+}
+
+#[test]
+fn exports_keep_clears_and_fields_with_envelope_names() {
+    let text = "event R { k: int, data: int }\ntable T = R.key(k).clear_when(k == 0)\nstream S = T.changes().emit(key)";
+    let (mut rows, one) = (table_of("clears", text), Packed::of(&Value::Int(1), CellForm::Exact));
+    rows.write(0, |writer| {
+        writer.clear(1, 1);
+        writer.put(1, &one, 2, Some(&Packed::join(&[&one, &one])));
+    });
+    let expected = [(1, r#"{"@change":"clear"}"#), (2, r#"{"@row":true,"data":{"k":1,"data":1}}"#)];
+    assert_eq!(
+        TableExport::of(&rows).records().collect::<Vec<_>>(),
+        expected.map(|(time, json)| (time, crate::decode::read(json)))
+    );
 }

@@ -1,4 +1,4 @@
-//! What one chunk does to a table: upserts and deletes, refreshes, expiry, and compaction.
+//! What one chunk does to a table: upserts and deletes, clears, refreshes, expiry, and compaction.
 //!
 //! Invariant: the row of a key is its version with the latest time, and among several of that time the one that came last.
 
@@ -7,12 +7,15 @@ use super::packed::{Packed, compare_cells};
 use super::store::RowStore;
 use super::undo_log::Undo;
 use super::versions::{DELETED, Version};
-use super::{RowChange, TIMELESS, TableRows, acquire, release, saved, shown_time};
+use super::{CLEARS, RowChange, TIMELESS, TableRows, acquire, not_ahead, release, saved, shown_time};
 use crate::batch::phase;
 use foldhash::fast::FixedState;
 use rarog_lang::limits::{HISTORY_NS, PAST_VERSIONS};
 use std::collections::HashSet;
 use std::sync::Arc;
+
+/// The versions of one slot in a refresh, in order.
+type Staged = [(u32, Version)];
 
 pub struct TableWriter<'t> {
     rows: &'t mut TableRows,
@@ -22,6 +25,8 @@ pub struct TableWriter<'t> {
     has_written: bool,
     logs_undos: bool,
     backlog: Option<WaitedRows>,
+    /// The wall clock, if rows can be ahead of it.
+    now: Option<i64>,
 }
 
 /// The rows and deletions without a timestamp in a chunk that waited at a broker.
@@ -31,6 +36,15 @@ pub struct WaitedRows {
     pub arrival: i64,
     /// The event time from which lookups see them.
     pub valid_from: i64,
+}
+
+/// A record that changed no current row because of its time.
+#[derive(Clone, Copy, Debug)]
+pub enum Superseded {
+    /// A removal is older than the row, which has this time.
+    Removal { row_time: i64 },
+    /// A row is older than a clear at this time.
+    Row { cleared_at: i64 },
 }
 
 impl TableRows {
@@ -47,6 +61,7 @@ impl TableRows {
             changes: Vec::new(),
             has_written: false,
             backlog: None,
+            now: None,
         };
         write(&mut writer);
         let (changes, has_written): (Arc<Vec<RowChange>>, _) = (writer.changes.into(), writer.has_written);
@@ -83,10 +98,68 @@ impl TableWriter<'_> {
     }
 
     /// A key has this row from a time on, or none, until its next version.
-    pub fn put(&mut self, pos: u64, key: &[u8], time: i64, row: Option<&[u8]>) {
+    pub fn put(&mut self, pos: u64, key: &[u8], time: i64, row: Option<&[u8]>) -> Option<Superseded> {
+        if self.rows.by_arrival {
+            self.replace(pos, key, time, row);
+            return None;
+        }
+        if let (Some(cleared_at), Some(_)) = (self.next_clear(time), row) {
+            self.put_cleared(pos, key, (time, row), cleared_at);
+            return Some(Superseded::Row { cleared_at });
+        }
+        self.put_by_time(pos, key, time, row);
+        if row.is_some() {
+            return None;
+        }
+        let kept = self.rows.versions.current(self.store.keys.find(key))?;
+        self.rows.ignored_removals += 1;
+        Some(Superseded::Removal { row_time: kept.time })
+    }
+
+    fn put_by_time(&mut self, pos: u64, key: &[u8], time: i64, row: Option<&[u8]>) {
         // Without `.delete_when` a removal had no time of its own, and gives way to any row.
         let are_removals_untimed = self.rows.table.deletes.is_none();
         self.add_version(pos, key, (time, row), |newest| newest.row == DELETED && are_removals_untimed);
+    }
+
+    /// The time of the first clear after `time`.
+    fn next_clear(&self, time: i64) -> Option<i64> {
+        self.rows.table.clears.as_ref()?;
+        Some(self.rows.versions.at_or_after(self.store.keys.find(CLEARS), time.checked_add(1)?)?.time)
+    }
+
+    /// Adds a row that is older than a clear, as if it had arrived before it.
+    fn put_cleared(&mut self, pos: u64, key: &[u8], (time, row): (i64, Option<&[u8]>), cleared_at: i64) {
+        let last = self.rows.versions.at_or_before(self.store.keys.find(key), cleared_at);
+        if last.is_none_or(|last| last.time <= time) {
+            self.add_version(pos, key, (cleared_at, None), |_| false);
+        }
+        self.add_version(pos, key, (time, row), |_| false);
+    }
+
+    /// Deletes the row that each key has at `time`, in key order. Later versions stay, unless rows go by arrival.
+    pub fn clear(&mut self, pos: u64, time: i64) -> Option<Superseded> {
+        let (versions, by_arrival) = (&self.rows.versions, self.rows.by_arrival);
+        let is_affected = |slot: &u32| {
+            versions.at_or_before(*slot, time).is_some_and(|version| version.row != DELETED)
+                || by_arrival && versions.newest(*slot).is_some_and(|newest| newest.time > time)
+        };
+        let mut keys: Vec<Packed> =
+            versions.slots().filter(is_affected).map(|slot| self.store.keys.get(slot).clone()).collect();
+        keys.sort_unstable_by(|a, b| compare_cells(a, b));
+        keys.iter().for_each(|key| self.add_version(pos, key, (time, None), |_| by_arrival));
+        if !by_arrival {
+            self.add_version(pos, CLEARS, (time, None), |_| false);
+        }
+        let versions = &self.rows.versions;
+        let kept = versions.slots().filter_map(|slot| versions.current(slot)).map(|row| row.time).max()?;
+        self.rows.ignored_removals += 1;
+        Some(Superseded::Removal { row_time: kept })
+    }
+
+    /// From now on, changes by rows that are ahead of the wall clock `now` have that time instead of their own.
+    pub fn note_wall_clock(&mut self, now: Option<i64>) {
+        self.now = now;
     }
 
     /// The same in the place of all later versions.
@@ -104,6 +177,9 @@ impl TableWriter<'_> {
     ) {
         let slot = self.store.keys.acquire(key);
         let (newest, before) = (self.rows.versions.newest(slot), self.current(slot));
+        if newest.is_none() {
+            self.rows.key_kinds.note(key);
+        }
         let (is_view, has_lookups) = (self.rows.table.is_view, self.rows.has_lookups);
         let since = newest.filter(|_| is_view).map_or(time, |newest| newest.time.max(time));
         let waited = self.backlog.filter(|waited| waited.arrival == time);
@@ -124,7 +200,7 @@ impl TableWriter<'_> {
         }
         let after = self.current(slot);
         if before != after {
-            let (time, key) = (shown_time(time), self.store.keys.get(slot).clone());
+            let (time, key) = (not_ahead(shown_time(time), self.now), self.store.keys.get(slot).clone());
             self.changed(RowChange { pos, time, key, before, after, is_first: newest.is_none() });
         }
     }
@@ -151,9 +227,9 @@ impl TableWriter<'_> {
     /// Puts a row that is not for earlier events, even if it is the first of its key.
     pub fn update(&mut self, pos: u64, key: &[u8], time: i64, row: &[u8]) {
         if self.rows.versions.newest(self.store.keys.find(key)).is_none() {
-            self.put(pos, key, TIMELESS, None);
+            self.put_by_time(pos, key, TIMELESS, None);
         }
-        self.put(pos, key, time, Some(row));
+        self.put_by_time(pos, key, time, Some(row));
     }
 
     /// No lookup goes on with this chunk or an earlier one, unless it waits for nothing.
@@ -200,17 +276,35 @@ impl TableWriter<'_> {
     }
 
     /// The staged versions of one slot, in order.
-    fn refresh_key(&mut self, versions: &[(u32, Version)], pos: u64, time: i64) {
+    fn refresh_key(&mut self, versions: &Staged, pos: u64, time: i64) {
         let (slot, latest) = versions[versions.len() - 1];
         let newest = self.rows.versions.newest(slot).unwrap_or(Version { time: TIMELESS, row: NONE });
         let key = self.store.keys.get(slot).clone();
-        if latest.time < newest.time && latest.row != newest.row {
+        let is_due = |(_, version): &(u32, Version)| not_ahead(version.time, Some(time)) == version.time;
+        let (due, is_new) =
+            (versions.partition_point(is_due), latest.row != newest.row || self.rows.table.ttl.is_some());
+        if due < versions.len() && (is_new || versions.len() > 1) {
+            self.refresh_scheduled(&key, versions.split_at(due.max(1)), pos, time);
+        } else if latest.time < newest.time && latest.row != newest.row {
             self.replace(pos, &key, time, self.store.row(latest).cloned().as_deref());
-        } else if latest.row != newest.row || self.rows.table.ttl.is_some() {
+        } else if is_new {
             for (_, version) in versions.iter().filter(|(_, version)| version.time >= newest.time) {
-                self.put(pos, &key, version.time, self.store.row(*version).cloned().as_deref());
+                self.put_staged(pos, &key, *version);
             }
         }
+    }
+
+    /// The same for a key with versions in the future. Its previous row is no longer in the content, so the last of
+    /// `present` replaces it at once, whatever its time.
+    fn refresh_scheduled(&mut self, key: &[u8], (present, future): (&Staged, &Staged), pos: u64, time: i64) {
+        present.iter().for_each(|(_, version)| self.put_staged(pos, key, *version));
+        let row = present.last().and_then(|(_, version)| self.store.row(*version).cloned());
+        self.replace(pos, key, time, row.as_deref());
+        future.iter().for_each(|(_, version)| self.put_staged(pos, key, *version));
+    }
+
+    fn put_staged(&mut self, pos: u64, key: &[u8], version: Version) {
+        self.put_by_time(pos, key, version.time, self.store.row(version).cloned().as_deref());
     }
 
     /// Lets rows expire in front of the record that brings the watermark here.

@@ -18,6 +18,9 @@ pub struct Subscription {
     pub params: Vec<(Arc<str>, Value)>,
     /// `timestamp:`
     pub time_field: Option<Arc<str>>,
+    /// `timestamp: null`
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_arrival: bool,
     /// `time_unit:`, `time_zone:`, `time_format:`
     #[serde(default)]
     pub times: TimeNotation,
@@ -93,6 +96,9 @@ pub struct Input {
     pub declared: Option<Vec<(Arc<str>, Type)>>,
     /// The field of `.from(timestamp:)`, else the first one declared `timestamp`.
     pub time_field: Option<Arc<str>>,
+    /// Whether a `.from` has `timestamp: null`, so that no field holds the event time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_arrival: bool,
     /// The format of the event time and of fields declared `timestamp`.
     #[serde(default)]
     pub times: TimeNotation,

@@ -10,6 +10,7 @@
 use super::{Aggregate, Expr, InputId, JoinKind, Key, LayoutId, Node, NodeId, Op, Plan, Subscription};
 use crate::value::{Type, Value};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The event member that addresses an event to tables only. It holds a table name, or `""` for all tables that read the
@@ -17,6 +18,8 @@ use std::sync::Arc;
 pub const TABLE_MEMBER: &str = "@table";
 /// The event member that holds a [`TableCommand`].
 pub const CHANGE_MEMBER: &str = "@change";
+/// The event member that marks `data` as a complete row: its members are exactly the fields, whatever their names.
+pub const ROW_MEMBER: &str = "@row";
 /// The fields that `.enrich` adds to the requested ones.
 pub const ENRICH_FIELDS: [&str; 2] = ["enrich_status", "enrich_latency_ms"];
 
@@ -27,6 +30,8 @@ pub enum TableCommand {
     Update,
     /// Deletes the row with the record's key.
     Delete,
+    /// Deletes all rows.
+    Clear,
     /// Begins a full refresh: the complete contents of the table follow.
     Begin,
     /// Ends a refresh: applies the rows received since `Begin` and deletes all others.
@@ -41,6 +46,7 @@ impl TableCommand {
         match self {
             TableCommand::Update => "update",
             TableCommand::Delete => "delete",
+            TableCommand::Clear => "clear",
             TableCommand::Begin => "begin",
             TableCommand::End => "end",
             TableCommand::Merge => "merge",
@@ -49,9 +55,8 @@ impl TableCommand {
 
     /// Parses a command name.
     pub fn named(name: &str) -> Option<TableCommand> {
-        [TableCommand::Update, TableCommand::Delete, TableCommand::Begin, TableCommand::End, TableCommand::Merge]
-            .into_iter()
-            .find(|of| of.name() == name)
+        use TableCommand::{Begin, Clear, Delete, End, Merge, Update};
+        [Update, Delete, Clear, Begin, End, Merge].into_iter().find(|of| of.name() == name)
     }
 }
 
@@ -74,6 +79,9 @@ pub struct Table {
     pub condition: Option<Expr>,
     /// Evaluates to true if a record deletes the row with its key.
     pub deletes: Option<Expr>,
+    /// Evaluates to true if a record deletes all rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clears: Option<Expr>,
     /// Time to live of a row in ns.
     pub ttl: Option<i64>,
     /// How far behind the watermark versions are retained, in ns. `None` selects the default.
@@ -265,6 +273,31 @@ impl Plan {
                 _ => return None,
             }
         }
+    }
+
+    /// Returns whether a table receives the records of `input`, directly or through streams.
+    pub fn feeds_table(&self, input: InputId) -> bool {
+        self.ops_up_to_tables(input).any(|op| matches!(op, Op::Table(_)))
+    }
+
+    /// Returns whether tables are the only operators that use the event time of `input`. That time may then be a
+    /// business date, and lie in the future.
+    pub fn is_time_only_a_version(&self, input: InputId) -> bool {
+        let mut timed = self.ops_up_to_tables(input).filter(|op| op.goes_by_watermark());
+        self.feeds_table(input) && timed.all(|op| matches!(op, Op::Table(_)))
+    }
+
+    /// The operators downstream of an input, without the readers of its tables.
+    fn ops_up_to_tables(&self, input: InputId) -> impl Iterator<Item = &Op> {
+        let mut reached = BTreeSet::new();
+        for (id, node) in (0..).zip(&self.nodes) {
+            let passes =
+                |from: &NodeId| reached.contains(from) && !matches!(self.nodes[*from as usize].op, Op::Table(_));
+            if matches!(node.op, Op::Input(of) if of == input) || node.inputs.iter().any(passes) {
+                reached.insert(id);
+            }
+        }
+        reached.into_iter().map(|node| &self.nodes[node as usize].op)
     }
 
     /// Returns the sources whose clocks apply to `input` (`None` for timers) in a live run with `sources` sources. An

@@ -88,6 +88,9 @@ impl LiveStart {
                 position.is_loading |=
                     position.table_definitions.replace(definitions).is_some_and(|before| before != definitions);
                 position.is_loading |= tables.iter().any(|table| !self.start.has_state(table.node));
+                let new = tables.iter().filter(|table| table.load.is_some() && !self.start.has_state(table.node));
+                let new: Vec<_> = new.map(|table| table.node).collect();
+                self.start.new_tables.extend(new);
                 if position.is_loading {
                     loading.push(LoadingSource { source: *source, inlet, is_for_tables, table, limit });
                 } else if !position.has_best_effort_rows {

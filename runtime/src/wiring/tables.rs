@@ -79,7 +79,9 @@ pub(super) fn route(plan: &Plan, subscription: u32, has_session: bool) -> Option
     let own =
         plan.nodes.iter().filter(|of| of.stream == plan.nodes[node as usize].stream && !matches!(of.op, Op::Input(_)));
     let fields = table.fields.iter().map(|field| format!("{}: {}", field.name, types::name(&field.ty)));
-    let definition: Vec<String> = own.map(|node| describe::operator(plan, node)).chain(fields).collect();
+    let by_arrival = of.by_arrival.then(|| "timestamp: null".to_owned());
+    let definition: Vec<String> =
+        own.map(|node| describe::operator(plan, node)).chain(fields).chain(by_arrival).collect();
     Some(TableRoute {
         definition: hash128(format!("{name} {definition:?}").as_bytes()).0,
         name: name.clone(),

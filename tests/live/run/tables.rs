@@ -67,7 +67,8 @@ fn retained_messages_are_rows_before_the_first_lookup_and_empty_ones_remove_them
         }
         plant.publisher.publish("devices/unretained", 1, r#"{"most":8}"#);
         plant.finds("unretained", Some(8));
-        assert!(stop(process, 0).contains("dead 0"));
+        let stderr = stop(process, 0);
+        assert!(stderr.contains("dead 0") && !stderr.contains("without rows"), "{stderr}");
 
         // What waits in the session comes before retained messages.
         plant.publisher.publish("readings/d400", 1, "{}");
@@ -204,4 +205,113 @@ fn intervals_of_a_fetched_table_end_although_its_rows_are_old() {
     plant.sums.wait_for(1, PATIENCE);
     write("b,2,2023-01-02T00:00:00Z\n");
     assert_eq!(plant.sums.members(0..2, &["total"], PATIENCE), json!([[3], [2]]));
+}
+
+#[test]
+fn only_a_new_table_without_rows_is_reported() {
+    let mut plant = Plant::start();
+    let state = plant.broker.directory().join("state").display().to_string();
+    let program = plant.program(r#".from(broker, topic: "devices/{id}") .key(id)"#);
+    for warnings in [1, 0] {
+        let process = run(&plant.broker, "empty", &program, &["--checkpoint-dir", &state]);
+        plant.finds("a", None);
+        let stderr = stop(process, 0);
+        assert_eq!(stderr.matches("table Devices: it was loaded without rows").count(), warnings, "{stderr}");
+    }
+}
+
+#[test]
+fn a_clear_survives_a_restart() {
+    let mut plant = Plant::start();
+    let state = plant.broker.directory().join("state").display().to_string();
+    let program = plant.program(r#".from(broker, topic: "devices") .key(id) .clear_when(most == 0)"#);
+    let process = run(&plant.broker, "clear", &program, &["--checkpoint-dir", &state]);
+    plant.publisher.publish("devices", 1, r#"{"id":"a","most":1}"#);
+    plant.finds("a", Some(1));
+    plant.publisher.publish("devices", 1, r#"{"most":0}"#);
+    plant.finds("a", None);
+    stop(process, 0);
+    let _process = run(&plant.broker, "clear", &program, &["--checkpoint-dir", &state]);
+    plant.publisher.publish("devices", 1, r#"{"id":"b","most":2,"ts":"2020-01-01T00:00:00Z"}"#);
+    plant.publisher.publish("devices", 1, r#"{"id":"c","most":3}"#);
+    [("a", None), ("b", None), ("c", Some(3))].into_iter().for_each(|(id, most)| plant.finds(id, most));
+}
+
+#[test]
+fn rows_with_a_future_date_are_kept() {
+    for (timestamp, renewed) in [("", 1), (", timestamp: null", 2)] {
+        let mut plant = Plant::start();
+        plant.publisher.publish_retained("devices/a", r#"{"most":1,"until":"2200-01-01T00:00:00Z"}"#);
+        plant.publisher.finish();
+        let program = plant
+            .program(&format!(r#".from(broker, topic: "devices/{{id}}", load: 2m{timestamp}) .key(id)"#))
+            .replace("most: int", "most: int, until: timestamp")
+            .replace("Total.changes()", "Total.changes().every(100ms)");
+        let process = run(&plant.broker, "future", &program, &[]);
+        plant.finds("a", Some(1));
+        assert_eq!(plant.sums.members(0..1, &["total"], PATIENCE), json!([[1]]));
+        plant.publisher.publish("devices/a", 1, r#"{"most":2,"until":"2201-01-01T00:00:00Z"}"#);
+        plant.finds("a", Some(renewed));
+        let stderr = stop(process, 0);
+        assert!(stderr.contains("late 0, dead 0"), "{stderr}");
+        assert_eq!(stderr.matches("until of Device is in the future").count(), usize::from(timestamp.is_empty()));
+    }
+}
+
+#[test]
+fn a_refresh_replaces_future_rows_and_keeps_scheduled_versions() {
+    let mut plant = Plant::start();
+    let [path, new] = ["devices.csv", "new.csv"].map(|name| plant.broker.directory().join(name));
+    let write = |a: &str, b: u32, marker: u32| {
+        let rows = format!("id,most,ts\na,{a}-01-01T00:00:00Z\nb,{b},2020-01-01T00:00:00Z\nb,9,2200-01-01T00:00:00Z\n");
+        fs::write(&new, format!("{rows}z,{marker},\n"))
+            .and_then(|()| fs::rename(&new, &path))
+            .expect("it can be written")
+    };
+    write("1,2200", 2, 0);
+    let program = plant
+        .program(&format!(".from(rows, refresh: 100ms, load: 2m) .key(id)\nconnector rows = file(path: {path:?})"));
+    let mut process = run(&plant.broker, "scheduled", &program, &[]);
+    process.wait_for_stderr(&format!(":{} (in): connected", plant.broker.port()), PATIENCE);
+    plant.finds("a", Some(1));
+    plant.finds("b", Some(2));
+    write("3,2201", 4, 1);
+    assert_eq!(plant.changes.members(3..5, &["id", "most"], PATIENCE), json!([["a", 3], ["z", 1]]));
+    plant.finds("a", Some(3));
+    plant.finds("b", Some(4));
+}
+
+#[test]
+fn database_columns_are_fields_whatever_their_names_and_dates() {
+    let (server, plant) = (Postgres::start(), Plant::start());
+    server.sql(
+        r#"create table t (id int, event_type text, type text, data jsonb, valid_to timestamp, sim numeric);
+           insert into t values (1, 'install', 'Open', '{"id":77,"ts":5}', '9999-12-31', 89882280666027595366)"#,
+    );
+    let program = format!(
+        r#"connector broker = mqtt(host: "127.0.0.1", port: {})
+connector db = postgres(url: "{}", table: "t")
+event Typed {{ id: int, data: any, type: str, valid_to: timestamp, sim: str }}
+table Any = Open .from(db, refresh: 100ms) .key(id)
+table Declared = Typed .from(db, refresh: 100ms) .key(id)
+stream A = Any.changes() .emit(key, after) .to(broker, topic: "changes")
+stream D = Declared.changes() .emit(key, after) .to(broker, topic: "found")
+"#,
+        plant.broker.port(),
+        server.url()
+    );
+    let process = run(&plant.broker, "columns", &program, &[]);
+    let data = json!({"id": 77, "ts": 5});
+    let any = plant.changes.members(0..1, &["after"], PATIENCE)[0][0].take();
+    let columns = ["id", "event_type", "type", "data"].map(|name| &any[name]);
+    assert_eq!(json!(columns), json!([1, "install", "Open", data]));
+    assert_eq!(
+        plant.found.members(0..1, &["after"], PATIENCE),
+        json!([[{"id": 1, "data": data, "type": "Open", "sim": "89882280666027595366"}]])
+    );
+    server.sql("delete from t");
+    assert_eq!(plant.found.members(1..2, &["key", "after"], PATIENCE), json!([[1, null]]));
+    let stderr = stop(process, 0);
+    assert!(stderr.contains("dead 0") && stderr.contains("table Any: sim has whole numbers"), "{stderr}");
+    assert_eq!(stderr.matches("lose digits").count(), 1, "{stderr}");
 }

@@ -18,8 +18,8 @@ use super::{OperatorContext, StatelessOperator};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
 use crate::column::{Column, StrColumn};
 use crate::kernel::Kernel;
-use crate::table::RowChange;
 use crate::table::packed::{self, CellForm, Packed, PackedRows, cell, compare_cells};
+use crate::table::{RowChange, not_ahead};
 use aggregate::ViewAggregate;
 use differential_dataflow::consolidation::consolidate;
 use input::ViewInput;
@@ -80,7 +80,8 @@ pub struct ViewTurn<'t> {
 
 impl ViewTurn<'_> {
     fn moment_of(&self, change: &RowChange) -> u32 {
-        self.moments.partition_point(|moment| *moment < (change.pos, change.time)) as u32
+        // The rows that a run begins with all belong to its one moment, even those that are ahead of it.
+        self.moments.partition_point(|moment| *moment < (change.pos, change.time)).min(self.moments.len() - 1) as u32
     }
 
     fn layout(&self, layout: LayoutId) -> &Layout {
@@ -250,8 +251,8 @@ impl StatelessOperator for View {
     fn apply(&mut self, chunk: &Arc<Chunk>, _: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let mut records: Vec<ViewRecord> = Vec::new();
         if let Some(first) = self.first.take() {
-            let moment =
-                (phase::TIMER, first.iter().flat_map(|of| of.iter()).map(|row| row.time).max().unwrap_or_default());
+            let latest = first.iter().flat_map(|of| of.iter()).map(|row| row.time).max().unwrap_or_default();
+            let moment = (phase::TIMER, not_ahead(latest, chunk.now));
             records.push((moment, Some(TableCommand::Begin), Packed::default()));
             records.extend(self.update(&first, &ViewTurn { chunk, context, moments: vec![moment] }));
             records.push((moment, Some(TableCommand::End), Packed::default()));

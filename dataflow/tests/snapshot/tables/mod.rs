@@ -1,11 +1,11 @@
-//! Tables, lookups and views against a new computation after every change. Records delete and come back, come twice, have equal
+//! Tables, lookups and views against a new computation after every change. Records delete, clear and come back, come twice, have equal
 //! times and are out of order; runs are cut by checkpoints of both kinds, and go on with 1 to 4 workers.
 
 mod scenario;
 mod views;
 
 use crate::snapshot::{number, random, run};
-use scenario::{EVENT, Scenario, Step, as_of};
+use scenario::{EVENT, Record, Scenario, Step, as_of};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use views::{Contents, Definition, TOTALS, VIEWS};
@@ -74,7 +74,8 @@ fn looked_up(scenario: &Scenario, steps: &[Step]) -> BTreeMap<String, Vec<Value>
         let (mut versions, mut since, seen) = (BTreeMap::new(), 0, scenario.seen_by(n));
         for change in of_view.iter().filter(|change| change.key == [event.g] && change.step.records <= seen) {
             let (cause, earlier) = scenario.records[..change.step.records].split_last().unwrap();
-            if versions.is_empty() && earlier.iter().any(|record| (record.of, record.k) == (cause.of, cause.k)) {
+            let has_same_key = |record: &Record| !record.clears && (record.of, record.k) == (cause.of, cause.k);
+            if versions.is_empty() && earlier.iter().any(has_same_key) {
                 versions.insert(i64::MIN, None);
             }
             since = change.step.time.max(since);

@@ -18,6 +18,8 @@ pub struct Record {
     pub g: Option<i64>,
     pub v: Option<i64>,
     pub gone: bool,
+    /// It deletes all rows of its table, and has no key.
+    pub clears: bool,
 }
 
 /// The rows of the three tables.
@@ -43,17 +45,19 @@ impl Scenario {
     pub fn new(below: &mut impl FnMut(u64) -> u64) -> Scenario {
         let mut below = |bound: i64| below(bound as u64) as i64;
         let (keys, disorder, mut now) = (2 + below(8), 1 + below(3) * 4, 100);
-        let mut records: Vec<Record> = Vec::new();
+        let (mut records, has_clears) = (Vec::<Record>::new(), below(2) == 0);
         for count in 0..20 + below(100) {
             now += below(3) / 2 + if below(40) == 0 { 15 } else { 0 };
             let [g, v] = [keys.min(4), 9].map(|bound| (below(7) > 0).then(|| below(bound)));
+            let of = [0, 0, 1, 1, 2, EVENT, EVENT][below(7) as usize];
             let new = Record {
-                of: [0, 0, 1, 1, 2, EVENT, EVENT][below(7) as usize],
+                of,
                 time: now - below(disorder),
                 k: below(keys),
                 g,
                 v,
                 gone: below(5) == 0,
+                clears: has_clears && of != EVENT && below(10) == 0,
             };
             records.push(if count > 0 && below(8) == 0 {
                 records[(count - 1 - below(count.min(9))) as usize]
@@ -73,13 +77,13 @@ impl Scenario {
     pub fn declarations(&self) -> String {
         let table = |(event, ttl): (&str, Option<i64>)| {
             let declared = if self.is_declared {
-                format!("event {event} {{ k: int, g: int, v: int, gone: bool }}\n")
+                format!("event {event} {{ k: int, g: int, v: int, gone: bool, clears: bool }}\n")
             } else {
                 String::new()
             };
             let ttl = ttl.map(|ttl| format!(".ttl({ttl}s)")).unwrap_or_default();
             format!(
-                "{declared}table T{event} = {event} .key(k) .delete_when(gone) .watermark(out_of_order: {}s) {ttl}\n",
+                "{declared}table T{event} = {event} .key(k) .delete_when(gone) .clear_when(clears) .watermark(out_of_order: {}s) {ttl}\n",
                 self.delay
             )
         };
@@ -88,8 +92,9 @@ impl Scenario {
 
     /// Events that look up have their place as `n`.
     pub fn lines(&self) -> Vec<String> {
-        let line = |(place, Record { of, time, k, g, v, gone }): (usize, &Record)| {
-            json!({"type": TYPES[*of], "ts": time * 1000, "k": k, "g": g, "v": v, "gone": gone, "n": (*of == EVENT).then_some(place)}).to_string()
+        let line = |(place, Record { of, time, k, g, v, gone, clears }): (usize, &Record)| {
+            let k = (!clears).then_some(k);
+            json!({"type": TYPES[*of], "ts": time * 1000, "k": k, "g": g, "v": v, "gone": gone, "clears": clears, "n": (*of == EVENT).then_some(place)}).to_string()
         };
         self.records.iter().enumerate().map(line).collect()
     }
@@ -108,11 +113,18 @@ impl Scenario {
 
     /// By key and time what a table has got of so many records.
     fn versions(&self, table: usize, records: usize) -> BTreeMap<(i64, i64), Record> {
-        self.records[..records]
-            .iter()
-            .filter(|record| record.of == table)
-            .map(|record| ((record.k, record.time), *record))
-            .collect()
+        let own: Vec<&Record> = self.records[..records].iter().filter(|record| record.of == table).collect();
+        let mut versions = BTreeMap::new();
+        for (place, &record) in own.iter().enumerate() {
+            if !record.clears {
+                versions.insert((record.k, record.time), *record);
+                continue;
+            }
+            // A clear is a deletion of each key that has an earlier version, whenever that arrives.
+            let earlier = own.iter().enumerate().filter(|(at, of)| !of.clears && (of.time, *at) < (record.time, place));
+            versions.extend(earlier.map(|(_, of)| ((of.k, record.time), Record { k: of.k, gone: true, ..*record })));
+        }
+        versions
     }
 
     fn rows(&self, records: usize, watermark: i64) -> Rows {

@@ -147,9 +147,10 @@ const OPERATORS: [&str; 25] = [
 ];
 
 /// Operators that have their place elsewhere, and what that looks like.
-const OF_TABLES: [(&str, &str); 7] = [
+const OF_TABLES: [(&str, &str); 8] = [
     ("key", "table T = MyEvent .key(id)"),
     ("delete_when", "table T = MyEvent .key(id) .delete_when(gone)"),
+    ("clear_when", "table T = MyEvent .key(id) .clear_when(op == \"t\")"),
     ("ttl", "table T = MyEvent .key(id) .ttl(1d)"),
     ("history", "table T = MyEvent .key(id) .history(1h)"),
     ("group_by", "view V = MyTable .group_by(site) .aggregate(n: count()); a stream has .partition_by"),

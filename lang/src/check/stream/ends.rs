@@ -99,6 +99,7 @@ impl Chain<'_, '_> {
             return Some(Value::Str(path));
         }
         match &*name.name {
+            "timestamp" if matches!(arg.value.kind, ExprKind::Null) => Some(Value::Null),
             "qos" => self.expressions.asked("qos", &arg.value, "0, 1 or 2", "1: at least once", |value| match value {
                 Value::Int(0..=2) => Some(value.clone()),
                 _ => None,

@@ -54,6 +54,7 @@ impl Chain<'_, '_> {
             load: taken_duration(&mut params, "load").unwrap_or(LOAD_NS),
             refresh: taken_duration(&mut params, "refresh"),
         });
+        let by_arrival = params.iter().any(|(name, value)| &**name == "timestamp" && *value == Value::Null);
         let time_field = taken_text(&mut params, "timestamp");
         if let Some(field) = &time_field {
             self.known_time_field(&event, field, args);
@@ -73,6 +74,7 @@ impl Chain<'_, '_> {
             event,
             params,
             time_field,
+            by_arrival,
             times,
             idle: None,
             topic,

@@ -35,6 +35,7 @@ mod partition;
 mod record;
 mod rollups;
 mod routing;
+mod row_versions;
 mod sequence;
 mod shape;
 mod simple;
@@ -382,7 +383,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 let fields = event.map(|event| event.fields.as_slice()).unwrap_or_default();
                 fields.iter().find(|(_, ty)| *ty == Type::Time).map(|(name, _)| name.clone())
             };
-            input.time_field = named.or_else(typed);
+            input.by_arrival = self.subscriptions.iter().filter(own).any(|subscription| subscription.by_arrival);
+            input.time_field = named.or_else(typed).filter(|_| !input.by_arrival);
             input.times = self.time_notations.get(&input.event).map(|(_, times)| times.clone()).unwrap_or_default();
             let places =
                 self.subscriptions.iter().enumerate().filter(|(_, subscription)| subscription.event == input.event);
@@ -392,6 +394,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let key_clocks = key_clocks(&self.graph, &self.streams, &self.key_clauses, &mut self.expressions);
         lookup::set_waits(&mut self.graph, &self.streams, &key_clocks);
         rollups::warn(&self.graph, &self.streams, &key_clocks, &mut self.expressions);
+        row_versions::check_arrival(&self.asts, &self.subscriptions, &mut self.expressions);
+        row_versions::warn_of_version_as_value(&self.graph, &self.streams, &self.subscriptions, &mut self.expressions);
         let checked = self.expressions.finish();
         let plan = Plan {
             version: PLAN_VERSION,

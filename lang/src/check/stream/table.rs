@@ -15,7 +15,7 @@ use crate::value::{Type, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-const OPERATORS: [&str; 7] = ["from", "where", "key", "delete_when", "ttl", "history", "watermark"];
+const OPERATORS: [&str; 8] = ["from", "where", "key", "delete_when", "clear_when", "ttl", "history", "watermark"];
 
 /// After so much silence the source of a table does not count, ns: most are silent most of the time.
 const IDLE_NS: i64 = 1_000_000_000;
@@ -204,7 +204,8 @@ impl Chain<'_, '_> {
                     .collect()
             }
             name => match self.bind(word, &["condition"], 1, args).args[0] {
-                Some(arg) if name == "delete_when" => delete_when(table, self.condition(&arg.value)),
+                Some(arg) if name == "delete_when" => add_alternative(&mut table.deletes, self.condition(&arg.value)),
+                Some(arg) if name == "clear_when" => add_alternative(&mut table.clears, self.condition(&arg.value)),
                 Some(arg) => self.table_condition(table, &arg.value),
                 None => {}
             },
@@ -242,7 +243,7 @@ impl Chain<'_, '_> {
             table.condition = conjuncts::all(table.condition.take().into_iter().chain([condition]));
         } else {
             let [no, yes] = [false, true].map(|deletes| Box::new(Expr::Const(Value::Bool(deletes))));
-            delete_when(table, Expr::If(Box::new(condition), no, yes));
+            add_alternative(&mut table.deletes, Expr::If(Box::new(condition), no, yes));
         }
     }
 
@@ -262,9 +263,8 @@ impl Chain<'_, '_> {
     }
 }
 
-fn delete_when(table: &mut Table, condition: Expr) {
-    table.deletes =
-        table.deletes.take().into_iter().chain([condition]).reduce(|a, b| Expr::Or(Box::new(a), Box::new(b)));
+fn add_alternative(any: &mut Option<Expr>, condition: Expr) {
+    *any = any.take().into_iter().chain([condition]).reduce(|a, b| Expr::Or(Box::new(a), Box::new(b)));
 }
 
 /// The argument of `.ttl`, `.history` or `.every`, ns.

@@ -12,12 +12,13 @@
 use super::convert::is_number;
 use super::time::parse_rfc3339;
 use crate::time_zone;
-use jiff::civil::{DateTime, Time, date};
+use jiff::civil::{Date, DateTime, Time, date};
 use jiff::fmt::strtime::{self, BrokenDownTime};
 use jiff::fmt::temporal::{DateTimeParser, Pieces};
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
 use jiff::{Timestamp, ToSpan};
 use serde::{Deserialize, Serialize};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 const NS_PER_MS: i64 = 1_000_000;
@@ -27,6 +28,11 @@ const FIRST_MS: i64 = 100_000_000_000;
 const LAST_MS: i64 = i64::MAX / NS_PER_MS;
 /// Digits of a number that count. No time has so many.
 const DIGITS: usize = 30;
+/// The years that timestamps cover completely.
+const YEARS: RangeInclusive<i16> = 1678..=2261;
+/// 0001-01-01 and 9999-12-31 in any time zone, in seconds since the epoch.
+const OPEN_END_SECONDS: [RangeInclusive<i128>; 2] =
+    [-62_135_856_000..=-62_135_510_400, 253_402_128_000..=253_402_387_200];
 
 /// The unit of numeric timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -80,6 +86,8 @@ pub struct TimeReader {
     reads_digits: bool,
     /// Is there a format, or another unit than milliseconds?
     is_unusual: bool,
+    /// See [`TimeReader::with_open_ends`].
+    has_open_ends: bool,
 }
 
 impl TimeUnit {
@@ -136,7 +144,7 @@ impl TryFrom<TimeNotation> for TimeReader {
         let is_digits = |text: String| text.bytes().all(|byte| byte.is_ascii_digit());
         let reads_digits = notation.unit.is_none() && written.is_some_and(is_digits);
         let is_unusual = notation.format.is_some() || !matches!(notation.unit, None | Some(TimeUnit::Milliseconds));
-        Ok(TimeReader { notation, zone, reads_digits, is_unusual })
+        Ok(TimeReader { notation, zone, reads_digits, is_unusual, has_open_ends: false })
     }
 }
 
@@ -147,6 +155,20 @@ impl From<TimeReader> for TimeNotation {
 }
 
 impl TimeReader {
+    /// Sets whether the reader recognizes the dates with which databases leave a period open, such as 9999-12-31.
+    pub fn with_open_ends(self, has_open_ends: bool) -> TimeReader {
+        TimeReader { has_open_ends, ..self }
+    }
+
+    /// Returns whether a string or number that is not a valid timestamp stands for "forever" or "since always".
+    pub fn is_open_end(&self, text: &str) -> bool {
+        let text = text.trim();
+        let formatted = self.notation.format.as_deref().and_then(|format| strtime::parse(format, text).ok()?.year());
+        let year = formatted.or_else(|| Some(text.get(..10)?.parse::<Date>().ok()?.year()));
+        let is_beyond = year.is_some_and(|year| !YEARS.contains(&year)) || text.parse().is_ok_and(is_open_end_number);
+        self.has_open_ends && (is_beyond || matches!(text, "infinity" | "-infinity"))
+    }
+
     /// Returns whether RFC 3339 strings and present-day epoch milliseconds have their default meaning.
     pub fn is_usual(&self) -> bool {
         !self.is_unusual
@@ -219,6 +241,10 @@ impl TimeReader {
 
     /// The unit of a number.
     fn unit_of(&self, number: i128) -> Result<TimeUnit, TimeProblem> {
+        if self.has_open_ends && is_open_end_number(number) {
+            // By its size it would be taken for a time in a finer unit.
+            return Err(TimeProblem::Range);
+        }
         let unit = self.notation.unit.unwrap_or_else(|| TimeUnit::of_size(number));
         let is_small = self.notation.unit.is_none() && unit == TimeUnit::Milliseconds;
         if is_small && number < 0 { Err(TimeProblem::Negative) } else { Ok(unit) }
@@ -316,6 +342,12 @@ impl TimeReader {
     }
 }
 
+/// Whether it is the first or the last day of the calendar, in any unit.
+fn is_open_end_number(number: i128) -> bool {
+    let in_seconds = TimeUnit::NAMES.map(|(_, unit)| number / 10_i128.pow(9 - unit.places()));
+    in_seconds.iter().any(|seconds| OPEN_END_SECONDS.iter().any(|day| day.contains(seconds)))
+}
+
 fn in_range(moment: Timestamp) -> Result<i64, TimeProblem> {
     moment.as_nanosecond().try_into().map_err(|_| TimeProblem::Range)
 }
@@ -403,9 +435,9 @@ fn later(time: DateTime, days: i64) -> Option<DateTime> {
     time.checked_add(days.days()).ok()
 }
 
-fn date_of(century: i8, year: i8, month: i8, day: i8) -> Option<jiff::civil::Date> {
+fn date_of(century: i8, year: i8, month: i8, day: i8) -> Option<Date> {
     let year = i16::from(century) * 100 + i16::from(year);
-    jiff::civil::Date::new(year, month, day).ok().filter(|_| matches!(century, 19 | 20))
+    Date::new(year, month, day).ok().filter(|_| matches!(century, 19 | 20))
 }
 
 /// What a format writes for some time, if it can read that again; else what is wrong with it.
