@@ -673,7 +673,8 @@ mod tests {
     #[test]
     fn outputs_confirmed_while_their_sink_is_disconnected_are_checkpointed_at_once() {
         for is_connected in [false, true] {
-            let hourly = Some((Arc::new(MemoryStorage::default()) as _, Duration::from_secs(3600)));
+            let storage: Arc<dyn CheckpointStorage> = Arc::new(MemoryStorage::default());
+            let hourly = Some((storage, Duration::from_secs(3600)));
             let opened = Checkpoints::of_cluster(("p", 0), &Plan::default(), None, hourly, &Reporter::new(|_| {}));
             let checkpoints = opened.expect("there is nothing to restore").0;
             let outbox = crate::delivery::outbox::Outbox::new(true, SinkOutputs::default(), checkpoints.clone());
