@@ -14,7 +14,7 @@ const GROUPS: &str = "/api/v1/cluster/pipeline-groups";
 const DEVICES: u64 = 12;
 
 const TABLE: &str = r#"event Device { id: int, site: str, most: int }
-table Devices = Device .from(mqtt_1, topic: "devices/{id}") .key(id)
+table Devices = Device .from(mqtt_1, topic: "devices/{id}") .key(id) .clear_when(site == "none")
 "#;
 const FOUND: &str =
     r#"stream Found = Reading .from(mqtt_1, topic: "readings") .lookup(Devices as d, on: device == d.id, outer: true)"#;
@@ -74,7 +74,8 @@ impl Plant {
     }
 
     #[track_caller]
-    fn finds(&mut self, round: u64, least: u64) {
+    fn finds(&mut self, round: u64, least: impl Into<Option<u64>>) {
+        let least = least.into();
         (0..DEVICES).for_each(|device| {
             self.publisher.publish("readings", 1, json!({"round": round, "device": device}).to_string())
         });
@@ -86,7 +87,10 @@ impl Plant {
                 .collect()
         };
         self.observer.wait_until(PATIENCE, |seen| of_round(seen).len() as u64 >= DEVICES);
-        assert_eq!(of_round(&self.observer.seen()), (0..DEVICES).map(|id| [Some(id), Some(least + id)]).collect());
+        assert_eq!(
+            of_round(&self.observer.seen()),
+            (0..DEVICES).map(|id| [Some(id), least.map(|least| least + id)]).collect()
+        );
     }
 }
 
@@ -113,6 +117,10 @@ fn rows_come_along_wherever_a_pipeline_goes() {
     plant.finds(7, 400);
     plant.shows("Devices?key=0&pipeline=found%231", json!([{"id": 0, "site": "new", "most": 400}]));
     plant.shows("Sites", json!([{"site": "new", "n": DEVICES}]));
+
+    plant.publisher.publish("devices/0", 1, r#"{"site":"none"}"#);
+    plant.finds(8, None);
+    plant.shows("Sites", json!([]));
 }
 
 #[test]
