@@ -103,9 +103,6 @@ pub enum ToCoordinator {
         /// A number for the answer.
         request: u64,
         pipelines: Vec<PipelineKey>,
-        /// The same question for the ids of pipelines whose dead letters are here.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        letters: Vec<Uuid>,
     },
     /// The worker is about to close this socket on purpose.
     Farewell {
@@ -372,9 +369,6 @@ pub enum ToAgent {
         /// Of others the last committed checkpoint, if other workers are to have it: this one needs nothing up to it any more.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         outdated: Vec<(PipelineKey, CheckpointId)>,
-        /// The ids that belong to no pipeline any more, not even as a removed replica.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        letters: Vec<Uuid>,
     },
     /// Remove these sessions at their brokers: clean start, no expiry.
     Bury {

@@ -4,7 +4,6 @@ mod address_space;
 mod checkpoint_stores;
 mod coordinator;
 pub mod engine;
-mod housekeeping;
 mod keys;
 mod logging;
 mod server;

@@ -1,7 +1,6 @@
 //! `rarog server`: a worker.
 
 use super::engine::{DeadLetterFolders, EngineSettings, LiveEngine, WorkerStates, delay_aborts};
-use super::housekeeping::Housekeeping;
 use super::keys::keys;
 use super::{address_space, cannot_start, checkpoint_stores, logging, signals, tls};
 use crate::args::ServerArgs;
@@ -85,15 +84,13 @@ async fn serve_until_stopped(args: &ServerArgs) -> Result<(), Failure> {
         .map_err(|error| Failure::usage(error.to_string()))?;
     say_what_is_unlimited(&policy);
     let max_memory = args.max_memory.map(|mib| mib << 20);
-    let (letters, mut disks) = (Arc::new(dead_letters), vec![seams.disk.clone()]);
-    let engine = EngineSettings { dead_letters: Some(letters.clone()), secrets_dir, max_memory, policy };
+    let (dead_letters, mut disks) = (Some(Arc::new(dead_letters)), vec![seams.disk.clone()]);
+    let engine = EngineSettings { dead_letters, secrets_dir, max_memory, policy };
     let engine = Arc::new(LiveEngine::new(engine));
     let agent = join(args, (&name, &folder), &reached, engine.clone(), &seams, &mut disks)?;
     keys.warn_if_open("worker", &address);
     let (worker, handover) = worker(args, (&name, &folder), keys, engine.clone(), &agent, &seams, &mut disks)?;
-    tokio::spawn(
-        Housekeeping { disks, letters, engine: engine.clone(), worker: worker.clone(), agent: agent.clone() }.run(),
-    );
+    tokio::spawn(watch_disks(disks.into(), engine.clone()));
     let (closing, closed) = watch::channel(false);
     if args.metrics {
         let listener = listen(&seams, &args.bind, args.metrics_port, "--metrics-port").await?;
@@ -197,6 +194,18 @@ fn join(
     let copies = checkpoints(&folder.join("checkpoints"), disks)?;
     let agent = Agent::start(config, engine, seams.clone(), (copies, objects));
     agent.map(|agent| Some(Arc::new(agent))).map_err(|error| Failure::failed(format!("cannot read the state: {error}")))
+}
+
+/// Checks that the disks are writable, until the process ends.
+async fn watch_disks(disks: Arc<[Arc<dyn Disk>]>, engine: Arc<LiveEngine>) {
+    const INTERVAL: Duration = Duration::from_secs(5);
+    loop {
+        let disks = disks.clone();
+        let check = tokio::task::spawn_blocking(move || disks.iter().find_map(|disk| disk.problem()));
+        let Ok(problem) = check.await else { return };
+        engine.set_disk_problem(problem);
+        tokio::time::sleep(INTERVAL).await;
+    }
 }
 
 /// The checkpoints in a folder, which is added to `disks`.

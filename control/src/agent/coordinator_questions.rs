@@ -5,7 +5,7 @@
 
 use super::engine::OwnershipCheck;
 use crate::model::command::NewCheckpoint;
-use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
+use crate::model::ids::{EpochNumber, PipelineKey};
 use crate::model::state::CheckpointId;
 use crate::seams::Pending;
 use crate::wire::{OwnershipVerdict, ToAgent, ToCoordinator};
@@ -85,26 +85,9 @@ impl CoordinatorQuestions {
         if pipelines.is_empty() || !self.0.lock().commits_checkpoints {
             return UnneededCopies::default();
         }
-        match self
-            .ask(|request| ToCoordinator::Copies { request, pipelines, letters: Vec::new() }, COMMIT_PATIENCE)
-            .await
-        {
+        match self.ask(|request| ToCoordinator::Copies { request, pipelines }, COMMIT_PATIENCE).await {
             Some(ToAgent::Gone { pipelines: gone, outdated, .. }) => UnneededCopies { gone, outdated },
             _ => UnneededCopies::default(),
-        }
-    }
-
-    /// Returns the ids that belong to deleted pipelines, as far as that is known.
-    pub async fn deleted(&self, letters: Vec<Uuid>) -> Vec<Uuid> {
-        if letters.is_empty() || !self.0.lock().commits_checkpoints {
-            return Vec::new();
-        }
-        match self
-            .ask(|request| ToCoordinator::Copies { request, pipelines: Vec::new(), letters }, COMMIT_PATIENCE)
-            .await
-        {
-            Some(ToAgent::Gone { letters, .. }) => letters,
-            _ => Vec::new(),
         }
     }
 
@@ -141,6 +124,7 @@ impl OwnershipCheck for CoordinatorQuestions {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::ids::Uuid;
 
     #[tokio::test(start_paused = true)]
     async fn a_question_is_answered_once_or_unknown() {

@@ -117,7 +117,6 @@ pub struct Agent {
     arrivals: Arc<StateReceiver>,
     prepared: Arc<PreparedPlacements>,
     copies: CopyStore,
-    questions: CoordinatorQuestions,
     api_key: Option<Secret>,
     stop: watch::Sender<bool>,
     ended: watch::Receiver<Option<AgentEnd>>,
@@ -188,7 +187,7 @@ impl Agent {
             began: Instant::now(),
         };
         let parts = agent_loop::AgentParts {
-            questions: questions.clone(),
+            questions,
             replicator,
             copies,
             prepared: prepared.clone(),
@@ -209,7 +208,6 @@ impl Agent {
             arrivals,
             prepared,
             copies: of_others,
-            questions,
             api_key: config.api_key,
             stop,
             ended,
@@ -235,11 +233,6 @@ impl Agent {
         // If the loop has ended, the answer says so.
         _ = self.agent_loop.send(message).await;
         answer.await.unwrap_or_else(|_| Err("the worker is stopping".into()))
-    }
-
-    /// Asks a coordinator which of these pipeline ids belong to deleted pipelines. Returns none if nobody can tell.
-    pub async fn deleted(&self, ids: Vec<Uuid>) -> Vec<Uuid> {
-        self.questions.deleted(ids).await
     }
 
     /// The coordinator that it has a socket to.

@@ -57,11 +57,6 @@ pub fn pipeline_id(cluster: Uuid, key: &PipelineKey) -> Uuid {
     uuid::Builder::from_custom_bytes(hash.to_be_bytes()).into_uuid()
 }
 
-/// Returns whether an id can come from [`pipeline_id`], as opposed to a pipeline that was deployed to a worker directly.
-pub fn is_cluster_id(id: Uuid) -> bool {
-    id.get_version() == Some(uuid::Version::Custom)
-}
-
 /// The client id of one end of a pipeline at the broker of a connector: letters, digits and hyphens. Of a prefix that the user
 /// has set only these are kept, up to [`CLIENT_ID_LIMIT_CHARS`] in all.
 ///

@@ -114,8 +114,7 @@ impl Standalone {
             return Err(DeployError::Full(self.limit));
         }
         let bits = [self.entropy.next_u64(), self.entropy.next_u64()];
-        // Its version distinguishes it from the ids of a cluster's pipelines.
-        let id = uuid::Builder::from_random_bytes(Uuid::from_u64_pair(bits[0], bits[1]).into_bytes()).into_uuid();
+        let id = Uuid::from_u64_pair(bits[0], bits[1]);
         let deployed =
             StandalonePipeline { name: name.into(), source: source.into(), since_ms: self.clock.now_ms(), epoch: 1 };
         let program = self.compiled(&deployed.source)?;

@@ -321,8 +321,8 @@ impl<'a> AgentSession<'a> {
                 let answer = self.requests.checkpoints(request, checkpoints);
                 self.answer_all(answer)?;
             }
-            ToCoordinator::Copies { request, pipelines, letters } => {
-                let answer = self.requests.copies(request, pipelines, letters);
+            ToCoordinator::Copies { request, pipelines } => {
+                let answer = self.requests.copies(request, pipelines);
                 self.answer_all(answer)?;
             }
             ToCoordinator::Leaving => self.requests.leaving(),

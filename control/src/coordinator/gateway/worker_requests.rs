@@ -64,7 +64,7 @@ enum RequestOutcome {
     Read(Vec<OwnershipQuery>, Option<Arc<ClusterState>>),
     Recorded(u64, Result<CommandOutcome, SubmitError>),
     Committed(u64, Result<CommandOutcome, SubmitError>),
-    Looked(u64, Vec<PipelineKey>, Vec<(PipelineKey, CheckpointId)>, Vec<Uuid>),
+    Looked(u64, Vec<PipelineKey>, Vec<(PipelineKey, CheckpointId)>),
     Reported(HeldPlacement, Result<CommandOutcome, SubmitError>),
     /// Nobody waits for an answer.
     Noted,
@@ -136,27 +136,20 @@ impl WorkerRequests {
     }
 
     /// Of which of these pipelines does the worker need no checkpoints any more? Gives the answer if it is known at once.
-    pub(super) fn copies(&mut self, request: u64, pipelines: Vec<PipelineKey>, letters: Vec<Uuid>) -> Option<ToAgent> {
+    pub(super) fn copies(&mut self, request: u64, pipelines: Vec<PipelineKey>) -> Option<ToAgent> {
         if self.pending_count >= REQUESTS_LIMIT {
-            return Some(ToAgent::Gone { request, pipelines: Vec::new(), outdated: Vec::new(), letters: Vec::new() });
+            return Some(ToAgent::Gone { request, pipelines: Vec::new(), outdated: Vec::new() });
         }
         self.pending_count += 1;
         let (worker, reading) = (self.worker.clone(), self.consensus.read(Duration::from_millis(OWNER_MS)));
         self.work.push(Box::pin(async move {
-            let Some(state) = reading.await else {
-                return RequestOutcome::Looked(request, Vec::new(), Vec::new(), Vec::new());
-            };
+            let Some(state) = reading.await else { return RequestOutcome::Looked(request, Vec::new(), Vec::new()) };
             let (known, gone): (Vec<_>, _) = pipelines.into_iter().partition(|key| state.pipeline(key).is_some());
             let elsewhere = |key: PipelineKey| {
                 let committed = state.checkpoints.get(&key).filter(|committed| !committed.copies.contains(&worker))?;
                 Some((key, committed.id))
             };
-            RequestOutcome::Looked(
-                request,
-                gone,
-                known.into_iter().filter_map(elsewhere).collect(),
-                state.deleted(letters),
-            )
+            RequestOutcome::Looked(request, gone, known.into_iter().filter_map(elsewhere).collect())
         }));
         None
     }
@@ -208,9 +201,9 @@ impl WorkerRequests {
                 self.pending_count -= 1;
                 vec![ToAgent::Recorded { request, refused: refusal(outcome) }]
             }
-            RequestOutcome::Looked(request, pipelines, outdated, letters) => {
+            RequestOutcome::Looked(request, pipelines, outdated) => {
                 self.pending_count -= 1;
-                vec![ToAgent::Gone { request, pipelines, outdated, letters }]
+                vec![ToAgent::Gone { request, pipelines, outdated }]
             }
             RequestOutcome::Committed(request, outcome) => {
                 self.pending_count -= 1;

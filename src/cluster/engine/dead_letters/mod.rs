@@ -68,11 +68,6 @@ impl DeadLetterFolders {
         entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
     }
 
-    /// Returns whether a pipeline is open on this worker.
-    pub fn is_leased(&self, pipeline: Uuid) -> bool {
-        self.of(pipeline).leases.load(Ordering::Acquire) > 0
-    }
-
     /// The folder of a pipeline: one for all who ask.
     pub fn of(&self, pipeline: Uuid) -> Arc<DeadLetterFolder> {
         let mut open = self.open.lock();
@@ -229,18 +224,6 @@ impl DeadLetterFolder {
         self.leases.fetch_add(1, Ordering::AcqRel);
         self.inner.lock().failure = None;
         FolderLease(self)
-    }
-
-    /// Removes the folder, unless a pipeline has it open.
-    pub fn remove(&self) {
-        let mut inner = self.inner.lock();
-        if self.leases.load(Ordering::Acquire) > 0 {
-            return;
-        }
-        inner.segment = None;
-        if let Err(error) = fs::remove_dir_all(&self.folder) {
-            tracing::warn!(folder = %self.folder.display(), %error, "cannot remove the dead letters of a deleted pipeline");
-        }
     }
 
     /// All letters in numbers, and some of them whole.
