@@ -42,7 +42,7 @@ impl TableChanges {
         let (format, watermark) = (RowFormat::of(table), context.watermark());
         TableChanges {
             plan: plan.clone(),
-            table: table.clone(),
+            table: Table::clone(table),
             format,
             intervals: BTreeMap::new(),
             rows: BTreeMap::new(),

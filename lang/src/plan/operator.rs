@@ -141,7 +141,7 @@ pub enum Op {
         columns: Vec<Vec<Option<u32>>>,
     },
     /// A `table`, or the rows of a `view`.
-    Table(Table),
+    Table(Box<Table>),
     /// The computation of a `view`.
     View(View),
     Lookup(Lookup),

@@ -251,7 +251,7 @@ impl Plan {
     /// Returns the node, name and definition of each table and view.
     pub fn tables(&self) -> impl Iterator<Item = (NodeId, &Arc<str>, &Table)> {
         (0..).zip(&self.nodes).filter_map(|(id, node)| match &node.op {
-            Op::Table(table) => Some((id, &self.streams[node.stream as usize].name, table)),
+            Op::Table(table) => Some((id, &self.streams[node.stream as usize].name, &**table)),
             _ => None,
         })
     }

@@ -16,6 +16,8 @@ use std::sync::{Arc, Weak};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+type SerializedState = Arc<[u8]>;
+
 const NOT_STARTED: &str = "it has not started yet";
 const RESCALING: &str =
     "it is being rescaled; wait until that has finished, or go back to the previous number of replicas";
@@ -133,7 +135,7 @@ fn prepare(
     is_waiting: bool,
     file: Vec<u8>,
     RestoreOptions { force, all_replicas, .. }: RestoreOptions,
-) -> Result<(Option<Arc<[u8]>>, RestoreOutcome), String> {
+) -> Result<(Option<SerializedState>, RestoreOutcome), String> {
     let wiring = open::wiring(engine, order, &engine.settings.secrets(), None)?;
     let (layout, sources) = (&layout(order), &wiring.position_names());
     let backup = Backup::read(&file);

@@ -124,7 +124,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let shape = RecordShape { fields: table.fields.iter().map(typed).collect(), open: table.others.is_some() };
         let of_changes = ["key", "before", "after"].map(|name| column(name.into(), Type::Any));
         let (key, layout) = (table.key.iter().map(typed).collect(), self.graph.closed(of_changes.into()));
-        let node = self.graph.add(Op::Table(table), vec![input], layout, stream, ast.name.span);
+        let node = self.graph.add(Op::Table(Box::new(table)), vec![input], layout, stream, ast.name.span);
         let of = &mut self.streams[stream as usize];
         (of.node, of.clock) = (node, clock.clone());
         if self.is_meant(ast) {
