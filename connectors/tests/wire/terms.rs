@@ -83,7 +83,9 @@ fn many_subscriptions_are_asked_for_in_parts_and_what_is_granted_less_is_said_on
         wait_for("it notices the end", || !matches!(source.state(), LinkState::Connected { .. }));
     }
     let notices: Vec<_> = notices.try_iter().collect();
-    assert!(notices.len() == 1 && notices[0].contains("QoS 0 for t/42"), "{notices:?}");
+    // This broker keeps no session, so the second connection subscribes again.
+    let [granted, lost] = &notices[..] else { panic!("{notices:?}") };
+    assert!(granted.contains("QoS 0 for t/42") && lost.contains("has lost the session"), "{notices:?}");
 }
 
 #[test]

@@ -151,11 +151,11 @@ impl<'p> Matching<'p> {
         let runs = std::mem::take(&mut self.runs);
         self.runs = runs.into_iter().filter(|run| self.is_alive(run)).collect();
         let most = self.sequence.max_runs.unwrap_or(MAX_RUNS);
-        let of_key = |run: &Run| key::same(&run.key, &key);
-        while self.runs.iter().filter(|run| of_key(run)).count() > most {
-            let oldest = self.runs.iter().filter(|run| of_key(run)).map(|run| run.created).min();
-            self.runs.retain(|run| Some(run.created) != oldest);
-        }
+        let mut oldest: Vec<_> =
+            self.runs.iter().filter(|run| key::same(&run.key, &key)).map(|run| run.created).collect();
+        oldest.sort_unstable();
+        oldest.truncate(oldest.len().saturating_sub(most));
+        self.runs.retain(|run| oldest.binary_search(&run.created).is_err());
     }
 
     /// Rule 2. True if a leading AND has captured x.
