@@ -84,16 +84,19 @@ impl<'p> Matching<'p> {
         run.captures.first().is_none_or(|first| !self.is_used(&run.key, first.event.number))
     }
 
-    /// No match begins any more with what this one has used up.
-    fn use_up(&mut self, run: &Run) {
-        let numbers = || run.captures.iter().map(|capture| capture.event.number);
+    /// No match begins any more with what this one has used up. It has only `length` elements of the last Kleene step.
+    fn use_up(&mut self, run: &Run, length: Option<usize>) {
+        let elements = &self.sequence.alternatives[run.alternative];
+        let is_kleene = |capture: &&Capture| Some(capture.element) == last_kleene(elements);
+        let (kleene, others): (Vec<_>, Vec<_>) = run.captures.iter().partition(is_kleene);
+        let captures = || kleene.iter().take(length.unwrap_or(usize::MAX)).chain(&others).copied();
+        let numbers = || captures().map(|capture| capture.event.number);
         let of = |alias: &String| {
-            let elements = &self.sequence.alternatives[run.alternative];
             let named = |capture: &&Capture| match &elements[capture.element] {
                 Element::Or(steps, whole) => whole.as_ref() == Some(alias) || steps[capture.member].slot() == alias,
                 element => element.steps()[capture.member].slot() == alias,
             };
-            run.captures.iter().filter(named).map(|capture| capture.event.number - 1).collect::<Vec<u64>>()
+            captures().filter(named).map(|capture| capture.event.number - 1).collect::<Vec<u64>>()
         };
         let until = match &self.sequence.skip {
             None => None,
@@ -429,7 +432,7 @@ impl<'p> Matching<'p> {
             ..Rec::default()
         };
         self.matches.push(record);
-        self.use_up(run);
+        self.use_up(run, length);
     }
 
     /// `alias_f`, `_count_alias`, keys, `_partition`.
