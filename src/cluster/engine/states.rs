@@ -91,7 +91,7 @@ async fn export(pipeline: Recipient, order: &InstallOrder) -> Result<Arc<[u8]>, 
     if order.stands_by() {
         return Err(RESCALING.into());
     }
-    // Whoever waits holds nothing of the pipeline, which may end meanwhile.
+    // No reference to the pipeline is held while waiting, because it may end meanwhile.
     let snapshot = supervisor.pipeline().ok_or(NOT_STARTED)?.snapshot().ok_or("all its inputs have ended")?;
     let copy = snapshot.await.map_err(|_| "it stopped before its state was available")?;
     if order.replicas == 1 {

@@ -379,7 +379,7 @@ impl PipelineSupervisor {
                 let stored = until_stored(Arc::downgrade(&open));
                 tokio::spawn(async move {
                     stored.await;
-                    // Whoever asked may have gone.
+                    // The requester may have dropped the receiver.
                     _ = done.send(Ok(()));
                 });
             }

@@ -103,7 +103,7 @@ pub struct DeadLetterFolder {
     leases: AtomicUsize,
 }
 
-/// Held by an open pipeline. The folder's file is closed with the last lease, whoever still refers to the folder.
+/// Held by an open pipeline. The folder's file is closed with the last lease, even if other references remain.
 pub struct FolderLease(pub Arc<DeadLetterFolder>);
 
 impl Drop for FolderLease {
