@@ -28,6 +28,7 @@ static KINDS_OF_BUILD: LazyLock<Vec<ConnectorKindInfo>> = LazyLock::new(|| {
 pub fn rules() -> ConnectorRules {
     ConnectorRules {
         kinds: all(),
+        codecs: rarog_dataflow::codec::infos(),
         of_plan: ends::problems_on_workers,
         of_connector: |connector| ends::check_connector(connector).map_err(|error| error.to_string()),
         replica: replica_of_record,

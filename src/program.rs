@@ -4,6 +4,7 @@ use crate::args::ConnectorArgs;
 use crate::{connector_kinds, exit, files};
 use rarog_connectors::KINDS;
 use rarog_control::model::redaction::without_passwords;
+use rarog_dataflow::codec;
 use rarog_lang::check::ConnectorOverride;
 use rarog_lang::check::suggestion::nearest;
 use rarog_lang::compile::{CompileOptions, Compiled, compile as compile_lang};
@@ -91,8 +92,15 @@ fn with_imports(name: String, text: &str, registered: &[Connector], given: &[Con
         cluster_connectors: registered,
         connector_overrides: given,
         connector_kinds: connector_kinds::all(),
+        codecs: codec::infos(),
+        schemas: Some(&schema),
     };
     compile_lang(text, &options)
+}
+
+/// Reads a `schema:`, which is relative to the file that names it.
+pub fn schema(program: &str, path: &str) -> Result<String, String> {
+    codec::inline_schema(&Path::new(program).parent().unwrap_or(Path::new("")).join(path))
 }
 
 /// What is wrong with connectors of the command line that none of the programs has.

@@ -13,7 +13,9 @@ use crate::client_identity::ClientIdentity;
 use crate::declaration::KindDeclaration;
 use crate::error::{ConfigError, ConnectorUrlError, OpenError, ReadError, SessionError};
 use crate::failure_log::TroubleHook;
+use crate::file::{FileRecovery, FileSet};
 use crate::message::{Message, Outcome, Output, Receipt, ResumeState, SendOptions};
+use crate::output_topic::TemplateKind;
 use crate::poll::{PollSetup, PolledSource};
 use crate::request::RequestSetup;
 use crate::settings::{ConnectorSettings, NamedSettings};
@@ -190,6 +192,11 @@ pub trait SourceSetup: Debug + Send {
         filter == other
     }
 
+    /// Asks for the records in event-time order. Returns `false` if the source has no end or is not a file.
+    fn sort(&mut self) -> bool {
+        false
+    }
+
     /// Returns whether a restarted run can read the input again.
     fn is_repeatable(&self) -> bool {
         true
@@ -231,6 +238,8 @@ pub enum OpenConnectorSource {
     Messages(Arc<dyn MessageSource>),
     /// A text with byte or line positions.
     Text(TextSource),
+    /// Files that are merged, followed or sorted.
+    Files(FileSet, SourceHooks),
     /// The full contents of a table, fetched periodically.
     Polled(Box<dyn PolledSource>),
 }
@@ -262,6 +271,11 @@ pub trait MessageSource: Send + Sync {
     /// Returns the warning for a table row that arrived on `topic` without a position, if the publisher can avoid that.
     fn best_effort_row_warning(&self, _topic: &str) -> Option<String> {
         None
+    }
+
+    /// Publishes a message to the sender's broker, at most once. Returns `false` if the protocol cannot.
+    fn reply(&self, _topic: &str, _payload: Vec<u8>) -> bool {
+        false
     }
 
     /// Stops accepting new messages.
@@ -398,12 +412,23 @@ pub trait SinkSetup: Debug + Send {
         None
     }
 
+    /// Returns the rules for field values in the destinations of its outputs.
+    fn template_kind(&self) -> TemplateKind {
+        TemplateKind::Topic
+    }
+
+    /// Called if the pipeline has checkpoints. A sink that writes to many files then truncates them itself.
+    fn recover(&mut self, _recovery: &FileRecovery) {}
+
     /// Opens the sink without waiting for a server.
     fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError>;
 }
 
 /// Called with outputs that are confirmed or have failed permanently.
 pub type OutcomeHook = Arc<dyn Fn(&[Outcome]) + Send + Sync>;
+
+/// Makes the confirmed outputs of a sink durable. May block.
+pub type SyncHook = Box<dyn Fn() -> io::Result<()> + Send + Sync>;
 
 /// Sink callbacks. None of them may wait for the sink.
 pub struct SinkHooks {
@@ -448,6 +473,15 @@ pub trait Sink: Send + Sync {
     fn confirmed(&self) -> u64 {
         0
     }
+
+    /// Announces a checkpoint after `chunk`, all of whose outputs have been sent. It is stored only after the returned
+    /// hook has succeeded.
+    fn barrier(&self, _chunk: u64) -> Option<SyncHook> {
+        None
+    }
+
+    /// Announces that the checkpoint after `chunk` is stored.
+    fn checkpoint_stored(&self, _chunk: u64) {}
 
     /// Releases the deduplication state for these tags, which no later run will send again.
     fn forget(&self, _tags: &[u64]) {}

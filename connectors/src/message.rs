@@ -113,6 +113,47 @@ pub struct Output {
     pub options: SendOptions,
     /// A number chosen by the caller and returned with the [`Outcome`].
     pub tag: u64,
+    /// `None` stands for the default. Checkpoints do not store it.
+    pub metadata: Option<Box<OutputMetadata>>,
+}
+
+impl Output {
+    pub fn metadata(&self) -> &OutputMetadata {
+        static DEFAULT: OutputMetadata = OutputMetadata::JSON;
+        self.metadata.as_deref().unwrap_or(&DEFAULT)
+    }
+
+    /// Returns what follows the payload in a byte stream. Binary formats delimit themselves.
+    pub(crate) fn terminator(&self) -> &'static [u8] {
+        if self.metadata().is_binary { b"" } else { b"\n" }
+    }
+}
+
+/// What some sinks need to know about an output beside its payload.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OutputMetadata {
+    /// The media type of the payload.
+    pub content_type: &'static str,
+    pub is_binary: bool,
+    /// Whether the payload may share a request with others, separated by line breaks, and be sent again without effect.
+    pub is_batchable: bool,
+    /// Valid names with values that contain no control characters.
+    pub headers: Vec<(Arc<str>, String)>,
+    /// The first line of a file of such payloads, with its line break.
+    pub file_header: Option<Arc<[u8]>>,
+    /// Outputs with equal keys must arrive in order.
+    pub order_key: u64,
+}
+
+impl OutputMetadata {
+    pub const JSON: OutputMetadata = OutputMetadata {
+        content_type: "application/json",
+        is_binary: false,
+        is_batchable: false,
+        headers: Vec::new(),
+        file_header: None,
+        order_key: 0,
+    };
 }
 
 /// Per-destination options, encoded by the connector that planned the destination.

@@ -1,14 +1,33 @@
-//! Topics built from VPL's topic templates. A field value cannot add levels or wildcards that its placeholder does not allow.
+//! Topics, URL paths and file paths built from VPL's templates. A field value cannot add levels, wildcards, path segments or
+//! query parameters that its placeholder does not allow.
 //!
-//! The rules apply to every connector. They reject the topics over which a broker would close the connection, since such an
-//! output would be retried forever.
+//! The rules for topics apply to every connector. They reject the topics over which a broker would close the connection, since
+//! such an output would be retried forever.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::sync::Arc;
 
 /// The bytes of a topic at the most.
 const TOPIC_BYTES: usize = u16::MAX as usize;
 /// The levels of a topic at the most: mosquitto takes no more.
 const TOPIC_LEVELS: usize = 200;
+
+/// The length of a URL path with its query that servers commonly accept.
+const URL_PATH_BYTES: usize = 8000;
+/// `NAME_MAX` of common file systems.
+const FILE_NAME_BYTES: usize = 255;
+/// All but the unreserved characters of RFC 3986.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// What a template builds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum TemplateKind {
+    #[default]
+    Topic,
+    /// A path with an optional query.
+    Url,
+    File,
+}
 
 /// A record's values do not form a valid topic. Its output becomes a dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -26,44 +45,92 @@ pub enum TopicError {
     TooDeep { levels: usize },
     #[error("topics that begin with `$` are reserved for the broker")]
     Reserved,
+    #[error("a file name cannot contain {0:?}")]
+    FileCharacter(char),
+    #[error("`/` starts a directory; add `...` after the field name to allow that")]
+    FileSeparator,
+    #[error("a path segment cannot be empty, `.` or `..`")]
+    Segment,
+    #[error("a path or file name has {bytes} bytes; the limit is {limit}")]
+    PathTooLong { bytes: usize, limit: usize },
 }
 
 /// Builds a topic from literal text and field values.
 #[derive(Debug, Default)]
 pub struct OutputTopic {
+    kind: TemplateKind,
     text: String,
-    /// Does the topic begin with a value?
-    begins_with_value: bool,
+    /// The offset of the first value.
+    first_value: Option<usize>,
+    /// Whether the path of a URL ends with literal text.
+    ends_with_text: bool,
 }
 
 impl OutputTopic {
+    pub fn new(kind: TemplateKind) -> OutputTopic {
+        OutputTopic { kind, ..OutputTopic::default() }
+    }
+
     /// Appends literal text.
     pub fn push_text(&mut self, text: &str) {
+        self.ends_with_text |= self.kind == TemplateKind::Url && !self.text.contains('?') && !text.starts_with('?');
         self.text.push_str(text);
     }
 
     /// Appends a field value, which may contain `/` only if `takes_rest` is set.
     pub fn push_value(&mut self, value: &str, takes_rest: bool) -> Result<(), TopicError> {
-        if let Some(char) = value.chars().find(|char| matches!(char, '+' | '#') || !is_text(*char)) {
-            return Err(TopicError::Character(char));
+        self.first_value.get_or_insert(self.text.len());
+        if self.kind == TemplateKind::Url {
+            let is_query = self.text.contains('?');
+            self.ends_with_text &= is_query;
+            for (index, segment) in value.split(|char| takes_rest && !is_query && char == '/').enumerate() {
+                self.text.extend((index > 0).then_some("/").into_iter().chain(utf8_percent_encode(segment, ENCODED)));
+            }
+            return Ok(());
+        }
+        let is_topic = self.kind == TemplateKind::Topic;
+        if let Some(char) = value.chars().find(|char| is_topic && matches!(char, '+' | '#') || !is_text(*char)) {
+            return Err(if is_topic { TopicError::Character(char) } else { TopicError::FileCharacter(char) });
         }
         if !takes_rest && value.contains('/') {
-            return Err(TopicError::Separator);
+            return Err(if is_topic { TopicError::Separator } else { TopicError::FileSeparator });
         }
-        self.begins_with_value |= self.text.is_empty();
         self.text.push_str(value);
         Ok(())
     }
 
-    /// Validates and returns the topic.
+    /// Checks the segments from the first value on.
+    fn finish_path(self) -> Result<Arc<str>, TopicError> {
+        let (path, longest, limit) = match self.kind {
+            TemplateKind::Url => (self.text.split('?').next().unwrap_or_default(), self.text.len(), URL_PATH_BYTES),
+            _ => (&*self.text, self.text.split('/').map(str::len).max().unwrap_or(0), FILE_NAME_BYTES),
+        };
+        if longest > limit {
+            return Err(TopicError::PathTooLong { bytes: longest, limit });
+        }
+        if let Some(first) = self.first_value.filter(|first| *first <= path.len()) {
+            let variable = &path[path[..first].rfind('/').map_or(0, |slash| slash + 1)..];
+            // A URL may end with a slash.
+            let variable = variable.strip_suffix('/').filter(|_| self.ends_with_text).unwrap_or(variable);
+            if variable.split('/').any(|segment| matches!(segment, "" | "." | "..")) {
+                return Err(TopicError::Segment);
+            }
+        }
+        Ok(self.text.into())
+    }
+
+    /// Validates and returns the topic or path.
     pub fn finish(self) -> Result<Arc<str>, TopicError> {
+        if self.kind != TemplateKind::Topic {
+            return self.finish_path();
+        }
         let levels = self.text.split('/').count();
         match self.text.len() {
             0 => Err(TopicError::Empty),
             bytes if bytes > TOPIC_BYTES => Err(TopicError::TooLong { bytes }),
             _ if levels > TOPIC_LEVELS => Err(TopicError::TooDeep { levels }),
             // By some of them brokers are given orders.
-            _ if self.begins_with_value && self.text.starts_with('$') => Err(TopicError::Reserved),
+            _ if self.first_value == Some(0) && self.text.starts_with('$') => Err(TopicError::Reserved),
             _ => Ok(self.text.into()),
         }
     }

@@ -13,6 +13,11 @@ use std::time::Duration;
 /// The internal flag that marks a `.from` as feeding a table. Its name is not a valid parameter name in programs.
 pub const FOR_TABLE: &str = "for a table";
 
+/// The internal flag of a `.from` whose messages are not JSON, and so must not be split.
+pub const WHOLE_MESSAGES: &str = "whole messages";
+/// The internal flag of a `.to` whose outputs carry their path as their topic.
+pub const PATH_PER_OUTPUT: &str = "a path per output";
+
 /// The value of a parameter.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SettingValue {
@@ -149,8 +154,7 @@ impl ConnectorSettings {
     }
 }
 
-/// The first name that stands in braces. Fields of records are filled in in topics alone: elsewhere that is text, and rarely meant
-/// to be.
+/// Returns the first name in braces. Where fields are not substituted, that is literal text and rarely meant to be.
 pub(crate) fn name_in_braces(text: &str) -> Option<&str> {
     let is_of_name = |char: char| matches!(char, '_' | '.') || char.is_ascii_alphanumeric();
     text.match_indices('{').find_map(|(at, _)| {

@@ -110,7 +110,7 @@ fn sink(config: HttpSinkConfig) -> (HttpSink, Receiver<Outcome>, Receiver<String
 fn output(tag: u64) -> Output {
     let payload = Bytes::from(format!("{{\"n\":{tag}}}"));
     let rarog_id = format!("id-{tag}").into();
-    Output { topic: "".into(), payload, rarog_id, options: SendOptions::default(), tag }
+    Output { topic: "".into(), payload, rarog_id, options: SendOptions::default(), tag, metadata: None }
 }
 
 fn tag(outcomes: &Receiver<Outcome>) -> u64 {

@@ -46,7 +46,7 @@ fn source(port: u16, notice: NoticeHook) -> (Arc<dyn MessageSource>, Receiver<()
     };
     match planned.setup.open(0, hooks).expect("it listens") {
         OpenConnectorSource::Messages(source) => (source, wakes),
-        OpenConnectorSource::Text(_) | OpenConnectorSource::Polled(_) => {
+        OpenConnectorSource::Text(_) | OpenConnectorSource::Polled(_) | OpenConnectorSource::Files(..) => {
             panic!("what comes over a socket has no position")
         }
     }
@@ -136,7 +136,14 @@ fn sink_that_tells(port: u16, outcomes: OutcomeHook) -> Box<dyn Sink> {
 
 fn output(number: u64) -> Output {
     let payload = format!("{{\"number\":{number}}}").into();
-    Output { topic: "t".into(), payload, rarog_id: "".into(), options: SendOptions::default(), tag: number }
+    Output {
+        topic: "t".into(),
+        payload,
+        rarog_id: "".into(),
+        options: SendOptions::default(),
+        tag: number,
+        metadata: None,
+    }
 }
 
 #[test]

@@ -18,6 +18,7 @@ use crate::model::state::{ClusterState, PipelineState, StoredConnector, WorkerRe
 use crate::wire::{CHECKPOINT_PROTOCOL, CheckpointSource, InstallOrder, Predecessor, ReplicaCheckpoint, Takeover};
 use parking_lot::Mutex;
 use rarog_lang::check::registered_connector;
+use rarog_lang::codec::CodecInfo;
 use rarog_lang::compile::{CompileOptions, Compiled, compile};
 use rarog_lang::connector_kind::ConnectorKindInfo;
 use rarog_lang::diagnostic::{Diagnostic, Severity};
@@ -52,6 +53,8 @@ pub struct CompiledProgram {
 pub struct ConnectorRules {
     /// The kinds that there are; empty: connectors of any kind are taken, with any parameters.
     pub kinds: &'static [ConnectorKindInfo],
+    /// The payload formats that workers have, apart from the built-in ones.
+    pub codecs: &'static [CodecInfo],
     /// Says what keeps the ends of a plan from being opened, and opens nothing.
     pub of_plan: fn(&Plan) -> Vec<Diagnostic>,
     /// Says why a connector can neither give records nor take them.
@@ -69,6 +72,7 @@ impl Default for ConnectorRules {
     fn default() -> ConnectorRules {
         ConnectorRules {
             kinds: &[],
+            codecs: &[],
             of_plan: |_| Vec::new(),
             of_connector: |_| Ok(()),
             replica: |_, field, (_, fields), replicas| replica_of(fields.get(field).unwrap_or(&Value::Null), replicas),
@@ -212,6 +216,8 @@ impl ProgramCompiler {
             imports: None,
             cluster_connectors: &registered,
             connector_kinds: self.rules.kinds,
+            codecs: self.rules.codecs,
+            schemas: None,
             ..CompileOptions::default()
         };
         let compiled = aside(|| compile(source, &options));

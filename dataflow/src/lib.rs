@@ -4,6 +4,7 @@ mod arrival;
 mod arrival_order;
 pub mod batch;
 pub mod clock;
+pub mod codec;
 pub mod column;
 pub mod decode;
 mod emission_pace;

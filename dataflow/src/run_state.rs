@@ -111,6 +111,10 @@ pub struct Counters {
     pub no_row: AtomicU64,
     /// Records for which an `.enrich` received no response.
     pub no_answer: AtomicU64,
+    /// CSV cells such as `n/a` that became null.
+    pub missing_cells: AtomicU64,
+    /// Gaps in the sequence numbers of Sparkplug nodes.
+    pub sequence_gaps: AtomicU64,
     pub late: AtomicU64,
     /// Windows, sessions and incomplete count windows that were open when the run was stopped.
     pub discarded: AtomicU64,

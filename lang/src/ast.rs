@@ -475,6 +475,8 @@ pub enum ExprKind {
     Float(f64),
     /// String literal, escapes decoded.
     Str(Arc<str>),
+    /// `f"a {b}"`: the literal parts and expressions, in order.
+    Template(Vec<AstExpr>),
     /// Duration literal in ns.
     Duration(i64),
     /// Timestamp literal in ns since the epoch.

@@ -12,6 +12,7 @@ mod import;
 
 use crate::check::problems::Problems;
 use crate::check::{ConnectorOverride, KnownConnectors, check};
+use crate::codec::CodecInfo;
 use crate::connector_kind::ConnectorKindInfo;
 use crate::diagnostic::{Diagnostic, Severity};
 use crate::plan::{Connector, Plan};
@@ -21,6 +22,9 @@ use crate::span::Span;
 /// Callback that reads an import. It takes the name of the importing file and the path as written, and returns the
 /// display name and text of the imported file, or an error message. Equal display names denote the same file.
 pub type ReadImport<'o> = &'o dyn Fn(&str, &str) -> Result<(String, String), String>;
+
+/// Callback that reads a `schema:`. It takes the same arguments as [`ReadImport`], and returns a `data:` URL.
+pub type ReadSchema<'o> = &'o dyn Fn(&str, &str) -> Result<String, String>;
 
 /// The environment in which a program is compiled.
 #[derive(Clone, Default)]
@@ -35,6 +39,10 @@ pub struct CompileOptions<'o> {
     pub connector_overrides: &'o [ConnectorOverride],
     /// The available connector kinds. If empty, any kind and any parameters are accepted.
     pub connector_kinds: &'o [ConnectorKindInfo],
+    /// The available payload formats, apart from the built-in ones.
+    pub codecs: &'o [CodecInfo],
+    /// Reads schema files. With `None`, schemas must be inline.
+    pub schemas: Option<ReadSchema<'o>>,
 }
 
 /// The result of a compilation.
@@ -71,6 +79,7 @@ pub fn compile(text: &str, options: &CompileOptions) -> Compiled {
         overrides: options.connector_overrides,
         registered: options.cluster_connectors,
         kinds: options.connector_kinds,
+        codecs: options.codecs,
     };
     let (plan, diagnostics) = check(loaded.items(), &line, known, problems);
     let errors = || diagnostics.iter().filter(|problem| problem.severity == Severity::Error);

@@ -4,6 +4,7 @@
 use crate::composed;
 use crate::describe_tables;
 use crate::eval::text::to_text;
+use crate::plan::Payload;
 use crate::plan::{
     Aggregate, AggregateCall, AggregateMemory, AggregateProperties, AlertPart, Body, Calendar, Capture, Expr, Key,
     Layout, Node, Op, Period, Plan, Sequence, Subscription, UnOp, Window,
@@ -247,6 +248,7 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
     };
     let connector =
         |index: u32| plan.connectors.get(index as usize).map_or("?", |connector| &connector.name).to_string();
+    let body = |of: &Payload| of.body.as_ref().map(|body| format!(", body: {}", names.expr(body))).unwrap_or_default();
     match &node.op {
         Op::Input(input) => plan.inputs.get(*input as usize).map_or(String::new(), |input| input.event.to_string()),
         Op::Timer { interval, initial_delay, event } => {
@@ -290,7 +292,10 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
         }
         Op::Print(exprs) => format!(".print({})", names.list(exprs)),
         Op::Log { level, .. } => format!(".log(level: {level})"),
-        Op::Alert { webhook, message } => {
+        Op::Alert { webhook, payload, .. } if payload.body.is_some() => {
+            format!(".alert({}{})", webhook.as_deref().unwrap_or("no webhook"), body(payload))
+        }
+        Op::Alert { webhook, message, .. } => {
             let part = |part: &AlertPart| match part {
                 AlertPart::Text(text) => text.to_string(),
                 AlertPart::Field(expr) => format!("{{{}}}", names.expr(expr)),
@@ -298,7 +303,9 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
             let message: String = message.iter().map(part).collect();
             format!(".alert({}, {message:?})", webhook.as_deref().unwrap_or("no webhook"))
         }
-        Op::Send { connector: index, params: all, .. } => format!(".to({}{})", connector(*index), params(all)),
+        Op::Send { connector: index, params: all, payload, .. } => {
+            format!(".to({}{}{})", connector(*index), params(all), body(payload))
+        }
         Op::Emit => ".emit".into(),
         Op::Join(join) => composed::join(plan, node, join),
         Op::Table(table) => describe_tables::table(plan, node, table),

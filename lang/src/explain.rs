@@ -72,6 +72,10 @@ fn read(plan: &Plan, input: &Input, kinds: &[ConnectorKindInfo]) -> Vec<String> 
     let read = input.times.parameters().map(|parameters| format!(" ({parameters})")).unwrap_or_default();
     lines.push(match &input.time_field {
         Some(field) => format!("  event time: the field {field}{read}"),
+        None if input.computed_time.is_some() => {
+            let fields: Vec<&str> = input.computed_time.iter().flat_map(|of| &of.fields).map(|name| &**name).collect();
+            format!("  event time: computed from {}{read}", fields.join(", "))
+        }
         None if input.by_arrival => "  event time: its arrival time (timestamp: null)".into(),
         None => format!("  event time: @timestamp, timestamp or ts of the record{read}, otherwise its arrival time"),
     });

@@ -8,6 +8,7 @@
 
 pub mod ast;
 pub mod check;
+pub mod codec;
 pub mod compile;
 mod composed;
 pub mod connector_kind;

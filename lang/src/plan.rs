@@ -15,6 +15,7 @@ mod emission;
 mod join_key;
 mod key_clock;
 mod operator;
+mod payload;
 mod placing;
 mod subscription;
 mod table;
@@ -30,8 +31,12 @@ pub use operator::{
     Distribution, EventName, Op, OperatorKind, OperatorProperties, PartitionKey, ResultOrder, StateKind,
     TimeDependence, TopicPart,
 };
+pub(crate) use payload::emit_before;
+pub use payload::{Payload, PayloadFormat};
 pub use placing::result_producers;
-pub use subscription::{Input, MessageForm, MessageFormat, MessageProperty, Subscription, UntypedMessage};
+pub use subscription::{
+    ComputedTime, Input, MessageForm, MessageFormat, MessageProperty, Subscription, UntypedMessage,
+};
 pub use table::{
     CHANGE_MEMBER, Changes, ColumnSource, ColumnSources, ENRICH_FIELDS, Enrich, Lookup, LookupWait, ROW_MEMBER,
     TABLE_MEMBER, Table, TableCommand, TableField, TableSubscription, View, ViewStep,
@@ -102,7 +107,15 @@ impl Plan {
     /// Returns whether later results depend on state from earlier records, which a crash without a checkpoint would
     /// lose.
     pub fn remembers_records(&self) -> bool {
-        self.nodes.iter().any(|node| node.op.remembers_records())
+        self.nodes.iter().any(|node| node.op.remembers_records()) || self.stateful_format().is_some()
+    }
+
+    /// Returns the name of an input format whose messages depend on earlier ones, if the program has one.
+    pub fn stateful_format(&self) -> Option<&str> {
+        self.subscriptions.iter().find_map(|subscription| match &subscription.form.format {
+            MessageFormat::Codec(codec) if codec.is_stateful => Some(&*codec.name),
+            _ => None,
+        })
     }
 
     /// Returns whether any sink is exactly-once, so that checkpoints hold its outputs until they are delivered.

@@ -131,6 +131,12 @@ pub enum InputError {
     RecordedAnswer { path: PathBuf, line: u64, error: serde_json::Error },
     #[error("the program computes its rows, so --table cannot supply them; supply its inputs instead")]
     ComputedTable,
+    #[error("cannot sort in {directory}: {0}; set TMPDIR to a directory with room for the input", directory = std::env::temp_dir().display())]
+    Sort(io::Error),
+    #[error(transparent)]
+    Read(#[from] rarog_connectors::error::ReadError),
+    #[error("no file matches {}", .0.display())]
+    NoMatch(PathBuf),
 }
 
 impl InputError {

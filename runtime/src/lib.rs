@@ -18,6 +18,7 @@ pub mod enrichment;
 pub mod error;
 pub mod files;
 pub mod intake;
+pub mod merge;
 pub mod pipeline;
 pub mod recording;
 pub mod replay;

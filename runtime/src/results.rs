@@ -3,7 +3,7 @@
 use crate::reporter::is_unseen;
 use crate::stop::Stop;
 use rarog_dataflow::batch::{EventTypes, Rows};
-use rarog_dataflow::encode::Encoder;
+use rarog_dataflow::encode::ResultEncoder;
 use rarog_dataflow::encode::csv::CsvTable;
 use rarog_dataflow::rt::{CompletedChunk, OutputRows, outputs_in_order};
 use rarog_lang::eval::text::write_time;
@@ -77,7 +77,7 @@ const WRITE_BYTES: usize = 64 * 1024;
 pub struct Results {
     format: ResultFormat,
     /// By node; the nodes whose rows are outputs of the run.
-    encoders: Vec<Option<Encoder>>,
+    encoders: Vec<Option<ResultEncoder>>,
     buffer: Vec<u8>,
     /// They are looked at as they are written.
     on_terminal: bool,
@@ -90,11 +90,7 @@ pub struct Results {
 impl Results {
     /// A closed pipe or a full disk triggers `stop`.
     pub fn new(plan: &Arc<Plan>, format: ResultFormat, stop: Arc<Stop>) -> Results {
-        let encoders = plan
-            .nodes
-            .iter()
-            .map(|node| node.op.gives_results().then(|| Encoder::new(&plan.layouts[node.layout as usize])));
-        let encoders: Vec<Option<Encoder>> = encoders.collect();
+        let encoders = ResultEncoder::of_nodes(plan);
         let outputs = (0..).zip(&encoders).filter(|(_, encoder)| encoder.is_some());
         // Outputs that never come are counted, too.
         let written = outputs.filter_map(|(node, _)| Some((plan.event_of(node)?.clone(), 0))).collect();
@@ -138,7 +134,7 @@ impl Results {
             ResultFormat::None => {}
             ResultFormat::Jsonl => encoder.jsonl(&mut self.buffer, &output.rows, row),
             ResultFormat::Pretty => pretty(&mut self.buffer, encoder, &output.rows, row),
-            ResultFormat::Csv(table) => table.table.row(&mut self.buffer, encoder, &output.rows, row),
+            ResultFormat::Csv(table) => table.table.row(&mut self.buffer, &encoder.record, &output.rows, row),
         }
         if self.buffer.len() >= WRITE_BYTES {
             self.flush();
@@ -202,11 +198,12 @@ fn count(written: &mut BTreeMap<Arc<str>, u64>, rows: &Rows) {
 }
 
 /// `2026-01-01T08:00:35Z  Hot  sensor: "s1", fahrenheit: 142.7`
-fn pretty(out: &mut Vec<u8>, encoder: &Encoder, rows: &Rows, row: usize) {
+fn pretty(out: &mut Vec<u8>, encoder: &ResultEncoder, rows: &Rows, row: usize) {
     let mut time = String::new();
     write_time(&mut time, rows.time[row]);
     out.extend_from_slice(format!("{time}  {}  ", rows.event.get(row)).as_bytes());
-    encoder.record(out, rows, row);
+    encoder.record.record(out, rows, row);
+    encoder.payload(out, b"  ", rows, row);
     out.push(b'\n');
 }
 

@@ -159,6 +159,12 @@ impl RunReport {
         if count(&counters.no_row) > 0 {
             line(format!("{} dropped by a lookup that found no row; outer: true keeps them", count(&counters.no_row)));
         }
+        if count(&counters.missing_cells) > 0 {
+            line(format!("CSV cells read as null (n/a, NaN, -, #N/A): {}", count(&counters.missing_cells)));
+        }
+        if count(&counters.sequence_gaps) > 0 {
+            line(format!("Sparkplug sequence gaps: {}", count(&counters.sequence_gaps)));
+        }
         if count(&counters.run_dropped) > 0 {
             line(format!("{} runs dropped (max_runs)", count(&counters.run_dropped)));
         }

@@ -3,9 +3,11 @@
 //! Nothing here waits: a connection has an inbox of its own, files and generators are read by a thread with a short queue.
 //! Invariant: what a source has given is not given again, and is given in the order in which it came, per source of the plan.
 
+mod file_feed;
 mod markers;
 mod open_text;
 mod polled_table;
+mod tracked_file;
 
 pub use markers::SessionMarkers;
 pub use open_text::{OpenText, TextRecords, TextStart};
@@ -58,8 +60,8 @@ pub enum ChunkBody {
 /// An open source of a pipeline.
 pub enum OpenSource {
     /// Messages that are acknowledged individually.
-    Messages(RoutedMessages),
-    Text(OpenText),
+    Messages(Box<RoutedMessages>),
+    Text(Box<OpenText>),
     /// The full contents of a table, fetched periodically.
     Polled(Box<PolledTable>),
 }
@@ -74,11 +76,16 @@ impl OpenSource {
         let readings = decoder.readings();
         let SourceEndpoint { setup, routes, payloads, markers, .. } = end;
         let what = setup.describe();
-        let source = setup.open(start.position, hooks)?;
+        let source = setup.open(start.position.offset, hooks)?;
+        let subscriptions: Vec<u32> = routes.iter().flat_map(|route| route.subscriptions.clone()).collect();
+        let readers = (routes.first().map_or(0, |route| route.source), &subscriptions[..]);
         Ok(match source {
-            OpenConnectorSource::Messages(source) => {
-                OpenSource::Messages(RoutedMessages::new(source, routes, (payloads, markers), readings.clone()))
-            }
+            OpenConnectorSource::Messages(source) => OpenSource::Messages(Box::new(RoutedMessages::new(
+                source,
+                routes,
+                (payloads, markers),
+                readings.clone(),
+            ))),
             OpenConnectorSource::Polled(polled) => {
                 let (route, say) =
                     (&routes[0], Box::new(move |line: &str| (start.say)(&format!("{what} (in): {line}"))));
@@ -90,11 +97,11 @@ impl OpenSource {
                 )))
             }
             OpenConnectorSource::Text(text) => {
-                let subscriptions: Vec<u32> = routes.iter().flat_map(|route| route.subscriptions.clone()).collect();
-                let reading = Arc::new(readings.of_lines(Some(&subscriptions)));
-                let source = routes.first().map_or(0, |route| route.source);
-                let columns = readings.columns(&reading);
-                OpenSource::Text(OpenText::new(text, what, start, (source, reading), columns))
+                OpenSource::Text(Box::new(OpenText::new(text, what, start, readers, decoder)))
+            }
+            OpenConnectorSource::Files(set, hooks) => {
+                let text = OpenText::of_files((set, hooks.wake), start, readers, decoder);
+                OpenSource::Text(Box::new(text.map_err(OpenError::Spawn)?))
             }
         })
     }
@@ -317,9 +324,9 @@ impl RoutedMessages {
         let subscriptions: Vec<u32> = routes().flat_map(|route| route.subscriptions.iter().copied()).collect();
         let reading = self.readings.of_messages(&subscriptions, topic, is_snapshot);
         let key = |field: &str| self.readings.topic_field(&subscriptions, topic, field);
-        let has_rows = routes().any(|route| !route.tables.is_empty());
+        let is_for_all = reading.is_stateful() || routes().any(|route| !route.tables.is_empty());
         let is_own =
-            if has_rows { Some(true) } else { self.payloads.as_ref().and_then(|payloads| payloads.takes_topic(key)) };
+            if is_for_all { Some(true) } else { self.payloads.as_ref().and_then(|payloads| payloads.takes_topic(key)) };
         let route = TopicRoute { sources: sources.into(), reading: Arc::new(reading), is_own };
         let known = &mut self.known[usize::from(is_snapshot)];
         if known.len() >= TOPICS_REMEMBERED {

@@ -30,7 +30,7 @@ impl TableText {
         (decoder, reading): (Arc<Decoder>, Arc<TopicReading>),
         time: i64,
     ) -> TableText {
-        let cutter = ChunkCutter::new(format, None, 0, None).with_columns(decoder.readings().columns(&reading));
+        let cutter = ChunkCutter::new(format, None, 0, None).for_reading(&decoder, &reading);
 
         TableText { input: Box::new(input), cutter, decoder, reading, time, batch: 0, has_rows: false, complaint: None }
     }

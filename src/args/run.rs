@@ -24,6 +24,15 @@ pub enum InputFormat {
     Csv,
 }
 
+/// What the end of the input does to event time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum InputEnd {
+    /// Time runs to infinity: open windows close and absences fire
+    Flush,
+    /// Time stops at the last event: open windows and absences produce nothing
+    Keep,
+}
+
 /// Formats of results on stdout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum OutputFormat {
@@ -64,6 +73,7 @@ Examples:
   rarog run hot.vpl --input events.jsonl
   rarog run hot.vpl --input readings.csv     a spreadsheet export, delimited by , ; | or tabs
   rarog run hot.vpl --input readings.csv --table Devices=devices.csv
+  rarog run hot.vpl --input january.csv --input february.csv --sort --time-zone Europe/Berlin
   cat events.evt | rarog run hot.vpl --input - --input-format evt
   rarog run totals.vpl --input big.jsonl --output none --workers 2
   rarog run hot.vpl --connector broker=mqtt://localhost:1883 --name hot
@@ -83,9 +93,18 @@ pub struct RunArgs {
     /// Same as PROGRAM (for compatibility with Varpulis)
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     pub file: Option<PathBuf>,
-    /// Read events from this file instead of the `.from` sources; `-` is standard input
+    /// Read events from this file instead of the `.from` sources; `-` is standard input. Repeat it to merge files by event time
     #[arg(short, long, value_name = "FILE")]
-    pub input: Option<PathBuf>,
+    pub input: Vec<PathBuf>,
+    /// Sort the input files by event time first; what exceeds memory goes to TMPDIR
+    #[arg(long)]
+    pub sort: bool,
+    /// Time zone of timestamps without one, unless a `.from` specifies it: Europe/Berlin, UTC, +01:00
+    #[arg(long, value_name = "ZONE", value_parser = time_zone)]
+    pub time_zone: Option<Arc<str>>,
+    /// What the end of the input files does to event time [default: flush]
+    #[arg(long, value_enum)]
+    pub end: Option<InputEnd>,
     /// Input format; by default detected from the file extension or, if there is none, from the content
     #[arg(long, value_enum, requires = "input")]
     pub input_format: Option<InputFormat>,
@@ -151,6 +170,13 @@ pub struct RunArgs {
     pub show_events: bool,
 }
 
+impl RunArgs {
+    /// Returns whether event time stops at the last event.
+    pub fn keeps_time(&self) -> bool {
+        self.end == Some(InputEnd::Keep)
+    }
+}
+
 /// Arguments of `simulate`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  rarog simulate -p hot.vpl -e events.evt -w 2")]
@@ -186,7 +212,10 @@ impl From<SimulateArgs> for RunArgs {
         RunArgs {
             programs: vec![args.program],
             file: None,
-            input: Some(args.events),
+            input: vec![args.events],
+            sort: false,
+            time_zone: None,
+            end: None,
             input_format: None,
             tables: Vec::new(),
             event: None,
@@ -218,6 +247,14 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     let is_in_range = number.is_some_and(|number| number.parse::<NonZeroU32>().is_ok());
     let duration = parse_duration(text).filter(|_| is_in_range);
     duration.ok_or_else(|| "a positive duration, such as 5s, 500ms or 2m".into())
+}
+
+fn time_zone(name: &str) -> Result<Arc<str>, String> {
+    let known = rarog_lang::time_zone::find(name).map(|_| name.into());
+    known.ok_or_else(|| match rarog_lang::time_zone::of_city(name) {
+        Some(zone) => format!("unknown time zone; did you mean {zone}?"),
+        None => "unknown time zone; use a name such as Europe/Berlin or UTC, or an offset such as +01:00".into(),
+    })
 }
 
 fn table_file(text: &str) -> Result<(String, PathBuf), String> {

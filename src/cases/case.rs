@@ -88,7 +88,10 @@ impl Case {
 
     /// What goes in, if it is one that runs.
     pub fn input(&self) -> Option<PathBuf> {
-        ["input.jsonl", "input.evt"].map(|name| self.folder.join(name)).into_iter().find(|path| path.is_file())
+        ["input.jsonl", "input.evt", "input.csv"]
+            .map(|name| self.folder.join(name))
+            .into_iter()
+            .find(|path| path.is_file())
     }
 
     /// How many outputs are expected.

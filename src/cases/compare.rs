@@ -5,6 +5,9 @@
 use super::json::Json;
 use std::collections::BTreeMap;
 
+/// The members that show what a result is sent as. A result has at most one.
+pub const PAYLOAD_MEMBERS: [&str; 3] = ["payload", "payload_hex", "payload_error"];
+
 /// Neighbouring outputs of one type and one timestamp.
 type OutputRun<'a> = (&'a str, Vec<&'a Json>);
 
@@ -14,7 +17,7 @@ pub struct ExpectedOutputs {
 }
 
 impl ExpectedOutputs {
-    /// Reads lines of `{"event_type","timestamp","data"}` and refuses anything else.
+    /// Reads lines of `{"event_type","timestamp","data"}`, each with an optional payload, and refuses anything else.
     pub fn parse(text: &str) -> Result<ExpectedOutputs, String> {
         let mut by_type: BTreeMap<String, Vec<(String, Json)>> = BTreeMap::new();
         for line in text.lines() {
@@ -23,9 +26,11 @@ impl ExpectedOutputs {
                 Json::Object(members) => members.len(),
                 _ => 0,
             };
+            let payload = PAYLOAD_MEMBERS.iter().find_map(|name| Some((format!("@{name}"), output.get(name)?.clone())));
             match (output.text("event_type"), output.text("timestamp"), output.get("data")) {
-                (Some(event), Some(time), Some(data @ Json::Object(_))) if members == 3 => {
-                    by_type.entry(event.into()).or_default().push((time.into(), data.clone()));
+                (Some(event), Some(time), Some(Json::Object(data))) if members == 3 + payload.iter().count() => {
+                    let data = data.clone().into_iter().chain(payload).collect();
+                    by_type.entry(event.into()).or_default().push((time.into(), Json::Object(data)));
                 }
                 _ => return Err(format!("not an object of event_type, timestamp and data: {line}")),
             }

@@ -4,7 +4,7 @@
 //! runs it, so that a case shows what a user will see.
 
 mod case;
-mod compare;
+pub(crate) mod compare;
 mod json;
 mod process;
 

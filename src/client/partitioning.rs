@@ -12,6 +12,7 @@ use crate::failure::Failure;
 use rarog_control::model::group_request::GroupRequest;
 use rarog_control::model::spec::PipelineSpec;
 use rarog_control::state_changes::{self, StateChange, StatefulOperator};
+use rarog_dataflow::codec;
 use rarog_lang::check::suggestion::nearest;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::{Op, Plan};
@@ -33,6 +34,7 @@ pub fn plans<'s>(
     let options = CompileOptions {
         cluster_connectors: &known,
         connector_kinds: connector_kinds::all(),
+        codecs: codec::infos(),
         ..CompileOptions::default()
     };
     Ok(specs.into_iter().filter_map(|spec| Some((spec.name.clone(), compile(&spec.source, &options).plan?))).collect())
@@ -85,7 +87,14 @@ pub fn key_warnings_of_group(group: &GroupRequest, plans: &BTreeMap<Arc<str>, Pl
 }
 
 fn key_warnings(pipeline: &str, spec: &PipelineSpec, plan: &Plan) -> Vec<String> {
-    let Some(key) = spec.effective_key() else { return Vec::new() };
+    let Some(key) = spec.effective_key() else {
+        let warning = |format| {
+            format!(
+                "{pipeline}: format {format} needs every message at every replica; set a partition key, or use one replica"
+            )
+        };
+        return plan.stateful_format().filter(|_| spec.replicas > 1).map(warning).into_iter().collect();
+    };
     let not_keyed = state_changes::not_keyed_by(plan, key).into_iter().map(|operator| {
         format!(
             "{operator} is not keyed by the partition key {key}, so each replica computes its results from only a part \

@@ -46,6 +46,7 @@ pub fn publish(
                 rarog_id: "".into(),
                 options: SendOptions::default(),
                 tag: seq,
+                metadata: None,
             };
             sink.send(&output).map_err(|error| error.to_string())?;
             seq += 1;

@@ -23,7 +23,10 @@ pub fn read(live: &LivePipeline, counts: fn(&Gauges) -> Vec<OperatorCounts>) -> 
     let pauses = live.checkpoint_pauses();
     let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
     let [lookup_misses, enrich_failures] = live.misses();
+    let [missing_cells, sequence_gaps] = live.input_gaps();
     PipelineFlow {
+        missing_cells,
+        sequence_gaps,
         lookup_misses,
         enrich_failures,
         plan: live.plan().clone(),

@@ -4,7 +4,7 @@
 //! encodings, however many results it has.
 
 use rarog_dataflow::batch::Rows;
-use rarog_dataflow::encode::Encoder;
+use rarog_dataflow::encode::ResultEncoder;
 use std::collections::VecDeque;
 
 /// Results that are kept.
@@ -18,7 +18,7 @@ pub struct RecentLines(VecDeque<Vec<u8>>);
 
 impl RecentLines {
     /// These are the newest.
-    pub fn take(&mut self, encoder: &Encoder, rows: &Rows) {
+    pub fn take(&mut self, encoder: &ResultEncoder, rows: &Rows) {
         for row in rows.len().saturating_sub(KEPT)..rows.len() {
             let mut line = if self.0.len() == KEPT { self.0.pop_front().unwrap_or_default() } else { Vec::new() };
             line.clear();

@@ -8,7 +8,7 @@ use super::logs::LogSender;
 use parking_lot::{Mutex, MutexGuard};
 use rarog_control::agent::engine::InjectedRecord;
 use rarog_control::worker::{LatestResults, StreamResults};
-use rarog_dataflow::encode::Encoder;
+use rarog_dataflow::encode::ResultEncoder;
 use rarog_dataflow::rt::{CompletedChunk, DeadRecord, OutputRows};
 use rarog_lang::plan::{NodeId, Plan};
 use rarog_runtime::pipeline::host::OutputObserver;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 pub struct Tap {
     /// By node; the nodes whose rows are outputs of the pipeline.
-    encoders: Vec<Option<Encoder>>,
+    encoders: Vec<Option<ResultEncoder>>,
     log: LogSender,
     /// By the same nodes, with the names of their streams.
     latest: Mutex<BTreeMap<NodeId, (Arc<str>, RecentLines)>>,
@@ -40,14 +40,11 @@ pub type CausedHook = Box<dyn FnOnce(Caused) + Send>;
 impl Tap {
     /// Shows outputs of this plan.
     pub fn new(plan: &Plan, log: LogSender) -> Tap {
-        let encoder = |node: &rarog_lang::plan::Node| {
-            node.op.gives_results().then(|| Encoder::new(&plan.layouts[node.layout as usize]))
-        };
         let giving = (0..).zip(&plan.nodes).filter(|(_, node)| node.op.gives_results());
         let latest =
             giving.map(|(id, node)| (id, (plan.streams[node.stream as usize].name.clone(), RecentLines::default())));
         let latest = Mutex::new(latest.collect());
-        Tap { encoders: plan.nodes.iter().map(encoder).collect(), log, latest, expected: Mutex::default() }
+        Tap { encoders: ResultEncoder::of_nodes(plan), log, latest, expected: Mutex::default() }
     }
 
     /// What was put out last.
@@ -95,7 +92,7 @@ impl Tap {
         let Some(encoder) = &self.encoders[*node as usize] else { return Vec::new() };
         let record = |row| {
             let mut fields = Vec::new();
-            encoder.record(&mut fields, rows, row);
+            encoder.record.record(&mut fields, rows, row);
             let fields = serde_json::from_slice(&fields).expect("encoders write objects");
             InjectedRecord { event_type: rows.event.get(row).to_string(), fields }
         };

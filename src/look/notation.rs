@@ -1,7 +1,11 @@
 //! How times are written that are not in RFC 3339: without a zone, or as people write them.
 
+use rarog_lang::eval::text::to_text;
 use rarog_lang::eval::written_time::{TimeNotation, TimeReader};
 use rarog_lang::time_zone;
+use rarog_lang::value::Value;
+use std::ops::RangeInclusive;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Formats that differ in every time: `None` is RFC 3339 without a zone. Days and months are in one order alone where the other one
 /// does not fit.
@@ -18,41 +22,87 @@ const FORMATS: [Option<&str>; 10] = [
     Some("%m/%d/%Y %H:%M"),
 ];
 
-/// The formats that all texts of a field fit, as bits.
+/// How far a time may be from its arrival and still be taken for the present, in seconds.
+const TOLERANCE_S: i64 = 180;
+/// UTC offsets range from -12:00 to +14:00.
+const OFFSETS_S: RangeInclusive<i64> = -12 * 3600 - TOLERANCE_S..=14 * 3600 + TOLERANCE_S;
+const NS_PER_S: i64 = 1_000_000_000;
+
+/// What the texts of a field say about how they are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FittingFormats(u16);
+pub struct FittingFormats {
+    /// The formats that all of them fit, as bits.
+    formats: u16,
+    /// By format: how far the freshest of them, read as UTC, was ahead of its arrival, in seconds.
+    leads: [Option<i64>; FORMATS.len()],
+}
 
 impl Default for FittingFormats {
     fn default() -> FittingFormats {
-        FittingFormats((1 << FORMATS.len()) - 1)
+        FittingFormats { formats: (1 << FORMATS.len()) - 1, leads: [None; FORMATS.len()] }
     }
 }
 
+fn read(text: &str, format: Option<&str>, zone: &str) -> Option<i64> {
+    let notation = TimeNotation { zone: Some(zone.into()), format: format.map(Into::into), ..TimeNotation::default() };
+    Some(TimeReader::try_from(notation).ok()?.text(text).ok()? / NS_PER_S)
+}
+
+fn epoch_seconds(time: SystemTime) -> i64 {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as i64
+}
+
 impl FittingFormats {
-    /// Leaves those that this text fits.
-    pub fn see(&mut self, text: &str) {
-        for (bit, format) in FORMATS.iter().enumerate().filter(|(bit, _)| self.0 & 1 << bit != 0).collect::<Vec<_>>() {
-            let notation =
-                TimeNotation { zone: Some("UTC".into()), format: format.map(Into::into), ..TimeNotation::default() };
-            let is_time =
-                text.parse::<f64>().is_err() && TimeReader::try_from(notation).is_ok_and(|of| of.text(text).is_ok());
-            if !is_time {
-                self.0 &= !(1 << bit);
+    /// Leaves the formats that a text fits.
+    pub fn see(&mut self, text: &str, arrival: SystemTime) {
+        for (bit, format) in FORMATS.iter().enumerate() {
+            let fits = self.formats & 1 << bit != 0 && text.parse::<f64>().is_err();
+            match fits.then(|| read(text, *format, "UTC")).flatten() {
+                Some(time) => self.leads[bit] = self.leads[bit].max(Some(time - epoch_seconds(arrival))),
+                None => self.formats &= !(1 << bit),
             }
         }
     }
 
     /// Leaves those that are left in both.
     pub fn join(&mut self, other: FittingFormats) {
-        self.0 &= other.0;
+        self.formats &= other.formats;
+        self.leads.iter_mut().zip(other.leads).for_each(|(lead, other)| *lead = other.max(*lead));
     }
 
-    /// What `.from` has to say of the texts, if they can be times in one way alone. The zone is that of this machine.
-    pub fn parameters(self) -> Option<String> {
-        let format = FORMATS[self.0.checked_ilog2()? as usize];
-        let format = format.map(|format| format!("time_format: \"{format}\", ")).unwrap_or_default();
-        (self.0.count_ones() == 1).then(|| format!("{format}time_zone: \"{}\"", own_zone()))
+    /// What `.from` has to say of the texts, if they can be times in one way alone. The times of live records are those
+    /// of their arrival.
+    pub fn parameters(self, is_live: bool) -> Option<String> {
+        let bit = self.formats.checked_ilog2().filter(|_| self.formats.count_ones() == 1)? as usize;
+        let format = FORMATS[bit].map(|format| format!("time_format: \"{format}\", ")).unwrap_or_default();
+        let own = own_zone();
+        let contradicted = self.leads[bit].and_then(|lead| other_offset(lead, own_offset(&own)?, is_live));
+        let zone = contradicted.map_or(own, |offset| {
+            format!("{}{:02}:{:02}", if offset < 0 { '-' } else { '+' }, offset.abs() / 3600, offset.abs() / 60 % 60)
+        });
+        Some(format!("{format}time_zone: \"{zone}\""))
     }
+}
+
+/// Returns the UTC offset that times with this lead have, if it cannot be that of this machine.
+fn other_offset(lead: i64, own: i64, is_live: bool) -> Option<i64> {
+    let nearest = (lead + 450).div_euclid(900) * 900;
+    let is_future = lead > own + TOLERANCE_S;
+    // Half-hour and 45-minute zones are ahead of UTC, with rare exceptions.
+    let is_zone = (lead - nearest).abs() <= TOLERANCE_S && (nearest % 3600 == 0 || is_future);
+    match (is_zone && (is_live || is_future), is_future) {
+        _ if !OFFSETS_S.contains(&lead) => None,
+        (true, _) => Some(nearest).filter(|offset| *offset != own),
+        (false, true) => Some((lead + 3599).div_euclid(3600) * 3600),
+        (false, false) => None,
+    }
+}
+
+/// Returns the present UTC offset of a zone, in seconds.
+fn own_offset(zone: &str) -> Option<i64> {
+    let now = epoch_seconds(SystemTime::now());
+    let text = to_text(&Value::Time(now * NS_PER_S));
+    Some(now - read(text.trim_end_matches('Z'), None, zone)?)
 }
 
 /// The time zone of this machine, if it has a name.
@@ -70,11 +120,28 @@ mod tests {
     use super::*;
 
     #[test]
+    fn zone_does_not_contradict_the_data() {
+        const HOUR: i64 = 3600;
+        // The lead of the times over UTC, the offset of this machine, whether they are live, and the proposed offset.
+        for (lead, own, is_live, expected) in [
+            (2 * HOUR - 5, 0, true, Some(2 * HOUR)),
+            (2 * HOUR - 5, 2 * HOUR, true, None),
+            (-5 * HOUR - 20, 0, true, Some(-5 * HOUR)),
+            (5 * HOUR + 1800, 0, true, Some(5 * HOUR + 1800)),
+            (-5 * HOUR - 20, 0, false, None),
+            (HOUR + 400, 0, false, Some(2 * HOUR)),
+            (-400 * HOUR, 0, true, None),
+        ] {
+            assert_eq!(other_offset(lead, own, is_live), expected, "{lead} {own} {is_live}");
+        }
+    }
+
+    #[test]
     fn a_format_is_found_that_fits_all_texts() {
         let found = |texts: &[&str]| {
             let mut formats = FittingFormats::default();
-            texts.iter().for_each(|text| formats.see(text));
-            formats.parameters().map(|parameters| parameters.replace(&own_zone(), "UTC"))
+            texts.iter().for_each(|text| formats.see(text, SystemTime::now()));
+            formats.parameters(false).map(|parameters| parameters.replace(&own_zone(), "UTC"))
         };
         for (texts, expected) in [
             (&["2026-05-01T10:00:00"][..], Some("time_zone: \"UTC\"")),

@@ -15,6 +15,9 @@ use std::sync::Arc;
 
 /// Fields that a first program shows of an event.
 const SHOWN_FIELDS: usize = 8;
+/// The format whose records have the same fields at all topics.
+pub const SPARKPLUG: &str = "sparkplug";
+const SPARKPLUG_FIELDS: &str = "group, node, device, kind, name";
 /// Words that are no names.
 const RESERVED: [&str; 11] = ["true", "false", "null", "and", "or", "not", "in", "is", "if", "then", "else"];
 /// Parameters that no program says aloud.
@@ -57,12 +60,14 @@ pub fn write(found: &FoundEvents<'_>, whole: bool) -> String {
         let mut from = format!("    .from({}", found.connector.name);
         if event.has_topic {
             from += &format!(", topic: {}", quoted(&topic.text()));
-            from += match event.records.is_binary {
-                _ if !event.records.is_plain() => "",
-                true => ", format: \"hex\"",
-                false => ", format: \"text\"",
-            };
         }
+        let format = match event.records.is_binary {
+            _ if !event.records.is_plain() => event.records.format,
+            _ if !event.has_topic => None,
+            true => Some("hex"),
+            false => Some("text"),
+        };
+        from.extend(format.map(|format| format!(", format: \"{format}\"")));
         if let Some((_, parameters)) = event.written_time() {
             from = format!("{from}, {parameters}");
         }
@@ -128,9 +133,16 @@ impl FoundEvent {
         if let Some(name) = &self.named {
             return name.clone();
         }
+        if self.is_sparkplug() {
+            return "Metric".into();
+        }
         let levels = self.records.levels.iter().rev().flatten();
         let mut names = levels.map(|level| capitalised(level)).filter(|name| !name.is_empty());
         names.next().unwrap_or_else(|| "Message".into())
+    }
+
+    fn is_sparkplug(&self) -> bool {
+        self.records.format == Some(SPARKPLUG)
     }
 
     fn comment(&self) -> String {
@@ -141,7 +153,14 @@ impl FoundEvent {
             1 => format!(" at {}", printable(example)),
             _ => format!(" at {topics} topics, such as {}", printable(example)),
         };
-        format!("# {messages}{place}\n")
+        let hint = match (self.records.is_plain() && self.records.is_binary, self.records.protobuf == *count) {
+            (false, _) => "",
+            (true, true) => {
+                "# This looks like protobuf: use format: \"protobuf\", schema: \"FILE.proto\", message: \"NAME\"\n"
+            }
+            (true, false) => "# format: \"bytes\" gives the payload as an array of integers instead\n",
+        };
+        format!("# {messages}{place}\n{hint}")
     }
 
     fn declaration(&self, name: &str, topic: &NamedTopic) -> String {
@@ -151,7 +170,11 @@ impl FoundEvent {
             false => _ = writeln!(text, "    {}: {ty}", quoted(name)),
         };
         topic.names().for_each(|name| field(name, "str"));
-        if self.records.is_plain() {
+        if self.is_sparkplug() {
+            SPARKPLUG_FIELDS.split(", ").for_each(|name| field(name, "str"));
+            field("timestamp", "timestamp");
+        }
+        if self.records.is_plain() || self.is_sparkplug() {
             field("value", "any");
             return text;
         }
@@ -179,14 +202,22 @@ impl FoundEvent {
 
     /// The field that tells the time in a way that the program has to name, and how it does.
     fn written_time(&self) -> Option<(&str, String)> {
-        let has_other = self.records.is_plain() || self.fields().any(|(name, seen)| seen.declared(name) == "timestamp");
-        self.fields().find_map(|(name, seen)| Some((name, seen.time_parameters(name)?))).filter(|_| !has_other)
+        let has_other = self.records.is_plain()
+            || self.is_sparkplug()
+            || self.fields().any(|(name, seen)| seen.declared(name) == "timestamp");
+        self.fields()
+            .find_map(|(name, seen)| Some((name, seen.time_parameters(name, self.has_topic)?)))
+            .filter(|_| !has_other)
     }
 
     /// The simple values of its records, also those inside of objects.
     fn items(&self, event: &str) -> Vec<ShownItem> {
+        let item = |name: &str| ShownItem { name: name.into(), value: name.into(), is_measured: false };
+        if self.is_sparkplug() {
+            return SPARKPLUG_FIELDS.split(", ").chain(["value"]).map(item).collect();
+        }
         if self.records.is_plain() {
-            return vec![ShownItem { name: "value".into(), value: "value".into(), is_measured: false }];
+            return vec![item("value")];
         }
         let mut items = Vec::new();
         for (name, seen) in self.fields() {

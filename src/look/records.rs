@@ -1,12 +1,16 @@
 //! Records out of an open source, one by one, as JSON, whatever the source gives.
 
 use super::source::LookedAt;
+use crate::failure::Failure;
 use rarog_connectors::connector::{MessageSource, OpenConnectorSource};
 use rarog_connectors::message::Message;
 use rarog_connectors::text::{TextSource, TextUnit};
+use rarog_dataflow::codec::FormatDetector;
 use rarog_dataflow::decode::Decoder;
+use rarog_dataflow::text::TextSyntax;
 use rarog_lang::plan::Plan;
 use rarog_runtime::chunks::{ChunkCutter, text_format};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,16 +32,22 @@ pub struct TextRecords {
     /// Knows formats. Without inputs it takes columns as they are.
     decoder: Decoder,
     name: String,
-    /// Lines of JSON that have not been taken, and how far they were.
-    lines: (Vec<u8>, usize),
+    /// Whether the first bytes have been checked for the payloads of a codec.
+    is_detected: bool,
+    /// The records that have not been taken.
+    records: VecDeque<Vec<u8>>,
 }
 
 impl RecordReader {
     /// Reads what was opened.
-    pub fn new(looked_at: &LookedAt, source: OpenConnectorSource) -> RecordReader {
-        match source {
+    pub fn new(looked_at: &LookedAt, source: OpenConnectorSource) -> Result<RecordReader, Failure> {
+        Ok(match source {
             OpenConnectorSource::Messages(messages) => RecordReader::Messages(messages, looked_at.filters.clone()),
             OpenConnectorSource::Polled(_) => unreachable!("only tables have such sources"),
+            OpenConnectorSource::Files(set, hooks) => {
+                let first = set.first(hooks).map_err(|error| Failure::usage(error.to_string()))?;
+                return RecordReader::new(looked_at, OpenConnectorSource::Text(first));
+            }
             OpenConnectorSource::Text(text) => {
                 let format = match text.unit {
                     TextUnit::Bytes(format) => format.map(text_format),
@@ -47,11 +57,12 @@ impl RecordReader {
                     cutter: ChunkCutter::new(format, None, 0, None),
                     decoder: Decoder::new(&Plan::default()),
                     name: looked_at.name.clone(),
-                    lines: (Vec::new(), 0),
+                    is_detected: format.is_some(),
+                    records: VecDeque::new(),
                     text,
                 }))
             }
-        }
+        })
     }
 
     /// Gives up to so many records that have come: topic, the filter by which they came, payload. False: there are no more at the
@@ -75,7 +86,7 @@ impl RecordReader {
     pub fn has_ended(&self) -> bool {
         match self {
             RecordReader::Messages(source, _) => source.state().is_final(),
-            RecordReader::Text(records) => records.cutter.is_empty() && records.lines.0.is_empty(),
+            RecordReader::Text(records) => records.cutter.is_empty() && records.records.is_empty(),
         }
     }
 
@@ -89,23 +100,10 @@ impl RecordReader {
 
 impl TextRecords {
     fn take(&mut self, limit: u64, mut see: impl FnMut(&[u8])) -> Result<bool, String> {
-        if self.lines.0.is_empty() && !self.fill()? {
+        if self.records.is_empty() && !self.fill()? {
             return Ok(false);
         }
-        let (lines, from) = &mut self.lines;
-        let mut taken = 0;
-        while taken < limit && *from < lines.len() {
-            let end = memchr::memchr(b'\n', &lines[*from..]).map_or(lines.len(), |length| *from + length);
-            let line = lines[*from..end].trim_ascii();
-            if !line.is_empty() {
-                see(line);
-                taken += 1;
-            }
-            *from = end + 1;
-        }
-        if *from >= lines.len() {
-            self.lines = (Vec::new(), 0);
-        }
+        self.records.drain(..self.records.len().min(limit as usize)).for_each(|record| see(&record));
         Ok(true)
     }
 
@@ -117,13 +115,29 @@ impl TextRecords {
                 say_line!("{}: {taken}", self.name);
             }
             match cut {
+                Some(part) if matches!(part.syntax, TextSyntax::Frames(_)) => {
+                    let starts = std::iter::once(&0).chain(&part.ends);
+                    self.records = starts
+                        .zip(&part.ends)
+                        .map(|(start, end)| part.text[*start as usize..*end as usize].into())
+                        .collect();
+                    return Ok(true);
+                }
                 Some(part) if !part.text.is_empty() => {
-                    self.lines = (self.decoder.json_lines(&part), 0);
+                    let lines = self.decoder.json_lines(&part);
+                    let lines = lines.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+                    self.records = lines.filter(|line| !line.is_empty()).map(Vec::from).collect();
                     return Ok(true);
                 }
                 Some(_) => {}
                 None => match self.text.take() {
-                    Some(block) => self.cutter.push(&block.bytes),
+                    Some(block) => {
+                        if !std::mem::replace(&mut self.is_detected, true) {
+                            let codec = FormatDetector::default().of_stream(&block.bytes);
+                            self.cutter = ChunkCutter::new(None, None, 0, None).with_codec(codec);
+                        }
+                        self.cutter.push(&block.bytes);
+                    }
                     None if self.text.has_ended() => self.cutter.end(),
                     None => return Ok(false),
                 },

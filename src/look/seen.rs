@@ -3,9 +3,10 @@
 //! Memory is bounded: beyond a number of topics, what comes at others is counted alone.
 
 use super::printable::printable;
-use super::program::{FoundEvent, is_name};
+use super::program::{FoundEvent, SPARKPLUG, is_name};
 use super::topics::{TopicRecords, joined};
 use indexmap::IndexMap;
+use rarog_dataflow::codec::{FormatDetector, is_like_protobuf};
 use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ pub struct SeenRecords {
     has_topics: bool,
     /// What records without a topic and a type are called: the name of their file.
     name: String,
+    detector: FormatDetector,
 }
 
 /// What came at one topic.
@@ -61,21 +63,33 @@ impl SeenRecords {
 
     /// Adds what came at a topic, by this filter; true if it is the first there. An array of objects is a record for each.
     pub fn see(&mut self, topic: &str, filter: &str, payload: &[u8]) -> bool {
+        let is_json = matches!(payload.trim_ascii_start().first(), Some(b'{' | b'[')) && !topic.starts_with("spBv1.0/");
+        if !is_json && let Some((codec, mut records)) = self.detector.decode(topic, payload) {
+            let format = Some(codec.info.name);
+            let (topic, filter) = if format == Some(SPARKPLUG) { ("spBv1.0/#", "") } else { (topic, filter) };
+            if records.is_empty() {
+                records.push(b"{}".into());
+            }
+            return records
+                .iter()
+                .fold(false, |is_first, record| self.see_record((topic, filter), record, format) | is_first);
+        }
         let records =
             payload.trim_ascii_start().starts_with(b"[").then(|| serde_json::from_slice::<Vec<&RawValue>>(payload));
         match records {
             Some(Ok(records)) if records.iter().any(|record| record.get().starts_with('{')) => {
                 let mut is_first = false;
                 for record in records {
-                    is_first |= self.see_record(topic, filter, record.get().as_bytes());
+                    is_first |= self.see_record((topic, filter), record.get().as_bytes(), None);
                 }
                 is_first
             }
-            _ => self.see_record(topic, filter, payload),
+            _ => self.see_record((topic, filter), payload, None),
         }
     }
 
-    fn see_record(&mut self, topic: &str, filter: &str, payload: &[u8]) -> bool {
+    /// `format` names the codec that has decoded the record, if any.
+    fn see_record(&mut self, (topic, filter): (&str, &str), payload: &[u8], format: Option<&'static str>) -> bool {
         self.count += 1;
         let topic = if self.has_topics { topic } else { &self.name };
         let record = serde_json::from_slice::<IndexMap<String, Value>>(payload).ok();
@@ -87,11 +101,15 @@ impl SeenRecords {
         let new = || SeenTopic { records: TopicRecords::new(topic, filter), last: String::new() };
         let seen = self.topics.entry(key).or_insert_with(new);
         seen.records.count += 1;
+        seen.records.format = format.or(seen.records.format);
         match &record {
             Some(record) => seen.records.shape.see(record),
             None => {
                 seen.records.plain += 1;
-                seen.records.is_binary |= std::str::from_utf8(payload).is_err();
+                let is_control = |char: char| char.is_control() && !char.is_whitespace();
+                let is_binary = str::from_utf8(payload).map_or(true, |text| text.contains(is_control));
+                seen.records.is_binary |= is_binary;
+                seen.records.protobuf += u64::from(is_binary && is_like_protobuf(payload));
             }
         }
         let text = String::from_utf8_lossy(&payload[..payload.len().min(SHOWN_CHARS * 4)]);

@@ -6,6 +6,7 @@ use super::notation::FittingFormats;
 use indexmap::IndexMap;
 use rarog_lang::eval::time::parse_rfc3339;
 use serde_json::Value;
+use std::time::SystemTime;
 
 /// Fields of a record that are remembered.
 const FIELDS_LIMIT: usize = 200;
@@ -107,7 +108,7 @@ impl SeenValues {
             Value::String(text) if parse_rfc3339(text.as_bytes()).is_some() => self.is_time = true,
             Value::String(text) => {
                 self.is_text = true;
-                self.formats.see(text);
+                self.formats.see(text, SystemTime::now());
             }
             Value::Array(_) => self.is_nested = true,
             Value::Object(object) => {
@@ -163,9 +164,9 @@ impl SeenValues {
     }
 
     /// What `.from` has to say so that all values are times, if they are texts that need it.
-    pub fn time_parameters(&self, name: &str) -> Option<String> {
+    pub fn time_parameters(&self, name: &str, is_live: bool) -> Option<String> {
         let is_text = self.is_text && !self.is_time && self.declared(name) == "str";
-        self.formats.parameters().filter(|_| is_text)
+        self.formats.parameters(is_live).filter(|_| is_text)
     }
 
     /// Were all values numbers that are no times?

@@ -20,6 +20,10 @@ pub struct TopicRecords {
     pub plain: u64,
     /// Some of these were no text.
     pub is_binary: bool,
+    /// Those of them that are well-formed protobuf.
+    pub protobuf: u64,
+    /// The codec that has decoded them.
+    pub format: Option<&'static str>,
     /// All messages.
     pub count: u64,
     /// One of the topics.
@@ -35,7 +39,17 @@ impl TopicRecords {
         let level = |level: &str| (of_filter.next() != Some("+")).then(|| level.to_owned());
         let levels = topic.split('/').map(level).collect();
         let shape = RecordShape::default();
-        TopicRecords { levels, shape, plain: 0, is_binary: false, count: 0, example: topic.into(), topics: 1 }
+        TopicRecords {
+            levels,
+            shape,
+            plain: 0,
+            is_binary: false,
+            protobuf: 0,
+            format: None,
+            count: 0,
+            example: topic.into(),
+            topics: 1,
+        }
     }
 
     /// Are they single values, not records?
@@ -48,6 +62,7 @@ impl TopicRecords {
         self.shape.join(&other.shape);
         self.plain += other.plain;
         self.is_binary |= other.is_binary;
+        self.protobuf += other.protobuf;
         self.count += other.count;
         self.topics += other.topics;
     }
@@ -58,17 +73,17 @@ impl TopicRecords {
     }
 
     fn is_like(&self, other: &TopicRecords) -> bool {
-        self.is_plain() == other.is_plain() && self.shape.is_like(&other.shape)
+        self.is_plain() == other.is_plain() && self.format == other.format && self.shape.is_like(&other.shape)
     }
 }
 
 /// Joins topics that differ in one level and have similar records. Later levels are tried last: they rather say what it is that comes.
 pub fn joined(topics: Vec<TopicRecords>) -> Vec<TopicRecords> {
-    let mut same: BTreeMap<Vec<Option<String>>, TopicRecords> = BTreeMap::new();
+    let mut same: BTreeMap<(Vec<Option<String>>, Option<&str>), TopicRecords> = BTreeMap::new();
     for topic in topics {
-        match same.get_mut(&topic.levels) {
+        match same.get_mut(&(topic.levels.clone(), topic.format)) {
             Some(there) => there.join(topic),
-            None => _ = same.insert(topic.levels.clone(), topic),
+            None => _ = same.insert((topic.levels.clone(), topic.format), topic),
         }
     }
     let mut all: Vec<TopicRecords> = same.into_values().collect();

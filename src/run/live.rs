@@ -7,7 +7,7 @@ use super::{NamedPlan, checkpoints, metrics, signals};
 use crate::args::{OutputFormat, RunArgs};
 use crate::failure::Failure;
 use rarog_connectors::client_identity::{ClientIdentity, SuccessorCheck};
-use rarog_lang::plan::Op;
+use rarog_lang::plan::{Op, Plan};
 use rarog_runtime::dead_letters::DeadFile;
 use rarog_runtime::delivery::causes;
 use rarog_runtime::intake::ticker;
@@ -40,6 +40,7 @@ pub fn run(
         stop: Arc::default(),
         secrets,
     };
+    check_file_options(args, &pipelines)?;
     if args.checkpoint_dir.is_none() {
         for pipeline in pipelines.iter().filter(|pipeline| pipeline.plan.remembers_records()) {
             context.reporter.report(&format!(
@@ -55,6 +56,8 @@ pub fn run(
         .transpose()?;
     signals::stop_by(&context.stop, &context.reporter)?;
     let options = PipelineOptions {
+        sorts: args.sort,
+        keeps_time: args.keeps_time(),
         partition: None,
         stands_by: false,
         several: pipelines.len() > 1,
@@ -67,6 +70,21 @@ pub fn run(
         successor: Some(successor),
     };
     run_in(&context, options, args.workers, pipelines, RunPorts { metrics, ui })
+}
+
+/// Refuses the options for files that end where they would have no effect.
+fn check_file_options(args: &RunArgs, pipelines: &[NamedPlan]) -> Result<(), Failure> {
+    if args.sort && args.checkpoint_dir.is_some() {
+        return Err(Failure::usage("--sort with --checkpoint-dir needs the files as --input"));
+    }
+    let has_end = |plan: &Plan| {
+        let mut kinds = plan.subscriptions.iter().map(|of| &*plan.connectors[of.connector as usize].kind);
+        kinds.any(|kind| matches!(kind, "file" | "stdin" | "generator"))
+    };
+    if (args.sort || args.end.is_some()) && !pipelines.iter().any(|pipeline| has_end(&pipeline.plan)) {
+        return Err(Failure::usage("--sort and --end need files: pass --input, or read them with a file connector"));
+    }
+    Ok(())
 }
 
 /// Where a run is to answer.

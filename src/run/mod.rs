@@ -56,9 +56,9 @@ fn known_connectors(args: &RunArgs, pipelines: &[NamedPlan]) -> Result<(), Failu
 }
 
 fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
-    match &args.input {
-        Some(input) => on_file::run(args, input, pipelines),
-        None => {
+    match args.input.is_empty() {
+        false => on_file::run(args, pipelines),
+        true => {
             let programs: Vec<PathBuf> = args.file.iter().chain(&args.programs).cloned().collect();
             let secrets = Secrets::of_run();
             let held = session_guard::hold(&programs, &pipelines, &secrets, args.name.is_none())?;
@@ -80,10 +80,9 @@ fn checkpoints(args: &RunArgs, interval: Duration) -> Option<CheckpointSettings>
 /// The file of dead letters is written to: it must be none that is read.
 fn spare(args: &RunArgs, programs: &[PathBuf]) -> Result<(), Failure> {
     let Some(dead) = args.dead_letters.as_deref().and_then(|dead| dead.canonicalize().ok()) else { return Ok(()) };
-    let input = args.input.as_ref().map(PathBuf::from);
     match programs
         .iter()
-        .chain(&input)
+        .chain(&args.input)
         .chain(args.tables.iter().map(|(_, path)| path))
         .find(|read| read.canonicalize().is_ok_and(|read| read == dead))
     {
@@ -114,7 +113,7 @@ fn names(args: &RunArgs, programs: &[PathBuf]) -> Result<Vec<String>, Failure> {
     let names: Vec<String> = programs.iter().map(name).collect();
     for (index, name) in names.iter().enumerate() {
         if names[..index].contains(name) {
-            let way_out = if args.input.is_some() { "" } else { ", or run them separately with --name" };
+            let way_out = if !args.input.is_empty() { "" } else { ", or run them separately with --name" };
             let message = format!("two programs have the name {name}; rename one{way_out}");
             return Err(Failure::usage(message));
         }
@@ -135,7 +134,8 @@ fn known_event(plan: &Plan, event: &str) -> Result<Arc<str>, ExitCode> {
 /// Compiles every program before any of them runs.
 fn compile(args: &RunArgs, programs: &[PathBuf], names: Vec<String>) -> Result<Vec<NamedPlan>, ExitCode> {
     let compile = |path: &Path| {
-        let (mut plan, source) = program::compile(path, &args.connectors, args.input.is_none())?;
+        let (mut plan, source) = program::compile(path, &args.connectors, args.input.is_empty())?;
+        plan.inputs.iter_mut().for_each(|input| input.times.zone = input.times.zone.take().or(args.time_zone.clone()));
         if let Some(event) = &args.event {
             plan.untyped_event = Some(known_event(&plan, event)?);
         }

@@ -12,13 +12,13 @@ use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{Counters, PipelineJob, StartPoint};
 use rarog_dataflow::text::TextFormat;
 use rarog_lang::plan::Plan;
-use rarog_runtime::checkpoint::{Checkpoints, InputPosition, ResumePoint, StandardOutput};
+use rarog_runtime::checkpoint::{Checkpoints, InputPosition, ResumePoint, StandardOutput, merged_checksum};
 use rarog_runtime::chunks::text_format;
 use rarog_runtime::dead_letters::DeadFile;
 use rarog_runtime::replay::host::ReplayHost;
 use rarog_runtime::replay::side_inputs::SideInputs;
 use rarog_runtime::replay::stoppable::StoppableIntake;
-use rarog_runtime::replay::{Replay, ReplayStart};
+use rarog_runtime::replay::{MergedInputs, Replay, ReplayStart};
 use rarog_runtime::reporter::Reporter;
 use rarog_runtime::run_report::RunContext;
 use rarog_runtime::secrets::Secrets;
@@ -50,7 +50,7 @@ struct CheckpointedPlan {
 }
 
 /// Runs the programs to the end of the input.
-pub fn run(args: &RunArgs, input: &Path, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
+pub fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
     let output = args.output.unwrap_or(OutputFormat::Jsonl);
     let bar = InputBar::new(output != OutputFormat::None);
     let reporter = bar.reporter();
@@ -61,7 +61,8 @@ pub fn run(args: &RunArgs, input: &Path, pipelines: Vec<NamedPlan>) -> Result<()
     }
     known_tables(args, &pipelines)?;
     let standard = StandardOutput::of_process();
-    let begun = begin(args, input, pipelines, &standard, &reporter)?;
+    let merged = merged_inputs(args)?;
+    let begun = begin(args, merged.as_ref(), pipelines, &standard, &reporter)?;
     let output = output.of_results(begun.iter().map(|begun| &*begun.pipeline.plan));
     let dead = open_dead(args, &begun, &reporter)?;
 
@@ -71,7 +72,7 @@ pub fn run(args: &RunArgs, input: &Path, pipelines: Vec<NamedPlan>) -> Result<()
         let stop = context.stop.clone();
         checkpoints.on_output_lost(Box::new(move |_| stop.request()));
     }
-    let runs = open(args, input, begun, &context, &standard)?;
+    let runs = open(args, merged.as_ref(), begun, &context, &standard)?;
     signals::stop_by(&context.stop, &context.reporter)?;
     let began = Instant::now();
     let following = follow(&bar, runs.clone());
@@ -96,6 +97,22 @@ pub fn run(args: &RunArgs, input: &Path, pipelines: Vec<NamedPlan>) -> Result<()
     unusable.map_or(Ok(()), |message| Err(Failure::failed(message)))
 }
 
+/// Returns `None` for a single file that is read as it is.
+fn merged_inputs(args: &RunArgs) -> Result<Option<MergedInputs>, Failure> {
+    let has_checkpoints = args.checkpoint_dir.is_some();
+    if has_checkpoints && args.input.iter().any(|input| files::is_stdin(input)) {
+        let message =
+            "standard input cannot be reread, so a run cannot resume from it; use a file, or remove --checkpoint-dir";
+        return Err(Failure::usage(message));
+    }
+    if args.input.len() == 1 && !args.sort {
+        return Ok(None);
+    }
+    let checksum = has_checkpoints.then(|| merged_checksum(args.input.iter().map(|input| &**input), args.sort));
+    let files = args.input.iter().map(|input| (input.clone(), format(args, input))).collect();
+    Ok(Some(MergedInputs { files, sorts: args.sort, checksum: checksum.transpose().map_err(Failure::usage)? }))
+}
+
 /// Each `--table` has to name one.
 fn known_tables(args: &RunArgs, pipelines: &[NamedPlan]) -> Result<(), Failure> {
     let known: Vec<&str> = pipelines.iter().flat_map(|of| of.plan.tables()).map(|(_, name, _)| &**name).collect();
@@ -108,7 +125,7 @@ fn known_tables(args: &RunArgs, pipelines: &[NamedPlan]) -> Result<(), Failure> 
 /// Opens the checkpoints of all programs, before anything is written, and leaves out those that have come to their end.
 fn begin(
     args: &RunArgs,
-    input: &Path,
+    merged: Option<&MergedInputs>,
     pipelines: Vec<NamedPlan>,
     standard: &Arc<StandardOutput>,
     reporter: &Reporter,
@@ -117,11 +134,6 @@ fn begin(
         let begun = |pipeline| CheckpointedPlan { pipeline, checkpoints: None, resumed: None };
         return Ok(pipelines.into_iter().map(begun).collect());
     };
-    if files::is_stdin(input) {
-        let message =
-            "standard input cannot be reread, so a run cannot resume from it; use a file, or remove --checkpoint-dir";
-        return Err(Failure::usage(message));
-    }
     let alone = pipelines.len() == 1;
     let mut all = Vec::new();
     for pipeline in pipelines {
@@ -135,7 +147,7 @@ fn begin(
                 );
                 return Err(Failure::usage(message));
             };
-            at.check(input).map_err(Failure::usage)?;
+            at.check_all(&args.input[0], merged.and_then(|merged| merged.checksum)).map_err(Failure::usage)?;
             if at.ended {
                 reporter.report(&format!(
                     "{}: the input was already read to the end; use --forget to start over",
@@ -171,13 +183,14 @@ fn open_dead(args: &RunArgs, begun: &[CheckpointedPlan], reporter: &Reporter) ->
 
 fn open(
     args: &RunArgs,
-    input: &Path,
+    merged: Option<&MergedInputs>,
     begun: Vec<CheckpointedPlan>,
     context: &RunContext,
     standard: &Arc<StandardOutput>,
 ) -> Result<Vec<Arc<FileRun>>, Failure> {
     let several = args.programs.len() + usize::from(args.file.is_some()) > 1;
-    if several && files::is_stdin(input) {
+    let input = &args.input[0];
+    if several && args.input.iter().any(|input| files::is_stdin(input)) {
         return Err(Failure::usage("several programs cannot share standard input; put the events into a file"));
     }
     // What the file is taken for is said once.
@@ -195,7 +208,11 @@ fn open(
         let program = programs().find(|path| path.file_stem().is_some_and(|name| *name == *pipeline.name));
         let side_inputs = SideInputs {
             plan: &pipeline.plan,
-            recording: (format(args, input) == Some(TextFormat::Evt) && input.is_file()).then_some(input),
+            recording: args
+                .input
+                .iter()
+                .map(|of| &**of)
+                .find(|of| format(args, of) == Some(TextFormat::Evt) && of.is_file()),
             given: &args.tables,
             program_folder: program.and_then(|path| path.parent()).unwrap_or(Path::new("")),
             start: &start,
@@ -210,10 +227,14 @@ fn open(
             reporter: reporter.take(),
             shown_to: args.show_events.then(|| context.reporter.clone()),
             pace: counters.pace.clone(),
+            keeps_time: args.keeps_time(),
         };
-        let replay = Replay::open(input, format(args, input), pipeline.plan.clone(), args.batch_rows, from);
+        let replay = match merged {
+            Some(inputs) => Replay::merged(inputs, &pipeline.plan, args.batch_rows, from),
+            None => Replay::open(input, format(args, input), pipeline.plan.clone(), args.batch_rows, from),
+        };
         let label = several.then(|| pipeline.name.clone());
-        let origin = input.display().to_string();
+        let origin = merged.map_or_else(|| input.display().to_string(), MergedInputs::name);
         let output = (!several).then(|| standard.clone());
         let plan = pipeline.plan.clone();
         let run = FileRun {

@@ -101,6 +101,7 @@ fn output(number: u64) -> Output {
         rarog_id: format!("id-{number}").into(),
         options: SendOptions::default(),
         tag: number,
+        metadata: None,
     }
 }
 

@@ -32,6 +32,13 @@ const NONE: &str = "none";
 pub enum Resource<'r> {
     /// A file that is read or written.
     File(&'r Path),
+    /// Files whose names are only known later.
+    Files {
+        /// The directory that they are in or below.
+        within: &'r Path,
+        /// Set by [`AccessPolicy::check`] to the policy against which each must be checked.
+        policy: &'r mut AccessPolicy,
+    },
     /// A server to connect to.
     Server {
         /// The host name or IP address.
@@ -85,6 +92,10 @@ impl AccessPolicy {
                 let is_within = |place: PathBuf| folders.iter().any(|folder| place.starts_with(folder));
                 let refusal = || AccessError::File(path.to_owned());
                 resolved(path).is_ok_and(is_within).then_some(()).ok_or_else(refusal)
+            }
+            Resource::Files { within, policy } => {
+                *policy = self.clone();
+                self.check(Resource::File(within))
             }
             Resource::Server { host, port, limit } => {
                 let Some(hosts) = &self.hosts else { return Ok(()) };

@@ -7,6 +7,7 @@ use crate::connector::{ConnectorKind, PlannedSink, Sink, SinkHooks, SinkSetup, W
 use crate::declaration::KindDeclaration;
 use crate::error::{ConfigError, OpenError};
 use crate::file::{FORMAT, LineSink, LineWriter, WRITTEN, lines_destination};
+use crate::message::{Outcome, Output, Ticket};
 use crate::settings::ConnectorSettings;
 use std::io;
 
@@ -19,7 +20,7 @@ pub struct StdoutKind;
 const fn declaration(name: &'static str) -> KindDeclaration {
     KindDeclaration {
         name,
-        summary: "Writes JSON lines to standard output.",
+        summary: "Writes to standard output.",
         parameters: &[FORMAT],
         one_of: &[],
         pair: None,
@@ -89,8 +90,9 @@ impl SinkSetup for StandardStream {
 }
 
 impl LineWriter for ConsoleSink {
-    fn write_line(&mut self, line: &[u8]) -> io::Result<()> {
-        ConsoleSink::write_line(self, line)
+    fn write(&mut self, output: &Output) -> io::Result<Outcome> {
+        self.write_terminated(&output.payload, output.terminator())?;
+        Ok(Outcome::Confirmed { ticket: Ticket(0), tag: output.tag })
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -46,8 +46,12 @@ impl<W: Write> ConsoleSink<W> {
 
     /// Buffers one record and a newline.
     pub fn write_line(&mut self, record: &[u8]) -> io::Result<()> {
+        self.write_terminated(record, b"\n")
+    }
+
+    pub(super) fn write_terminated(&mut self, record: &[u8], terminator: &[u8]) -> io::Result<()> {
         self.buffer.extend_from_slice(record);
-        self.buffer.push(b'\n');
+        self.buffer.extend_from_slice(terminator);
         if self.buffer.len() >= BUFFER_BYTES {
             return self.flush();
         }

@@ -1,7 +1,9 @@
 //! The kinds `file` and `stdin`.
 
+use super::header::{FileHeader, confirmed, other_header};
 use super::polled::TableFile;
-use super::{FileSink, PieceReader};
+use super::routed::RoutedFiles;
+use super::{FileSet, FileSink, PieceReader};
 use crate::access::Resource;
 use crate::client_identity::ClientIdentity;
 use crate::connector::{
@@ -10,9 +12,9 @@ use crate::connector::{
 };
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
 use crate::error::{ConfigError, ConnectorUrlError, OpenError, ReadError};
-use crate::message::{Outcome, Output, Ticket};
+use crate::message::{Outcome, Output};
 use crate::poll::PollSetup;
-use crate::settings::{ConnectorSettings, NamedSettings, SettingValue, name_in_braces};
+use crate::settings::{ConnectorSettings, NamedSettings, SettingValue, WHOLE_MESSAGES, name_in_braces};
 use crate::text::{LineFormat, TextSource, TextUnit};
 use parking_lot::Mutex;
 use std::io;
@@ -23,7 +25,8 @@ pub(crate) const FORMAT: Parameter = Parameter {
     name: "format",
     takes: SettingType::Text,
     default: "detected from the file's extension or content",
-    description: "`.from`: `jsonl`, `csv` or `evt`. Outputs are always JSON lines.",
+    description: "`.from`: `jsonl`, `csv`, `evt` or a [payload format](formats.md). Only the `format:` of a `.to` \
+        applies to outputs.",
 };
 
 /// What holds for records that are written to a file or a stream.
@@ -40,17 +43,30 @@ pub struct FileKind;
 
 static FILE: KindDeclaration = KindDeclaration {
     name: "file",
-    summary: "Reads a file of lines to its end, or appends to one.",
+    summary: "Reads or follows files, or appends to them.",
     parameters: &[
         Parameter {
             name: "path",
             takes: SettingType::Text,
             default: "",
-            description: "Path of the file, relative to rarog's working directory.",
+            description: "Path of the file, relative to rarog's working directory. `.from`: a glob, unless a file has \
+                exactly this name.",
+        },
+        Parameter {
+            name: "paths",
+            takes: SettingType::Text,
+            default: "",
+            description: "`.to`: a path with fields in braces, instead of `path`: `\"out/{day}/{site}.csv\"`.",
+        },
+        Parameter {
+            name: "follow",
+            takes: SettingType::Flag,
+            default: "false",
+            description: "`.from`: keep reading as files grow, appear, or are rotated or truncated.",
         },
         FORMAT,
     ],
-    one_of: &["path"],
+    one_of: &["path", "paths"],
     pair: None,
     shown: None,
     topic: None,
@@ -88,7 +104,7 @@ impl ConnectorKind for FileKind {
     }
 
     fn address_parameters(&self) -> &'static [&'static str] {
-        &["path"]
+        &["path", "paths"]
     }
 
     fn sources(
@@ -111,13 +127,22 @@ impl ConnectorKind for FileKind {
         warnings: &mut Warnings,
     ) -> Result<Vec<PlannedSink>, ConfigError> {
         let mut sinks: Vec<(PathBuf, PlannedSink)> = Vec::new();
+        let (mut routed, mut of_routed) = (RoutedFiles::default(), Vec::new());
         for (number, settings) in uses.iter().enumerate() {
+            let destination = (number, lines_destination(settings)?);
+            if let Some(template) = paths(settings)? {
+                routed.add(&template);
+                of_routed.push((number, Destination::new(template.into())));
+                continue;
+            }
             let path = path(settings)?;
             if let Some(name) = name_in_braces(&path.to_string_lossy()) {
-                let text = format!("{{{name}}} is not substituted: all outputs go to the file {}", path.display());
+                let text = format!(
+                    "{{{name}}} is not substituted: all outputs go to the file {}; use paths: for a file per value",
+                    path.display()
+                );
                 warnings.add(settings.warning(text));
             }
-            let destination = (number, lines_destination(settings)?);
             match sinks.iter_mut().find(|(other, _)| *other == path) {
                 Some((_, sink)) => sink.destinations.push(destination),
                 None => {
@@ -127,7 +152,10 @@ impl ConnectorKind for FileKind {
                 }
             }
         }
-        Ok(sinks.into_iter().map(|(_, sink)| sink).collect())
+        let connector = of_routed.first().map(|(number, _)| uses[*number].connector.clone());
+        let routed =
+            connector.map(|connector| PlannedSink { connector, setup: Box::new(routed), destinations: of_routed });
+        Ok(sinks.into_iter().map(|(_, sink)| sink).chain(routed).collect())
     }
 }
 
@@ -147,7 +175,19 @@ impl ConnectorKind for StdinKind {
 }
 
 fn path(settings: &ConnectorSettings) -> Result<PathBuf, ConfigError> {
-    settings.text("path")?.map(PathBuf::from).ok_or_else(|| settings.invalid("the path is missing"))
+    settings.text("path")?.map(PathBuf::from).ok_or_else(|| settings.invalid("the path is missing; paths: is for .to"))
+}
+
+/// Returns the `paths:` of a `.to`, unless a `path:` overrides it.
+fn paths(settings: &ConnectorSettings) -> Result<Option<String>, ConfigError> {
+    let given = match (settings.text_of_use("path")?, settings.text_of_use("paths")?) {
+        (None, None) => (settings.text("path")?, settings.text("paths")?),
+        of_use => of_use,
+    };
+    match given {
+        (Some(_), Some(_)) => Err(settings.invalid("path and paths exclude each other; remove one")),
+        (_, paths) => Ok(paths),
+    }
 }
 
 /// `None` for standard input, which can be read only once.
@@ -164,21 +204,24 @@ fn sources(
     subscriptions: &[ConnectorSettings],
     path: impl Fn(&ConnectorSettings) -> Result<PathBuf, ConfigError>,
 ) -> Result<Vec<PlannedSource>, ConfigError> {
-    let mut sources: Vec<(PathBuf, PlannedSource)> = Vec::new();
+    let mut sources: Vec<(PathBuf, bool, PlannedSource)> = Vec::new();
     for (number, settings) in subscriptions.iter().enumerate() {
-        let (path, format) = (path(settings)?, line_format(settings)?);
-        if let Some((_, same)) = sources.iter_mut().find(|(other, _)| *other == path) {
+        let (path, follows) = (path(settings)?, settings.flag("follow")?);
+        let format = if settings.flag(WHOLE_MESSAGES)? { None } else { line_format(settings)? };
+        if let Some((_, other_follows, same)) = sources.iter_mut().find(|(other, ..)| *other == path) {
+            if *other_follows != follows {
+                return Err(settings.invalid("the streams that read one file must agree on follow:"));
+            }
             same.routes[0].subscriptions.push(number);
             continue;
         }
-        let format = format.or_else(|| LineFormat::of_path(&path));
         let name = path.display().to_string();
         let route = Route { filter: name.clone(), position_name: Some(name), subscriptions: vec![number] };
-        let setup = Box::new(ReadFile { path: path.clone(), format });
+        let setup = Box::new(ReadFile(FileSet::new(path.clone(), format, follows)));
         let source = PlannedSource { connector: settings.connector.clone(), setup, routes: vec![route] };
-        sources.push((path, source));
+        sources.push((path, follows, source));
     }
-    Ok(sources.into_iter().map(|(_, source)| source).collect())
+    Ok(sources.into_iter().map(|(.., source)| source).collect())
 }
 
 /// The form of lines that is asked for.
@@ -188,50 +231,70 @@ pub(crate) fn line_format(settings: &ConnectorSettings) -> Result<Option<LineFor
         Some("evt") => Ok(Some(LineFormat::Evt)),
         Some("json" | "jsonl" | "ndjson") => Ok(Some(LineFormat::Jsonl)),
         Some("csv") => Ok(Some(LineFormat::Csv)),
-        Some(other) => Err(settings.invalid(format_args!("unknown format {other}; use jsonl, csv or evt"))),
+        Some(other) => Err(settings
+            .invalid(format_args!("unknown format {other}; use jsonl, csv, evt or another format of formats.md"))),
     }
 }
 
 /// Where records go that are written as lines: there is one place.
 pub(crate) fn lines_destination(settings: &ConnectorSettings) -> Result<Destination, ConfigError> {
-    if let Some(format @ (LineFormat::Evt | LineFormat::Csv)) = line_format(settings)? {
-        let name = if format == LineFormat::Evt { "evt" } else { "csv" };
-        return Err(settings.invalid(format_args!("records are written as JSON lines, not as {name}")));
+    if let (None, Some(name)) = (settings.text_of_use("format")?, settings.text("format")?)
+        && !matches!(line_format(settings), Ok(Some(LineFormat::Jsonl)))
+    {
+        let why = format_args!("records are written as JSON lines, not as {name}, unless their .to has a format:");
+        return Err(settings.invalid(why));
     }
     let topic = settings.text("topic")?.unwrap_or_else(|| format!("{}-output", settings.connector));
     Ok(Destination::new(topic.into()))
 }
 
 #[derive(Debug)]
-struct ReadFile {
-    path: PathBuf,
-    format: Option<LineFormat>,
-}
+struct ReadFile(FileSet);
 
 impl SourceSetup for ReadFile {
     fn describe(&self) -> String {
-        self.path.display().to_string()
+        self.0.path.display().to_string()
     }
 
     fn resources(&mut self) -> Vec<Resource<'_>> {
-        let path = if self.is_repeatable() { &self.path } else { Path::new(STANDARD_INPUT) };
-        vec![Resource::File(path)]
+        vec![if self.is_repeatable() { self.0.resource() } else { Resource::File(Path::new(STANDARD_INPUT)) }]
     }
 
     fn is_repeatable(&self) -> bool {
-        self.path.as_os_str() != "-"
+        self.0.path.as_os_str() != "-"
+    }
+
+    fn sort(&mut self) -> bool {
+        self.0.sorts = !self.0.follows;
+        self.0.sorts
     }
 
     fn open(self: Box<Self>, position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
-        let ReadFile { path, format } = *self;
-        let reader = PieceReader::open(&path, position);
-        let mut reader = reader.map_err(|error| ReadError { path: path.clone(), error })?;
-        let is_live = reader.is_pipe();
-        let read = move || reader.next(None).map_err(|error| ReadError { path: path.clone(), error });
-        let mut text = TextSource::start(TextUnit::Bytes(format), hooks, read).map_err(OpenError::Spawn)?;
-        text.is_live = is_live;
-        Ok(OpenConnectorSource::Text(text))
+        // A pipe is followed anyway.
+        let is_pipe = !self.is_repeatable() || self.0.path.metadata().is_ok_and(|found| !found.is_file());
+        if self.0.sorts || self.0.is_glob() || self.0.follows && !is_pipe {
+            return Ok(OpenConnectorSource::Files(self.0, hooks));
+        }
+        if self.is_repeatable() {
+            self.0.check(&self.0.path)?;
+        }
+        open_text(self.0.path, self.0.format, position, hooks).map(OpenConnectorSource::Text)
     }
+}
+
+pub(super) fn open_text(
+    path: PathBuf,
+    format: Option<LineFormat>,
+    position: u64,
+    hooks: SourceHooks,
+) -> Result<TextSource, OpenError> {
+    let format = format.or_else(|| LineFormat::of_path(&path));
+    let mut reader = PieceReader::open(&path, position).map_err(|error| ReadError { path: path.clone(), error })?;
+    let is_live = reader.is_pipe();
+    let read = move || reader.next(None).map_err(|error| ReadError { path: path.clone(), error });
+    let mut text = TextSource::start(TextUnit::Bytes(format), hooks, read).map_err(OpenError::Spawn)?;
+    text.is_live = is_live;
+    Ok(text)
 }
 
 #[derive(Debug)]
@@ -252,26 +315,34 @@ impl SinkSetup for AppendedFile {
 
     fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
         let file = FileSink::open(&self.0).map_err(|error| OpenError::Write { path: self.0.clone(), error })?;
-        Ok(Box::new(LineSink::new(file, hooks)))
+        Ok(Box::new(LineSink::new(AppendedLines { path: self.0, file, header: FileHeader::default() }, hooks)))
     }
 }
 
 /// Something that lines are written to.
 pub(crate) trait LineWriter: Send {
-    /// Adds a line.
-    fn write_line(&mut self, line: &[u8]) -> io::Result<()>;
+    /// Adds an output, or refuses it.
+    fn write(&mut self, output: &Output) -> io::Result<Outcome>;
 
     /// Hands all lines to the operating system.
     fn flush(&mut self) -> io::Result<()>;
 }
 
-impl LineWriter for FileSink {
-    fn write_line(&mut self, line: &[u8]) -> io::Result<()> {
-        FileSink::write_line(self, line)
+struct AppendedLines {
+    path: PathBuf,
+    file: FileSink,
+    header: FileHeader,
+}
+
+impl LineWriter for AppendedLines {
+    fn write(&mut self, output: &Output) -> io::Result<Outcome> {
+        let Some(before) = self.header.before(&self.path, output)? else { return Ok(other_header(output)) };
+        [before, &output.payload, output.terminator()].iter().try_for_each(|part| self.file.write(part))?;
+        Ok(confirmed(output))
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        FileSink::flush(self)
+        self.file.flush()
     }
 }
 
@@ -290,11 +361,10 @@ impl<W: LineWriter> LineSink<W> {
 impl<W: LineWriter> Sink for LineSink<W> {
     fn send(&self, outputs: &[Output]) -> io::Result<()> {
         let mut writer = self.writer.lock();
-        outputs.iter().try_for_each(|output| writer.write_line(&output.payload))?;
+        let outcomes = outputs.iter().map(|output| writer.write(output)).collect::<io::Result<Vec<_>>>()?;
         writer.flush()?;
         drop(writer);
-        let confirmed = |output: &Output| Outcome::Confirmed { ticket: Ticket(0), tag: output.tag };
-        (self.outcomes)(&outputs.iter().map(confirmed).collect::<Vec<_>>());
+        (self.outcomes)(&outcomes);
         Ok(())
     }
 }

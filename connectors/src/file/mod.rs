@@ -4,15 +4,21 @@
 //! file, joined, are the file.
 
 mod durable;
+mod header;
+mod journal;
 mod kind;
 mod polled;
 mod reader;
+mod routed;
+mod set;
 mod sink;
 
 pub use durable::{create_folder, private_file, sync_name};
+pub use journal::FileRecovery;
 pub(crate) use kind::{FORMAT, LineSink, LineWriter, WRITTEN, line_format, lines_destination};
 pub use kind::{FileKind, StdinKind};
 pub use reader::{NextPiece, PieceReader, TextPiece};
+pub use set::FileSet;
 pub use sink::FileSink;
 
 /// The maximum size of a piece, except for a single read from a pipe.

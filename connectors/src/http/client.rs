@@ -6,11 +6,14 @@ use super::config::HttpTarget;
 use super::tls;
 use crate::dial::dial;
 use crate::error::TransportError;
+use crate::message::OutputMetadata;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::Request;
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, DATE, HOST, HeaderMap, HeaderName, RETRY_AFTER, USER_AGENT};
+use hyper::header::{
+    AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, DATE, HOST, HeaderMap, HeaderName, RETRY_AFTER, USER_AGENT,
+};
 use hyper::http::request::Builder;
 use hyper::rt::{Read, Write};
 use hyper_util::rt::TokioIo;
@@ -45,6 +48,16 @@ pub(crate) enum PostOutcome {
     Broken(TransportError),
 }
 
+/// What one request sends.
+pub(crate) struct PostRequest<'r> {
+    /// The path and query.
+    pub uri: &'r str,
+    pub body: Bytes,
+    /// Omitted if empty.
+    pub id: &'r str,
+    pub metadata: &'r OutputMetadata,
+}
+
 /// A connection to one target, made when it is needed.
 pub(crate) struct TargetConnection {
     target: Arc<HttpTarget>,
@@ -57,12 +70,12 @@ impl TargetConnection {
     }
 
     /// Sends a request and waits for the answer.
-    pub(crate) async fn send(&mut self, body: &Bytes, id: &str) -> PostOutcome {
+    pub(crate) async fn send(&mut self, post: &PostRequest<'_>) -> PostOutcome {
         let deadline = Instant::now() + self.target.timeout;
         let limit = self.target.timeout;
         let late = |_| PostOutcome::Broken(TransportError::Timeout { awaited: "answer", limit });
         if let Some(kept) = self.connection.take() {
-            let reply = timeout_at(deadline, self.exchange(kept, body, id)).await;
+            let reply = timeout_at(deadline, self.exchange(kept, post)).await;
             // A server may close an idle connection just when it is used again: that is nobody's failure.
             if !matches!(reply, Ok(PostOutcome::Broken(_))) {
                 return reply.unwrap_or_else(late);
@@ -70,16 +83,16 @@ impl TargetConnection {
         }
         let connected = timeout_at(deadline, connect(&self.target)).await;
         match connected.unwrap_or_else(|_| Err(TransportError::Timeout { awaited: "connection", limit })) {
-            Ok(connection) => timeout_at(deadline, self.exchange(connection, body, id)).await.unwrap_or_else(late),
+            Ok(connection) => timeout_at(deadline, self.exchange(connection, post)).await.unwrap_or_else(late),
             Err(reason) => PostOutcome::Unreachable(reason),
         }
     }
 
-    async fn exchange(&mut self, mut connection: HttpConnection, body: &Bytes, id: &str) -> PostOutcome {
+    async fn exchange(&mut self, mut connection: HttpConnection, post: &PostRequest<'_>) -> PostOutcome {
         if let Err(error) = connection.ready().await {
             return PostOutcome::Broken(error.into());
         }
-        let request = match self.request(body, id) {
+        let request = match self.request(post) {
             Ok(request) => request,
             Err(error) => return PostOutcome::Broken(error.into()),
         };
@@ -100,12 +113,20 @@ impl TargetConnection {
         PostOutcome::Answered { status, retry_after, text }
     }
 
-    fn request(&self, body: &Bytes, id: &str) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
-        let mut request = Request::builder().uri(self.target.url.target()).header(CONTENT_TYPE, "application/json");
-        if !id.is_empty() {
-            request = request.header(ID_HEADER, id);
+    fn request(&self, post: &PostRequest<'_>) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
+        let mut request = Request::builder().uri(post.uri).header(CONTENT_TYPE, post.metadata.content_type);
+        if !post.id.is_empty() {
+            request = request.header(ID_HEADER, post.id);
         }
-        request_to(&self.target, request, body.clone())
+        // The library omits the length of an empty body, which some servers answer with 411.
+        if post.body.is_empty() {
+            request = request.header(CONTENT_LENGTH, 0);
+        }
+        let mut request = request_to(&self.target, request, post.body.clone())?;
+        for (name, value) in &post.metadata.headers {
+            request.headers_mut().insert(HeaderName::try_from(&**name)?, value.try_into()?);
+        }
+        Ok(request)
     }
 }
 

@@ -105,9 +105,13 @@ pub enum TargetError {
     Token,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpSinkConfig {
     pub target: HttpTarget,
+    /// Whether the topic of each output is a path to append to the URL.
+    pub has_paths: bool,
+    /// Whether an output waits until the previous one with its order key is confirmed or has failed.
+    pub is_ordered: bool,
     /// The maximum number of concurrent requests.
     pub lanes: usize,
     /// The number of unconfirmed outputs at which [`super::HttpSink::has_room`] returns `false`.
@@ -120,11 +124,13 @@ pub struct HttpSinkConfig {
 }
 
 impl HttpSinkConfig {
-    /// Returns the defaults: 16 concurrent requests, 20,000 outputs or 64 MiB unconfirmed, eight attempts over about 13
+    /// Returns the defaults: ordered, 16 concurrent requests, 20,000 outputs or 64 MiB unconfirmed, eight attempts over about 13
     /// s, and waiting for an unreachable server.
     pub fn new(target: HttpTarget) -> HttpSinkConfig {
         HttpSinkConfig {
             target,
+            has_paths: false,
+            is_ordered: true,
             lanes: 16,
             unconfirmed_limit: 20_000,
             unconfirmed_limit_bytes: 64 * 1024 * 1024,

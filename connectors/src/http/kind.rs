@@ -15,10 +15,13 @@ use crate::error::{ConfigError, ConnectorUrlError, OpenError};
 use crate::failure_log::TroubleReport;
 use crate::file::line_format;
 use crate::message::{Message, Output, Receipt};
+use crate::output_topic::TemplateKind;
 use crate::poll::PollSetup;
 use crate::poll::repeat::FETCH_TIMEOUT;
 use crate::request::{RequestSetup, concurrency, concurrency_parameter};
-use crate::settings::{ConnectorSettings, NamedSettings, SettingValue, name_in_braces};
+use crate::settings::{
+    ConnectorSettings, NamedSettings, PATH_PER_OUTPUT, SettingValue, WHOLE_MESSAGES, name_in_braces,
+};
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
@@ -69,13 +72,26 @@ static DECLARATION: KindDeclaration = KindDeclaration {
             default: "",
             description: "`.from`: the port to listen on. Sources with the same port share a server.",
         },
-        text("format", "json", "`.from`: the format of the request body; see [formats](language.md#formats)."),
+        text(
+            "format",
+            "json",
+            "`.from`: the [format](formats.md) of the request body. Only the `format:` of a `.to` applies to outputs.",
+        ),
         text(
             "path",
             DEFAULT_PATH,
-            "`.from`: the path that events are posted to. `.to` and fetched tables: appended to `url`.",
+            "`.from`: the path that events are posted to. `.to` and fetched tables: appended to `url`, with an optional query. `.to` substitutes `{field}`.",
         ),
-        concurrency_parameter("64"),
+        Parameter {
+            description: "Maximum number of concurrent requests, each on its own connection. For `.to` the default is 16.",
+            ..concurrency_parameter("64")
+        },
+        Parameter {
+            name: "ordered",
+            takes: SettingType::Flag,
+            default: "true",
+            description: "`.to`: send the outputs of one partition key, or of streams without keys, one after the other.",
+        },
     ],
     one_of: &[],
     pair: None,
@@ -134,19 +150,18 @@ impl ConnectorKind for HttpKind {
         &self,
         uses: &[ConnectorSettings],
         _client: &ClientIdentity,
-        _warnings: &mut Warnings,
+        warnings: &mut Warnings,
     ) -> Result<Vec<PlannedSink>, ConfigError> {
-        let mut sinks: Vec<(HttpTarget, PlannedSink)> = Vec::new();
+        let mut sinks: Vec<(HttpSinkConfig, PlannedSink)> = Vec::new();
         for (number, settings) in uses.iter().enumerate() {
-            let target = target(settings)?;
-            let topic = target.url.to_string().into();
-            let destination = (number, Destination::new(topic));
-            match sinks.iter_mut().find(|(other, _)| *other == target) {
+            let config = sink_config(settings, warnings)?;
+            let destination = (number, Destination::new(config.target.url.to_string().into()));
+            match sinks.iter_mut().find(|(other, _)| *other == config) {
                 Some((_, sink)) => sink.destinations.push(destination),
                 None => {
-                    let setup = Box::new(HttpRequests(HttpSinkConfig::new(target.clone())));
+                    let setup = Box::new(HttpRequests(config.clone()));
                     let connector = settings.connector.clone();
-                    sinks.push((target, PlannedSink { connector, setup, destinations: vec![destination] }));
+                    sinks.push((config, PlannedSink { connector, setup, destinations: vec![destination] }));
                 }
             }
         }
@@ -161,13 +176,32 @@ pub fn webhook(url: &str) -> Result<Box<dyn SinkSetup>, ConfigError> {
     Ok(Box::new(HttpRequests(HttpSinkConfig { wait_for_server: false, ..HttpSinkConfig::new(HttpTarget::new(url)) })))
 }
 
+fn sink_config(settings: &ConnectorSettings, warnings: &mut Warnings) -> Result<HttpSinkConfig, ConfigError> {
+    let mut url = url(settings, |error| error.to_string())?;
+    let mut query = url.target().split(['?', '&']).skip(1);
+    let precision = query.find_map(|pair| pair.strip_prefix("precision=")).filter(|unit| !matches!(*unit, "n" | "ns"));
+    if let (Some(unit), Some("influx")) = (precision, settings.text_of_use("format")?.as_deref()) {
+        let text = format_args!("format influx writes nanoseconds, but the URL has precision={unit}; remove it");
+        warnings.add(settings.warning(text));
+    }
+    let has_paths = settings.flag(PATH_PER_OUTPUT)?;
+    if has_paths {
+        url = self::url(&ConnectorSettings { of_use: Vec::new(), ..settings.clone() }, |error| error.to_string())?;
+    }
+    let config = HttpSinkConfig::new(target(settings, url)?);
+    Ok(HttpSinkConfig {
+        has_paths,
+        is_ordered: settings.get("ordered").is_none() || settings.flag("ordered")?,
+        lanes: settings.integer("concurrency")?.map_or(config.lanes, |lanes| lanes as usize),
+        ..config
+    })
+}
+
 /// Where records are posted to.
-fn target(settings: &ConnectorSettings) -> Result<HttpTarget, ConfigError> {
-    let url = url(settings, |error| error.to_string())?;
+fn target(settings: &ConnectorSettings, url: Url) -> Result<HttpTarget, ConfigError> {
     if let Some(name) = name_in_braces(url.target()) {
         return Err(settings.invalid(format_args!(
-            "{{{name}}} is not substituted: all outputs go to one URL, so put fields in the output; write literal \
-             braces as %7B{name}%7D"
+            "{{{name}}} is not substituted: fields belong in the path: of the .to; write literal braces as %7B{name}%7D"
         )));
     }
     let mut target = HttpTarget::new(url);
@@ -283,7 +317,7 @@ fn server(settings: &ConnectorSettings) -> Result<HttpSourceConfig, ConfigError>
     let port = port.ok_or_else(|| settings.invalid("specify the port to listen on"))?;
     let path = settings.text("path")?.unwrap_or_else(|| DEFAULT_PATH.into());
     let path = if path.starts_with('/') { path } else { format!("/{path}") };
-    let is_whole = matches!(settings.text("format")?.as_deref(), Some("text" | "csv" | "hex"));
+    let is_whole = settings.flag(WHOLE_MESSAGES)?;
     let whole_paths = is_whole.then(|| path.clone()).into_iter().collect();
     Ok(HttpSourceConfig { token: settings.text("token")?, whole_paths, ..HttpSourceConfig::new(host, port, [path]) })
 }
@@ -346,6 +380,10 @@ impl SinkSetup for HttpRequests {
 
     fn resources(&mut self) -> Vec<Resource<'_>> {
         self.0.target.resources()
+    }
+
+    fn template_kind(&self) -> TemplateKind {
+        TemplateKind::Url
     }
 
     fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
@@ -416,7 +454,8 @@ mod tests {
             ("token", text("t")),
             ("port", text("8080")),
         ];
-        let target = target(&settings(&own, &[("path", "events"), ("method", "put")])).expect("it can be used");
+        let used = settings(&own, &[("path", "events"), ("method", "put")]);
+        let target = sink_config(&used, &mut Warnings::default()).expect("it can be used").target;
         assert_eq!((target.url.to_string().as_str(), &*target.method), ("http://h/api/events", "PUT"));
         assert_eq!((target.timeout.as_secs(), target.headers.len(), target.token.as_deref()), (2, 2, Some("t")));
         let config = server(&settings(&own, &[])).expect("it can be used");
@@ -428,7 +467,7 @@ mod tests {
     fn what_cannot_be_used_names_the_connector() {
         let h = text("http://h");
         let wrong = |own: &[(&str, SettingValue)], of_use: &[(&str, &str)]| {
-            target(&settings(own, of_use)).expect_err("it cannot be used").to_string()
+            sink_config(&settings(own, of_use), &mut Warnings::default()).expect_err("it cannot be used").to_string()
         };
         for (error, part) in [
             (wrong(&[], &[]), "url"),

@@ -10,6 +10,7 @@ mod cloud_event;
 mod config;
 mod fetch;
 mod kind;
+mod order;
 mod pages;
 mod request;
 mod sink;

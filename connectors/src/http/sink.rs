@@ -1,14 +1,15 @@
-//! The HTTP sink: one request per output, several under way, each repeated until it is answered for good.
+//! The HTTP sink: one request per output or batch, several under way, each repeated until it is answered for good.
 //!
 //! ```text
 //!   send_over ──> queue (bounded by has_room) ──> lanes, a connection each ──> server
 //!   outcomes  <── 2xx: confirmed; other 4xx: failed; 408, 429, 5xx, no answer: again, then failed
 //! ```
-//! Requests begin in the order of the outputs; they can overtake each other. Invariant: every taken output is reported
+//! Outputs with the same order key are sent one after the other. Invariant: every taken output is reported
 //! exactly once by `on_outcomes`, unless the sink is closed before; then [`HttpSink::close`] counts it.
 
-use super::client::{PostOutcome, TargetConnection};
+use super::client::{PostOutcome, PostRequest, TargetConnection};
 use super::config::HttpSinkConfig;
+use super::order::{KeyQueues, PendingOutput};
 use super::tls;
 use crate::backoff::Backoff;
 use crate::error::{OpenError, TransportError};
@@ -51,15 +52,8 @@ pub struct HttpSinkCounters {
 /// A running HTTP sink. Dropping it cancels the requests in flight.
 pub struct HttpSink {
     shared: Arc<SharedRequests>,
-    /// None once closed.
-    queue: Mutex<Option<UnboundedSender<PendingOutput>>>,
+    is_closed: AtomicBool,
     task: ConnectionTask,
-}
-
-#[derive(Debug)]
-struct PendingOutput {
-    ticket: Ticket,
-    output: Output,
 }
 
 impl HttpSink {
@@ -73,33 +67,37 @@ impl HttpSink {
         if config.target.url.is_secure() {
             tls::check()?;
         }
-        let (queue, outputs) = unbounded_channel();
+        let (ready, keys) = unbounded_channel();
         let shared = Arc::new(SharedRequests {
             config,
             open: Mutex::default(),
+            ready,
             moved: Condvar::new(),
             ended: AtomicBool::new(false),
             on_outcomes: Mutex::new(Box::new(on_outcomes)),
             trouble: FailureLog::new(on_trouble),
         });
-        let task = ConnectionTask::spawn(|guard| deliver_all(shared.clone(), outputs, guard));
+        let task = ConnectionTask::spawn(|guard| deliver_all(shared.clone(), keys, guard));
         let task = task.map_err(OpenError::Spawn)?;
-        Ok(HttpSink { shared, queue: Mutex::new(Some(queue)), task })
+        Ok(HttpSink { shared, is_closed: AtomicBool::new(false), task })
     }
 
     /// Queues outputs, even beyond the limit; the caller applies backpressure through [`HttpSink::has_room`]. Outputs
     /// sent to a closed sink remain unconfirmed.
     pub fn send_over(&self, outputs: &[Output]) {
-        let queue = self.queue.lock();
-        let Some(queue) = &*queue else { return };
+        if self.is_closed.load(Ordering::Acquire) {
+            return;
+        }
         let mut open = self.shared.open.lock();
         for output in outputs {
             open.counters.taken += 1;
             open.count += 1;
             open.bytes += cost(output);
             let slot = PendingOutput { ticket: Ticket(open.counters.taken), output: output.clone() };
-            // Fails only when the sink has ended; then it stays unconfirmed.
-            _ = queue.send(slot);
+            if let Some(key) = open.queues.push(slot, self.shared.config.is_ordered) {
+                // Fails only when the sink has ended; then it stays unconfirmed.
+                _ = self.shared.ready.send(key);
+            }
         }
     }
 
@@ -131,7 +129,7 @@ impl HttpSink {
     /// Closes the sink after waiting up to `timeout` for responses (not within a callback). Returns the number of
     /// outputs that are neither confirmed nor failed.
     pub fn close(&self, timeout: Duration) -> usize {
-        self.queue.lock().take();
+        self.is_closed.store(true, Ordering::Release);
         self.flush(timeout);
         self.task.cut();
         self.shared.open.lock().count
@@ -145,7 +143,8 @@ impl Drop for HttpSink {
 }
 
 fn cost(output: &Output) -> usize {
-    output.payload.len() + OUTPUT_OVERHEAD_BYTES
+    let headers = output.metadata().headers.iter().map(|(_, value)| value.len());
+    output.payload.len() + output.topic.len() + headers.sum::<usize>() + OUTPUT_OVERHEAD_BYTES
 }
 
 /// Outputs that are neither confirmed nor failed.
@@ -154,11 +153,15 @@ struct UnconfirmedOutputs {
     count: usize,
     bytes: usize,
     counters: HttpSinkCounters,
+    /// Those that are not in flight.
+    queues: KeyQueues,
 }
 
 struct SharedRequests {
     config: HttpSinkConfig,
     open: Mutex<UnconfirmedOutputs>,
+    /// The keys that have outputs and no request in flight.
+    ready: UnboundedSender<u64>,
     /// Outputs left the list, or the sink has ended.
     moved: Condvar,
     ended: AtomicBool,
@@ -167,28 +170,32 @@ struct SharedRequests {
 }
 
 impl SharedRequests {
-    fn report(&self, slot: PendingOutput, refusal: Option<DeliveryError>) {
-        let bytes = cost(&slot.output);
-        let PendingOutput { ticket, output } = slot;
+    fn report(&self, batch: Vec<PendingOutput>, refusal: Option<DeliveryError>) {
+        let (count, bytes) = (batch.len(), batch.iter().map(|slot| cost(&slot.output)).sum::<usize>());
         let confirmed = refusal.is_none();
-        let outcome = match refusal {
+        let outcome = |PendingOutput { ticket, output }| match &refusal {
             None => Outcome::Confirmed { ticket, tag: output.tag },
             Some(error) => Outcome::Failed(Box::new(RefusedOutput { ticket, output, reason: error.to_string() })),
         };
+        let outcomes: Vec<Outcome> = batch.into_iter().map(outcome).collect();
         // Before it leaves the list: whoever waits for an empty one is to find everything reported.
         let mut on_outcomes = self.on_outcomes.lock();
         if confirmed {
-            on_outcomes(&[outcome])
+            on_outcomes(&outcomes)
         } else {
-            may_block(|| on_outcomes(&[outcome]))
+            may_block(|| on_outcomes(&outcomes))
         }
         drop(on_outcomes);
         let mut open = self.open.lock();
-        open.count -= 1;
+        open.count -= count;
         open.bytes -= bytes;
-        *(if confirmed { &mut open.counters.confirmed } else { &mut open.counters.failed }) += 1;
+        *(if confirmed { &mut open.counters.confirmed } else { &mut open.counters.failed }) += count as u64;
         drop(open);
         self.moved.notify_all();
+        if count > 1 {
+            // The caller looks for room when it is told of outcomes, and no further ones may follow a batch.
+            (self.on_outcomes.lock())(&[]);
+        }
     }
 }
 
@@ -204,13 +211,13 @@ impl Drop for EndNotice {
     }
 }
 
-/// Runs the lanes until the queue is closed and empty.
-async fn deliver_all(shared: Arc<SharedRequests>, outputs: UnboundedReceiver<PendingOutput>, guard: TaskGuard) {
+/// Runs the lanes until the sink is closed.
+async fn deliver_all(shared: Arc<SharedRequests>, keys: UnboundedReceiver<u64>, guard: TaskGuard) {
     let _ending = EndNotice(shared.clone());
-    let (outputs, target) = (Arc::new(AsyncMutex::new(outputs)), Arc::new(shared.config.target.clone()));
+    let (keys, target) = (Arc::new(AsyncMutex::new(keys)), Arc::new(shared.config.target.clone()));
     let mut lanes = JoinSet::new();
     for _ in 0..shared.config.lanes.max(1) {
-        let lane = lane(shared.clone(), outputs.clone(), TargetConnection::new(target.clone()));
+        let lane = lane(shared.clone(), keys.clone(), TargetConnection::new(target.clone()));
         let guard = guard.clone();
         lanes.spawn(async move {
             let _guard = guard;
@@ -223,15 +230,27 @@ async fn deliver_all(shared: Arc<SharedRequests>, outputs: UnboundedReceiver<Pen
 
 async fn lane(
     shared: Arc<SharedRequests>,
-    outputs: Arc<AsyncMutex<UnboundedReceiver<PendingOutput>>>,
+    keys: Arc<AsyncMutex<UnboundedReceiver<u64>>>,
     mut client: TargetConnection,
 ) {
     let mut random = SplitMix64::from_process();
     loop {
-        let next = outputs.lock().await.recv().await;
-        let Some(slot) = next else { return };
-        let refusal = deliver(&shared, &mut client, &slot.output, &mut random).await.err();
-        shared.report(slot, refusal);
+        let next = keys.lock().await.recv().await;
+        let Some(key) = next else { return };
+        let mut batches = vec![shared.open.lock().queues.take(key)];
+        while let Some(mut batch) = batches.pop() {
+            match deliver(&shared, &mut client, &batch, &mut random).await {
+                // Only the lines that the server rejects by themselves are dead letters.
+                Err(DeliveryError::Rejected { status: 400 | 413 | 422, .. }) if batch.len() > 1 => {
+                    batches.push(batch.split_off(batch.len() / 2));
+                    batches.push(batch);
+                }
+                delivered => shared.report(batch, delivered.err()),
+            }
+        }
+        if shared.open.lock().queues.finish(key) {
+            _ = shared.ready.send(key);
+        }
     }
 }
 
@@ -243,18 +262,27 @@ enum DeliveryError {
     Rejected { status: u16, text: String },
     #[error("{last}, after {attempts} attempts")]
     RetriesExhausted { last: TransportError, attempts: u32 },
+    #[error(transparent)]
+    Path(#[from] super::UrlError),
 }
 
-/// Sends an output, retrying transient failures.
+/// Sends outputs in one request, retrying transient failures.
 async fn deliver(
     shared: &SharedRequests,
     client: &mut TargetConnection,
-    output: &Output,
+    batch: &[PendingOutput],
     random: &mut SplitMix64,
 ) -> Result<(), DeliveryError> {
+    let (first, url) = (&batch[0].output, &shared.config.target.url);
+    let own_url = shared.config.has_paths.then(|| url.join(&first.topic)).transpose()?;
+    let (body, id) = match batch {
+        [_] => (first.payload.clone(), &*first.rarog_id),
+        _ => (batch.iter().map(|slot| &*slot.output.payload).collect::<Vec<_>>().join(&b'\n').into(), ""),
+    };
+    let request = PostRequest { uri: own_url.as_ref().unwrap_or(url).target(), body, id, metadata: first.metadata() };
     let (mut attempts, mut waiting) = (0, Backoff::default());
     loop {
-        let reply = client.send(&output.payload, &output.rarog_id).await;
+        let reply = client.send(&request).await;
         let (reason, asked) = match reply {
             PostOutcome::Answered { status: 200..=299, .. } => {
                 shared.trouble.over();

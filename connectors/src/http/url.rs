@@ -50,15 +50,18 @@ impl Url {
         Ok(Url { secure, host: host.to_owned(), port, target })
     }
 
-    /// Appends a path, keeping the query at the end.
+    /// Appends a path, and its query after that of this URL.
     pub fn join(&self, path: &str) -> Result<Url, UrlError> {
         let (own, query) = self.target.split_at(self.target.find('?').unwrap_or(self.target.len()));
-        let target = format!("{}/{}{query}", own.trim_end_matches('/'), path.trim_start_matches('/'));
-        if !target.bytes().all(|byte| byte.is_ascii_graphic()) || path.contains(['#', '?']) {
-            return Err(UrlError {
-                text: path.to_owned(),
-                why: "a path must not contain `?` or `#`, and spaces must be written as %20",
-            });
+        let (added, added_query) = path.split_once('?').map_or((path, None), |(path, query)| (path, Some(query)));
+        let mut target = match (added, added_query) {
+            ("", Some(_)) => self.target.clone(),
+            _ => format!("{}/{}{query}", own.trim_end_matches('/'), added.trim_start_matches('/')),
+        };
+        target.extend(added_query.into_iter().flat_map(|added| [if query.is_empty() { "?" } else { "&" }, added]));
+        if !target.bytes().all(|byte| byte.is_ascii_graphic()) || path.contains('#') {
+            let why = "a path must not contain `#`, and spaces must be written as %20";
+            return Err(UrlError { text: path.to_owned(), why });
         }
         Ok(Url { target, ..self.clone() })
     }

@@ -258,7 +258,7 @@ impl Requests {
 
     /// Publishes an output. `mark`: what its echo is recognised by.
     pub(crate) async fn publish(&self, output: Output, mark: Option<String>) -> Result<(), ConnectionClosed> {
-        let Output { topic, payload, options, rarog_id, tag: _ } = output;
+        let Output { topic, payload, options, rarog_id, tag: _, .. } = output;
         let PublishOptions { qos, retain } = options.into();
         match self {
             Requests::V5(client) => {

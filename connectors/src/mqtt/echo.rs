@@ -114,6 +114,7 @@ pub(super) async fn open(
         rarog_id: "".into(),
         options: SendOptions::default(),
         tag: 0,
+        metadata: None,
     };
     let session_present = accepted.session_present;
     let filters = filters(shared, config, &marker.topic);

@@ -147,6 +147,11 @@ impl MessageSource for MqttSource {
         MqttSource::acknowledge(self, receipts);
     }
 
+    fn reply(&self, topic: &str, payload: Vec<u8>) -> bool {
+        MqttSource::reply(self, topic, payload);
+        true
+    }
+
     fn is_waited_for(&self) -> bool {
         MqttSource::is_waited_for(self)
     }

@@ -79,5 +79,12 @@ impl SharingProbe {
 /// An empty list of events, in case a pipeline reads all topics.
 fn message(topic: &str) -> Output {
     let options = PublishOptions { qos: Qos::AtMostOnce, retain: false }.into();
-    Output { topic: topic.into(), payload: Bytes::from_static(b"[]"), rarog_id: "".into(), options, tag: 0 }
+    Output {
+        topic: topic.into(),
+        payload: Bytes::from_static(b"[]"),
+        rarog_id: "".into(),
+        options,
+        tag: 0,
+        metadata: None,
+    }
 }

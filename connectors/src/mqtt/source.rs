@@ -42,7 +42,7 @@ use crate::io_threads::{latest, may_block};
 
 /// Requests on their way to the connection (acknowledgements, mostly).
 const REQUEST_QUEUE: usize = 256;
-/// Packet ids for our own requests: a source publishes nothing, and few subscriptions are under way at a time.
+/// Packet ids for our own requests: a source publishes little, and few subscriptions are under way at a time.
 const PACKET_IDS: u16 = 16;
 /// Part of the inbox's limit that may be taken in beyond it while a ping is written.
 const RESERVE_DIVISOR: usize = 4;
@@ -54,6 +54,8 @@ const STILL: Duration = Duration::from_millis(100);
 const LEAST_WINDOW: usize = 8;
 /// So many connections may end while markers are asked for before the source does without.
 const MARKER_LOSSES: u32 = 3;
+/// Replies that may wait for a connection. Older ones are dropped.
+const REPLIES_LIMIT: usize = 4096;
 /// What a waiting message costs beside its payload, for the bound in bytes.
 const MESSAGE_OVERHEAD_BYTES: usize = 128;
 
@@ -90,6 +92,7 @@ impl MqttSource {
             arrived: Condvar::new(),
             room: Notify::new(),
             acks: Notify::new(),
+            replies: Notify::new(),
             wake: Box::new(wake),
             on_loss: OnceLock::new(),
             inbox_limit_bytes: config.inbox_limit_bytes.max(1),
@@ -169,6 +172,17 @@ impl MqttSource {
         }
     }
 
+    /// Publishes a message with QoS 0 over the connection of the source.
+    pub fn reply(&self, topic: &str, payload: Vec<u8>) {
+        let options = PublishOptions { qos: Qos::AtMostOnce, retain: false }.into();
+        let mut inner = self.shared.inner.lock();
+        if inner.replies.len() == REPLIES_LIMIT {
+            inner.replies.pop_front();
+        }
+        inner.replies.push_back(Output { payload: payload.into(), options, ..marker(topic.into()) });
+        self.shared.replies.notify_one();
+    }
+
     /// Returns whether the broker appears to be waiting for acknowledgements before it sends more, or is about to.
     pub fn is_waited_for(&self) -> bool {
         let inner = self.shared.inner.lock();
@@ -238,6 +252,8 @@ struct SharedInbox {
     room: Notify,
     /// Acknowledgements are due, or the connection is to end.
     acks: Notify,
+    /// There are replies to publish.
+    replies: Notify,
     wake: Box<dyn Fn() + Send + Sync>,
     on_loss: OnceLock<Box<dyn Fn(u64) + Send + Sync>>,
     inbox_limit_bytes: usize,
@@ -264,6 +280,8 @@ struct Inbox {
     /// When the last message came.
     last_arrival: Option<Instant>,
     backlog: BacklogWatch,
+    /// At most [`REPLIES_LIMIT`].
+    replies: VecDeque<Output>,
     counters: SourceCounters,
 }
 
@@ -483,6 +501,7 @@ impl Session for SourceSession {
             tokio::select! {
                 () = send_acks(&shared, &client) => {}
                 () = mark => {}
+                () = send_replies(&shared, &client) => {}
             }
         };
         let tasks = async {
@@ -680,10 +699,21 @@ impl SourceSession {
     }
 }
 
+async fn send_replies(shared: &SharedInbox, client: &Requests) {
+    loop {
+        let next = shared.inner.lock().replies.pop_front();
+        match next {
+            // Fails only if the connection is gone, which ends this task as well.
+            Some(reply) => drop(client.publish(reply, None).await),
+            None => shared.replies.notified().await,
+        }
+    }
+}
+
 /// The message that separates what replicas take from what others do. It has nothing in it, for whoever reads all topics.
 fn marker(topic: String) -> Output {
     let (topic, payload) = (topic.into(), Bytes::from_static(b"[]"));
-    Output { topic, payload, rarog_id: "".into(), options: SendOptions::default(), tag: 0 }
+    Output { topic, payload, rarog_id: "".into(), options: SendOptions::default(), tag: 0, metadata: None }
 }
 
 /// Samples a connection until its backlog has ended. A new session has none.

@@ -374,6 +374,7 @@ mod tests {
             rarog_id: text.into(),
             options: SendOptions::default(),
             tag: 7,
+            metadata: None,
         }
     }
 

@@ -144,19 +144,19 @@ impl LineQueue {
         may_block(|| (self.on_state)(&state));
     }
 
-    /// The next lines, and how many they are.
-    fn next(&self) -> (Vec<u8>, usize) {
+    /// The next outputs, and where each ends.
+    fn next(&self) -> (Vec<u8>, Vec<usize>) {
         let content = self.content.lock();
-        let (mut bytes, mut count) = (Vec::new(), 0);
+        let (mut bytes, mut ends) = (Vec::new(), Vec::new());
         for output in &content.outputs {
-            if count > 0 && bytes.len() + output.payload.len() > WRITE_BYTES {
+            if !ends.is_empty() && bytes.len() + output.payload.len() > WRITE_BYTES {
                 break;
             }
             bytes.extend_from_slice(&output.payload);
-            bytes.push(b'\n');
-            count += 1;
+            bytes.extend_from_slice(output.terminator());
+            ends.push(bytes.len());
         }
-        (bytes, count)
+        (bytes, ends)
     }
 
     /// The first outputs are written.
@@ -206,12 +206,11 @@ async fn connect(address: &TcpAddress, limit: Duration) -> Result<TcpStream, Tra
 async fn write_lines(queue: &LineQueue, stream: &TcpStream) -> TransportError {
     let mut is_half_closed = false;
     loop {
-        let (bytes, count) = queue.next();
-        if count > 0 {
+        let (bytes, ends) = queue.next();
+        if !ends.is_empty() {
             let (written, result) = write_all(stream, &bytes).await;
             // Whole lines that the network has taken before an error are not written again.
-            let whole = bytes[..written].iter().filter(|byte| **byte == b'\n').count();
-            queue.written(whole.min(count));
+            queue.written(ends.partition_point(|end| *end <= written));
             if let Err(error) = result {
                 return TransportError::Io(error);
             }

@@ -32,7 +32,10 @@ impl Broker {
         for topic in topics {
             let (topic, payload) = (topic.into(), payload.into());
             let options = PublishOptions { qos: Qos::AtLeastOnce, retain: true }.into();
-            assert!(sink.send_over(&[Output { topic, payload, rarog_id: "".into(), options, tag: 0 }]).is_empty());
+            assert!(
+                sink.send_over(&[Output { topic, payload, rarog_id: "".into(), options, tag: 0, metadata: None }])
+                    .is_empty()
+            );
         }
         assert!(sink.flush(LIMIT));
     }

@@ -167,7 +167,14 @@ pub fn send(sink: &MqttSink, texts: &[&str]) {
     for (tag, text) in texts.iter().enumerate() {
         let payload = Bytes::copy_from_slice(text.as_bytes());
         let rarog_id = (*text).into();
-        let output = Output { topic: "o".into(), payload, rarog_id, options: SendOptions::default(), tag: tag as u64 };
+        let output = Output {
+            topic: "o".into(),
+            payload,
+            rarog_id,
+            options: SendOptions::default(),
+            tag: tag as u64,
+            metadata: None,
+        };
         sink.send(&output).expect("there is room");
     }
 }

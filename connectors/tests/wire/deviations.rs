@@ -149,7 +149,7 @@ fn exactly_once_catches_up_with_one_echo_in_flight() {
     let (config, notices) = noting(config);
     let output = |tag: u64| {
         let (payload, options) = (format!("output {tag}").into(), SendOptions::default());
-        (Output { topic: "o".into(), payload, rarog_id: "id".into(), options, tag }, true)
+        (Output { topic: "o".into(), payload, rarog_id: "id".into(), options, tag, metadata: None }, true)
     };
     let (client_id, filters) = ("echo".into(), vec!["o".into()]);
     let of_echo = EchoConfig { client_id, filters, unwanted: Vec::new(), session_expiry: PATIENCE };

@@ -44,6 +44,7 @@ fn outputs_keep_to_the_qos_and_retain_that_the_broker_takes() {
             rarog_id: "".into(),
             options: PublishOptions { qos: Qos::AtLeastOnce, retain: true }.into(),
             tag,
+            metadata: None,
         };
         sink.send(&output).expect("there is room");
     }

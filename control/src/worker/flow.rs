@@ -50,6 +50,10 @@ pub struct PipelineFlow {
     pub lookup_misses: u64,
     /// Records for which `.enrich` has got no answer.
     pub enrich_failures: u64,
+    /// CSV cells such as `n/a` that were read as null.
+    pub missing_cells: u64,
+    /// Gaps in the sequence numbers of Sparkplug nodes.
+    pub sequence_gaps: u64,
 }
 
 /// Looks into pipelines that run.

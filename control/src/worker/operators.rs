@@ -41,6 +41,16 @@ pub fn text(pipelines: &[RunningPipeline]) -> String {
             "Records for which .enrich received no response.",
             pipelines.iter().map(|it| (it.labels(&[]), it.flow.enrich_failures)),
         ),
+        counter(
+            "rarog_csv_missing_cells_total",
+            "CSV cells such as n/a that were read as null.",
+            pipelines.iter().map(|it| (it.labels(&[]), it.flow.missing_cells)),
+        ),
+        counter(
+            "rarog_sparkplug_sequence_gaps_total",
+            "Gaps in the sequence numbers of Sparkplug edge nodes.",
+            pipelines.iter().map(|it| (it.labels(&[]), it.flow.sequence_gaps)),
+        ),
         gauge(
             "rarog_table_rows",
             "Rows of a table or view.",

@@ -5,6 +5,7 @@ use super::error::{DecodeError, Reason};
 use super::event_time::Remark;
 use super::lines::{each_line, line_spans};
 use super::messages::{IncomingMessage, PlacedMessage, RecordBuffer, each_record};
+use super::notes::DecodeNotes;
 use super::reading::{TopicReading, TopicReadings};
 use super::recorded::RecordedLines;
 use super::row_builder::{ChunkRows, DefaultTime, RowBuilder};
@@ -15,11 +16,13 @@ use super::time_carry::TimeCarry;
 use super::translation::{Translation, record_spans, translate};
 use super::{CHUNK_BYTES, evt};
 use crate::batch::Chunk;
+use crate::codec::DecodedPayload;
 use crate::rt::DecodedChunk;
 use crate::run_state::{DeadRecord, RecordRemark};
 use crate::text::{TextChunk, TextSyntax};
 use parking_lot::Mutex;
 use rarog_lang::plan::Plan;
+use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -103,7 +106,7 @@ type InvalidUtf8 = HashMap<usize, Vec<u8>>;
 
 /// The bytes as text. Parts (lines, messages) that are not UTF-8 are handed back, and have control characters for their
 /// non-ASCII bytes in the text: nothing in it can be a record then.
-fn utf8(bytes: &[u8], parts: impl FnOnce(&[u8]) -> Vec<(usize, usize)>) -> (Arc<str>, InvalidUtf8) {
+pub(super) fn utf8(bytes: &[u8], parts: impl FnOnce(&[u8]) -> Vec<(usize, usize)>) -> (Arc<str>, InvalidUtf8) {
     if let Ok(text) = std::str::from_utf8(bytes) {
         return (shared(text), InvalidUtf8::new());
     }
@@ -202,7 +205,7 @@ impl Decoder {
         let (original, invalid) = utf8(bytes, line_spans);
         let translation =
             evt::translate(&original, batch, |start| invalid.contains_key(&start), |event| self.declares_data(event));
-        self.translated(reading, chunk, (&original, &invalid), translation, (DefaultTime::At(time), None))
+        self.translated(reading, chunk, (original.as_bytes(), &invalid), translation, (DefaultTime::At(time), None))
     }
 
     /// Decodes records from a text file that replaces all sources; see [`Decoder::text_of`].
@@ -225,49 +228,101 @@ impl Decoder {
         part: &TextChunk,
         (batch, carry): (i64, &TimeCarry),
     ) -> DecodedChunk {
+        let times = (carry.default_time, Some(carry));
         let mut decoded = match &part.syntax {
             TextSyntax::JsonLines => self.lines_of(reading, chunk, &part.text, carry),
             TextSyntax::Evt => self.evt_at(reading, chunk, &part.text, (batch, carry.evt_time)),
-            TextSyntax::Json | TextSyntax::Csv(_) => {
+            TextSyntax::Frames(_) => self.frames(reading, chunk, part, times),
+            TextSyntax::Json | TextSyntax::Csv(_) | TextSyntax::Mixed(_) => {
                 assert!(part.text.len() <= CHUNK_BYTES / 8, "a chunk's spans have 31 bits, and JSON takes more room");
-                let spans = record_spans(&part.text, &part.ends, &part.syntax);
-                let (original, invalid) = utf8(&part.text, |_| spans.clone());
-                let syntax = self.fitted(&part.syntax);
-                let translation = translate(&original, &spans, &syntax, |start| invalid.contains_key(&start));
-                let times = (carry.default_time, Some(carry));
-                self.translated(reading, chunk, (&original, &invalid), translation, times)
+                let (translation, invalid) = self.translation(part);
+                self.translated(reading, chunk, (&part.text, &invalid), translation, times)
             }
         };
-        let places = decoded.dead.iter_mut().map(|dead| &mut dead.position);
-        let places = places.chain(decoded.remarks.iter_mut().map(|remark| &mut remark.position));
+        let dead = decoded.dead.iter_mut().map(|dead| (dead.index, &mut dead.position, &mut dead.detail));
+        let remarks = decoded.remarks.iter_mut().map(|remark| (remark.index, &mut remark.position, &mut remark.text));
         let mut originals = part.places();
-        places.flatten().for_each(|at| *at = originals.place(*at));
+        for (index, position, text) in dead.chain(remarks) {
+            let TextSyntax::Mixed(sources) = &part.syntax else {
+                *position = position.map(|at| originals.place(at));
+                continue;
+            };
+            let source = &sources[index as usize];
+            *position = Some(source.position);
+            if !source.file.name.is_empty() {
+                *text = format!("in {}: {text}", source.file.name);
+            }
+        }
+        self.check_order(reading, &mut decoded);
         decoded
+    }
+
+    /// Warns if the records of a text are in descending time order.
+    fn check_order(&self, reading: &TopicReading, decoded: &mut DecodedChunk) {
+        let rows = decoded.inputs.iter().zip(&self.tables.inputs).filter(|(_, table)| table.needs_time);
+        for (times, table) in rows.filter_map(|(rows, table)| Some((&rows.as_ref()?.time, table))) {
+            let steps = |order| times.windows(2).filter(|pair| pair[1].cmp(&pair[0]) == order).count();
+            // Disorder alone has about as many steps in each direction.
+            let is_descending = times.last() < times.first() && steps(Ordering::Less) > 2 * steps(Ordering::Greater);
+            if is_descending && !reading.0.iter().all(|form| form.has_table) {
+                self.tables.advice.add(format!(
+                    "the {} events are ordered newest first, so most of them are late; run with --sort, or sort the file",
+                    table.event
+                ));
+                decoded.advice.extend(self.tables.advice.take());
+            }
+        }
+    }
+
+    fn frames(
+        &self,
+        reading: &TopicReading,
+        chunk: Chunk,
+        part: &TextChunk,
+        times: (DefaultTime, Option<&TimeCarry>),
+    ) -> DecodedChunk {
+        let (seq, spans) = (chunk.seq, record_spans(&part.text, &part.ends, &part.syntax));
+        let payload = |index: usize| &part.text[spans[index].0..spans[index].1];
+        let messages =
+            (0..spans.len()).map(|index| (index, IncomingMessage { payload: payload(index), reading }, None));
+        let dead = |refused: InvalidRecord, raw: Option<Vec<u8>>| {
+            let (span, whole) = (spans[refused.index], payload(refused.index));
+            InvalidRecord { span, ..refused }.into_dead(seq, raw.as_deref().unwrap_or(whole), None)
+        };
+        self.take_apart(chunk, &messages.collect::<Vec<_>>(), times, dead).chunk
+    }
+
+    fn translation(&self, part: &TextChunk) -> (Translation, InvalidUtf8) {
+        let spans = record_spans(&part.text, &part.ends, &part.syntax);
+        let records = spans.iter().map(|(start, end)| &part.text[*start..*end]);
+        match &part.syntax {
+            TextSyntax::Mixed(sources) => (self.translate_mixed(sources.iter().zip(records)), InvalidUtf8::new()),
+            TextSyntax::Frames(_) => {
+                let mut translation = Translation::with_capacity(2 * part.text.len());
+                records.enumerate().for_each(|(at, bytes)| translation.push_payload((at, spans[at]), bytes, false));
+                (translation, InvalidUtf8::new())
+            }
+            syntax => {
+                let (original, invalid) = utf8(&part.text, |_| spans.clone());
+                (translate(&original, &spans, &self.fitted(syntax), |start| invalid.contains_key(&start)), invalid)
+            }
+        }
     }
 
     /// Converts the records of a text chunk to JSON lines for display, skipping invalid ones.
     pub fn json_lines(&self, part: &TextChunk) -> Vec<u8> {
-        if part.syntax == TextSyntax::JsonLines {
-            return part.text.clone();
+        match part.syntax {
+            TextSyntax::JsonLines => part.text.clone(),
+            TextSyntax::Evt => {
+                let (original, invalid) = utf8(&part.text, line_spans);
+                let is_invalid = |start| invalid.contains_key(&start);
+                evt::translate(&original, 0, is_invalid, |event| self.declares_data(event)).text.into_bytes()
+            }
+            _ => self.translation(part).0.text.into_bytes(),
         }
-        if part.syntax == TextSyntax::Evt {
-            let (original, invalid) = utf8(&part.text, line_spans);
-            return evt::translate(
-                &original,
-                0,
-                |start| invalid.contains_key(&start),
-                |event| self.declares_data(event),
-            )
-            .text
-            .into_bytes();
-        }
-        let spans = record_spans(&part.text, &part.ends, &part.syntax);
-        let (original, invalid) = utf8(&part.text, |_| spans.clone());
-        let syntax = self.fitted(&part.syntax);
-        translate(&original, &spans, &syntax, |start| invalid.contains_key(&start)).text.into_bytes()
     }
 
-    fn declares_data(&self, event: &str) -> bool {
+    pub(super) fn declares_data(&self, event: &str) -> bool {
         self.tables.input(event).is_some_and(|input| self.tables.inputs[input as usize].declares_data)
     }
 
@@ -280,9 +335,12 @@ impl Decoder {
     }
 
     /// The columns of a text as the inputs declare them.
-    fn fitted(&self, syntax: &TextSyntax) -> TextSyntax {
+    pub(super) fn fitted(&self, syntax: &TextSyntax) -> TextSyntax {
         match syntax {
-            TextSyntax::Csv(layout) => TextSyntax::Csv(Arc::new(CsvLayout::clone(layout).fitted(&self.tables))),
+            TextSyntax::Csv(layout) => {
+                let layout = CsvLayout::clone(layout).fitted(&self.tables);
+                TextSyntax::Csv(Arc::new(layout.with_declared(self.readings.declared_cells())))
+            }
             other => other.clone(),
         }
     }
@@ -292,15 +350,15 @@ impl Decoder {
         &self,
         reading: &TopicReading,
         chunk: Chunk,
-        (original, invalid): (&str, &InvalidUtf8),
-        Translation { text, lines, refused }: Translation,
+        (original, invalid): (&[u8], &InvalidUtf8),
+        Translation { text, lines, refused, missing_cells }: Translation,
         times: (DefaultTime, Option<&TimeCarry>),
     ) -> DecodedChunk {
         let text = shared(&text);
         let seq = chunk.seq;
         let dead = |refused: InvalidRecord, part: Option<Vec<u8>>| {
             let (start, end) = refused.span;
-            let raw = part.unwrap_or_else(|| original.as_bytes()[start..end].to_vec());
+            let raw = part.unwrap_or_else(|| original[start..end].to_vec());
             refused.into_dead(seq, &raw, invalid.get(&start))
         };
         let of_json = |refused: InvalidRecord| {
@@ -317,6 +375,7 @@ impl Decoder {
         });
         decoded.dead.extend(refused.into_iter().map(|refused| dead(refused, None)));
         decoded.dead.sort_by_key(|dead| dead.index);
+        decoded.notes.missing_cells += missing_cells;
         decoded
     }
 
@@ -374,7 +433,9 @@ impl Decoder {
     ) -> DecodedMessages {
         let mut buffer = RecordBuffer::with_room(messages);
         messages.iter().for_each(|message| buffer.add(*message));
-        let RecordBuffer { bytes, records, refused } = buffer;
+        let RecordBuffer { bytes, records, refused, notes, transcoding } = buffer;
+        let DecodedPayload { warnings, sequence_gaps, replies, .. } = transcoding.payload;
+        warnings.into_iter().for_each(|warning| self.tables.advice.add(warning));
         assert!(bytes.len() <= CHUNK_BYTES, "a chunk's spans have 31 bits");
         let (text, invalid) = utf8(&bytes, |_| records.iter().map(|record| record.span).collect());
         let PooledScanner { mut scanner, expected } = self.messages.take(self.tables.inputs.len());
@@ -388,7 +449,7 @@ impl Decoder {
             let refused = InvalidRecord { index: record.message, ..refused };
             dead(refused.explained(invalid.get(&record.span.0)), record.part_of_message(&text))
         });
-        let whole = refused.into_iter().map(|refused| dead(refused, None));
+        let whole = refused.into_iter().map(|(refused, part)| dead(refused, part));
         let mut letters: Vec<DeadRecord> = of_records.chain(whole).collect();
         letters.sort_by_key(|dead| dead.index);
         let place = |start: usize| {
@@ -396,7 +457,10 @@ impl Decoder {
             dead(InvalidRecord::new(record.message, record.span, Reason::BadEventTime, ""), None)
         };
         let chunk = conclude(chunk, (builder, &place), &text, letters, scanner, &self.messages);
-        DecodedMessages { chunk, messages }
+        DecodedMessages {
+            chunk: DecodedChunk { notes: DecodeNotes { sequence_gaps, replies, ..notes }, ..chunk },
+            messages,
+        }
     }
 }
 
@@ -436,5 +500,15 @@ fn conclude(
         RecordRemark { chunk, index, position, text }
     };
     let remarks = remarks.into_iter().map(remark).collect();
-    DecodedChunk { chunk, inputs, dead, records, no_reader, unread, remarks, advice: advice.take() }
+    DecodedChunk {
+        chunk,
+        inputs,
+        dead,
+        records,
+        no_reader,
+        unread,
+        remarks,
+        advice: advice.take(),
+        notes: DecodeNotes::default(),
+    }
 }

@@ -2,7 +2,7 @@
 
 /// Why a line or message is no record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Reason {
+pub(crate) enum Reason {
     /// Not JSON, or nested deeper than the limit.
     BadJson,
     /// JSON, but no object.
@@ -15,6 +15,10 @@ pub(super) enum Reason {
     NoType,
     /// Not a line of the `.evt` format.
     BadLine,
+    /// Not valid in its binary format.
+    BadPayload,
+    /// A Sparkplug metric whose alias no birth message has defined.
+    UnknownAlias,
     /// The time field is there and cannot be read.
     BadEventTime,
     /// A declared field has a value of another type.
@@ -35,6 +39,8 @@ impl Reason {
             Reason::NoArray => "no_array",
             Reason::NoType => "no_type",
             Reason::BadLine => "bad_line",
+            Reason::BadPayload => "bad_payload",
+            Reason::UnknownAlias => "unknown_alias",
             Reason::BadEventTime => "bad_event_time",
             Reason::BadField => "bad_field",
             Reason::TooLarge => "too_large",

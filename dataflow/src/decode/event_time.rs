@@ -56,6 +56,11 @@ impl<'t> RowBuilder<'t> {
                 Err(_) => self.check_unreadable(record)?,
             }
         }
+        if !recipe.time_arguments.is_empty()
+            && let Some(time) = self.computed_time(record)?
+        {
+            return Ok(Some(time));
+        }
         if record.offset.is_some() {
             return Ok(record.offset);
         }

@@ -6,11 +6,13 @@
 
 use super::decoder::InvalidRecord;
 use super::lines::{follow, invalid, take};
+use super::notes::DecodeNotes;
 use super::payload;
 use super::reading::{FormReading, TopicReading};
 use super::row_builder::RowBuilder;
 use super::scan::Scanner;
 use super::tables::InputTables;
+use super::transcode::Transcoding;
 use rarog_lang::eval::text::write_json_string;
 
 /// Stands behind each record: JSON has it nowhere, so that no record runs into the next.
@@ -32,8 +34,10 @@ pub(super) type PlacedMessage<'m> = (usize, IncomingMessage<'m>, Option<i64>);
 pub(super) struct RecordBuffer<'m> {
     pub bytes: Vec<u8>,
     pub records: Vec<BufferedRecord<'m>>,
-    /// Messages that could not be taken apart, in order.
-    pub refused: Vec<InvalidRecord>,
+    /// Messages that could not be taken apart, in order; each with the unusable part, unless that is all of it.
+    pub refused: Vec<(InvalidRecord, Option<Vec<u8>>)>,
+    pub notes: DecodeNotes,
+    pub transcoding: Transcoding,
 }
 
 /// A record in the buffer.
@@ -65,6 +69,11 @@ pub(super) enum MessagePart {
 impl BufferedRecord<'_> {
     /// The part of its message that the record is, as a message of its own; `None`: it is all of it.
     pub fn part_of_message(&self, text: &str) -> Option<Vec<u8>> {
+        let part = self.part_as_json(text)?;
+        Some(if self.reading.codec.is_some() { super::transcode::marked(&part) } else { part })
+    }
+
+    fn part_as_json(&self, text: &str) -> Option<Vec<u8>> {
         let (own_begins, is_object) = match self.part {
             MessagePart::Whole => return None,
             MessagePart::Element => return Some(text[self.span.0..self.span.1].into()),
@@ -91,11 +100,12 @@ impl<'m> RecordBuffer<'m> {
     pub fn with_room(messages: &[PlacedMessage<'m>]) -> RecordBuffer<'m> {
         let sizes = messages.iter().map(|(_, message, _)| message.payload.len() + 1);
         let (bytes, count) = sizes.fold((0, 0), |(bytes, count), size| (bytes + size, count + 1));
-        RecordBuffer { bytes: Vec::with_capacity(bytes), records: Vec::with_capacity(count), refused: Vec::new() }
+        RecordBuffer { bytes: Vec::with_capacity(bytes), records: Vec::with_capacity(count), ..RecordBuffer::default() }
     }
 
     /// Adds a message, or a line.
     pub fn add(&mut self, (index, message, offset): PlacedMessage<'m>) {
+        self.transcoding.next_message();
         for reading in &message.reading.0 {
             payload::take_apart(self, (index, offset), message.payload, reading);
         }

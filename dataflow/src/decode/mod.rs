@@ -12,6 +12,7 @@
 
 mod advice;
 mod column_builder;
+mod computed_time;
 pub mod csv;
 mod decoder;
 mod entries;
@@ -20,6 +21,7 @@ mod event_time;
 mod evt;
 mod lines;
 mod messages;
+mod notes;
 mod number;
 mod paths;
 mod payload;
@@ -36,7 +38,9 @@ mod string;
 mod tables;
 mod template;
 mod time_carry;
+mod timed;
 mod token;
+mod transcode;
 mod translation;
 mod unpack;
 mod unread;
@@ -44,13 +48,17 @@ mod value;
 
 pub use decoder::{DecodedMessages, Decoder};
 pub(crate) use entries::{Entries, entries};
+pub(crate) use error::Reason;
 pub use evt::batch_offset_behind;
 pub use messages::IncomingMessage;
+pub use notes::DecodeNotes;
 pub use reading::{TopicReading, TopicReadings};
 pub use record_key::RecordKey;
 pub use router::{RecordRouter, ReplicaPartition, RoutedRecords, replica_of_key};
 pub use time_carry::{LastTime, TimeCarry, TimeCarryChain};
+pub use timed::{RecordTimer, TimedRecord};
 pub(crate) use token::{JsonKind, JsonToken};
+pub(crate) use unpack::decompressed;
 pub use unread::{TypeOrigin, UnreadRecord};
 pub(crate) use value::{read, read_as, read_fields};
 

@@ -44,12 +44,12 @@ pub(super) fn take_apart<'m>(
     if let Err((reason, why)) = take_special(buffer, place, payload, reading) {
         buffer.records.truncate(before.0);
         buffer.bytes.truncate(before.1);
-        buffer.refused.push(InvalidRecord::new(place.0, (0, 0), reason, why));
+        buffer.refused.push((InvalidRecord::new(place.0, (0, 0), reason, why), None));
     }
 }
 
 /// Why a message cannot be taken apart.
-type Refusal = (Reason, String);
+pub(super) type Refusal = (Reason, String);
 
 fn take_special<'m>(
     buffer: &mut RecordBuffer<'m>,
@@ -60,13 +60,14 @@ fn take_special<'m>(
     if payload.len() > MESSAGE_BYTES {
         return Err((Reason::TooLarge, format!("{} bytes; the limit is {MESSAGE_BYTES}", payload.len())));
     }
-    if reading.has_table
-        && (payload.is_empty()
-            || reading.form.format != MessageFormat::Hex && matches!(payload.trim_ascii(), b"" | b"null"))
-    {
+    let is_binary = reading.form.format == MessageFormat::Hex || reading.codec.is_some();
+    if reading.has_table && (payload.is_empty() || !is_binary && matches!(payload.trim_ascii(), b"" | b"null")) {
         let deletion = format!("{{\"{TABLE_MEMBER}\":\"\",\"{CHANGE_MEMBER}\":\"{}\"}}", TableCommand::Delete.name());
         buffer.push(place, reading, MessagePart::Whole, |bytes| bytes.extend_from_slice(deletion.as_bytes()));
         return Ok(());
+    }
+    if let Some(codec) = &reading.codec {
+        return super::transcode::add(buffer, place, payload, (reading, codec));
     }
     if reading.form.format == MessageFormat::Hex && (reading.topic.is_some() || payload.first() != Some(&b'{')) {
         let digits = |text: &mut String| payload.iter().for_each(|byte| _ = write!(text, "{byte:02x}"));
@@ -109,6 +110,7 @@ fn rows<'m>(
             guessed.map_or((CsvLayout::new(b',', Vec::<Arc<str>>::new()), text.len()), |of| (of.layout, of.begin))
         }
     };
+    let layout = layout.with_declared(&reading.declared_cells);
     let start = buffer.bytes.len();
     let is_only = |end: usize| begin == 0 && text[end..].trim().is_empty();
     let first_end = row_end(text, 0, layout.delimiter);
@@ -116,7 +118,10 @@ fn rows<'m>(
     while begin < text.len() {
         let end = row_end(text, begin, layout.delimiter);
         let mut json = String::new();
-        if layout.append_row(&mut json, &text[begin..end]).map_err(|error| bad_line(error.to_string()))? {
+        if layout
+            .append_counted(&mut json, &text[begin..end], &mut buffer.notes.missing_cells)
+            .map_err(|error| bad_line(error.to_string()))?
+        {
             buffer.push(place, reading, part, |bytes| bytes.extend_from_slice(json.as_bytes()));
         }
         within_limit(buffer, start, text)?;
@@ -188,7 +193,7 @@ fn objects<'m>(
 }
 
 /// Adds one object, or a record for each element of the array that it is to be taken apart by.
-fn object<'m>(
+pub(super) fn object<'m>(
     buffer: &mut RecordBuffer<'m>,
     place: (usize, Option<i64>),
     text: &str,
@@ -332,9 +337,14 @@ fn members<'t>(members: impl Iterator<Item = (&'t String, &'t &'t RawValue)>) ->
 
 /// Each element carries what stands around the array: little can become much.
 fn within_limit(buffer: &RecordBuffer<'_>, start: usize, message: &str) -> Result<(), Refusal> {
-    let limit = (TAKEN_APART_TIMES * message.len()).clamp(TAKEN_APART_LEAST_BYTES, TAKEN_APART_MOST_BYTES);
+    let limit = size_limit(message.len());
     match buffer.bytes.len() - start > limit {
         true => Err((Reason::TooLarge, format!("its elements exceed {limit} bytes in total"))),
         false => Ok(()),
     }
+}
+
+/// The size that all records of a message of this size may have together.
+pub(super) fn size_limit(message_bytes: usize) -> usize {
+    (TAKEN_APART_TIMES * message_bytes).clamp(TAKEN_APART_LEAST_BYTES, TAKEN_APART_MOST_BYTES)
 }

@@ -7,8 +7,11 @@
 //! A message that specifies its type becomes one record. An untyped message becomes one record for each event type that
 //! has a `.from` on its topic.
 
+use super::csv::DeclaredCells;
 use super::csv::WantedColumns;
 use super::tables::TIME_NAMES;
+use crate::codec::{self, Codec, CodecState, PayloadDecoder};
+use rarog_lang::codec::{CodecUse, Framing};
 use rarog_lang::eval::text::write_json_string;
 use rarog_lang::plan::{Input, MessageForm, MessageFormat, Op, Plan, Subscription, TABLE_MEMBER, UntypedMessage};
 use std::sync::Arc;
@@ -36,6 +39,13 @@ pub(super) enum RecordFate {
     Elsewhere,
 }
 
+/// A codec with its decoder, which all subscriptions with the same parameters share.
+#[derive(Clone, Debug)]
+pub(super) struct ActiveCodec {
+    pub codec: &'static Codec,
+    pub decoder: Arc<dyn PayloadDecoder>,
+}
+
 /// Messages of one topic, read in one way.
 #[derive(Debug)]
 pub(super) struct FormReading {
@@ -44,6 +54,11 @@ pub(super) struct FormReading {
     /// Did they come by a source, of which something is known, and not from a file in the place of all?
     pub is_of_source: bool,
     pub form: MessageForm,
+    /// The codec of the form, if it has one.
+    pub codec: Option<ActiveCodec>,
+    /// Whether a subscription has `timestamp: null`.
+    pub by_arrival: bool,
+    pub declared_cells: Arc<DeclaredCells>,
     pub untyped: UntypedRecord,
     /// Names of times that its events declare, and do not look for in vain.
     pub declared_times: Vec<Arc<str>>,
@@ -101,6 +116,20 @@ impl TopicReading {
         self.0.iter().any(|of| matches!(of.form.format, MessageFormat::Text | MessageFormat::Hex))
     }
 
+    /// Returns the codec with which a `.from` splits a file into payloads, if there is one.
+    pub fn stream_codec(&self) -> Option<&'static Codec> {
+        self.codecs().find(|codec| codec.info.framing != Framing::Messages)
+    }
+
+    /// Returns whether decoding a message depends on earlier ones, so that none may be skipped or decoded twice.
+    pub fn is_stateful(&self) -> bool {
+        self.codecs().any(|codec| codec.info.is_stateful)
+    }
+
+    fn codecs(&self) -> impl Iterator<Item = &'static Codec> {
+        self.0.iter().filter_map(|of| Some(of.codec.as_ref()?.codec))
+    }
+
     /// The only way to read them, if they are JSON objects one by one.
     pub(super) fn of_objects(&self) -> Option<&FormReading> {
         match &self.0[..] {
@@ -129,6 +158,8 @@ pub struct TopicReadings {
     untyped: Option<Arc<str>>,
     /// The fields of each event that is read.
     columns: Vec<Vec<Arc<str>>>,
+    declared_cells: Arc<DeclaredCells>,
+    codecs: Vec<(CodecUse, ActiveCodec)>,
 }
 
 /// A subscription with its number.
@@ -147,7 +178,34 @@ impl TopicReadings {
             subscribed_only: input.subscribed_only,
         });
         let (subscriptions, known) = (plan.subscriptions.clone(), known.collect());
-        TopicReadings { subscriptions, known, untyped: plan.untyped_event.clone(), columns: wanted_columns(plan) }
+        TopicReadings {
+            subscriptions,
+            known,
+            untyped: plan.untyped_event.clone(),
+            columns: wanted_columns(plan),
+            declared_cells: Arc::new(DeclaredCells::of(plan)),
+            codecs: active_codecs(plan),
+        }
+    }
+
+    /// Returns whether chunks must be decoded one after the other.
+    pub fn is_stateful(&self) -> bool {
+        self.codecs.iter().any(|(settings, _)| settings.is_stateful)
+    }
+
+    /// Returns what the codecs have learned from the messages decoded so far.
+    pub fn save(&self) -> CodecState {
+        let mut state = CodecState::default();
+        self.codecs.iter().for_each(|(_, active)| active.decoder.save(&mut state));
+        state
+    }
+
+    pub fn restore(&self, state: &CodecState) {
+        self.codecs.iter().for_each(|(_, active)| active.decoder.restore(state));
+    }
+
+    pub(super) fn declared_cells(&self) -> &DeclaredCells {
+        &self.declared_cells
     }
 
     /// Returns what the program says about the CSV columns of a text that is read by these rules.
@@ -249,8 +307,10 @@ impl TopicReadings {
             forms[place].fate_of_unknown = if place == 0 { RecordFate::Taken } else { RecordFate::Elsewhere };
             let own: Vec<&KnownEvent> =
                 self.known.iter().filter(|known| forms[place].stands_on(&known.event)).collect();
-            forms[place].untyped.type_is_field =
-                forms[place].has_table && topic.is_some() || own.iter().any(|known| known.declares_type);
+            let has_fixed_type = forms[place].codec.as_ref().is_some_and(|of| !of.codec.info.names_event_type);
+            forms[place].untyped.type_is_field = has_fixed_type
+                || forms[place].has_table && topic.is_some()
+                || own.iter().any(|known| known.declares_type);
             forms[place].declared_times = own.iter().flat_map(|known| known.declared_times.clone()).collect();
         }
         TopicReading(forms.into())
@@ -300,6 +360,14 @@ impl TopicReadings {
             retained,
             is_of_source: true,
             form: form.clone(),
+            codec: match &form.format {
+                MessageFormat::Codec(used) => {
+                    self.codecs.iter().find(|(of, _)| shares(of, used)).map(|of| of.1.clone())
+                }
+                _ => None,
+            },
+            by_arrival: false,
+            declared_cells: self.declared_cells.clone(),
             untyped: UntypedRecord { input: self.untyped_record(event.as_ref()), type_is_field: false },
             declared_times: Vec::new(),
             fields: String::new(),
@@ -326,6 +394,7 @@ impl FormReading {
     fn add(&mut self, number: u32, subscription: &Subscription, topic: Option<&Arc<str>>) {
         self.subscriptions.push(number);
         self.has_table |= subscription.table.is_some();
+        self.by_arrival |= subscription.by_arrival;
         if !self.events.contains(&subscription.event) {
             self.events.push(subscription.event.clone());
         }
@@ -354,6 +423,28 @@ fn fate(forms: &[FormReading], place: usize, known: &KnownEvent, wanted: &[Numbe
         false if known.subscribed_only && !is_subscribed() => RecordFate::Unread,
         false => RecordFate::Taken,
     }
+}
+
+/// A stateful codec has one decoder, because a checkpoint has one state for it.
+fn shares(one: &CodecUse, other: &CodecUse) -> bool {
+    if one.is_stateful { one.name == other.name } else { one == other }
+}
+
+fn active_codecs(plan: &Plan) -> Vec<(CodecUse, ActiveCodec)> {
+    let mut uses: Vec<CodecUse> = Vec::new();
+    for subscription in &plan.subscriptions {
+        let MessageFormat::Codec(used) = &subscription.form.format else { continue };
+        match uses.iter_mut().find(|known| shares(known, used)) {
+            Some(known) => known.rebirth |= used.rebirth,
+            None => uses.push(used.clone()),
+        }
+    }
+    let active = |settings: CodecUse| {
+        let codec = codec::named(&settings.name);
+        let decoder = (codec.decoder)(&settings);
+        (settings, ActiveCodec { codec, decoder })
+    };
+    uses.into_iter().map(active).collect()
 }
 
 /// The `fields:` of a `.from`.

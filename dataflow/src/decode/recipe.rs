@@ -52,6 +52,8 @@ pub(super) struct Recipe {
     pub has_usual_times: bool,
     /// The object that the declared time field is in, if it is no field of the record itself.
     pub nested_time: Option<u32>,
+    /// The fields that a computed time reads.
+    pub time_arguments: Box<[Option<u32>]>,
     /// What may tell the time else, in order, with their keys.
     pub times: Box<[(u32, KeyId)]>,
     /// The token of the object that holds the fields; `None`: the record itself.
@@ -133,6 +135,7 @@ impl Recipe {
             time: None,
             has_usual_times: tables.times(input).is_usual(),
             nested_time: None,
+            time_arguments: Box::default(),
             times,
             object,
             with_outer,
@@ -168,5 +171,10 @@ impl Recipe {
         let outer = table.nested_time.as_ref().and_then(|(key, _)| tokens[*key as usize]);
         self.nested_time = outer.filter(|_| self.time.is_none());
         (self.steps, self.missing) = (steps.into(), missing.into());
+        if let Some(time) = &table.computed_time {
+            self.time_arguments = time.fields.iter().map(|(key, _)| tokens[*key as usize]).collect();
+            // A template keeps only the tokens that it needs itself.
+            self.templated = true;
+        }
     }
 }

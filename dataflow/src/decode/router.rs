@@ -113,7 +113,8 @@ impl RecordRouter {
         }
         chunk.records = is_own.iter().filter(|is_own| **is_own).count() as u64;
         if !has_unread {
-            chunk.no_reader = 0;
+            // One replica counts, and answers, for all.
+            (chunk.no_reader, chunk.notes) = Default::default();
         }
         chunk.dead.retain(|dead| self.owns_rejected(&dead.raw, messages[dead.index as usize].reading));
         RoutedRecords { decoded, is_own }
@@ -157,7 +158,9 @@ impl RecordRouter {
     /// valid, such as one close to the limit for future timestamps, so one replica has to decide both cases.
     fn owns_rejected(&self, raw: &[u8], reading: &TopicReading) -> bool {
         let mut buffer = RecordBuffer::default();
-        buffer.add((0, IncomingMessage { payload: raw, reading }, None));
+        if !reading.is_stateful() {
+            buffer.add((0, IncomingMessage { payload: raw, reading }, None));
+        }
         let of_topic: Vec<String> = reading.0.iter().map(|form| format!("{{{}}}", form.fields)).collect();
         let records = buffer.records.iter().map(|record| &buffer.bytes[record.span.0..record.span.1]);
         let texts = of_topic.iter().map(String::as_bytes).chain(records).chain([raw]);

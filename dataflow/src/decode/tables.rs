@@ -1,6 +1,7 @@
 //! What the plan says about its inputs, laid out for the decoder: numbered keys, types to inputs, fields to columns.
 
 use super::advice::{Advice, DottedName, key_columns};
+use super::computed_time::TimeExpression;
 use crate::whole::{DeclaredFields, DeclaredInputs};
 use hashbrown::HashMap;
 use rarog_lang::eval::written_time::TimeReader;
@@ -55,6 +56,7 @@ pub(super) struct InputTable {
     pub time_name: Option<Arc<str>>,
     /// If that is a path such as `meta.at`: the key of the outer object, and what leads on from there.
     pub nested_time: Option<(KeyId, Box<[Arc<str>]>)>,
+    pub computed_time: Option<TimeExpression>,
     /// `timestamp: null`
     pub by_arrival: bool,
     /// See [`Plan::is_time_only_a_version`].
@@ -222,11 +224,17 @@ fn input_table(
             fields.push(InputField { name: name.clone(), key: number(name), ty: ty.clone(), column: None });
         }
     }
-    if let Some(name) = &input.time_field
-        && fields.iter().all(|field| field.name != *name)
-    {
-        fields.push(InputField { name: name.clone(), key: number(name), ty: Type::Any, column: None });
+    for name in input.time_field.iter().chain(input.computed_time.iter().flat_map(|time| &time.fields)) {
+        if fields.iter().all(|field| field.name != *name) {
+            fields.push(InputField { name: name.clone(), key: number(name), ty: Type::Any, column: None });
+        }
     }
+    let computed_time = input.computed_time.as_ref().map(|time| TimeExpression {
+        fields: time.fields.iter().map(|name| (number(name), type_of(name).unwrap_or_default())).collect(),
+        value: time.value.clone(),
+        functions: plan.functions.clone().into(),
+    });
+    let time_name = input.time_field.clone().or_else(|| Some(input.computed_time.as_ref()?.fields.join(", ").into()));
     let time = (0..).zip(&fields).find(|(_, field)| is_time(&field.name)).map(|(index, _)| index);
     let whole = declared_fields(plan, input).into_iter().flatten().filter(|_| input.whole && read);
     let declared_keys = whole.map(|(name, _)| number(&name)).collect();
@@ -245,7 +253,8 @@ fn input_table(
         read,
         whole: input.whole && read,
         time,
-        time_name: input.time_field.clone(),
+        time_name,
+        computed_time,
         nested_time,
         by_arrival: input.by_arrival,
         is_time_only_a_version: plan.is_time_only_a_version(id),

@@ -5,6 +5,7 @@ use super::error::Reason;
 use super::{CHUNK_BYTES, MESSAGE_BYTES};
 use crate::text::TextSyntax;
 use crate::text::json::{push_line, value_span};
+use data_encoding::HEXLOWER;
 
 /// Bytes that a chunk may have as JSON: with another record it is still within [`CHUNK_BYTES`].
 const TRANSLATED_BYTES: usize = CHUNK_BYTES / 2;
@@ -25,11 +26,52 @@ pub(super) struct Translation {
     /// By line of `text`.
     pub lines: Vec<TranslatedLine>,
     pub refused: Vec<InvalidRecord>,
+    pub missing_cells: u64,
 }
 
 impl Translation {
     pub fn with_capacity(bytes: usize) -> Translation {
-        Translation { text: String::with_capacity(bytes), lines: Vec::new(), refused: Vec::new() }
+        Translation { text: String::with_capacity(bytes), lines: Vec::new(), refused: Vec::new(), missing_cells: 0 }
+    }
+
+    /// Adds a row of CSV or a JSON value, which is `None` if it is not UTF-8.
+    pub fn push(&mut self, (index, span): (usize, (usize, usize)), record: Option<&str>, syntax: &TextSyntax) {
+        let mut refuse = |reason, detail: &str| self.refused.push(InvalidRecord::new(index, span, reason, detail));
+        if span.1 - span.0 > MESSAGE_BYTES || self.text.len() > TRANSLATED_BYTES {
+            let detail = "the record that starts here exceeds 1 MiB; check for an unclosed bracket or quote";
+            return refuse(Reason::TooLarge, detail);
+        }
+        match (syntax, record) {
+            (TextSyntax::Json, None) => return refuse(Reason::BadJson, "not UTF-8"),
+            (_, None) => return refuse(Reason::BadLine, "not UTF-8"),
+            (TextSyntax::Csv(layout), Some(row)) => {
+                match layout.append_counted(&mut self.text, row, &mut self.missing_cells) {
+                    Ok(true) => self.text.push('\n'),
+                    Ok(false) => return,
+                    Err(error) => return refuse(Reason::BadLine, &error.to_string()),
+                }
+            }
+            (_, Some(value)) => push_line(&mut self.text, value),
+        }
+        self.lines.push(TranslatedLine { index, span, offset: None });
+    }
+
+    /// Adds a line as it is, or any bytes as a recorded message.
+    pub fn push_payload(&mut self, (index, span): (usize, (usize, usize)), payload: &[u8], is_line: bool) {
+        match str::from_utf8(payload) {
+            Ok(line) if is_line => self.text += line,
+            // The scanner recognizes a recorded message by `@payload`.
+            _ => self.text += &format!("{{\"@payload\":null,\"@payload_hex\":\"{}\"}}", HEXLOWER.encode(payload)),
+        }
+        self.text.push('\n');
+        self.lines.push(TranslatedLine { index, span, offset: None });
+    }
+
+    /// Adds the translation of a single record.
+    pub fn append(&mut self, (index, span): (usize, (usize, usize)), other: Translation) {
+        self.text += &other.text;
+        self.lines.extend(other.lines.into_iter().map(|line| TranslatedLine { index, span, ..line }));
+        self.refused.extend(other.refused.into_iter().map(|refused| InvalidRecord { index, span, ..refused }));
     }
 }
 
@@ -41,6 +83,7 @@ pub(super) fn record_spans(text: &[u8], ends: &[u32], syntax: &TextSyntax) -> Ve
         let record = &text[begin..start];
         let (from, behind) = match syntax {
             TextSyntax::Json => value_span(record),
+            TextSyntax::Frames(_) | TextSyntax::Mixed(_) => (0, record.len()),
             _ => (0, record.iter().rposition(|byte| !matches!(byte, b'\n' | b'\r')).map_or(0, |at| at + 1)),
         };
         (begin + from, begin + behind)
@@ -57,32 +100,7 @@ pub(super) fn translate(
 ) -> Translation {
     let mut to = Translation::with_capacity(text.len() * 2);
     for (index, &span) in spans.iter().enumerate() {
-        let record = &text[span.0..span.1];
-        let mut refuse = |reason, detail: &str| to.refused.push(InvalidRecord::new(index, span, reason, detail));
-        if record.len() > MESSAGE_BYTES || to.text.len() > TRANSLATED_BYTES {
-            refuse(
-                Reason::TooLarge,
-                "the record that starts here exceeds 1 MiB; check for an unclosed bracket or quote",
-            );
-            continue;
-        }
-        if invalid(span.0) {
-            let is_json = *syntax == TextSyntax::Json;
-            refuse(if is_json { Reason::BadJson } else { Reason::BadLine }, "not UTF-8");
-            continue;
-        }
-        match syntax {
-            TextSyntax::Csv(layout) => match layout.append_row(&mut to.text, record) {
-                Ok(true) => to.text.push('\n'),
-                Ok(false) => continue,
-                Err(error) => {
-                    refuse(Reason::BadLine, &error.to_string());
-                    continue;
-                }
-            },
-            _ => push_line(&mut to.text, record),
-        }
-        to.lines.push(TranslatedLine { index, span, offset: None });
+        to.push((index, span), Some(&text[span.0..span.1]).filter(|_| !invalid(span.0)), syntax);
     }
     to
 }

@@ -7,6 +7,14 @@ use std::io::Read;
 
 /// The text of a payload; the error: it is larger than the limit.
 pub(super) fn unpacked(payload: &[u8]) -> Result<Cow<'_, [u8]>, String> {
+    Ok(match decompressed(payload)? {
+        Cow::Borrowed(plain) => text(plain),
+        Cow::Owned(plain) => Cow::Owned(text(&plain).into_owned()),
+    })
+}
+
+/// Decompresses a payload if it is valid gzip or zlib. Fails if the result exceeds the limit.
+pub(crate) fn decompressed(payload: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     let mut rest = payload;
     let plain = match payload {
         [0x1f, 0x8b, ..] => inflated(MultiGzDecoder::new(&mut rest))?,
@@ -16,7 +24,7 @@ pub(super) fn unpacked(payload: &[u8]) -> Result<Cow<'_, [u8]>, String> {
         }
         _ => None,
     };
-    Ok(plain.map_or_else(|| text(payload), |plain| Cow::Owned(text(&plain).into_owned())))
+    Ok(plain.map_or(Cow::Borrowed(payload), Cow::Owned))
 }
 
 /// What a stream holds, if it is whole.

@@ -13,7 +13,9 @@
 use super::{Encoder, time};
 use crate::batch::Rows;
 use rarog_lang::eval::convert::is_number;
+use rarog_lang::eval::text::write_json;
 use rarog_lang::plan::Layout;
+use rarog_lang::value::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -81,6 +83,17 @@ impl CsvTable {
             }
         }
         out.push(b'\n');
+    }
+}
+
+/// Appends values as one row, without a line break.
+pub(super) fn values<'v>(out: &mut Vec<u8>, values: impl Iterator<Item = &'v Value>) {
+    let mut json = String::new();
+    for (index, value) in values.enumerate() {
+        separate(out, index);
+        json.clear();
+        write_json(&mut json, value);
+        cell(out, &json);
     }
 }
 

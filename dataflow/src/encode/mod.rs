@@ -4,7 +4,12 @@
 //! unless the item keeps them. Invariant: the keys of an object are unique.
 
 pub mod csv;
+mod payload;
 mod raw;
+mod result;
+
+pub use payload::{EncodedPayload, PayloadEncoder};
+pub use result::ResultEncoder;
 
 use crate::batch::Rows;
 use crate::column::Column;
@@ -97,6 +102,16 @@ impl Encoder {
     /// Appends only the fields: `{…}`.
     pub fn record(&self, out: &mut Vec<u8>, rows: &Rows, row: usize) {
         self.fields(out, &FieldSource::of(rows, row), rows, row, b'{');
+    }
+
+    /// Returns the fields that [`Encoder::record`] would write.
+    fn values(&self, rows: &Rows, row: usize) -> Arc<Map> {
+        if let Some(Value::Map(map)) = rows.whole.as_ref().map(|whole| whole.get(row)) {
+            return map;
+        }
+        let values = self.fields.iter().map(|field| (field, rows.columns[field.column].get(row)));
+        let shown = values.filter(|(field, value)| field.keep_null || *value != Value::Null);
+        Arc::new(shown.map(|(field, value)| (field.name.clone(), value)).collect())
     }
 
     /// The fields behind a separator, and the closing bracket.

@@ -6,6 +6,7 @@
 use super::tick::Tick;
 use super::unread::explain_unread;
 use crate::batch::{Chunk, Rows};
+use crate::decode::DecodeNotes;
 use crate::decode::UnreadRecord;
 use crate::operators::key_times;
 use crate::run_state::{DeadRecord, RecordRemark, RunState};
@@ -36,6 +37,7 @@ pub struct DecodedChunk {
     pub advice: Vec<String>,
     /// Warnings about individual records.
     pub remarks: Vec<RecordRemark>,
+    pub notes: DecodeNotes,
 }
 
 impl DecodedChunk {
@@ -50,6 +52,7 @@ impl DecodedChunk {
             unread: None,
             advice: Vec::new(),
             remarks: Vec::new(),
+            notes: DecodeNotes::default(),
         }
     }
 }
@@ -87,6 +90,8 @@ fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> Sou
     shared.counters.records.fetch_add(decoded.records, Ordering::Relaxed);
     let is_live = decoded.chunk.now.is_some();
     decoded.advice.into_iter().for_each(|advice| shared.host.log("warn", advice));
+    shared.counters.missing_cells.fetch_add(decoded.notes.missing_cells, Ordering::Relaxed);
+    shared.counters.sequence_gaps.fetch_add(decoded.notes.sequence_gaps, Ordering::Relaxed);
     if decoded.no_reader > 0 && shared.counters.no_reader.fetch_add(decoded.no_reader, Ordering::Relaxed) == 0 {
         let explanation = explain_unread(&shared.plan, decoded.unread.as_ref());
         match is_live {

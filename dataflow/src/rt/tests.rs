@@ -93,6 +93,7 @@ fn decoded(seq: u64, readings: &[Reading], end: bool) -> DecodedChunk {
         no_reader: 0,
         unread: None,
         remarks: Vec::new(),
+        notes: Default::default(),
         advice: Vec::new(),
     }
 }

@@ -246,6 +246,7 @@ impl RecordScanner {
     fn of(syntax: &TextSyntax) -> RecordScanner {
         match syntax {
             TextSyntax::JsonLines | TextSyntax::Evt => RecordScanner::Lines,
+            TextSyntax::Frames(_) | TextSyntax::Mixed(_) => unreachable!("they have their own cutters"),
             TextSyntax::Json => RecordScanner::Json(JsonScanner::default()),
             TextSyntax::Csv(layout) => RecordScanner::Csv(RowScanner::new(layout.delimiter)),
         }

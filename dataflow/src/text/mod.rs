@@ -10,11 +10,13 @@
 
 mod cutter;
 mod encoding;
+mod frames;
 mod guess;
 pub(crate) mod json;
 
 pub use cutter::TextCutter;
 pub use encoding::TextEncoding;
+pub use frames::FrameCutter;
 pub use guess::{FormGuess, TextFormat, guess};
 
 use crate::decode::csv::CsvLayout;
@@ -39,6 +41,28 @@ pub enum TextSyntax {
     Json,
     /// Rows of CSV.
     Csv(Arc<CsvLayout>),
+    /// Self-delimiting payloads of the codec with this name.
+    Frames(Arc<str>),
+    /// Records of several files, each with its origin. Positions in it are not stored.
+    #[serde(skip)]
+    Mixed(Arc<[RecordSource]>),
+}
+
+/// Where a record of a [`TextSyntax::Mixed`] chunk comes from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordSource {
+    pub file: Arc<SourceFile>,
+    /// Its byte offset in the file.
+    pub position: u64,
+    /// `.evt`: the offset of the last BATCH before it, in ns.
+    pub batch: i64,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct SourceFile {
+    /// For dead letters; empty if the source is a single file.
+    pub name: Arc<str>,
+    pub syntax: TextSyntax,
 }
 
 /// Consecutive records of a text.

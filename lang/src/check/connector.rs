@@ -3,6 +3,7 @@
 use super::expression::{Constant, Expressions};
 use super::scope::EmptyScope;
 use crate::ast::{self, Arg, Ident};
+use crate::codec::CodecInfo;
 use crate::connector_kind::{ConnectorKindInfo, ParameterType};
 use crate::diagnostic::Diagnostic;
 use crate::plan;
@@ -22,6 +23,7 @@ pub struct KnownConnectors<'k> {
     pub registered: &'k [plan::Connector],
     /// The available kinds. If empty, kinds are not checked.
     pub kinds: &'k [ConnectorKindInfo],
+    pub codecs: &'k [CodecInfo],
 }
 
 /// A connector that overrides one that the program declares.
@@ -119,6 +121,11 @@ impl Expressions<'_> {
         let kind = &self.connectors[connector as usize].kind;
         let known = self.known.kinds.iter().find(|known| *known.name == **kind);
         self.known.kinds.is_empty() || known.is_some_and(|known| known.parameter(name).is_some())
+    }
+
+    /// Describes the kind of a connector, unless kinds are not checked.
+    pub fn kind_info(&self, connector: u32) -> Option<&ConnectorKindInfo> {
+        self.known.kinds.iter().find(|kind| *kind.name == *self.connectors[connector as usize].kind)
     }
 
     /// The kind of a connector.

@@ -319,7 +319,7 @@ impl<'w> NameCollector<'w> {
                 self.expr(b);
             }
             ExprKind::If(a, b, c) => [a, b, c].into_iter().for_each(|part| self.expr(part)),
-            ExprKind::Array(items) => items.iter().for_each(|item| self.expr(item)),
+            ExprKind::Array(items) | ExprKind::Template(items) => items.iter().for_each(|item| self.expr(item)),
             ExprKind::Map(entries) => entries.iter().for_each(|(_, value)| self.expr(value)),
             ExprKind::Lambda(params, body) => {
                 let locals = self.locals.len();

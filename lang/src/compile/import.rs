@@ -2,10 +2,12 @@
 
 use super::CompileOptions;
 use crate::ast::{Import, Item, Program};
+use crate::codec::schema_paths;
 use crate::diagnostic::Diagnostic;
 use crate::parser::parse;
 use crate::render::SourceText;
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 
 /// Most files of one program.
 const PROGRAM_FILES: usize = 1000;
@@ -26,8 +28,9 @@ pub(super) fn load(text: &str, options: &CompileOptions) -> Loaded {
     let mut unread: VecDeque<(String, String)> = VecDeque::from([(options.name.clone(), text.to_string())]);
     while let Some((name, text)) = unread.pop_front() {
         let file = loaded.programs.len();
-        let (program, diagnostics) = parse(&text, u16::try_from(file).expect("PROGRAM_FILES is below 2^16"));
+        let (mut program, diagnostics) = parse(&text, u16::try_from(file).expect("PROGRAM_FILES is below 2^16"));
         loaded.diagnostics.extend(diagnostics);
+        inline_schemas(&name, &mut program, options, &mut loaded.diagnostics);
         let mut imports = Vec::new();
         for import in program.items.iter().filter_map(import_of) {
             imports.push(match read(&name, import, options, numbers.len()) {
@@ -50,6 +53,20 @@ pub(super) fn load(text: &str, options: &CompileOptions) -> Loaded {
         loaded.sources.push(SourceText::new(name, text));
     }
     loaded
+}
+
+/// Replaces the paths of schemas with their contents. The checker skips those that cannot be read.
+fn inline_schemas(name: &str, program: &mut Program, options: &CompileOptions, diagnostics: &mut Vec<Diagnostic>) {
+    let unavailable = "files are not available here: deploy with `rarog apply`, or write the descriptor set as \
+                       \"data:;base64,…\"";
+    let mut known: HashMap<Arc<str>, Result<Arc<str>, String>> = HashMap::new();
+    for (path, span) in schema_paths(program) {
+        let read = || options.schemas.ok_or(unavailable)?(name, path).map(Arc::from);
+        *path = known.entry(path.clone()).or_insert_with(read).clone().unwrap_or_else(|why| {
+            diagnostics.push(Diagnostic::new("E0218", span, format!("cannot read {path}")).help(why));
+            "".into()
+        });
+    }
 }
 
 fn import_of(item: &Item) -> Option<&Import> {

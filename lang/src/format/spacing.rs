@@ -55,5 +55,5 @@ fn would_merge(left: &Piece, right: &Piece) -> bool {
 }
 
 fn is_wordy(kind: TokenKind) -> bool {
-    matches!(kind, TokenKind::Word | TokenKind::Int | TokenKind::Float | TokenKind::Duration)
+    matches!(kind, TokenKind::Word | TokenKind::Template | TokenKind::Int | TokenKind::Float | TokenKind::Duration)
 }

@@ -4,6 +4,7 @@
 
 pub mod number;
 pub mod quoted;
+pub mod template;
 mod token;
 
 pub use crate::expand::OriginMap;
@@ -48,6 +49,7 @@ impl Lexer<'_> {
                 b'/' if self.peek(1) == Some(b'/') => self.skip_line(),
                 b'/' if self.peek(1) == Some(b'*') => self.skip_block_comment(),
                 b'"' | b'\'' => self.string(),
+                b'f' if template::starts(&self.text[self.pos..]) => self.template(),
                 b'@' => self.time(),
                 b'0'..=b'9' => self.number(),
                 b'A'..=b'Z' | b'a'..=b'z' | b'_' => self.word(),
@@ -118,7 +120,7 @@ impl Lexer<'_> {
             let (start, end) = (self.pos + escape.start, self.pos + escape.end);
             if quoted.closed {
                 let message = format!("unknown escape {}", &self.text[start..end]);
-                self.report("E0106", start, end, message, "the escapes are \\n \\t \\r \\0 \\\\ \\\" \\' \\u{hex}");
+                self.report("E0106", start, end, message, quoted::ESCAPES);
             }
         }
         if !quoted.closed {
@@ -128,6 +130,17 @@ impl Lexer<'_> {
         }
         let whole = quoted.closed && quoted.bad_escapes.is_empty();
         self.push(if whole { TokenKind::Str } else { TokenKind::Error }, end);
+    }
+
+    fn template(&mut self) {
+        let rest = &self.text[self.pos..];
+        match template::scan(rest) {
+            Ok((_, length)) => self.push(TokenKind::Template, self.pos + length),
+            Err(template::TemplateError { at, code, message, help }) => {
+                self.report(code, self.pos + at, self.pos + at + 1, message.into(), help);
+                self.push(TokenKind::Error, self.pos + rest.find('\n').unwrap_or(rest.len()));
+            }
+        }
     }
 
     fn time(&mut self) {

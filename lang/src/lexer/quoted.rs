@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+pub(super) const ESCAPES: &str = "the escapes are \\n \\t \\r \\0 \\\\ \\\" \\' \\u{hex}";
+
 /// What [`scan`] finds.
 #[derive(Debug, PartialEq, Eq)]
 pub struct QuotedText {
@@ -62,6 +64,14 @@ pub fn value(text: &str) -> String {
     }
     value.push_str(rest);
     value
+}
+
+/// Parses the escape at the start of `text` into its character and length.
+pub(super) fn unescape(text: &str) -> Option<(char, usize)> {
+    match escape(text) {
+        Escape::Char(char, length) => Some((char, length)),
+        Escape::Bad(_) => None,
+    }
 }
 
 enum Escape {

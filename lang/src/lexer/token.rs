@@ -21,6 +21,8 @@ pub enum TokenKind {
     Time,
     /// `"text"`
     Str,
+    /// `f"{room} is warm"`
+    Template,
     /// Text that is no token; a diagnostic was given.
     Error,
     /// The end of the text.

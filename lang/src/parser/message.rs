@@ -28,6 +28,7 @@ fn found(kind: TokenKind, written: &str) -> String {
     match kind {
         TokenKind::End => "the end of the file".into(),
         TokenKind::Str => "a string".into(),
+        TokenKind::Template => "a text template".into(),
         _ if written.len() > 40 => "a long word".into(),
         _ => format!("`{written}`"),
     }

@@ -17,6 +17,7 @@ mod pattern;
 mod primary;
 mod statement;
 mod stream;
+mod template;
 mod types;
 
 use crate::ast::{Let, Program};

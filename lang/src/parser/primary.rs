@@ -163,6 +163,7 @@ impl Parser<'_> {
             TokenKind::Duration => ExprKind::Duration(number::duration(written).unwrap_or_default()),
             TokenKind::Time => ExprKind::Time(parse_timestamp_literal(&written[1..]).unwrap_or_default()),
             TokenKind::Str => ExprKind::Str(quoted::value(written).into()),
+            TokenKind::Template => return self.template(),
             TokenKind::Word => return self.word_primary(),
             TokenKind::OpenParen => return self.parenthesised(),
             TokenKind::OpenBracket => return self.array(),

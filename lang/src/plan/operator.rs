@@ -3,6 +3,7 @@
 //! [`Op::properties`] is the single source of these properties. Checkpointing, routing between threads, metrics, graphs
 //! and warnings all read it, and a new operator does not compile until it defines them all.
 
+use super::Payload;
 use super::{
     Aggregate, AlertPart, Branch, Changes, Enrich, Expr, InputId, Join, Key, Lookup, LookupWait, Sequence, SequenceKey,
     StreamId, Table, View, Window, join_key,
@@ -113,6 +114,9 @@ pub enum Op {
         webhook: Option<Arc<str>>,
         /// Message template.
         message: Vec<AlertPart>,
+        /// A body replaces the message.
+        #[serde(default, skip_serializing_if = "Payload::is_default")]
+        payload: Box<Payload>,
     },
     /// `to(C, …)`.
     Send {
@@ -120,9 +124,11 @@ pub enum Op {
         connector: u32,
         /// Constant parameters other than the connector.
         params: Vec<(Arc<str>, Value)>,
-        /// The template of `topic`, if the topic depends on the record. Evaluated on the node's layout.
+        /// The template of the topic, URL path or file path, if it depends on the record. Evaluated on the node's layout.
         #[serde(default)]
         topic: Vec<TopicPart>,
+        #[serde(default, skip_serializing_if = "Payload::is_default")]
+        payload: Box<Payload>,
         /// Whether the records are also results of the run, as in a stream without `emit`.
         output: bool,
     },

@@ -1,6 +1,7 @@
 //! External input: the messages that a `.from` reads and the event types that they are decoded into.
 
 use super::{Expr, LayoutId, Node, NodeId, Op, Plan, TableSubscription};
+use crate::codec::CodecUse;
 use crate::eval::written_time::TimeNotation;
 use crate::topic::TopicPattern;
 use crate::value::{Type, Value};
@@ -18,6 +19,9 @@ pub struct Subscription {
     pub params: Vec<(Arc<str>, Value)>,
     /// `timestamp:`
     pub time_field: Option<Arc<str>>,
+    /// `timestamp:` with an expression.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub computed_time: Option<ComputedTime>,
     /// `timestamp: null`
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_arrival: bool,
@@ -45,6 +49,15 @@ pub struct Subscription {
     /// Set if the `.from` belongs to a table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<TableSubscription>,
+}
+
+/// An event time that is computed from the fields of a record.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ComputedTime {
+    /// The fields that `value` reads as columns.
+    pub fields: Vec<Arc<str>>,
+    /// A timestamp, or a string or number to parse as one.
+    pub value: Expr,
 }
 
 fn last_part() -> UntypedMessage {
@@ -84,6 +97,7 @@ pub enum MessageFormat {
     Csv(Vec<Arc<str>>),
     /// Raw bytes, stored hex-encoded in the field `value`.
     Hex,
+    Codec(CodecUse),
 }
 
 /// An external event type that is read or declared.
@@ -96,6 +110,9 @@ pub struct Input {
     pub declared: Option<Vec<(Arc<str>, Type)>>,
     /// The field of `.from(timestamp:)`, else the first one declared `timestamp`.
     pub time_field: Option<Arc<str>>,
+    /// `timestamp:` with an expression.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub computed_time: Option<ComputedTime>,
     /// Whether a `.from` has `timestamp: null`, so that no field holds the event time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_arrival: bool,

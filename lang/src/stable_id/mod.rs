@@ -265,6 +265,9 @@ impl IdText<'_> {
             Op::Input(input) => {
                 let input = &self.known.plan.inputs[*input as usize];
                 self.add(&("input", &input.event, &input.time_field));
+                if let Some(computed) = &input.computed_time {
+                    self.add(&(&computed.fields, self.named(&computed.value, None)));
+                }
                 if input.by_arrival {
                     self.add(&"by arrival");
                 }

@@ -79,6 +79,11 @@ pub enum CheckpointError {
     InputTruncated { input: PathBuf, offset: u64, original: String },
     #[error("{} has changed, and its BATCH offsets decrease, so the event order differs; {OTHER_INPUT}", input.display())]
     InputReordered { input: PathBuf },
+    #[error(
+        "the checkpoint belongs to other inputs ({original}), or to another --sort setting, or a merged file has changed; \
+         use --forget to start over"
+    )]
+    InputsChanged { original: String },
     #[error("{} is not the input file of the checkpoint ({original}); {OTHER_INPUT}", input.display())]
     InputReplaced { input: PathBuf, original: String },
     /// Another error, prefixed with what it concerns.

@@ -1,5 +1,6 @@
 //! The manifest of a checkpoint: its pipeline, the input and output positions, and an index of the states that follow.
 
+use rarog_dataflow::codec::CodecState;
 use rarog_dataflow::text::TextForm;
 use rarog_lang::stable_id::StableId;
 use serde::{Deserialize, Serialize};
@@ -108,6 +109,9 @@ pub struct LivePosition {
     /// replica.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub markers: BTreeMap<String, String>,
+    /// What decoders have learned from the input so far.
+    #[serde(default, skip_serializing_if = "CodecState::is_empty")]
+    pub codecs: CodecState,
 }
 
 /// The position of one source.
@@ -143,6 +147,27 @@ pub struct SourcePosition {
     /// The format and encoding of a file, unless it is UTF-8 lines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub form: Option<TextForm>,
+    /// The position in each file of a glob or a followed path. `offset` and `form` then repeat those of the last one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub files: Vec<FileProgress>,
+}
+
+/// How far one of several files has been read.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct FileProgress {
+    /// Where it was last seen.
+    pub path: String,
+    pub inode: u64,
+    /// The length and CRC-32 of its first bytes, which identify it under any name.
+    pub head: (u32, u32),
+    /// The byte offset of its next record.
+    pub offset: u64,
+    /// The event time of the previous record, in ns.
+    pub time: i64,
+    /// `.evt`: offset of the last BATCH, ns.
+    pub batch: i64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub form: Option<TextForm>,
 }
 
 /// A position in a file, at a line boundary.
@@ -163,6 +188,12 @@ pub struct FilePosition {
     /// The length of a file that is read in the order of its BATCH offsets. `offset` then counts bytes in that order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordered: Option<u64>,
+    /// A checksum of the inputs if they are merged or sorted. `offset` then counts records in that order.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub merged: Option<u32>,
+    /// What decoders have learned from the input so far.
+    #[serde(default, skip_serializing_if = "CodecState::is_empty")]
+    pub codecs: CodecState,
     /// The format and encoding of the file, unless it is UTF-8 lines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub form: Option<TextForm>,

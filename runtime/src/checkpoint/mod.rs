@@ -39,10 +39,13 @@ mod writer;
 pub use chain::{ContentBlock, SharedContent};
 pub use error::{CheckpointError, CheckpointFormatError, OutputLoss, StorageError, TruncationError};
 pub use format::Checkpoint;
-pub use manifest::{FilePosition, InputPosition, LivePosition, OutputPosition, SinkManifest, SourcePosition};
+pub use manifest::{
+    FilePosition, FileProgress, InputPosition, LivePosition, OutputPosition, SinkManifest, SourcePosition,
+};
 pub use manifest::{KeyRouting, ReplicaLayout};
 pub use output::{StandardOutput, cut_back, position};
 pub use pauses::PauseSummary;
+pub use position::merged_checksum;
 pub use prepared::{InitialState, PreparedState};
 pub use redistribution::{NewReplica, RedistributedState, redistribute};
 pub use resume::StateFit;
@@ -57,6 +60,7 @@ use chain::CheckpointChain;
 use machine::{CheckpointAction, CheckpointInput, CheckpointJob, CheckpointMachine, CheckpointNotice};
 use parking_lot::{Condvar, Mutex};
 use prepared::ReadState;
+use rarog_connectors::connector::SyncHook;
 use rarog_dataflow::batch::Barrier;
 use rarog_dataflow::rt::SnapshotPause;
 use rarog_dataflow::snapshot::OperatorStates;
@@ -127,6 +131,8 @@ pub struct CompletedState {
     pub outputs: Vec<OutputPosition>,
     /// Output files to sync before the checkpoint is stored.
     pub files: Vec<File>,
+    /// The same for sinks that sync their files themselves.
+    pub syncs: Vec<SyncHook>,
     /// The dead letters, already flushed, to sync before the checkpoint is stored.
     pub dead_letters: DeadFile,
     /// For each client of [`LivePosition::clients`], the messages that it has received.

@@ -12,8 +12,20 @@ const LOOKED_AT: u64 = 4096;
 impl FilePosition {
     /// Reads the file and fills in the checksums.
     pub fn sealed(self) -> io::Result<FilePosition> {
+        if self.merged.is_some() {
+            return Ok(self);
+        }
         let looks = looks(Path::new(&self.path), self.offset)?;
         Ok(FilePosition { looks, ..self })
+    }
+
+    /// Checks that a run reads the same inputs in the same way. `merged` is their [`merged_checksum`], if any.
+    pub fn check_all(&self, input: &Path, merged: Option<u32>) -> Result<(), CheckpointError> {
+        match (self.merged, merged) {
+            (None, None) => self.check(input),
+            (stored, now) if stored == now => Ok(()),
+            _ => Err(CheckpointError::InputsChanged { original: self.path.clone() }),
+        }
     }
 
     /// Checks that `input` is the file that this position refers to. It may have grown since.
@@ -35,6 +47,18 @@ impl FilePosition {
             false => Err(CheckpointError::InputReplaced { input: input.into(), original: self.path.clone() }),
         }
     }
+}
+
+/// Identifies files that are merged or sorted. Unlike a single file they must not grow, which would change the order.
+pub fn merged_checksum<'p>(inputs: impl Iterator<Item = &'p Path>, is_sorted: bool) -> Result<u32, CheckpointError> {
+    let mut hasher = crc32fast::Hasher::new_with_initial(is_sorted.into());
+    for input in inputs {
+        let failed = |error| CheckpointError::read(input, error);
+        let length = std::fs::metadata(input).map_err(failed)?.len();
+        let (head, tail) = looks(input, length).map_err(failed)?;
+        [length, head.into(), tail.into()].iter().for_each(|number| hasher.update(&number.to_le_bytes()));
+    }
+    Ok(hasher.finalize())
 }
 
 /// Checksums of the beginning of a file and of what is before a place.

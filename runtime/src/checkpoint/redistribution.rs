@@ -244,8 +244,9 @@ fn positions(old: &OldReplicas, leader: usize, new: &NewReplica<'_>) -> Result<L
             source.silent_since = source.silent_since.max(before.silent_since);
         }
     }
-    let timers = live(&old[&leader])?.timers;
-    Ok(LivePosition { sources, clients: vec![], ended: false, timers, markers: new.markers.clone() })
+    // Replicas with a partition key all decode every message, so any of them has the whole state of the codecs.
+    let (timers, codecs) = live(&old[&leader]).map(|position| (position.timers, position.codecs.clone()))?;
+    Ok(LivePosition { sources, clients: vec![], ended: false, timers, markers: new.markers.clone(), codecs })
 }
 
 #[cfg(test)]
@@ -303,6 +304,7 @@ mod tests {
             rarog_id: "id".into(),
             options: SendOptions::default(),
             tag,
+            metadata: None,
         };
         let sink = |client: &str, next| SinkManifest { client: client.into(), connector: "c".into(), next };
         let of =

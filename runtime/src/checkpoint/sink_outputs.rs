@@ -18,7 +18,7 @@ pub struct SinkOutputs {
 /// Serializes outputs as an attachment.
 pub fn bytes(outputs: &[Output]) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for Output { topic, payload, rarog_id, options, tag } in outputs {
+    for Output { topic, payload, rarog_id, options, tag, .. } in outputs {
         bytes.extend_from_slice(&tag.to_le_bytes());
         for part in [topic.as_bytes(), rarog_id.as_bytes(), payload] {
             bytes.extend_from_slice(&(part.len() as u64).to_le_bytes());
@@ -41,7 +41,14 @@ pub fn read(mut bytes: &[u8]) -> Option<Vec<Output>> {
         let rarog_id = str::from_utf8(part(&mut bytes)?).ok()?.into();
         let payload = Bytes::copy_from_slice(part(&mut bytes)?);
         let (options, after) = bytes.split_first_chunk::<2>()?;
-        outputs.push(Output { topic, payload, rarog_id, options: SendOptions::from_bytes(*options), tag });
+        outputs.push(Output {
+            topic,
+            payload,
+            rarog_id,
+            options: SendOptions::from_bytes(*options),
+            tag,
+            metadata: None,
+        });
         bytes = after;
     }
     Some(outputs)
@@ -72,6 +79,7 @@ mod tests {
             rarog_id: "id".into(),
             options: SendOptions::from_bytes([u8::from(tag != 1), u8::from(tag == 2)]),
             tag,
+            metadata: None,
         };
         let outputs = [output(1, "a", b"x"), output(2, "a", b""), output(u64::MAX, "b/\u{e9}", &[0xFF, 0])];
         let written = bytes(&outputs);

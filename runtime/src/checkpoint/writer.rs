@@ -49,6 +49,7 @@ impl CheckpointWriter {
     fn sync(&self, state: &CompletedState) -> Result<(), OutputLoss> {
         state.dead_letters.sync()?;
         state.files.iter().try_for_each(File::sync_data).map_err(OutputLoss::File)?;
+        state.syncs.iter().try_for_each(|sync| sync()).map_err(OutputLoss::File)?;
         self.output.as_ref().map_or(Ok(()), |output| output.sync())
     }
 

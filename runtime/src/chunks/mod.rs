@@ -12,14 +12,22 @@ mod blocks;
 use crate::error::TextError;
 use blocks::{Blocks, READ_BYTES};
 use rarog_connectors::text::LineFormat;
+use rarog_dataflow::codec::{self, Codec};
 use rarog_dataflow::decode::csv::WantedColumns;
-use rarog_dataflow::text::{FormGuess, TextChunk, TextCutter, TextForm, TextFormat, TextSyntax, guess};
+use rarog_dataflow::decode::{Decoder, TopicReading};
+use rarog_dataflow::text::{
+    FormGuess, FrameCutter, TextChunk, TextCutter, TextEncoding, TextForm, TextFormat, TextSyntax, guess,
+};
+use rarog_lang::codec::Framing;
 use std::io::{self, Read};
 
 /// Bytes by which a guess goes on if those before were not enough.
 const GUESS_BYTES: usize = 64 * 1024;
 /// Bytes that are waited for at the most: a record may have as many.
 const GUESS_LIMIT_BYTES: usize = 1024 * 1024;
+
+/// The payloads of a codec in one chunk at most.
+const FRAMES: usize = 8192;
 
 pub struct ChunkCutter {
     cutter: FormCutter,
@@ -33,6 +41,8 @@ pub struct ChunkCutter {
     taken: Option<String>,
     /// What is looked for in the header of a table.
     columns: WantedColumns,
+    /// The codec whose payloads the text may consist of.
+    codec: Option<&'static Codec>,
     /// Records of a chunk at the most.
     most: usize,
     ended: bool,
@@ -43,6 +53,7 @@ enum FormCutter {
     Unknown(Vec<u8>, usize),
     Lines(Box<Blocks>, TextSyntax),
     Text(Box<TextCutter>),
+    Frames(FrameCutter),
 }
 
 impl ChunkCutter {
@@ -53,7 +64,7 @@ impl ChunkCutter {
     pub fn new(format: Option<TextFormat>, rows: Option<usize>, offset: u64, form: Option<TextForm>) -> ChunkCutter {
         let cutter = match &form {
             _ if offset == 0 => FormCutter::Unknown(Vec::new(), 0),
-            Some(form) => FormCutter::Text(Box::new(TextCutter::new(form, offset, rows))),
+            Some(form) => of_form(form, rows, offset),
             None => lines(format != Some(TextFormat::Evt), rows, offset),
         };
         ChunkCutter {
@@ -63,14 +74,30 @@ impl ChunkCutter {
             form,
             taken: None,
             columns: WantedColumns::default(),
+            codec: None,
             most: usize::MAX,
             ended: false,
         }
     }
 
-    /// Sets the CSV columns that the program needs.
-    pub fn with_columns(self, columns: WantedColumns) -> ChunkCutter {
-        ChunkCutter { columns, ..self }
+    /// Takes the CSV columns that the program needs, and the codec with which it reads the text.
+    pub fn for_reading(self, decoder: &Decoder, reading: &TopicReading) -> ChunkCutter {
+        ChunkCutter { columns: decoder.readings().columns(reading), ..self }.with_codec(reading.stream_codec())
+    }
+
+    /// Splits the text into payloads of a codec, unless its format is declared or it does not start like one.
+    pub fn with_codec(self, codec: Option<&'static Codec>) -> ChunkCutter {
+        let has_lines = codec.is_some_and(|codec| codec.info.framing == Framing::Lines);
+        ChunkCutter { format: self.format.or(has_lines.then_some(TextFormat::Lines)), codec, ..self }
+    }
+
+    /// Takes the note on the detected format, and a warning if columns are missing. `reading` is `None` for a file that
+    /// replaces all sources.
+    pub fn notes(&mut self, name: &str, decoder: &Decoder, reading: Option<&TopicReading>) -> Vec<String> {
+        let Some(taken) = self.taken() else { return Vec::new() };
+        let missing = self.form().and_then(|form| decoder.missing_columns(reading, &form.syntax));
+        let missing = missing.map(|missing| format!("warning: {name}: {missing}"));
+        std::iter::once(format!("{name}: {taken}")).chain(missing).collect()
     }
 
     /// Limits the number of records in the following chunks; `None` removes the limit.
@@ -95,7 +122,7 @@ impl ChunkCutter {
                 let count = input.read(blocks.room())?;
                 blocks.filled(count)
             }
-            FormCutter::Unknown(..) | FormCutter::Text(_) => {
+            FormCutter::Unknown(..) | FormCutter::Text(_) | FormCutter::Frames(_) => {
                 let mut bytes = vec![0; READ_BYTES];
                 let count = input.read(&mut bytes)?;
                 self.push(&bytes[..count]);
@@ -114,6 +141,7 @@ impl ChunkCutter {
             FormCutter::Unknown(head, _) => head.extend_from_slice(bytes),
             FormCutter::Lines(blocks, _) => _ = blocks.push(bytes),
             FormCutter::Text(cutter) => cutter.push(bytes),
+            FormCutter::Frames(cutter) => cutter.push(bytes),
         }
     }
 
@@ -124,6 +152,7 @@ impl ChunkCutter {
             FormCutter::Unknown(..) => {}
             FormCutter::Lines(blocks, _) => blocks.end(),
             FormCutter::Text(cutter) => cutter.end(),
+            FormCutter::Frames(cutter) => cutter.end(),
         }
     }
 
@@ -133,6 +162,7 @@ impl ChunkCutter {
             FormCutter::Unknown(..) => false,
             FormCutter::Lines(blocks, _) => blocks.is_empty(),
             FormCutter::Text(cutter) => cutter.is_empty(),
+            FormCutter::Frames(cutter) => cutter.is_empty(),
         }
     }
 
@@ -142,6 +172,7 @@ impl ChunkCutter {
             FormCutter::Unknown(..) => 0,
             FormCutter::Lines(blocks, _) => blocks.position(),
             FormCutter::Text(cutter) => cutter.position(),
+            FormCutter::Frames(cutter) => cutter.position(),
         }
     }
 
@@ -158,6 +189,7 @@ impl ChunkCutter {
         }
         Ok(match &mut self.cutter {
             FormCutter::Unknown(..) => None,
+            FormCutter::Frames(cutter) => cutter.cut(self.most.min(self.rows.unwrap_or(FRAMES))),
             FormCutter::Text(cutter) => {
                 cutter.limit(self.most);
                 cutter.cut(quiet, spare)
@@ -177,7 +209,13 @@ impl ChunkCutter {
 
     /// Looks at the first bytes, in steps of one size, so that what comes of a file does not depend on how it is read.
     fn recognise(&mut self, head: Vec<u8>, mut looked: usize) -> Result<(), TextError> {
+        let framed = self.codec.filter(|codec| codec.info.framing == Framing::SelfDelimiting && self.format.is_none());
         let found = loop {
+            if let Some(codec) = framed.filter(|_| FrameCutter::recognizes(&head)) {
+                let form =
+                    TextForm { encoding: TextEncoding::Utf8, syntax: TextSyntax::Frames(codec.info.name.into()) };
+                break FormGuess::Form { form, begin: 0, taken: None };
+            }
             let length = head.len().min(looked + GUESS_BYTES);
             let is_whole = self.ended && length == head.len() || length >= GUESS_LIMIT_BYTES;
             match guess(&head[..length], is_whole, self.format, &self.columns) {
@@ -196,7 +234,7 @@ impl ChunkCutter {
                 0
             }
             FormGuess::Form { form, begin, taken } => {
-                self.cutter = FormCutter::Text(Box::new(TextCutter::new(&form, begin, self.rows)));
+                self.cutter = of_form(&form, self.rows, begin);
                 (self.form, self.taken) = (Some(form), taken);
                 begin as usize
             }
@@ -215,6 +253,13 @@ pub fn text_format(format: LineFormat) -> TextFormat {
         LineFormat::Evt => TextFormat::Evt,
         LineFormat::Jsonl => TextFormat::Json,
         LineFormat::Csv => TextFormat::Csv,
+    }
+}
+
+fn of_form(form: &TextForm, rows: Option<usize>, offset: u64) -> FormCutter {
+    match &form.syntax {
+        TextSyntax::Frames(name) => FormCutter::Frames(FrameCutter::new(codec::named(name), offset)),
+        _ => FormCutter::Text(Box::new(TextCutter::new(form, offset, rows))),
     }
 }
 

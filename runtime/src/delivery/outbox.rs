@@ -246,7 +246,7 @@ mod tests {
 
     fn outputs(count: usize) -> Vec<Output> {
         let (topic, rarog_id, payload) = ("t".into(), "id".into(), Bytes::new());
-        vec![Output { topic, payload, rarog_id, options: SendOptions::default(), tag: 0 }; count]
+        vec![Output { topic, payload, rarog_id, options: SendOptions::default(), tag: 0, metadata: None }; count]
     }
 
     fn outbox(holds: bool, left: SinkOutputs) -> Outbox {

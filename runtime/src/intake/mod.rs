@@ -11,6 +11,7 @@ pub mod clocks;
 pub mod loading;
 mod observers;
 mod reinjection;
+mod replies;
 mod routing;
 mod tables;
 pub mod ticker;
@@ -31,12 +32,13 @@ use rarog_connectors::message::{Message, Receipt};
 use rarog_dataflow::batch::{Chunk, phase};
 use rarog_dataflow::decode::{
     DecodedMessages, Decoder, IncomingMessage, LastTime, RecordRouter, TimeCarry, TimeCarryChain, TopicReading,
-    batch_offset_behind,
+    TopicReadings, batch_offset_behind,
 };
 use rarog_dataflow::rt::{DecodedChunk, EmissionPace, Intake, PullResult};
 use rarog_dataflow::text::TextSyntax;
 use rarog_lang::plan::Plan;
 use rarog_lang::topic::MARKER_TOPICS;
+use replies::Replies;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -86,6 +88,8 @@ pub struct IntakeParts {
     pub checkpoints: Option<Arc<Checkpoints>>,
     /// Whether to consume nothing and wait for other replicas to end.
     pub stands_by: bool,
+    /// Whether the end of all files stops the run instead of ending event time.
+    pub keeps_time: bool,
     /// Selects this replica's records.
     pub router: Option<Arc<RecordRouter>>,
     /// Called when the end marker is reached.
@@ -108,6 +112,9 @@ pub struct LiveIntake {
     inputs: usize,
     state: Mutex<IntakeState>,
     clocks: Arc<Mutex<SourceClocks>>,
+    /// Held while a chunk is cut and decoded, if decoding depends on earlier chunks.
+    turn: Option<Mutex<()>>,
+    replies: Arc<Replies>,
 }
 
 struct IntakeState {
@@ -169,9 +176,11 @@ impl Drop for ClockPromise {
 impl LiveIntake {
     /// Creates an intake, which yields nothing until it is [attached](Self::attach). `idle` holds each source's idle
     /// timeout, `chunk` is the number of the first chunk, and `from` holds the start positions of the plan's sources.
-    pub fn new(parts: IntakeParts, plan: &Plan, idle: &[Duration], chunk: u64, from: LivePosition) -> LiveIntake {
+    pub fn new(parts: IntakeParts, plan: &Plan, idle: &[Duration], chunk: u64, mut from: LivePosition) -> LiveIntake {
         let mut clocks = SourceClocks::new(plan, idle, Instant::now());
         clocks.resume(&from, parts.checkpointed_at, wall_clock());
+        let decoder = Arc::new(Decoder::new(plan));
+        decoder.readings().restore(&std::mem::take(&mut from.codecs));
         let state = IntakeState {
             sources: Vec::new(),
             is_attached: false,
@@ -197,7 +206,9 @@ impl LiveIntake {
         };
         LiveIntake {
             parts,
-            decoder: Arc::new(Decoder::new(plan)),
+            turn: decoder.readings().is_stateful().then(Mutex::default),
+            replies: Arc::default(),
+            decoder,
             inputs: plan.inputs.len(),
             state: Mutex::new(state),
             clocks: Arc::new(Mutex::new(clocks)),
@@ -350,6 +361,7 @@ impl LiveIntake {
             clocks: self.clocks.clone(),
             progress: self.parts.progress.clone(),
             taken: state.taken.clone(),
+            readings: self.decoder.readings().clone(),
         })
     }
 
@@ -417,7 +429,13 @@ impl LiveIntake {
                 self.parts.notice.iter().for_each(|notice| notice());
             }
             if let Some(source) = state.sources[index].ended() {
-                self.clocks.lock().ended(source);
+                let has_ended = |source: &OpenSource| source.ended().is_some() || source.polled().is_some();
+                if self.parts.keeps_time && state.sources.iter().all(has_ended) {
+                    state.stopping = true;
+                    state.sources.iter().for_each(OpenSource::stop);
+                } else {
+                    self.clocks.lock().ended(source);
+                }
             }
             for body in bodies {
                 self.note_best_effort_rows(state, index, &body);
@@ -474,9 +492,10 @@ impl LiveIntake {
                 self.cut_messages(state, inlet, (messages, readings), (&[source], is_routed), false, now)
             }
             ChunkBody::Refresh(part, source) => self.cut_refresh(state, inlet, (part, source), now),
-            ChunkBody::Text(records) => {
+            ChunkBody::Text(mut records) => {
                 let position = &mut state.position.sources[records.source as usize];
                 (position.offset, position.form) = (records.part.behind, records.form.clone());
+                position.files = std::mem::take(&mut records.files);
                 self.cut_text(state, inlet, records, now)
             }
         }
@@ -519,18 +538,20 @@ impl LiveIntake {
             checkpoints.count(messages.len());
             // The end of a backlog is detected only after its messages are acknowledged.
             let ends_backlog = state.backlogs.is_awaited && state.backlogs.is_unread(inlet as usize);
-            if ends_backlog || source_of_inlet.is_some_and(|source| source.is_waited_for()) {
+            if ends_backlog || source_of_inlet.as_ref().is_some_and(|source| source.is_waited_for()) {
                 checkpoints.hurry();
             }
         }
         let stand = self.seal(state, &mut chunk, false);
         let (progress, clocks) = (self.parts.progress.clone(), self.clocks.clone());
+        let replies = self.replies.clone();
         PullResult::Chunk(Box::new(move || {
             let incoming = messages.iter().zip(&readings);
             let incoming: Vec<IncomingMessage> =
                 incoming.map(|(message, reading)| IncomingMessage { payload: &message.payload, reading }).collect();
             let seq = chunk.seq;
-            let DecodedMessages { chunk: decoded, messages: of_records } = decoding.decode(chunk, &incoming);
+            let DecodedMessages { chunk: mut decoded, messages: of_records } = decoding.decode(chunk, &incoming);
+            replies.send(&mut decoded, source_of_inlet.as_deref());
             let one_each = of_records.len() == messages.len() && (0..).zip(&of_records).all(|(at, of)| at == *of);
             if !one_each {
                 progress.records(seq, of_records);
@@ -552,7 +573,7 @@ impl LiveIntake {
         let TextRecords { part, reading, source, by_arrival, .. } = records;
         let mut chunk = self.frame(state, source, now);
         state.last_input = chunk.seq;
-        let count = || part.text.iter().filter(|byte| **byte == b'\n').count() as u64;
+        let count = || part.text.iter().filter(|byte| **byte == b'\n').count().max(part.ends.len()) as u64;
         self.parts.observers.show(chunk.seq, count, state.wall, || match part.syntax {
             TextSyntax::Evt => ObservedRecords::EvtLines(part.text.clone()),
             _ => ObservedRecords::JsonLines(self.decoder.json_lines(&part)),
@@ -622,6 +643,28 @@ impl LiveIntake {
 
 impl Intake for LiveIntake {
     fn pull(&self) -> PullResult {
+        in_turn(self.turn.as_ref(), || self.next())
+    }
+
+    fn on_data(&self, wake: Box<dyn Fn() + Send + Sync>) {
+        self.parts.wakers.add(wake);
+    }
+}
+
+/// Pulls a chunk. With a `turn`, it is decoded before the next one is cut.
+pub(crate) fn in_turn(turn: Option<&Mutex<()>>, pull: impl FnOnce() -> PullResult) -> PullResult {
+    let turn = turn.map(Mutex::lock);
+    match pull() {
+        PullResult::Chunk(decode) if turn.is_some() => {
+            let decoded = decode();
+            PullResult::Chunk(Box::new(|| decoded))
+        }
+        other => other,
+    }
+}
+
+impl LiveIntake {
+    fn next(&self) -> PullResult {
         let mut state = self.state.lock();
         let now = Instant::now();
         if state.ended {
@@ -676,10 +719,6 @@ impl Intake for LiveIntake {
             Some(_) => PullResult::Pending,
         }
     }
-
-    fn on_data(&self, wake: Box<dyn Fn() + Send + Sync>) {
-        self.parts.wakers.add(wake);
-    }
 }
 
 /// Where the sources stand behind a chunk with a barrier, as far as it is known when the chunk is cut.
@@ -690,13 +729,16 @@ struct BarrierPositions {
     clocks: Arc<Mutex<SourceClocks>>,
     progress: Arc<DeliveryProgress>,
     taken: Vec<Receipt>,
+    readings: Arc<TopicReadings>,
 }
 
 /// The chunk is decoded, and all before it are or will be without waiting for this one.
 fn settle(stand: Option<BarrierPositions>, chunk: u64) {
-    let Some(BarrierPositions { checkpoints, mut position, last_times, clocks, progress, taken }) = stand else {
+    let Some(BarrierPositions { checkpoints, mut position, last_times, clocks, progress, taken, readings }) = stand
+    else {
         return;
     };
+    position.codecs = readings.save();
     clocks.lock().save(&mut position);
     for (source, last_time) in position.sources.iter_mut().zip(last_times) {
         source.time = last_time.time();
@@ -741,6 +783,7 @@ mod tests {
             pace: Arc::default(),
             checkpoints: None,
             stands_by: false,
+            keeps_time: false,
             router: None,
             observers: Arc::default(),
             loading: Vec::new(),
@@ -757,12 +800,12 @@ mod tests {
         let from = LivePosition { sources: vec![SourcePosition::default()], ..LivePosition::default() };
         let intake = LiveIntake::new(parts(), &plan, &[], 0, from);
         let closed = Arc::new(AtomicBool::new(false));
-        let source = OpenSource::Messages(RoutedMessages::new(
+        let source = OpenSource::Messages(Box::new(RoutedMessages::new(
             Arc::new(Closable(closed.clone())),
             Vec::new(),
             Default::default(),
             intake.decoder.readings().clone(),
-        ));
+        )));
         intake.stop();
         intake.attach(vec![source]);
         assert!(closed.load(Ordering::Acquire));
@@ -781,12 +824,12 @@ mod tests {
         let (filter, position_name) = ("t".to_owned(), String::new());
         let route = SourceRoute { filter, source: 0, subscriptions: vec![], position_name, tables: vec![] };
         let is_own = PayloadFilter::new(|payload| payload == b"own");
-        intake.attach(vec![OpenSource::Messages(RoutedMessages::new(
+        intake.attach(vec![OpenSource::Messages(Box::new(RoutedMessages::new(
             Arc::new(TwoMessages(AtomicUsize::new(0))),
             vec![route],
             (Some(is_own), SessionMarkers::default()),
             intake.decoder.readings().clone(),
-        ))]);
+        )))]);
         woken.store(false, Ordering::Release);
         assert!(matches!(intake.pull(), PullResult::Pending));
         assert!(woken.load(Ordering::Acquire), "the source tells only of what comes to nothing");

@@ -13,19 +13,16 @@ use crate::enrichment::Enrichment;
 use crate::intake::IntakeObservers;
 use crate::reporter::{Reporter, on_one_line};
 use crate::run_report::RunReport;
-use crate::sink::alert::AlertText;
-use crate::sink::record_topic::RecordTopic;
+use crate::sink::content::OutputContent;
 use crate::sink::{OpenSink, SinkReports};
 use crate::wiring::{EndpointName, NodeOutput};
-use bytes::Bytes;
 use parking_lot::Mutex;
-use rarog_connectors::message::{Outcome, Output, RefusedOutput, Ticket};
-use rarog_dataflow::batch::phase;
-use rarog_dataflow::encode::Encoder;
+use rarog_connectors::message::{Outcome, Output};
+use rarog_dataflow::batch::{Chunk, phase};
 use rarog_dataflow::operators::EnrichRequest;
-use rarog_dataflow::rt::{CompletedChunk, DeadRecord, Host, OutputRows, RecordRemark, SnapshotPause};
+use rarog_dataflow::rt::{CompletedChunk, DeadRecord, Host, OutputRows, RecordRemark, SnapshotPause, outputs_in_order};
 use rarog_dataflow::snapshot::OperatorStates;
-use rarog_lang::plan::{NodeId, Op, Plan};
+use rarog_lang::plan::{NodeId, Plan};
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
@@ -34,18 +31,8 @@ use std::sync::{Arc, OnceLock};
 
 /// A node that sends.
 struct OutputSender {
-    sending: NodeOutput,
-    /// If it depends on the record.
-    topic: Option<RecordTopic>,
     content: OutputContent,
     firing: FiringKind,
-}
-
-/// What it sends.
-enum OutputContent {
-    Record(Encoder),
-    /// A message about it.
-    Alert(AlertText),
 }
 
 /// Observes the outputs of a pipeline. Called on a shared dataflow thread, so it must not block.
@@ -82,6 +69,7 @@ pub struct HostParts {
 
 pub struct LiveHost {
     parts: HostParts,
+    plan: Arc<Plan>,
     senders: Vec<Option<OutputSender>>,
     observer: OnceLock<Arc<dyn OutputObserver>>,
     /// Records of each source in the chunks before, for sources with positions.
@@ -117,20 +105,14 @@ impl LiveCheckpointing {
 
 impl LiveHost {
     /// `sending`: the output of each node, if it has one. `records`: each source's record count before the first chunk.
-    pub fn new(parts: HostParts, plan: &Plan, sending: Vec<Option<NodeOutput>>, records: Vec<u64>) -> LiveHost {
+    pub fn new(parts: HostParts, plan: &Arc<Plan>, sending: Vec<Option<NodeOutput>>, records: Vec<u64>) -> LiveHost {
         let sender = |(node, sending): (usize, Option<NodeOutput>)| {
-            let sending = sending?;
-            let layout = &plan.layouts[plan.nodes[node].layout as usize];
-            let content = match &plan.nodes[node].op {
-                Op::Alert { message, .. } => OutputContent::Alert(AlertText::new(plan, node as NodeId, message)),
-                _ => OutputContent::Record(Encoder::new(layout)),
-            };
-            let has_topics = !sending.topic.is_empty();
-            let topic = has_topics.then(|| RecordTopic::new(plan, node as NodeId, &sending.topic));
-            Some(OutputSender { sending, topic, content, firing: FiringKind::of(plan, node as NodeId) })
+            let content = OutputContent::new(plan, node as NodeId, sending?);
+            Some(OutputSender { content, firing: FiringKind::of(plan, node as NodeId) })
         };
         LiveHost {
             parts,
+            plan: plan.clone(),
             senders: sending.into_iter().enumerate().map(sender).collect(),
             observer: OnceLock::new(),
             positions: Mutex::new(records),
@@ -149,11 +131,12 @@ impl LiveHost {
         let dead_letters = self.parts.dead_file.clone();
         dead_letters.flush()?;
         let (outputs, files) = storing.outputs().map_err(OutputLoss::File)?;
+        let syncs = self.parts.sinks.iter().filter_map(|open| open.sink.barrier(seq)).collect();
         let records = self.positions.lock().clone();
         let progress = Arc::downgrade(&self.parts.progress);
         let store = move || {
             let seen = progress.upgrade().map(|progress| progress.seen(seq)).unwrap_or_default();
-            let state = CompletedState { states, pause, records, outputs, files, dead_letters, seen, sinks };
+            let state = CompletedState { states, pause, records, outputs, files, syncs, dead_letters, seen, sinks };
             storing.checkpoints.store(seq, state);
         };
         self.parts.progress.when_done(seq, Box::new(store));
@@ -230,22 +213,23 @@ impl LiveHost {
             ChunkOrigin::Positions => self.position(chunk.source, chunk.clocks.len()),
             ChunkOrigin::Messages(_) | ChunkOrigin::Time => 0,
         };
+        let mut by_sink: Vec<Vec<(&OutputRows, &OutputSender)>> = vec![Vec::new(); self.parts.sinks.len()];
         for of_node in &completed.outputs {
             let Some(sender) = &self.senders[of_node.node as usize] else { continue };
-            let mut causes: Vec<u64> = of_node.rows.pos.iter().map(|pos| pos >> phase::BITS).collect();
-            match origin {
-                ChunkOrigin::Messages(_) => self.parts.progress.messages(chunk.seq, &mut causes),
-                ChunkOrigin::Positions => causes.iter_mut().for_each(|cause| *cause += first),
-                ChunkOrigin::Time => {}
-            }
-            let open = &self.parts.sinks[sender.sending.sink];
-            let tags = match open.holding() {
-                // The outbox gives them numbers. No message waits for them.
-                Some(_) => vec![0; causes.len()],
-                None => self.parts.progress.caused(chunk.seq, causes.iter().copied()),
+            by_sink[sender.content.sending.sink].push((of_node, sender));
+        }
+        for (open, nodes) in self.parts.sinks.iter().zip(by_sink).filter(|(_, nodes)| !nodes.is_empty()) {
+            let of_node = |node: &(_, _)| self.outputs(open, *node, (chunk, &origin, first));
+            let mut outputs: Vec<Vec<Option<Output>>> = nodes.iter().map(of_node).collect();
+            let outputs: Vec<Output> = match &mut outputs[..] {
+                [only] => std::mem::take(only).into_iter().flatten().collect(),
+                // An all-clear from one stream must not overtake the alarm from another.
+                several => {
+                    let rows: Vec<&OutputRows> = nodes.iter().map(|(rows, _)| *rows).collect();
+                    let order = outputs_in_order(&self.plan, &rows);
+                    order.into_iter().filter_map(|(node, row)| several[node][row].take()).collect()
+                }
             };
-            let outputs = self.outputs(sender, of_node, (&origin, chunk.source), &causes, tags);
-            let outputs = self.with_topics(sender, of_node, outputs);
             self.sent.fetch_add(outputs.len() as u64, Ordering::Relaxed);
             match open.holding() {
                 Some(outbox) => {
@@ -258,54 +242,37 @@ impl LiveHost {
         Ok(holds)
     }
 
+    /// Returns the output of each row, or `None` where it has become a dead letter. `first` is the position of the
+    /// chunk's first record.
     fn outputs(
         &self,
-        sender: &OutputSender,
-        of_node: &OutputRows,
-        origin: (&ChunkOrigin, u32),
-        causes: &[u64],
-        tags: Vec<u64>,
-    ) -> Vec<Output> {
-        let rows = &of_node.rows;
-        let mut ids = OutputIds::new(self.parts.identity, (of_node.node, sender.firing), origin, causes);
-        let alerts = if let OutputContent::Alert(text) = &sender.content { text.bodies(rows) } else { Vec::new() };
-        let mut buffer = Vec::new();
-        let output = |(row, tag): (usize, u64)| {
-            buffer.clear();
-            match &sender.content {
-                OutputContent::Record(encoder) => encoder.flat(&mut buffer, rows, row),
-                OutputContent::Alert(_) => buffer.extend_from_slice(&alerts[row]),
-            }
-            Output {
-                topic: sender.sending.destination.topic.clone(),
-                payload: Bytes::copy_from_slice(&buffer),
-                rarog_id: ids.next(rows, row, &buffer).text().into(),
-                options: sender.sending.destination.options,
-                tag,
-            }
-        };
-        tags.into_iter().enumerate().map(output).collect()
-    }
-
-    /// The outputs with the topics that their records have. Those without one are written off.
-    fn with_topics(&self, sender: &OutputSender, of_node: &OutputRows, outputs: Vec<Output>) -> Vec<Output> {
-        let Some(topic) = &sender.topic else { return outputs };
-        let (mut sent, mut refused) = (Vec::with_capacity(outputs.len()), Vec::new());
-        for (output, topic) in outputs.into_iter().zip(topic.topics(&of_node.rows)) {
-            match topic {
-                Ok(topic) => sent.push(Output { topic, ..output }),
-                Err(error) => refused.push(RefusedOutput { ticket: Ticket(0), output, reason: error.to_string() }),
-            }
+        open: &OpenSink,
+        (OutputRows { node, rows }, sender): (&OutputRows, &OutputSender),
+        (chunk, origin, first): (&Chunk, &ChunkOrigin, u64),
+    ) -> Vec<Option<Output>> {
+        let mut causes: Vec<u64> = rows.pos.iter().map(|pos| pos >> phase::BITS).collect();
+        match origin {
+            ChunkOrigin::Messages(_) => self.parts.progress.messages(chunk.seq, &mut causes),
+            ChunkOrigin::Positions => causes.iter_mut().for_each(|cause| *cause += first),
+            ChunkOrigin::Time => {}
         }
-        if self.parts.sinks[sender.sending.sink].holding().is_some() {
+        let tags = match open.holding() {
+            // The outbox gives them numbers. No message waits for them.
+            Some(_) => vec![0; causes.len()],
+            None => self.parts.progress.caused(chunk.seq, causes.iter().copied()),
+        };
+        let mut ids = OutputIds::new(self.parts.identity, (*node, sender.firing), (origin, chunk.source), &causes);
+        let outputs = sender.content.outputs(rows, tags, |row, json| ids.next(rows, row, json).text().into());
+        let mut refused = Vec::new();
+        let outputs = outputs.into_iter().map(|output| output.map_err(|refusal| refused.push(refusal)).ok()).collect();
+        if open.holding().is_some() {
             // Nobody waits for them.
             let undeliverable = &self.parts.sink_reports.undeliverable;
             refused.iter().for_each(|refused| _ = undeliverable(&refused.output, &refused.reason));
         } else if !refused.is_empty() {
-            let refused: Vec<Outcome> = refused.into_iter().map(|refused| Outcome::Failed(Box::new(refused))).collect();
-            self.parts.sink_reports.outcomes(&refused);
+            self.parts.sink_reports.outcomes(&refused.into_iter().map(Outcome::Failed).collect::<Vec<_>>());
         }
-        sent
+        outputs
     }
 }
 

@@ -8,6 +8,7 @@ mod sinks;
 pub mod status;
 pub mod watch;
 
+use crate::checkpoint::SourcePosition;
 use crate::checkpoint::{Checkpoints, FinalCheckpoint, PauseSummary, SinkOutputs, StandardOutput};
 use crate::dead_letters::DeadLetterStore;
 use crate::delivery::output_id::ProducerIdentity;
@@ -26,15 +27,16 @@ use crate::secrets::Secrets;
 use crate::sink::OpenSink;
 use crate::source::{OpenSource, TextStart};
 use crate::stop::Stop;
+use crate::wiring::SourceRoute;
 use crate::wiring::{EndpointName, SourceEndpoint, Wiring};
 use parking_lot::Mutex;
 use rarog_connectors::connector::{ConnectionState, LostMessages, MessageCounts, Sink, SourceHooks, StateHook};
 use rarog_connectors::error::OpenError;
+use rarog_connectors::file::FileRecovery;
 use rarog_dataflow::decode::RecordRouter;
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{Counters, Gauges, PipelineJob};
 use rarog_dataflow::table::Tables;
-use rarog_dataflow::text::TextForm;
 use rarog_lang::plan::Plan;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -93,9 +95,9 @@ impl LivePipeline {
             checkpointed_at,
         } = beginning;
         context.output.begin(start.chunk > 0 && changes.is_none());
-        let places: Vec<(u64, Option<TextForm>)> =
-            position.sources.iter().map(|source| (source.offset, source.form.clone())).collect();
+        let places = position.sources.clone();
         let records = position.sources.iter().map(|source| source.records).collect();
+        prepare_files(name, &mut wiring, (start.chunk, checkpoints.as_deref()), options)?;
         let storing = storing(&wiring, checkpoints.clone(), standard);
         let Wiring { plan, sources, sinks, requests, sending, idle, warnings } = wiring;
         let secrets = &context.secrets;
@@ -139,6 +141,7 @@ impl LivePipeline {
             pace: counters.pace.clone(),
             checkpoints: checkpoints.clone(),
             stands_by: options.stands_by,
+            keeps_time: options.keeps_time,
             router: options.partition.as_ref().map(|partition| Arc::new(RecordRouter::new(&plan, partition))),
             notice: options.notice.clone(),
         };
@@ -198,7 +201,7 @@ impl LivePipeline {
     fn connect(
         self: &Arc<Self>,
         sources: Vec<SourceEndpoint>,
-        places: Vec<(u64, Option<TextForm>)>,
+        places: Vec<SourcePosition>,
         watch: ConnectionWatch,
         options: PipelineOptions,
     ) -> Result<(), PipelineError> {
@@ -266,21 +269,20 @@ impl LivePipeline {
     fn open_sources(
         &self,
         sources: Vec<SourceEndpoint>,
-        places: &[(u64, Option<TextForm>)],
+        places: &[SourcePosition],
         watch: &ConnectionWatch,
         options: &PipelineOptions,
     ) -> Result<Vec<OpenSource>, OpenError> {
         let open = |mut end: SourceEndpoint| {
             let place = end.routes.first().and_then(|route| places.get(route.source as usize));
-            let (position, form) = place.cloned().unwrap_or_default();
             end.setup.set_connect_timeout(options.connect_timeout);
             let what = end.setup.describe();
             let (wakers, trouble) = (self.trouble.wakers.clone(), self.trouble.clone());
             let of_text = trouble.clone();
             let start = TextStart {
-                position,
-                form,
-                say: watch.speaker(),
+                position: place.cloned().unwrap_or_default(),
+                plan: self.plan.clone(),
+                say: watch.speaker().into(),
                 // Whoever reads a text holds the intake, which a failure stops: it is told from another thread.
                 failed: Box::new(move |error| {
                     let of_text = of_text.clone();
@@ -351,6 +353,11 @@ impl LivePipeline {
     /// Returns the number of records dropped by lookups, and the number for which `.enrich` got no answer.
     pub fn misses(&self) -> [u64; 2] {
         [&self.counters.no_row, &self.counters.no_answer].map(|count| count.load(Ordering::Relaxed))
+    }
+
+    /// Returns the number of CSV cells that were read as null, and of Sparkplug sequence gaps.
+    pub fn input_gaps(&self) -> [u64; 2] {
+        [&self.counters.missing_cells, &self.counters.sequence_gaps].map(|count| count.load(Ordering::Relaxed))
     }
 
     /// Returns the operator metrics.
@@ -625,6 +632,29 @@ impl LivePipeline {
             say(format!("{leftovers} messages came from subscriptions left by an earlier run of {}", self.name));
         }
     }
+}
+
+/// Tells sources to sort, and sinks where the run resumes.
+fn prepare_files(
+    name: &str,
+    wiring: &mut Wiring,
+    (next_chunk, checkpoints): (u64, Option<&Checkpoints>),
+    options: &PipelineOptions,
+) -> Result<(), PipelineError> {
+    let mut of_streams = wiring.sources.iter_mut().filter(|end| !end.routes.iter().all(SourceRoute::is_for_tables));
+    if options.sorts
+        && let Some(end) = of_streams.find_map(|end| (!end.setup.sort()).then_some(&end.name))
+    {
+        let why = format!("--sort needs files that end, but connector {} has no end; use --input", end.connector);
+        return Err(PipelineError::Unusable(why));
+    }
+    let Some(checkpoints) = checkpoints.filter(|checkpoints| !checkpoints.is_at_end()) else { return Ok(()) };
+    let folder = options.checkpoints.as_ref().map(|settings| settings.dir.clone());
+    // On a cluster, a rescaled replica runs beside its predecessor of the same name.
+    let pipeline = if folder.is_some() { name.into() } else { format!("{name}{}", checkpoints.incarnation) };
+    let recovery = FileRecovery { folder, pipeline, next_chunk, forgets: options.forget };
+    wiring.sinks.iter_mut().for_each(|end| end.setup.recover(&recovery));
+    Ok(())
 }
 
 /// What a checkpoint says beside the states of the operators.

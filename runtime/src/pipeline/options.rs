@@ -26,6 +26,10 @@ pub struct PipelineOptions {
     pub notice: Option<ChangeHook>,
     /// Whether to create the sessions and then wait for other replicas to end.
     pub stands_by: bool,
+    /// Whether files are sorted by event time.
+    pub sorts: bool,
+    /// Whether event time stops at the last event when all files have ended.
+    pub keeps_time: bool,
     /// The records to keep, if replicas partition them after decoding.
     pub partition: Option<ReplicaPartition>,
     /// Detects a takeover of the client ids.

@@ -110,6 +110,7 @@ fn outbox(
 /// A checkpoint behind this chunk is stored: what waited for it goes out.
 pub(super) fn stored(sinks: &[OpenSink], chunk: u64, trouble: &PipelineFailure) {
     for OpenSink { sink, outbox, .. } in sinks {
+        sink.checkpoint_stored(chunk);
         if let Some(Err(error)) = outbox.as_ref().map(|outbox| outbox.stored(chunk, &**sink)) {
             trouble.fail(PipelineError::Unusable(format!("cannot write outputs: {error}")));
         }

@@ -11,6 +11,7 @@
 
 mod batch_order;
 pub mod host;
+mod merged;
 mod parts;
 mod pipe;
 mod shown;
@@ -21,8 +22,11 @@ use crate::checkpoint::{Checkpoints, FilePosition, InputPosition};
 use crate::chunks::ChunkCutter;
 use crate::error::{InputError, TextError};
 use crate::files;
+use crate::intake::in_turn;
 use crate::reporter::Reporter;
 use batch_order::{BatchOrder, OrderedFile};
+pub use merged::MergedInputs;
+use merged::MergedReplay;
 use parking_lot::Mutex;
 use parts::ChunkParts;
 use pipe::{Pipe, PipeRead};
@@ -56,6 +60,10 @@ struct ReplayShared {
     /// Of a file that is read in another order than that in which it stands.
     order: Option<Arc<BatchOrder>>,
     pace: Arc<EmissionPace>,
+    /// Whether the end of the input leaves event time at the last event.
+    keeps_time: bool,
+    /// Held while a chunk is cut and decoded, if decoding depends on earlier chunks.
+    turn: Option<Mutex<()>>,
     state: Mutex<ReplayState>,
     /// Buffers of chunks that have been decoded.
     spare: Mutex<Vec<Vec<u8>>>,
@@ -97,12 +105,15 @@ pub struct ReplayStart {
     pub pace: Arc<EmissionPace>,
     /// The table files, which are read before the input.
     pub tables: TableFiles,
+    /// Whether the end of the input leaves event time at the last event.
+    pub keeps_time: bool,
 }
 
 enum ReplayInput {
     File(File),
     Ordered(OrderedFile),
     Pipe(Pipe),
+    Merged(Box<MergedReplay>),
 }
 
 /// The file, and its size if it has one.
@@ -132,7 +143,7 @@ impl Replay {
         batch_rows: Option<usize>,
         from: ReplayStart,
     ) -> Result<Replay, InputError> {
-        let ReplayStart { chunk, position, checkpoints, reporter, shown_to, pace, tables } = from;
+        let ReplayStart { position, checkpoints, .. } = &from;
         let failed = |error: std::io::Error| InputError::file(input, error);
         let (mut source, total) = open(input)?;
         let mut order = None;
@@ -153,14 +164,44 @@ impl Replay {
             ReplayInput::Pipe(_) if checkpoints.is_some() => {
                 return Err(InputError::NotSeekable(input.into()));
             }
-            ReplayInput::File(_) | ReplayInput::Ordered(_) | ReplayInput::Pipe(_) => {}
+            _ => {}
         }
-        let decoder = Decoder::new(&plan);
-        let columns = decoder.readings().columns(&decoder.readings().of_lines(None));
+        let name = if files::is_stdin(input) { "standard input".to_string() } else { input.display().to_string() };
+        let cutter = ChunkCutter::new(format, batch_rows, position.offset, position.form.clone());
+        Ok(Replay::new((name, source, total), cutter, order, &plan, from))
+    }
+
+    /// Opens files that are merged by event time, or sorted. Sorting reads them completely.
+    pub fn merged(
+        inputs: &MergedInputs,
+        plan: &Plan,
+        batch_rows: Option<usize>,
+        from: ReplayStart,
+    ) -> Result<Replay, InputError> {
+        let source = ReplayInput::Merged(Box::new(MergedReplay::open(inputs, plan, batch_rows, &from)?));
+        Ok(Replay::new(
+            (inputs.name(), source, inputs.bytes()),
+            ChunkCutter::new(None, None, 0, None),
+            None,
+            plan,
+            from,
+        ))
+    }
+
+    fn new(
+        (name, source, total): (String, ReplayInput, Option<u64>),
+        cutter: ChunkCutter,
+        order: Option<Arc<BatchOrder>>,
+        plan: &Plan,
+        from: ReplayStart,
+    ) -> Replay {
+        let ReplayStart { chunk, position, checkpoints, reporter, shown_to, pace, tables, keeps_time } = from;
+        let decoder = Decoder::new(plan);
+        decoder.readings().restore(&position.codecs);
         let state = ReplayState {
             tables,
             source,
-            cutter: ChunkCutter::new(format, batch_rows, position.offset, position.form).with_columns(columns),
+            cutter: cutter.for_reading(&decoder, &decoder.readings().of_lines(None)),
             seq: chunk,
             ended: false,
             carry_chain: TimeCarryChain::starting_at(position.time),
@@ -169,8 +210,9 @@ impl Replay {
             given: false,
             read: false,
         };
-        let name = if files::is_stdin(input) { "standard input".to_string() } else { input.display().to_string() };
         let inner = ReplayShared {
+            keeps_time,
+            turn: decoder.readings().is_stateful().then(Mutex::default),
             decoder,
             name,
             total,
@@ -184,7 +226,7 @@ impl Replay {
             spare: Mutex::new(Vec::new()),
             failure: Mutex::new(None),
         };
-        Ok(Replay { inner: Arc::new(inner) })
+        Replay { inner: Arc::new(inner) }
     }
 
     /// Returns the error that ended the input early, if any.
@@ -204,15 +246,19 @@ enum ReadResult {
     Chunk(TextChunk, bool),
     /// Nothing at the moment.
     Nothing,
-    Failed(TextError),
+    Failed(InputError),
 }
 
 impl ReplayShared {
     /// Reads until there is a chunk.
     fn next(&self, state: &mut ReplayState) -> ReadResult {
-        let failed = |error: std::io::Error| ReadResult::Failed(error.into());
+        let failed = |error: TextError| ReadResult::Failed(InputError::Text { name: self.name.clone(), error });
         loop {
-            let quiet = match &state.source {
+            let quiet = match &mut state.source {
+                ReplayInput::Merged(merged) => {
+                    let part = merged.next(self.pace.records(), &self.read);
+                    return part.map_or_else(ReadResult::Failed, |(part, is_last)| ReadResult::Chunk(part, is_last));
+                }
                 ReplayInput::File(_) | ReplayInput::Ordered(_) => false,
                 ReplayInput::Pipe(pipe) => pipe.is_quiet(),
             };
@@ -223,11 +269,12 @@ impl ReplayShared {
                     return ReadResult::Chunk(chunk, state.cutter.is_empty());
                 }
                 Ok(None) => {}
-                Err(cause) => return ReadResult::Failed(cause),
+                Err(cause) => return failed(cause),
             }
             let read = match &mut state.source {
                 ReplayInput::File(file) => state.cutter.read_from(file),
                 ReplayInput::Ordered(file) => state.cutter.read_from(file),
+                ReplayInput::Merged(_) => unreachable!("it has no cutter"),
                 ReplayInput::Pipe(pipe) => match pipe.take() {
                     PipeRead::Bytes(bytes) => {
                         state.cutter.push(&bytes);
@@ -244,7 +291,7 @@ impl ReplayShared {
             let read = match read {
                 Ok(count) => count,
                 Err(error) if error.kind() == ErrorKind::Interrupted => 0,
-                Err(error) => return failed(error),
+                Err(error) => return failed(error.into()),
             };
             self.read.fetch_add(read as u64, Ordering::Relaxed);
         }
@@ -252,17 +299,15 @@ impl ReplayShared {
 
     /// Says what the input was taken for, once that is known.
     fn tell(&self, cutter: &mut ChunkCutter) {
-        let (Some(taken), Some(reporter)) = (cutter.taken(), &self.reporter) else { return };
-        reporter.report(&format!("{}: {taken}", self.name));
-        let missing = cutter.form().and_then(|form| self.decoder.missing_columns(None, &form.syntax));
-        missing.iter().for_each(|missing| reporter.report(&format!("warning: {}: {missing}", self.name)));
+        let notes = cutter.notes(&self.name, &self.decoder, None);
+        self.reporter.iter().for_each(|reporter| notes.iter().for_each(|note| reporter.report(note)));
     }
 
     /// The next chunk. One that is empty and not the end only says where a checkpoint stands.
     fn cut(self: &Arc<Self>, state: &mut ReplayState, part: TextChunk, end: bool) -> PullResult {
         let checkpoints = self.checkpoints.clone().filter(|of| end || part.text.is_empty() || of.is_due());
         let barrier = if checkpoints.is_some() { Barrier::Whole } else { Barrier::None };
-        let chunk = Chunk { seq: state.seq, end, barrier, ..Chunk::default() };
+        let chunk = Chunk { seq: state.seq, end: end && !self.keeps_time, barrier, ..Chunk::default() };
         state.seq += 1;
         PullResult::Chunk(Box::new(self.decoded(state, chunk, part, checkpoints)))
     }
@@ -314,7 +359,7 @@ impl ReplayShared {
         }
         let behind = checkpoints.map(|checkpoints| {
             checkpoints.begin(chunk.seq, false);
-            let (path, offset, form) = (self.name.clone(), state.cutter.position(), state.cutter.form().cloned());
+            let (path, offset, form) = (self.name.clone(), state.position(), state.cutter.form().cloned());
             let ordered = self.order.as_ref().map(|order| order.length());
             // Behind the last line there may be a line end that the file does not have.
             let offset = ordered.map_or(offset, |length| offset.min(length));
@@ -325,6 +370,7 @@ impl ReplayShared {
                 batch: state.batch,
                 ended: chunk.end,
                 ordered,
+                merged: if let ReplayInput::Merged(merged) = &state.source { merged.checksum } else { None },
                 ..FilePosition::default()
             };
             (checkpoints, at, state.carry_chain.last_time())
@@ -340,7 +386,7 @@ impl ReplayShared {
             inner.spare.lock().push(part.text);
             drop(carry);
             if let Some((checkpoints, at, behind)) = behind {
-                let at = FilePosition { time: behind.time(), ..at };
+                let at = FilePosition { time: behind.time(), codecs: inner.decoder.readings().save(), ..at };
                 checkpoints.set_input_position(decoded.chunk.seq, InputPosition::File(at));
             }
             decoded
@@ -350,12 +396,19 @@ impl ReplayShared {
 
 /// No records, where the next ones begin.
 fn nothing(state: &ReplayState) -> TextChunk {
-    TextChunk::lines(TextSyntax::JsonLines, Vec::new(), state.cutter.position())
+    TextChunk::lines(TextSyntax::JsonLines, Vec::new(), state.position())
+}
+
+impl ReplayState {
+    fn position(&self) -> u64 {
+        if let ReplayInput::Merged(merged) = &self.source { merged.position } else { self.cutter.position() }
+    }
 }
 
 impl Replay {
     /// Called on a stop request. With checkpoints, yields the input already read and then a final chunk with a barrier.
     pub fn last(&self) -> Option<PullResult> {
+        let _turn = self.inner.turn.as_ref().map(Mutex::lock);
         let mut state = self.inner.state.lock();
         self.inner.checkpoints.as_ref().filter(|_| !state.ended && state.tables.is_empty())?;
         if let Some(part) = self.inner.next_part(&mut state) {
@@ -365,10 +418,8 @@ impl Replay {
         let nothing = nothing(&state);
         Some(self.inner.cut(&mut state, nothing, false))
     }
-}
 
-impl Intake for Replay {
-    fn pull(&self) -> PullResult {
+    fn next(&self) -> PullResult {
         let mut state = self.inner.state.lock();
         if state.ended {
             return PullResult::End;
@@ -381,8 +432,7 @@ impl Intake for Replay {
             ReadResult::Nothing => return PullResult::Pending,
             ReadResult::Failed(error) => {
                 state.ended = true;
-                *self.inner.failure.lock() =
-                    Some(InputError::Text { name: self.inner.name.clone(), error }.to_string());
+                *self.inner.failure.lock() = Some(error.to_string());
                 return PullResult::End;
             }
         };
@@ -397,7 +447,13 @@ impl Intake for Replay {
             parts.put(decoded);
         }
         drop(state);
-        self.pull()
+        self.next()
+    }
+}
+
+impl Intake for Replay {
+    fn pull(&self) -> PullResult {
+        in_turn(self.inner.turn.as_ref(), || self.next())
     }
 
     fn on_data(&self, wake: Box<dyn Fn() + Send + Sync>) {

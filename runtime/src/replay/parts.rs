@@ -78,6 +78,7 @@ fn part(chunk: &mut DecodedChunk, records: Range<usize>) -> DecodedChunk {
         unread: chunk.unread.take(),
         advice: std::mem::take(&mut chunk.advice),
         remarks: std::mem::take(&mut chunk.remarks),
+        notes: std::mem::take(&mut chunk.notes),
     }
 }
 

@@ -8,7 +8,7 @@ use rarog_lang::evt::{LineContent, content};
 pub fn show(part: &TextChunk, reporter: &Reporter) {
     let is_event = |record: &str| match part.syntax {
         TextSyntax::Evt => !matches!(content(record), Some(LineContent::Nothing | LineContent::Batch(_))),
-        TextSyntax::JsonLines | TextSyntax::Json | TextSyntax::Csv(_) => !record.is_empty(),
+        _ => !record.is_empty(),
     };
     let show = |record: &[u8]| {
         let record = String::from_utf8_lossy(record);

@@ -1,6 +1,7 @@
 //! What goes out: open sinks, and what becomes of the outputs that they were given.
 
 pub mod alert;
+pub mod content;
 pub mod record_topic;
 
 use crate::delivery::acknowledgements::OutputTag;

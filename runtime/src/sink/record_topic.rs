@@ -1,7 +1,7 @@
 //! Topics that depend on the record: the fields in them are filled in.
 
 use parking_lot::Mutex;
-use rarog_connectors::output_topic::{OutputTopic, TopicError};
+use rarog_connectors::output_topic::{OutputTopic, TemplateKind, TopicError};
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::column::Column;
 use rarog_dataflow::kernel::Kernel;
@@ -30,6 +30,7 @@ pub enum RecordTopicError {
 
 /// The topic template of one `.to`.
 pub struct RecordTopic {
+    kind: TemplateKind,
     /// Evaluated by one thread at a time: the one that completes chunks.
     parts: Mutex<Vec<CompiledPart>>,
 }
@@ -47,7 +48,7 @@ enum EvaluatedPart<'p> {
 
 impl RecordTopic {
     /// Compiles the topic of a node.
-    pub fn new(plan: &Plan, node: NodeId, topic: &[TopicPart]) -> RecordTopic {
+    pub fn new(plan: &Plan, node: NodeId, topic: &[TopicPart], kind: TemplateKind) -> RecordTopic {
         let layout = &plan.layouts[plan.nodes[node as usize].layout as usize];
         let functions: Arc<[Function]> = plan.functions.clone().into();
         let part = |part: &TopicPart| match part {
@@ -58,7 +59,7 @@ impl RecordTopic {
                 takes_rest: *takes_rest,
             },
         };
-        RecordTopic { parts: Mutex::new(topic.iter().map(part).collect()) }
+        RecordTopic { kind, parts: Mutex::new(topic.iter().map(part).collect()) }
     }
 
     /// Evaluates the topic for each row.
@@ -71,12 +72,12 @@ impl RecordTopic {
             }
         });
         let evaluated: Vec<EvaluatedPart<'_>> = evaluated.collect();
-        (0..rows.len()).map(|row| topic(&evaluated, row)).collect()
+        (0..rows.len()).map(|row| topic(self.kind, &evaluated, row)).collect()
     }
 }
 
-fn topic(parts: &[EvaluatedPart<'_>], row: usize) -> Result<Arc<str>, RecordTopicError> {
-    let mut topic = OutputTopic::default();
+fn topic(kind: TemplateKind, parts: &[EvaluatedPart<'_>], row: usize) -> Result<Arc<str>, RecordTopicError> {
+    let mut topic = OutputTopic::new(kind);
     for part in parts {
         match part {
             EvaluatedPart::Text(text) => topic.push_text(text),

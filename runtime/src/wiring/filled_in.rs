@@ -5,7 +5,7 @@
 use crate::error::WiringError;
 use crate::secrets::{SecretError, Secrets};
 use rarog_connectors::connector::Warnings;
-use rarog_lang::plan::{Connector, Enrich, Op, Plan, TopicPart};
+use rarog_lang::plan::{Connector, Enrich, Expr, Op, Payload, Plan, TopicPart};
 use rarog_lang::value::Value;
 use rarog_lang::variables::outside;
 use std::sync::Arc;
@@ -35,22 +35,34 @@ pub fn filled_in(secrets: &Secrets, plan: &Plan) -> Result<Plan, WiringError> {
     }
     for node in &mut filled.nodes {
         match &mut node.op {
-            Op::Send { connector, params, topic, .. } => {
+            Op::Send { connector, params, topic, payload, .. } => {
                 let Connector { name, kind, .. } = &plan.connectors[*connector as usize];
                 *params = secrets.params(kind, params).map_err(in_connector(name))?;
+                fill_in_headers(secrets, payload).map_err(in_connector(name))?;
                 for part in topic {
                     if let TopicPart::Text(text) = part {
                         *text = secrets.text(kind, "topic", text).map_err(in_connector(name))?.into();
                     }
                 }
             }
-            Op::Alert { webhook: Some(url), .. } => {
+            Op::Alert { webhook: Some(url), payload, .. } => {
+                fill_in_headers(secrets, payload).map_err(WiringError::WebhookSecret)?;
                 *url = secrets.text("http", "url", url).map_err(WiringError::WebhookSecret)?.into();
             }
             _ => {}
         }
     }
     Ok(filled)
+}
+
+/// Only constants are expanded, so that no record can name a variable.
+fn fill_in_headers(secrets: &Secrets, payload: &mut Payload) -> Result<(), SecretError> {
+    for (_, value) in &mut payload.headers {
+        if let Expr::Const(Value::Str(text)) = value {
+            *text = secrets.text("http", "headers", text)?.into();
+        }
+    }
+    Ok(())
 }
 
 /// Warns about text that looks like a malformed variable. It is kept literally, because passwords may contain such

@@ -18,8 +18,9 @@ use rarog_connectors::connector::{
     ConnectorKind, Destination, PlannedSink, PlannedSource, SinkSetup, SourceSetup, Warnings,
 };
 use rarog_connectors::http::webhook;
-use rarog_connectors::settings::{ConnectorSettings, FOR_TABLE, SettingValue};
-use rarog_lang::plan::{Op, Plan, TopicPart};
+use rarog_connectors::output_topic::TemplateKind;
+use rarog_connectors::settings::{ConnectorSettings, FOR_TABLE, PATH_PER_OUTPUT, SettingValue, WHOLE_MESSAGES};
+use rarog_lang::plan::{Expr, MessageFormat, Op, Plan, TopicPart};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,6 +89,9 @@ pub struct NodeOutput {
     pub destination: Destination,
     /// The topic template; empty if the topic is fixed.
     pub topic: Vec<TopicPart>,
+    pub template_kind: TemplateKind,
+    /// With secrets resolved.
+    pub headers: Vec<(Arc<str>, Expr)>,
 }
 
 /// The planned sources, sinks and `.enrich` clients of a program.
@@ -164,6 +168,9 @@ fn planned_sources(
             }
             if plan.subscriptions[number].table.is_some() {
                 of_use.of_use.push((FOR_TABLE.into(), SettingValue::Flag(true)));
+            }
+            if plan.subscriptions[number].form.format != MessageFormat::Json {
+                of_use.of_use.push((WHOLE_MESSAGES.into(), SettingValue::Flag(true)));
             }
             numbers.push(number);
             settings.push(of_use);
@@ -259,7 +266,11 @@ fn sinks(
     let senders: Vec<usize> = (0..plan.nodes.len()).filter(|node| sends(plan, *node).is_some()).collect();
     let mut planned: Vec<SharedSink> = Vec::new();
     for (kind, uses) in by_kind(plan, senders.iter().filter_map(|node| sends(plan, *node)))? {
-        let (numbers, settings): (Vec<usize>, Vec<ConnectorSettings>) = uses.into_iter().unzip();
+        let (numbers, mut settings): (Vec<usize>, Vec<ConnectorSettings>) = uses.into_iter().unzip();
+        for (number, settings) in numbers.iter().zip(&mut settings) {
+            let has_template = !topic_parts(plan, senders[*number]).is_empty();
+            settings.of_use.extend(has_template.then(|| (PATH_PER_OUTPUT.into(), SettingValue::Flag(true))));
+        }
         for PlannedSink { connector, setup, destinations } in kind.sinks(&settings, client, warnings)? {
             let name = EndpointName { connector, kind: kind.declaration().name, comes_in: false };
             let node = |(number, destination): (usize, Destination)| (senders[numbers[number]], destination);
@@ -272,7 +283,13 @@ fn sinks(
     let mut sinks = Vec::with_capacity(planned.len());
     for (end, nodes) in planned {
         for (node, destination) in nodes {
-            sending[node] = Some(NodeOutput { sink: sinks.len(), destination, topic: topic_parts(plan, node) });
+            sending[node] = Some(NodeOutput {
+                sink: sinks.len(),
+                destination,
+                topic: topic_parts(plan, node),
+                template_kind: end.setup.template_kind(),
+                headers: plan.nodes[node].op.payload().map(|payload| payload.headers.clone()).unwrap_or_default(),
+            });
         }
         sinks.push(end);
     }

@@ -20,7 +20,7 @@ fn from(event: &str, connector: u32, params: &[(&str, &str)]) -> Subscription {
 }
 
 fn send(connector: u32, params: &[(&str, &str)]) -> Node {
-    let op = Op::Send { connector, params: pairs(params), topic: vec![], output: true };
+    let op = Op::Send { connector, params: pairs(params), topic: vec![], output: true, payload: Box::default() };
     Node { op, inputs: vec![], layout: 0, stream: 0, span: Span::default() }
 }
 
@@ -114,7 +114,10 @@ fn ends_of_several_kinds_stand_in_the_order_of_the_program() {
 
 #[test]
 fn paths_of_a_port_share_a_server_and_requests_of_a_kind_a_sink() {
-    let alert = |url: &str| Node { op: Op::Alert { webhook: Some(url.into()), message: vec![] }, ..send(0, &[]) };
+    let alert = |url: &str| Node {
+        op: Op::Alert { webhook: Some(url.into()), message: vec![], payload: Box::default() },
+        ..send(0, &[])
+    };
     let mut plan = Plan {
         connectors: vec![connector("h", "http", &[("url", "http://s/"), ("port", "8080")])],
         subscriptions: vec![from("A", 0, &[]), from("B", 0, &[("path", "b")]), from("C", 0, &[])],
@@ -192,7 +195,7 @@ fn what_cannot_be_opened_is_said() {
 #[test]
 fn all_that_a_program_uses_is_held_against_the_policy_of_a_worker() {
     let certificates = [("host", "b"), ("ca_file", "/ca"), ("cert_file", "/cert"), ("key_file", "/key")];
-    let alert = Op::Alert { webhook: Some("https://hook/x".into()), message: vec![] };
+    let alert = Op::Alert { webhook: Some("https://hook/x".into()), message: vec![], payload: Box::default() };
     let plan = Plan {
         connectors: vec![
             connector("broker", "mqtt", &certificates),

@@ -1,11 +1,12 @@
-//! Programs in one piece: coordinators have no files, so what a program imports is put in its place before it is sent.
+//! Programs in one piece: coordinators have no files, so imports and schemas are inlined before a program is sent.
 
 use crate::failure::Failure;
 use crate::program::Imports;
 use crate::{files, program};
 use rarog_lang::ast::Item;
+use rarog_lang::codec::schema_paths;
 use rarog_lang::parser::parse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// A program without imports.
@@ -32,6 +33,7 @@ pub fn flat(path: &Path) -> Result<FlatProgram, Failure> {
 
 /// Each file stands where it is imported first. A text with errors stays as it is: who compiles it says what is wrong.
 fn in_one_piece(name: &str, text: String, imports: &Imports, seen: &mut BTreeSet<String>) -> Result<String, Failure> {
+    let text = with_schemas(name, text)?;
     let (tree, _) = parse(&text, 0);
     let (mut whole, mut at) = (String::new(), 0);
     for item in &tree.items {
@@ -50,4 +52,19 @@ fn in_one_piece(name: &str, text: String, imports: &Imports, seen: &mut BTreeSet
     }
     whole += &text[at..];
     Ok(whole)
+}
+
+/// Replaces the path of each `schema:` with the schema.
+fn with_schemas(name: &str, mut text: String) -> Result<String, Failure> {
+    let (mut tree, _) = parse(&text, 0);
+    let paths: BTreeMap<_, _> =
+        schema_paths(&mut tree).map(|(path, span)| ((span.start as usize, span.end as usize), path)).collect();
+    for ((start, end), path) in paths.into_iter().rev() {
+        let failed = |why| Failure::usage(format!("{name} needs the schema {path}, which cannot be read: {why}"));
+        if text[start..end].contains('{') && !path.contains('{') {
+            return Err(failed("a for template cannot vary a schema".into()));
+        }
+        text.replace_range(start..end, &format!("\"{}\"", program::schema(name, path).map_err(failed)?));
+    }
+    Ok(text)
 }

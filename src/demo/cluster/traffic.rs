@@ -96,6 +96,7 @@ fn reading(number: u64) -> Output {
         rarog_id: "".into(),
         options: SendOptions::default(),
         tag: number,
+        metadata: None,
     }
 }
 

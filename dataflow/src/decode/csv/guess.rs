@@ -278,7 +278,7 @@ fn columns(header: &[CsvCell<'_>], data: &[&SampleRow<'_>]) -> Vec<CsvColumn> {
         }
         taken.insert(name.clone(), 2);
         let content = if counts_days(index, data) { CellContent::Day } else { CellContent::Any };
-        CsvColumn { name, content, unnamed }
+        CsvColumn { name, content, unnamed, declared: Default::default() }
     };
     header.iter().enumerate().map(column).collect()
 }

@@ -15,11 +15,12 @@ mod guess;
 pub(in crate::decode) mod number;
 mod row_end;
 
+pub(in crate::decode) use declared::DeclaredCells;
 pub use guess::{CsvGuess, WantedColumns, guess};
 pub use row_end::{RowScan, RowScanner};
 
 use cells::{CsvCell, cells};
-use declared::letters;
+use declared::{letters, without_unit};
 use rarog_lang::eval::text::write_json_string;
 use rarog_lang::eval::written_time::other_meaning;
 use serde::{Deserialize, Serialize};
@@ -53,7 +54,35 @@ pub struct CsvColumn {
     pub content: CellContent,
     /// Whether the header has no name for the column. If so, its empty fields are omitted.
     pub unnamed: bool,
+    /// It follows from the program, so it is not stored.
+    #[serde(skip)]
+    pub declared: DeclaredCell,
 }
+
+/// The declared types for which CSV has further spellings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DeclaredCell {
+    #[default]
+    Other,
+    /// `n/a`, `NaN`, `-` and `#N/A` are null.
+    Number,
+    /// `yes` and `no` are bools.
+    Bool,
+}
+
+impl DeclaredCell {
+    /// Returns the JSON for a cell that has one of these spellings.
+    fn spelling(self, text: &str) -> Option<&'static str> {
+        let spellings: &[(&str, &str)] = match self {
+            DeclaredCell::Other => return None,
+            DeclaredCell::Number => &[("n/a", NULL), ("nan", NULL), ("-", NULL), ("#n/a", NULL)],
+            DeclaredCell::Bool => &[("yes", "true"), ("no", "false")],
+        };
+        spellings.iter().find(|(spelling, _)| text.eq_ignore_ascii_case(spelling)).map(|(_, json)| *json)
+    }
+}
+
+const NULL: &str = "null";
 
 /// The type of the values in a column.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,7 +132,12 @@ pub fn delimiter_name(delimiter: u8) -> String {
 impl CsvLayout {
     /// Creates a layout with these column names.
     pub fn new(delimiter: u8, names: impl IntoIterator<Item = impl Into<Arc<str>>>) -> CsvLayout {
-        let column = |name: Arc<str>| CsvColumn { name, content: CellContent::Any, unnamed: false };
+        let column = |name: Arc<str>| CsvColumn {
+            name,
+            content: CellContent::Any,
+            unnamed: false,
+            declared: DeclaredCell::Other,
+        };
         let columns = names.into_iter().map(|name| column(name.into())).collect();
         let decimal_mark = if delimiter == b',' { DecimalMark::Point } else { DecimalMark::Unknown };
         CsvLayout { delimiter, decimal_mark, all_quoted: false, columns }
@@ -121,10 +155,16 @@ impl CsvLayout {
     /// assert_eq!(json, r#"{"sensor":"007","celsius":21.5}"#);
     /// ```
     pub fn append_row(&self, json: &mut String, row: &str) -> Result<bool, CsvError> {
-        let start = json.len();
-        let written = self.write_row(json, row.trim_end_matches(['\n', '\r']));
+        self.append_counted(json, row, &mut 0)
+    }
+
+    /// Like [`CsvLayout::append_row`], and adds the cells that are marked as missing to `missing`.
+    pub(crate) fn append_counted(&self, json: &mut String, row: &str, missing: &mut u64) -> Result<bool, CsvError> {
+        let before = (json.len(), *missing);
+        let written = self.write_row(json, row.trim_end_matches(['\n', '\r']), missing);
         if written != Ok(true) {
-            json.truncate(start);
+            json.truncate(before.0);
+            *missing = before.1;
         }
         written
     }
@@ -136,7 +176,7 @@ impl CsvLayout {
         self.columns.len() > 1 && cells.is_some_and(|cells| cells.len() == self.columns.len())
     }
 
-    fn write_row(&self, json: &mut String, row: &str) -> Result<bool, CsvError> {
+    fn write_row(&self, json: &mut String, row: &str, missing: &mut u64) -> Result<bool, CsvError> {
         if self.is_header_again(row) || is_frame(row) {
             return Ok(false);
         }
@@ -148,7 +188,7 @@ impl CsvLayout {
                 fields = index + 1;
             }
             if let Some(column) = columns.next() {
-                self.write_cell(json, &mut separator, column, &cell);
+                self.write_cell(json, &mut separator, column, &cell, missing);
             }
         }
         if fields > self.columns.len() {
@@ -165,14 +205,21 @@ impl CsvLayout {
         let named = self.columns.iter().find(|column| !column.unnamed).filter(|_| self.columns.len() > 1);
         let is_same = |(cell, column): (Option<CsvCell<'_>>, &CsvColumn)| {
             let name = if column.unnamed { "" } else { &column.name };
-            cell.is_some_and(|cell| letters(&cell.text) == letters(name))
+            cell.is_some_and(|cell| [&*cell.text, without_unit(&cell.text)].map(letters).contains(&letters(name)))
         };
         named.is_some_and(|named| first(row) == first(&named.name))
             && cells(row, self.delimiter).count() == self.columns.len()
             && cells(row, self.delimiter).zip(&self.columns).all(is_same)
     }
 
-    fn write_cell(&self, json: &mut String, separator: &mut char, column: &CsvColumn, cell: &CsvCell<'_>) {
+    fn write_cell(
+        &self,
+        json: &mut String,
+        separator: &mut char,
+        column: &CsvColumn,
+        cell: &CsvCell<'_>,
+        missing: &mut u64,
+    ) {
         if column.unnamed && cell.text.is_empty() {
             return;
         }
@@ -199,7 +246,13 @@ impl CsvLayout {
                 let number = number::written(&cell.text, self.decimal_mark);
                 write_json_string(json, number.as_deref().unwrap_or(&cell.text));
             }
-            None => write_json_string(json, &cell.text),
+            None => match column.declared.spelling(&cell.text) {
+                Some(value) => {
+                    *missing += u64::from(value == NULL);
+                    json.push_str(value);
+                }
+                None => write_json_string(json, &cell.text),
+            },
         }
     }
 }

@@ -285,6 +285,7 @@ impl<'a> Expressions<'a> {
                 self.folded(range)
             }
             ExprKind::If(condition, then, otherwise) => self.choice(condition, then, otherwise, scope),
+            ExprKind::Template(parts) => self.template(parts, scope),
             ExprKind::Array(items) => self.array(items, scope),
             ExprKind::Map(entries) => self.map(entries, scope),
             ExprKind::Lambda(params, body) => self.misplaced_lambda(expr.span, params, body, scope),

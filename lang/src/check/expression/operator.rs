@@ -8,6 +8,7 @@ use crate::diagnostic::Diagnostic;
 use crate::plan::Expr;
 use crate::span::Span;
 use crate::value::Type;
+use crate::value::Value;
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -147,6 +148,21 @@ impl Expressions<'_> {
         let items: Vec<TypedExpr> = items.iter().map(|item| self.check(item, scope)).collect();
         let ty = Type::Array(Box::new(types::join_all(items.iter().map(|item| item.ty.clone()))));
         self.folded(TypedExpr { expr: Expr::Array(items.into_iter().map(|item| item.expr).collect()), ty })
+    }
+
+    /// `f"a {b}"` is `"a " + to_string(b)`, and therefore null if a part is.
+    pub(super) fn template(&mut self, parts: &[AstExpr], scope: &mut dyn Scope) -> TypedExpr {
+        let mut text = None;
+        for part in parts {
+            let part = Expr::Call(crate::plan::Builtin::ToString, vec![self.check(part, scope).expr]);
+            let part = self.folded(TypedExpr { expr: part, ty: Type::Str }).expr;
+            let expr = match text {
+                Some(before) => Expr::Binary(BinOp::Add, Box::new(before), Box::new(part)),
+                None => part,
+            };
+            text = Some(self.folded(TypedExpr { expr, ty: Type::Str }).expr);
+        }
+        TypedExpr { expr: text.unwrap_or_else(|| Expr::Const(Value::Str("".into()))), ty: Type::Str }
     }
 
     /// `{k: v}`

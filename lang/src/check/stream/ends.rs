@@ -1,15 +1,34 @@
 //! The ends of a stream: `.to`, and the parameters that it and `.from` take.
 
 use super::chain::Chain;
+use super::from::argument;
 use super::time_notation::member_path;
 use crate::ast::{Arg, ExprKind, Ident};
 use crate::check::suggestion::did_you_mean;
 use crate::diagnostic::Diagnostic;
-use crate::plan::{AT_LEAST_ONCE, DELIVERY, EXACTLY_ONCE, Op};
+use crate::plan::{AT_LEAST_ONCE, DELIVERY, EXACTLY_ONCE, Op, emit_before};
 use crate::value::Value;
 use std::sync::Arc;
 
-const TO: [&str; 8] = ["topic", "qos", "delivery", "client_id", "retain", "path", "format", "method"];
+const TO: [&str; 15] = [
+    "topic",
+    "qos",
+    "delivery",
+    "client_id",
+    "retain",
+    "path",
+    "paths",
+    "format",
+    "method",
+    "body",
+    "headers",
+    "measurement",
+    "tags",
+    "ordered",
+    "concurrency",
+];
+/// Parameters that are not constants for the connector.
+const EXPRESSIONS: [&str; 5] = ["timestamp", "body", "headers", "measurement", "tags"];
 
 type ConnectorParams = Vec<(Arc<str>, Value)>;
 
@@ -20,17 +39,21 @@ impl Chain<'_, '_> {
             return;
         };
         let topic = self.output_topic(word, args, (connector, &params));
-        self.delivery(args, connector);
-        let output = !self.has_emit;
-        self.output(Op::Send { connector, params, topic, output }, word.span);
+        self.known_to_connector(connector, &[DELIVERY, "paths", "headers", "ordered", "concurrency"], args);
+        let payload = Box::new(self.payload(word, args, (connector, &params)));
+        let emit = emit_before(&self.graph.nodes, self.record.node);
+        let is_shown_by_emit = emit.is_some_and(|emit| self.graph.nodes[emit as usize].stream == self.stream);
+        let output = !self.has_emit || payload.is_custom() && !is_shown_by_emit;
+        self.output(Op::Send { connector, params, topic, payload, output }, word.span);
     }
 
-    /// Not every kind of connector can say how often outputs arrive.
-    fn delivery(&mut self, args: &[Arg], connector: u32) {
-        let given = args.iter().filter_map(|arg| arg.name.as_ref()).find(|name| &*name.name == DELIVERY);
-        if let Some(name) = given.filter(|_| !self.expressions.has_parameter(connector, DELIVERY)) {
-            let kind = self.expressions.kind_of(connector);
-            self.expressions.report(Diagnostic::new("E0304", name.span, format!("{kind} has no parameter {DELIVERY}")));
+    /// E0304 for those of `parameters` that are given although the kind of connector does not have them.
+    pub(super) fn known_to_connector(&mut self, connector: u32, parameters: &[&str], args: &[Arg]) {
+        for name in args.iter().filter_map(|arg| arg.name.as_ref()).filter(|name| parameters.contains(&&*name.name)) {
+            if !self.expressions.has_parameter(connector, &name.name) {
+                let message = format!("{} has no parameter {}", self.expressions.kind_of(connector), name.name);
+                self.expressions.report(Diagnostic::new("E0304", name.span, message));
+            }
         }
     }
 
@@ -50,7 +73,7 @@ impl Chain<'_, '_> {
                     self.expressions.report(problem.help(format!("one of {}", known.join(", "))));
                 }
                 Some(name) => {
-                    if let Some(value) = self.end_param(word, name, known, arg, &params) {
+                    if let Some(value) = self.end_param(word, name, known, arg, &args[..index]) {
                         params.push((name.name.clone(), value));
                     }
                 }
@@ -72,34 +95,32 @@ impl Chain<'_, '_> {
         self.expressions.connector(&Ident { name: name.clone(), span: arg.value.span })
     }
 
-    fn end_param(
-        &mut self,
-        word: &Ident,
-        name: &Ident,
-        known: &[&str],
-        arg: &Arg,
-        given: &ConnectorParams,
-    ) -> Option<Value> {
+    fn end_param(&mut self, word: &Ident, name: &Ident, known: &[&str], arg: &Arg, before: &[Arg]) -> Option<Value> {
         if !known.contains(&&*name.name) {
             let problem = Diagnostic::new("E0304", name.span, format!("{} has no parameter {}", word.name, name.name));
             let all = || format!("its parameters are {}", known.join(", "));
             self.expressions.report(problem.help(did_you_mean(&name.name, known.iter().copied()).unwrap_or_else(all)));
             return None;
         }
-        if given.iter().any(|(other, _)| *other == name.name) {
+        if argument(before, &name.name).is_some() {
             let message = format!("parameter {} is given twice", name.name);
             self.expressions.report(Diagnostic::new("E0217", name.span, message));
         }
-        if let (true, ExprKind::Name(field)) = (matches!(&*name.name, "timestamp" | "each"), &arg.value.kind)
+        if EXPRESSIONS.contains(&&*name.name) {
+            return None;
+        }
+        if let ("each", ExprKind::Name(field)) = (&*name.name, &arg.value.kind)
             && self.expressions.declared().global(field).is_none()
         {
             return Some(Value::Str(field.clone()));
         }
-        if let ("timestamp" | "each", Some(path)) = (&*name.name, member_path(&arg.value)) {
+        if let ("each", Some(path)) = (&*name.name, member_path(&arg.value)) {
             return Some(Value::Str(path));
         }
         match &*name.name {
-            "timestamp" if matches!(arg.value.kind, ExprKind::Null) => Some(Value::Null),
+            "concurrency" => {
+                self.expressions.positive_integer("concurrency", &arg.value).map(|most| Value::Int(most as i64))
+            }
             "qos" => self.expressions.asked("qos", &arg.value, "0, 1 or 2", "1: at least once", |value| match value {
                 Value::Int(0..=2) => Some(value.clone()),
                 _ => None,
@@ -111,7 +132,7 @@ impl Chain<'_, '_> {
                     _ => None,
                 })
             }
-            flag @ ("retain" | "retained") => {
+            flag @ ("retain" | "retained" | "follow" | "rebirth" | "ordered") => {
                 self.expressions.asked(flag, &arg.value, "true or false", "without quotes", |value| match value {
                     Value::Bool(_) => Some(value.clone()),
                     _ => None,

@@ -2,19 +2,18 @@
 
 use super::Streams;
 use super::chain::Chain;
+use super::computed_time::TimeSource;
 use super::subscriptions::all_from;
 use super::time_notation::has_field;
-use crate::ast::{Arg, ChainKind, Ident, StreamDecl};
+use crate::ast::{Arg, AstExpr, ChainKind, Ident, StreamDecl};
 use crate::check::suggestion::did_you_mean;
 use crate::diagnostic::Diagnostic;
-use crate::plan::{
-    Connector, Expr, MessageForm, MessageFormat, MessageProperty, Op, Subscription, TableSubscription, UntypedMessage,
-};
+use crate::plan::{Connector, Expr, MessageProperty, Op, Subscription, TableSubscription, UntypedMessage};
 use crate::topic::TopicPattern;
 use crate::value::Value;
 use std::sync::Arc;
 
-const FROM: [&str; 12] = [
+const FROM: [&str; 16] = [
     "topic",
     "qos",
     "client_id",
@@ -23,8 +22,12 @@ const FROM: [&str; 12] = [
     "time_zone",
     "time_format",
     "path",
+    "follow",
     "format",
     "fields",
+    "schema",
+    "message",
+    "rebirth",
     "each",
     "retained",
 ];
@@ -34,10 +37,7 @@ const OF_TABLES: [&str; 4] = ["load", "refresh", "query", "table"];
 /// Lookups wait so long for a table if nothing is said, ns.
 const LOAD_NS: i64 = 10_000_000_000;
 
-/// Formats of messages.
-const FORMATS: [&str; 4] = ["json", "text", "csv", "hex"];
-
-type Params = Vec<(Arc<str>, Value)>;
+pub(super) type Params = Vec<(Arc<str>, Value)>;
 
 impl Chain<'_, '_> {
     pub(super) fn from(&mut self, word: &Ident, args: &[Arg]) {
@@ -54,18 +54,19 @@ impl Chain<'_, '_> {
             load: taken_duration(&mut params, "load").unwrap_or(LOAD_NS),
             refresh: taken_duration(&mut params, "refresh"),
         });
-        let by_arrival = params.iter().any(|(name, value)| &**name == "timestamp" && *value == Value::Null);
-        let time_field = taken_text(&mut params, "timestamp");
+        let time = argument(args, "timestamp").map(|value| self.time_source(&event, value));
+        let TimeSource { field: time_field, computed: computed_time, by_arrival } = time.unwrap_or_default();
         if let Some(field) = &time_field {
             self.known_time_field(&event, field, args);
         }
+        self.known_to_connector(connector, &["follow"], args);
         let times = self.time_notation(&mut params, args);
         let (form, columns) = self.form(connector, &mut params, word, args);
         let without_retained = taken(&mut params, "retained") == Some(Value::Bool(false));
         let (topic, has_wildcards) = self.topic(connector, &mut params, word, args);
         let untyped = match &topic {
             _ if !has_wildcards => UntypedMessage::OnlyEvent,
-            _ if is_table => UntypedMessage::OwnEvent,
+            _ if is_table || self.has_fixed_type(&form) => UntypedMessage::OwnEvent,
             Some(topic) if !topic.is_wildcard() => UntypedMessage::OwnEvent,
             Some(_) | None => UntypedMessage::LastPart,
         };
@@ -74,6 +75,7 @@ impl Chain<'_, '_> {
             event,
             params,
             time_field,
+            computed_time,
             by_arrival,
             times,
             idle: None,
@@ -149,68 +151,6 @@ impl Chain<'_, '_> {
         }
     }
 
-    /// How messages become records. A kind of connector that has formats of its own takes those that are none of messages.
-    /// Also returns the column names if that connector reads CSV without a header.
-    fn form(
-        &mut self,
-        connector: u32,
-        params: &mut Params,
-        word: &Ident,
-        args: &[Arg],
-    ) -> (MessageForm, Vec<Arc<str>>) {
-        let each = taken_text(params, "each");
-        let fields = match taken(params, "fields") {
-            Some(Value::Array(fields)) => fields.iter().map(|field| crate::eval::text::to_text(field).into()).collect(),
-            _ => Vec::new(),
-        };
-        let of = &self.expressions.connectors[connector as usize];
-        let kind = self.expressions.known.kinds.iter().find(|kind| *kind.name == *of.kind);
-        // Files have formats of their own, and no topics.
-        let has_own = kind.is_some_and(|kind| kind.topic.is_none() && kind.parameter("format").is_some());
-        let is_told = kind.is_some_and(|kind| kind.topic.is_some() && kind.parameter("format").is_some());
-        let own_format = has_own.then(|| text_of("format", params, of));
-        let of_connector = of.params.iter().filter(|_| is_told);
-        let given = params.iter().chain(of_connector).find(|(name, _)| &**name == "format");
-        let given = given.map(|(_, value)| value.clone());
-        let format = match &given {
-            Some(Value::Str(name)) => match &**name {
-                "text" => Some(MessageFormat::Text),
-                "hex" => Some(MessageFormat::Hex),
-                "csv" if !has_own => Some(MessageFormat::Csv(fields.clone())),
-                _ if has_own => None,
-                "json" => Some(MessageFormat::Json),
-                other => {
-                    let place = place(args, "format").unwrap_or(word.span);
-                    let problem = Diagnostic::new(
-                        "W0205",
-                        place,
-                        format!("format {other} is unknown: messages are parsed as JSON"),
-                    );
-                    let near = did_you_mean(other, FORMATS);
-                    self.expressions.report(
-                        problem.help(near.unwrap_or_else(|| format!("the formats are {}", FORMATS.join(", ")))),
-                    );
-                    Some(MessageFormat::Json)
-                }
-            },
-            _ => None,
-        };
-        if format.is_some() && !is_told {
-            params.retain(|(name, _)| &**name != "format");
-        }
-        let is_csv_file = matches!(own_format.as_deref(), Some("" | "csv"));
-        let is_csv = is_csv_file || matches!(format, Some(MessageFormat::Csv(_)));
-        if let Some(place) = place(args, "fields").filter(|_| !is_csv) {
-            let problem = Diagnostic::new("E0304", place, "fields: requires format: \"csv\"");
-            self.expressions.report(problem.help("add format: \"csv\""));
-        }
-        let columns = if is_csv_file { fields } else { Vec::new() };
-        if !columns.is_empty() && own_format.is_some_and(|name| name.is_empty()) {
-            params.push(("format".into(), Value::Str("csv".into())));
-        }
-        (MessageForm { format: format.unwrap_or_default(), each }, columns)
-    }
-
     fn known_time_field(&mut self, event: &str, field: &Arc<str>, args: &[Arg]) {
         let Some(declared) = self.expressions.declared().event(event) else { return };
         if !declared.complete || has_field(self.record.shape.fields.iter(), field) {
@@ -240,17 +180,21 @@ impl Streams<'_, '_> {
     }
 }
 
-/// Where the value of a parameter stands.
-fn place(args: &[Arg], name: &str) -> Option<crate::span::Span> {
-    let arg = args.iter().find(|arg| arg.name.as_ref().is_some_and(|of| *of.name == *name));
-    arg.map(|arg| arg.value.span)
+/// The value of a parameter.
+pub(super) fn argument<'a>(args: &'a [Arg], name: &str) -> Option<&'a AstExpr> {
+    args.iter().find(|arg| arg.name.as_ref().is_some_and(|of| *of.name == *name)).map(|arg| &arg.value)
 }
 
-fn taken(params: &mut Params, name: &str) -> Option<Value> {
+/// The span of the value of a parameter.
+pub(super) fn place(args: &[Arg], name: &str) -> Option<crate::span::Span> {
+    argument(args, name).map(|value| value.span)
+}
+
+pub(super) fn taken(params: &mut Params, name: &str) -> Option<Value> {
     params.iter().position(|(of, _)| **of == *name).map(|place| params.remove(place).1)
 }
 
-fn taken_text(params: &mut Params, name: &str) -> Option<Arc<str>> {
+pub(super) fn taken_text(params: &mut Params, name: &str) -> Option<Arc<str>> {
     match taken(params, name) {
         Some(Value::Str(text)) => Some(text),
         _ => None,
@@ -264,7 +208,7 @@ fn taken_duration(params: &mut Params, name: &str) -> Option<i64> {
     }
 }
 
-fn text_of(name: &str, params: &Params, connector: &Connector) -> String {
+pub(super) fn text_of(name: &str, params: &Params, connector: &Connector) -> String {
     let mut given = params.iter().chain(&connector.params).filter(|(of, _)| **of == *name);
     given.next().map(|(_, value)| crate::eval::text::to_text(value).to_string()).unwrap_or_default()
 }

@@ -138,7 +138,7 @@ pub(super) fn walk_while<'e>(expr: &'e AstExpr, enter: &mut dyn FnMut(&'e AstExp
                 open.push(a);
                 open.extend(b.iter().chain(c).map(|bound| &**bound));
             }
-            ExprKind::Array(items) => open.extend(items),
+            ExprKind::Array(items) | ExprKind::Template(items) => open.extend(items),
             ExprKind::Map(items) => open.extend(items.iter().map(|(_, item)| item)),
             ExprKind::Lambda(_, body) => {
                 if let LambdaBody::Expr(body) = &**body {

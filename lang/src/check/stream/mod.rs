@@ -10,6 +10,7 @@ mod aggregate;
 mod chain;
 mod changes;
 mod composite;
+mod computed_time;
 mod conjuncts;
 mod count_filter;
 mod elements;
@@ -28,10 +29,12 @@ mod match_scope;
 mod match_shape;
 mod member_slots;
 mod mentions;
+mod message_form;
 mod modes;
 mod output_topic;
 mod own_alias;
 mod partition;
+mod payload;
 mod record;
 mod rollups;
 mod routing;
@@ -244,6 +247,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         for of in subscriptions {
             self.agree_on_times(ast, &of.event, &of.times);
             self.agree_on_columns(ast, &of);
+            self.agree_on_computed_time(ast, &of);
             self.subscriptions.push(plan::Subscription { idle, ..of });
         }
     }
@@ -384,7 +388,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 fields.iter().find(|(_, ty)| *ty == Type::Time).map(|(name, _)| name.clone())
             };
             input.by_arrival = self.subscriptions.iter().filter(own).any(|subscription| subscription.by_arrival);
-            input.time_field = named.or_else(typed).filter(|_| !input.by_arrival);
+            input.computed_time = self.subscriptions.iter().filter(own).find_map(|of| of.computed_time.clone());
+            input.time_field = named.or_else(typed).filter(|_| !input.by_arrival && input.computed_time.is_none());
             input.times = self.time_notations.get(&input.event).map(|(_, times)| times.clone()).unwrap_or_default();
             let places =
                 self.subscriptions.iter().enumerate().filter(|(_, subscription)| subscription.event == input.event);

@@ -1,6 +1,7 @@
-//! The topic of an output: names of fields in braces stand for what each record has there.
+//! The topic, URL path or file path of an output, in which `{field}` stands for a value of each record.
 
 use super::chain::Chain;
+use super::from::place;
 use super::template::{field_expression, next_field_but_variables};
 use crate::ast::{Arg, Ident};
 use crate::check::types;
@@ -14,31 +15,45 @@ use std::sync::Arc;
 const TOPIC: &str = "topic";
 
 impl Chain<'_, '_> {
-    /// The parts of the topic that a `.to` has, or its connector; none: it is the same for all records.
+    /// Returns the template of a `.to`, which is empty if all records have the same destination.
     pub(super) fn output_topic(
         &mut self,
         word: &Ident,
         args: &[Arg],
         (connector, params): (u32, &[(Arc<str>, Value)]),
     ) -> Vec<TopicPart> {
-        if !self.expressions.has_parameter(connector, TOPIC) {
+        let Some((parameter, Value::Str(text))) = self.destination(connector, params) else { return Vec::new() };
+        let is_url = self.expressions.kind_info(connector).is_some_and(|kind| kind.topic == Some("path"));
+        // The `path:` of a file is literal.
+        if &*parameter == "path" && !(is_url && next_field_but_variables(&text).is_some()) {
             return Vec::new();
         }
-        let given = params.iter().chain(self.expressions.params_of(connector)).find(|(name, _)| &**name == TOPIC);
-        let Some((_, Value::Str(text))) = given.cloned() else { return Vec::new() };
-        let is_topic = |arg: &&Arg| arg.name.as_ref().is_some_and(|name| &*name.name == TOPIC);
-        let span = args.iter().find(is_topic).map_or(word.span, |arg| arg.value.span);
-        self.topic_parts(&text, span)
+        self.topic_parts(&parameter, &text, place(args, &parameter).unwrap_or(word.span))
     }
 
-    fn topic_parts(&mut self, text: &str, span: Span) -> Vec<TopicPart> {
+    /// Returns the parameter that says where a `.to` sends its outputs.
+    pub(super) fn destination(&self, connector: u32, params: &[(Arc<str>, Value)]) -> Option<(Arc<str>, Value)> {
+        let has = |name| self.expressions.has_parameter(connector, name);
+        let (of_use, of_connector): (&[&str], &[&str]) = match (has(TOPIC), has("paths")) {
+            (true, _) => (&[TOPIC], &[TOPIC]),
+            (_, true) => (&["path", "paths"], &["path", "paths"]),
+            // The `path` of an HTTP connector is where it listens.
+            _ => (&["path"], &[]),
+        };
+        let own = params.iter().find(|(name, _)| of_use.contains(&&**name));
+        let declared = self.expressions.params_of(connector).iter().find(|(name, _)| of_connector.contains(&&**name));
+        own.or(declared).cloned()
+    }
+
+    fn topic_parts(&mut self, parameter: &str, text: &str, span: Span) -> Vec<TopicPart> {
         let (mut parts, mut rest) = (Vec::new(), text);
         while let Some(field) = next_field_but_variables(rest) {
             parts.push(TopicPart::Text(field.before.into()));
             let value = self.check(&field_expression(field.path, span));
             if matches!(value.ty, Type::Array(_) | Type::Map(..) | Type::Record(..)) {
+                let what = if parameter == TOPIC { TOPIC } else { "path" };
                 let message =
-                    format!("{} is {}, which cannot be a part of a topic", field.path, types::name(&value.ty));
+                    format!("{} is {}, which cannot be a part of a {what}", field.path, types::name(&value.ty));
                 let help = "use a string, a number, a bool or a timestamp";
                 self.expressions.report(Diagnostic::new("E0301", span, message).help(help));
             }
@@ -50,7 +65,7 @@ impl Chain<'_, '_> {
         let has_brace = |part: &TopicPart| matches!(part, TopicPart::Text(text) if outside(text).contains(['{', '}']));
         if parts.iter().any(has_brace) {
             let help = "for example `alerts/{sensor}`, or `{path...}` for a value that has slashes";
-            self.expressions.misfit(TOPIC, "field names in braces", help, span);
+            self.expressions.misfit(parameter, "field names in braces", help, span);
         }
         parts.retain(|part| !matches!(part, TopicPart::Text(text) if text.is_empty()));
         let is_same = parts.iter().all(|part| matches!(part, TopicPart::Text(_)));

@@ -116,20 +116,29 @@ impl Chain<'_, '_> {
     }
 
     pub(super) fn alert(&mut self, word: &Ident, args: &[Arg]) {
-        let bound = self.bind_named(word, &["webhook", "message"], args);
-        let webhook = bound.args[0].and_then(|url| self.expressions.text("webhook", &url.value));
-        let message = bound.args[1].map(|message| {
-            let text = self.expressions.text("message", &message.value);
-            text.map(|text| self.message(&text, message.value.span)).unwrap_or_default()
+        let bound = self.bind_named(word, &["webhook", "message", "body", "headers"], args);
+        let [url, message, body, headers] = [0, 1, 2, 3].map(|index| bound.args[index].map(|arg| &arg.value));
+        let webhook = url.and_then(|url| self.expressions.text("webhook", url));
+        if let (Some(message), Some(_)) = (message, body) {
+            let problem = Diagnostic::new("E0304", message.span, "message: is not sent, because body: replaces it");
+            self.expressions.report(problem.help("put the text into the body: body: f\"{room} is warm\""));
+        }
+        let message = message.map(|message| match message.kind {
+            ExprKind::Template(_) => vec![AlertPart::Field(self.check(message).expr)],
+            _ => {
+                let text = self.expressions.text("message", message);
+                text.map(|text| self.message(&text, message.span)).unwrap_or_default()
+            }
         });
-        self.pass(Op::Alert { webhook, message: message.unwrap_or_default() }, word.span);
+        let payload = Box::new(self.request_payload(body, headers));
+        self.pass(Op::Alert { webhook, message: message.unwrap_or_default(), payload }, word.span);
     }
 
     /// The text of an alert with `{f}` for fields.
     fn message(&mut self, text: &str, span: Span) -> Vec<AlertPart> {
         if let Some(inner) = unknown_placeholder(text) {
             let message = format!("{{{}}} is not a field, so it is sent literally", inner.escape_debug());
-            let help = "only {field} and {alias.field} are replaced, without spaces; compute other values before the alert: .select(x: …)";
+            let help = "only {field} and {alias.field} are replaced, without spaces; for expressions, write f\"…\"";
             self.expressions.report(Diagnostic::new("W0208", span, message).help(help));
         }
         let (mut parts, mut rest) = (Vec::new(), text);

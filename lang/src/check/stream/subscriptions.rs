@@ -12,7 +12,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 /// Parameters that decide which records come by a `.from`.
-const SELECTING: [&str; 8] = ["query", "table", "topic", "path", "format", "fields", "each", "retained"];
+const SELECTING: [&str; 9] = ["query", "table", "topic", "path", "format", "message", "fields", "each", "retained"];
 
 /// The readers of one event type.
 #[derive(Debug, Default)]

@@ -38,7 +38,7 @@ impl Chain<'_, '_> {
     fn time_unit(&mut self, name: &str, span: Span) -> Option<TimeUnit> {
         let unit = TimeUnit::NAMES.iter().find(|(known, _)| *known == name).map(|(_, unit)| *unit);
         if unit.is_none() {
-            let help = "the units are \"s\", \"ms\", \"us\" and \"ns\"";
+            let help = "the units are \"d\", \"s\", \"ms\", \"us\" and \"ns\"";
             self.expressions.misfit("time_unit", "a unit", help, span);
         }
         unit

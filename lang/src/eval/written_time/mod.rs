@@ -42,6 +42,7 @@ pub enum TimeUnit {
     Milliseconds,
     Microseconds,
     Nanoseconds,
+    Days,
 }
 
 /// The timestamp format of an event type, as far as the program specifies it.
@@ -92,7 +93,8 @@ pub struct TimeReader {
 
 impl TimeUnit {
     /// All units by name, spelled as in durations.
-    pub const NAMES: [(&str, TimeUnit); 4] = [
+    pub const NAMES: [(&str, TimeUnit); 5] = [
+        ("d", TimeUnit::Days),
         ("s", TimeUnit::Seconds),
         ("ms", TimeUnit::Milliseconds),
         ("us", TimeUnit::Microseconds),
@@ -109,13 +111,14 @@ impl TimeUnit {
         }
     }
 
-    /// Decimal places down to nanoseconds.
-    fn places(self) -> u32 {
+    /// The nanoseconds in one unit, as a factor and a power of ten.
+    fn size(self) -> (i64, u32) {
         match self {
-            TimeUnit::Seconds => 9,
-            TimeUnit::Milliseconds => 6,
-            TimeUnit::Microseconds => 3,
-            TimeUnit::Nanoseconds => 0,
+            TimeUnit::Days => (864, 11),
+            TimeUnit::Seconds => (1, 9),
+            TimeUnit::Milliseconds => (1, 6),
+            TimeUnit::Microseconds => (1, 3),
+            TimeUnit::Nanoseconds => (1, 0),
         }
     }
 }
@@ -165,8 +168,15 @@ impl TimeReader {
         let text = text.trim();
         let formatted = self.notation.format.as_deref().and_then(|format| strtime::parse(format, text).ok()?.year());
         let year = formatted.or_else(|| Some(text.get(..10)?.parse::<Date>().ok()?.year()));
-        let is_beyond = year.is_some_and(|year| !YEARS.contains(&year)) || text.parse().is_ok_and(is_open_end_number);
+        let in_seconds = |number: i128| number.saturating_mul(if self.counts_days() { 86_400 } else { 1 });
+        let is_beyond = year.is_some_and(|year| !YEARS.contains(&year))
+            || text.parse().map(in_seconds).is_ok_and(is_open_end_number);
         self.has_open_ends && (is_beyond || matches!(text, "infinity" | "-infinity"))
+    }
+
+    /// Returns whether numbers are days since 1970-01-01.
+    pub fn counts_days(&self) -> bool {
+        self.notation.unit == Some(TimeUnit::Days)
     }
 
     /// Returns whether RFC 3339 strings and present-day epoch milliseconds have their default meaning.
@@ -194,8 +204,8 @@ impl TimeReader {
         if self.reads_digits {
             return self.text(&number.to_string());
         }
-        let unit = self.unit_of(number.into())?;
-        number.checked_mul(10_i64.pow(unit.places())).ok_or(TimeProblem::Range)
+        let (factor, places) = self.unit_of(number.into())?.size();
+        number.checked_mul(factor * 10_i64.pow(places)).ok_or(TimeProblem::Range)
     }
 
     /// Parses a JSON number as a timestamp.
@@ -253,7 +263,8 @@ impl TimeReader {
     /// The time that a number times a power of ten is.
     fn scaled(&self, mantissa: i128, exponent: i32) -> Result<i64, TimeProblem> {
         let unit = self.unit_of(shifted(mantissa, exponent).ok_or(TimeProblem::Range)?)?;
-        let ns = shifted(mantissa, exponent.saturating_add_unsigned(unit.places()));
+        let (factor, places) = unit.size();
+        let ns = shifted(mantissa * i128::from(factor), exponent.saturating_add_unsigned(places));
         ns.and_then(|ns| ns.try_into().ok()).ok_or(TimeProblem::Range)
     }
 
@@ -342,9 +353,9 @@ impl TimeReader {
     }
 }
 
-/// Whether it is the first or the last day of the calendar, in any unit.
+/// Whether it is the first or the last day of the calendar, in seconds or any finer unit.
 fn is_open_end_number(number: i128) -> bool {
-    let in_seconds = TimeUnit::NAMES.map(|(_, unit)| number / 10_i128.pow(9 - unit.places()));
+    let in_seconds = [0, 3, 6, 9].map(|places| number / 10_i128.pow(places));
     in_seconds.iter().any(|seconds| OPEN_END_SECONDS.iter().any(|day| day.contains(seconds)))
 }
 

@@ -184,12 +184,12 @@ fn notations_that_read_nothing_are_refused() {
 
 proptest! {
     #[test]
-    fn every_time_reads_back_in_every_unit(ns in any::<i64>(), unit in prop::sample::select(TimeUnit::NAMES.to_vec())) {
+    fn every_time_reads_back_in_every_decimal_unit(ns in any::<i64>(), unit in prop::sample::select(TimeUnit::NAMES[1..].to_vec())) {
         let (_, unit) = unit;
-        let scale = 10_i128.pow(unit.places());
+        let scale = 10_i128.pow(unit.size().1);
         let (whole, fraction) = (i128::from(ns).div_euclid(scale), i128::from(ns).rem_euclid(scale));
         prop_assume!(whole >= 0);
-        let number = format!("{whole}.{fraction:0width$}", width = unit.places().max(1) as usize);
+        let number = format!("{whole}.{fraction:0width$}", width = unit.size().1.max(1) as usize);
         prop_assert_eq!(reader(Some(unit), None, None).number(&number), Ok(ns));
     }
 

@@ -93,7 +93,7 @@ impl Sink for SimulatedSink {
 
 fn output(id: usize) -> Output {
     let (topic, rarog_id, payload) = ("t".into(), id.to_string().into(), Bytes::new());
-    Output { topic, payload, rarog_id, options: SendOptions::default(), tag: 0 }
+    Output { topic, payload, rarog_id, options: SendOptions::default(), tag: 0, metadata: None }
 }
 
 fn id(output: &Output) -> usize {

@@ -39,6 +39,7 @@ pub fn run(port: u16, source_id: &str, stop: &Arc<AtomicBool>) {
                 rarog_id: "0123456789abcdef0123456789abcdef".into(),
                 options: SendOptions::default(),
                 tag: 0,
+                metadata: None,
             };
             sink.send(&output).expect("the sink runs");
         }

@@ -34,7 +34,7 @@ const SHARE: u32 = 20;
 const QUIET: Duration = Duration::from_secs(15);
 
 /// What each reason means, and the way out.
-const REASONS: [(&str, &str); 15] = [
+const REASONS: [(&str, &str); 17] = [
     ("bad_json", "The message is not valid JSON. Fix the sender, or set the matching `format:` in `.from`."),
     ("not_object", "The message is JSON, but not an object. Specify in `.from` how to map it to an event."),
     ("no_type", "The event type cannot be determined. Read the topic with a `.from` of the intended type."),
@@ -52,6 +52,11 @@ const REASONS: [(&str, &str); 15] = [
     ("no_array", "The message has no array where `each:` expects one."),
     ("too_large", "The message is larger than 1 MiB. Split it into smaller messages."),
     ("bad_line", "The line does not match the file's format."),
+    (
+        "bad_payload",
+        "The message is not valid in the `format:` of its `.from`. Fix the sender, the format or the schema.",
+    ),
+    ("unknown_alias", "No Sparkplug birth message has defined the metric. Set `rebirth: true`, then replay it."),
     ("undeliverable", "The destination rejected the result or never accepted it."),
 ];
 

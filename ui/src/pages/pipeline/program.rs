@@ -51,9 +51,12 @@ fn coloured(source: &str) -> Markup {
         let (start, end) = (token.start as usize, token.end as usize);
         let (Some(between), Some(text)) = (source.get(from..start), source.get(start..end)) else { continue };
         let class = match token.kind {
-            TokenKind::Str | TokenKind::Int | TokenKind::Float | TokenKind::Duration | TokenKind::Time => {
-                Some("literal")
-            }
+            TokenKind::Str
+            | TokenKind::Template
+            | TokenKind::Int
+            | TokenKind::Float
+            | TokenKind::Duration
+            | TokenKind::Time => Some("literal"),
             TokenKind::Word if before == TokenKind::Dot && source[end..].starts_with('(') => Some("call"),
             TokenKind::Word if (start == 0 || between.ends_with('\n')) && DECLARATIONS.contains(&text) => {
                 Some("keyword")

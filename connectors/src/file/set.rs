@@ -1,0 +1,78 @@
+//! The files that a `path:` names if it is a glob, is followed, or is sorted.
+
+use crate::access::{AccessPolicy, Resource};
+use crate::connector::SourceHooks;
+use crate::error::{OpenError, ReadError};
+use crate::text::{LineFormat, TextSource};
+use glob::MatchOptions;
+use std::io;
+use std::path::{Path, PathBuf};
+
+const WILDCARDS: [char; 3] = ['*', '?', '['];
+/// The files that one source reads at most. Each has a buffer, and a descriptor if it is followed.
+const FILES_LIMIT: usize = 4096;
+
+/// A path or glob, and how to read its files.
+#[derive(Debug)]
+pub struct FileSet {
+    pub path: PathBuf,
+    /// The declared format. Without one, the extension of each file decides.
+    pub format: Option<LineFormat>,
+    pub follows: bool,
+    pub sorts: bool,
+    /// The directory before the first wildcard, or else the path.
+    within: PathBuf,
+    policy: AccessPolicy,
+}
+
+impl FileSet {
+    pub(super) fn new(path: PathBuf, format: Option<LineFormat>, follows: bool) -> FileSet {
+        let is_literal = |part: &&Path| !part.to_string_lossy().contains(WILDCARDS);
+        let within = path.ancestors().find(is_literal).unwrap_or(Path::new("")).to_owned();
+        FileSet { path, format, follows, sorts: false, within, policy: AccessPolicy::default() }
+    }
+
+    pub(super) fn resource(&mut self) -> Resource<'_> {
+        Resource::Files { within: &self.within, policy: &mut self.policy }
+    }
+
+    /// Returns whether the path has wildcards and no file has exactly that name.
+    pub fn is_glob(&self) -> bool {
+        self.within != self.path && self.path.symlink_metadata().is_err()
+    }
+
+    /// Fails unless the access policy allows a file.
+    pub fn check(&self, path: &Path) -> Result<(), ReadError> {
+        let checked = self.policy.check(Resource::File(path));
+        checked.map_err(|error| ReadError { path: self.path.clone(), error: io::Error::other(error) })
+    }
+
+    /// Opens the first file that matches, as a sample.
+    pub fn first(self, hooks: SourceHooks) -> Result<TextSource, OpenError> {
+        let none = || ReadError { path: self.path.clone(), error: io::Error::other("no file matches") };
+        super::kind::open_text(self.list()?.into_iter().next().ok_or_else(none)?, self.format, 0, hooks)
+    }
+
+    /// Returns the regular files that match now, sorted by path. As in a shell, wildcards do not match a leading dot.
+    pub fn list(&self) -> Result<Vec<PathBuf>, ReadError> {
+        let failed = |error| ReadError { path: self.path.clone(), error };
+        let mut paths = vec![self.path.clone()];
+        if self.is_glob() {
+            let options = MatchOptions { require_literal_leading_dot: true, ..MatchOptions::new() };
+            let matches = glob::glob_with(&self.path.to_string_lossy(), options);
+            let matches = matches
+                .map_err(|error| failed(io::Error::other(format!("no such file, and no valid glob: {error}"))))?;
+            let files = matches.filter(|found| found.as_ref().map_or(true, |path| path.is_file()));
+            paths = files
+                .take(FILES_LIMIT + 1)
+                .collect::<Result<_, _>>()
+                .map_err(|error| failed(io::Error::other(error)))?;
+        }
+        if paths.len() > FILES_LIMIT {
+            return Err(failed(io::Error::other(format!("more than {FILES_LIMIT} files match; narrow the glob"))));
+        }
+        paths.retain(|path| path.is_file());
+        paths.iter().try_for_each(|path| self.check(path))?;
+        Ok(paths)
+    }
+}

@@ -1,0 +1,265 @@
+//! InfluxDB line protocol: `measurement,tag=a field=1.5,count=7i 1767225600000000000`.
+//!
+//! Invariant: no value that is written ends its tag, field or line, in any version of InfluxDB.
+
+use super::{Codec, CodecEncoder, DecodedPayload, EncodeError, OutputValue, PayloadDecoder, Rejection, info};
+use crate::decode::Reason;
+use rarog_lang::codec::{CodecInfo, CodecUse, Framing, Measurement};
+use rarog_lang::eval::text::{to_text, write_float, write_int};
+use rarog_lang::value::Value;
+use std::borrow::Cow;
+use std::sync::Arc;
+
+const MEASUREMENT: &str = "measurement";
+/// The characters that are escaped in a measurement, in tags and field names, and in strings.
+const OF_MEASUREMENT: &[u8] = b", ";
+const OF_NAME: &[u8] = b",= ";
+const OF_STRING: &[u8] = b"\"\\";
+
+pub(super) static CODEC: Codec = Codec {
+    info: CodecInfo { writes: true, parameters: &[MEASUREMENT, "tags"], ..info("influx", Framing::Lines) },
+    is_detectable: true,
+    is_verbatim: false,
+    decoder: |_| Arc::new(InfluxDecoder),
+    frame: None,
+    encoder: Some(CodecEncoder { content_type: "text/plain; charset=utf-8", is_batchable: true, encode }),
+};
+
+#[derive(Debug)]
+struct InfluxDecoder;
+
+impl PayloadDecoder for InfluxDecoder {
+    /// A malformed line is rejected by itself.
+    fn decode(&self, payload: &[u8], _: Option<&str>, out: &mut DecodedPayload) -> Result<(), Rejection> {
+        let not_text = |error: std::str::Utf8Error| Rejection {
+            reason: Reason::BadText,
+            detail: format!("not UTF-8: invalid byte at position {}", error.valid_up_to() + 1),
+        };
+        let (mut rest, mut number) = (str::from_utf8(payload).map_err(not_text)?, 0);
+        while !rest.is_empty() {
+            number += 1;
+            let mut line = LineReader { text: rest, at: 0 };
+            let length = match line.record(out) {
+                Ok(()) => line.at,
+                Err(LineError::Limit(rejection)) => return Err(rejection),
+                Err(LineError::Expected(what)) => {
+                    out.abandon_record();
+                    let column = rest[..line.at].chars().count() + 1;
+                    let detail = format!("invalid line protocol in line {number}, column {column}: expected {what}");
+                    let length = line.line_end();
+                    out.rejected.push((Rejection { reason: Reason::BadLine, detail }, rest[..length].into()));
+                    length
+                }
+            };
+            rest = rest.get(length + 1..).unwrap_or_default();
+        }
+        Ok(())
+    }
+}
+
+enum LineError {
+    Expected(&'static str),
+    Limit(Rejection),
+}
+
+/// Reads the first line of a text. A string may contain line breaks.
+struct LineReader<'t> {
+    text: &'t str,
+    at: usize,
+}
+
+impl<'t> LineReader<'t> {
+    /// Appends the record of the line, if it has one, and moves to its line break.
+    fn record(&mut self, out: &mut DecodedPayload) -> Result<(), LineError> {
+        self.skip_blanks();
+        if matches!(self.peek(), None | Some(b'\n' | b'#')) {
+            self.at = self.line_end();
+            return Ok(());
+        }
+        let measurement = self.name(OF_MEASUREMENT, OF_MEASUREMENT, "a measurement")?;
+        out.open(b'{').map_err(LineError::Limit)?;
+        let mut has_timestamp = false;
+        while self.eat(b',') {
+            has_timestamp |= self.key(out, "a tag: name=value")?;
+            out.text(&self.name(OF_MEASUREMENT, OF_NAME, "the value of the tag")?);
+        }
+        self.skip_blanks();
+        loop {
+            has_timestamp |= self.key(out, "a field: name=value")?;
+            self.value(out)?;
+            if !self.eat(b',') {
+                break;
+            }
+        }
+        out.key(MEASUREMENT).text(&measurement);
+        self.skip_blanks();
+        if !matches!(self.peek(), None | Some(b'\n')) {
+            let time = self.word(|word| word.parse::<i64>().ok(), "a timestamp, which is an integer")?;
+            out.key(if has_timestamp { "@timestamp" } else { "timestamp" }).int(time);
+            self.skip_blanks();
+        }
+        match self.peek() {
+            None | Some(b'\n') => out.close(b'}').map_err(LineError::Limit),
+            Some(_) => Err(LineError::Expected("the end of the line")),
+        }
+    }
+
+    fn peek(&self) -> Option<u8> {
+        self.text.as_bytes().get(self.at).copied()
+    }
+
+    fn eat(&mut self, byte: u8) -> bool {
+        let is_next = self.peek() == Some(byte);
+        self.at += usize::from(is_next);
+        is_next
+    }
+
+    fn skip_blanks(&mut self) {
+        while self.eat(b' ') || self.eat(b'\t') || self.eat(b'\r') {}
+    }
+
+    fn line_end(&self) -> usize {
+        memchr::memchr(b'\n', &self.text.as_bytes()[self.at..]).map_or(self.text.len(), |length| self.at + length)
+    }
+
+    /// Reads up to the first unescaped byte that `ends`. A backslash escapes only the characters in `escaped`.
+    fn until(&mut self, ends: impl Fn(u8) -> bool, escaped: &[u8]) -> Cow<'t, str> {
+        let (mut unescaped, mut start) = (String::new(), self.at);
+        while let Some(byte) = self.peek().filter(|byte| !ends(*byte)) {
+            if byte == b'\\' && self.text.as_bytes().get(self.at + 1).is_some_and(|next| escaped.contains(next)) {
+                unescaped += &self.text[start..self.at];
+                self.at += 1;
+                start = self.at;
+            }
+            self.at += 1;
+        }
+        let last = &self.text[start..self.at];
+        if unescaped.is_empty() { last.into() } else { (unescaped + last).into() }
+    }
+
+    fn name(&mut self, ends: &[u8], escaped: &[u8], what: &'static str) -> Result<Cow<'t, str>, LineError> {
+        let name = self.until(|byte| byte == b'\n' || ends.contains(&byte), escaped);
+        if name.is_empty() { Err(LineError::Expected(what)) } else { Ok(name) }
+    }
+
+    /// Reads `name=`, and returns whether the name is `timestamp`.
+    fn key(&mut self, out: &mut DecodedPayload, what: &'static str) -> Result<bool, LineError> {
+        let name = self.name(OF_NAME, OF_NAME, what)?;
+        out.key(&name);
+        if self.eat(b'=') { Ok(name == "timestamp") } else { Err(LineError::Expected(what)) }
+    }
+
+    /// Parses the text up to the next separator, and stays before it if that fails.
+    fn word<T>(&mut self, parse: impl FnOnce(&str) -> Option<T>, what: &'static str) -> Result<T, LineError> {
+        let rest = &self.text[self.at..];
+        let length = rest.bytes().position(|byte| byte == b',' || byte.is_ascii_whitespace()).unwrap_or(rest.len());
+        let value = parse(&rest[..length]).ok_or(LineError::Expected(what))?;
+        self.at += length;
+        Ok(value)
+    }
+
+    fn value(&mut self, out: &mut DecodedPayload) -> Result<(), LineError> {
+        let start = self.at;
+        if self.eat(b'"') {
+            out.text(&self.until(|byte| byte == b'"', OF_STRING));
+            if self.eat(b'"') && self.peek().is_none_or(|next| next == b',' || next.is_ascii_whitespace()) {
+                return Ok(());
+            }
+            self.at = start;
+            return Err(LineError::Expected("a string with a closing quote"));
+        }
+        let parse = |word: &str| {
+            match (word, word.strip_suffix('i'), word.strip_suffix('u')) {
+                ("t" | "T" | "true" | "True" | "TRUE", ..) => out.literal(true),
+                ("f" | "F" | "false" | "False" | "FALSE", ..) => out.literal(false),
+                (_, Some(digits), _) => out.int(digits.parse::<i64>().ok()?),
+                (_, _, Some(digits)) => out.int(digits.parse::<u64>().ok()?),
+                _ => out.float(word.parse().ok().filter(|float: &f64| float.is_finite())?),
+            }
+            Some(())
+        };
+        self.word(parse, "a value such as 1.5, 7i, true or \"text\"")
+    }
+}
+
+fn encode(settings: &CodecUse, output: &OutputValue<'_>, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+    let Value::Map(fields) = output.value else { return Err(EncodeError("the body must be a map or text".into())) };
+    let of = |name: &str| fields.get(name).filter(|value| **value != Value::Null).map(to_text);
+    let (measurement, field) = match &settings.measurement {
+        Some(Measurement::Constant(name)) => (name.to_string(), None),
+        Some(Measurement::Field(field)) => {
+            (of(field).ok_or_else(|| EncodeError(format!("the measurement {field} is null")))?, Some(&**field))
+        }
+        None => (of(MEASUREMENT).unwrap_or_else(|| output.event.to_string()), Some(MEASUREMENT)),
+    };
+    if measurement.starts_with('#') {
+        return Err(EncodeError(format!("the measurement {measurement:?} would be a comment")));
+    }
+    write_name(out, &measurement, OF_MEASUREMENT)?;
+    // InfluxDB has no empty tags.
+    for (tag, value) in settings.tags.iter().filter_map(|tag| Some((tag, of(tag).filter(|of| !of.is_empty())?))) {
+        out.push(b',');
+        write_name(out, tag, OF_NAME)?;
+        out.push(b'=');
+        write_name(out, &value, OF_NAME)?;
+    }
+    let mut separator = b' ';
+    for (name, value) in fields.iter() {
+        // InfluxDB reserves this name for the timestamp of the line.
+        let is_line_time = &**name == "time" && *value == Value::Time(output.time);
+        if *value != Value::Null && !is_line_time && Some(&**name) != field && !settings.tags.contains(name) {
+            out.push(std::mem::replace(&mut separator, b','));
+            write_name(out, name, OF_NAME)?;
+            out.push(b'=');
+            write_value(out, value);
+        }
+    }
+    if separator == b' ' {
+        return Err(EncodeError("a line needs a field that is neither a tag nor null".into()));
+    }
+    out.push(b' ');
+    write_int(out, output.time);
+    Ok(())
+}
+
+/// Versions of InfluxDB disagree on a backslash before a delimiter, so such names are refused.
+fn write_name(out: &mut Vec<u8>, name: &str, escaped: &[u8]) -> Result<(), EncodeError> {
+    let is_ambiguous = |pair: &[u8]| pair[0] == b'\\' && OF_NAME.contains(&pair[1]);
+    if name.is_empty() || name.ends_with('\\') || name.as_bytes().windows(2).any(is_ambiguous) {
+        return Err(EncodeError(format!(
+            "line protocol cannot express the name or tag {name:?}: it is empty, or has a backslash at its end or \
+             before a comma, space or ="
+        )));
+    }
+    // InfluxDB skips these at the start of a line.
+    write_escaped(out, &name.replace('\t', "\\t").replace('\0', "\\0"), escaped);
+    Ok(())
+}
+
+/// Line protocol cannot escape line breaks, so they are written as the two characters `\n` or `\r`.
+fn write_escaped(out: &mut Vec<u8>, text: &str, escaped: &[u8]) {
+    for byte in text.bytes() {
+        match byte {
+            b'\n' => out.extend_from_slice(b"\\n"),
+            b'\r' => out.extend_from_slice(b"\\r"),
+            _ if escaped.contains(&byte) => out.extend_from_slice(&[b'\\', byte]),
+            _ => out.push(byte),
+        }
+    }
+}
+
+fn write_value(out: &mut Vec<u8>, value: &Value) {
+    match value {
+        Value::Int(int) => {
+            write_int(out, *int);
+            out.push(b'i');
+        }
+        Value::Float(float) => write_float(out, *float),
+        Value::Bool(_) => out.extend_from_slice(to_text(value).as_bytes()),
+        _ => {
+            out.push(b'"');
+            write_escaped(out, &to_text(value), OF_STRING);
+            out.push(b'"');
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Payload formats other than JSON, text, CSV and hex. A format is one module and one entry in [`CODECS`].
+//!
+//! A decoder transcodes a payload to JSON objects, so that declarations, event time and limits work as for JSON
+//! (docs/adr/0021-codecs-transcode-to-json.md). Codecs know nothing about connectors.
+
+mod bytes;
+mod cbor;
+mod detect;
+mod influx;
+mod json_out;
+mod msgpack;
+mod protobuf;
+mod sparkplug;
+
+pub use detect::{FormatDetector, is_like_protobuf};
+pub(crate) use json_out::{DecodedPayload, Rejection};
+pub use protobuf::inline_schema;
+
+use rarog_lang::codec::{CodecInfo, CodecUse, Framing};
+use rarog_lang::value::Value;
+use serde::{Deserialize, Serialize};
+use std::fmt::Debug;
+use std::sync::{Arc, LazyLock};
+
+/// All codecs, in the order in which [`FormatDetector`] tries them.
+pub static CODECS: [&Codec; 6] =
+    [&sparkplug::CODEC, &msgpack::CODEC, &cbor::CODEC, &influx::CODEC, &protobuf::CODEC, &bytes::CODEC];
+
+/// Returns the descriptions that the compiler needs.
+pub fn infos() -> &'static [CodecInfo] {
+    static INFOS: LazyLock<Vec<CodecInfo>> = LazyLock::new(|| CODECS.iter().map(|codec| codec.info).collect());
+    &INFOS
+}
+
+/// Looks up a codec that the checker has accepted.
+pub fn named(name: &str) -> &'static Codec {
+    CODECS.iter().find(|codec| codec.info.name == name).expect("plans name only registered codecs")
+}
+
+/// A payload format.
+#[derive(Debug)]
+pub struct Codec {
+    pub info: CodecInfo,
+    /// Whether a payload that decodes without error is probably in this format.
+    is_detectable: bool,
+    /// Whether payloads are taken verbatim, even if they look compressed.
+    pub(crate) is_verbatim: bool,
+    /// Creates the decoder for parameters that [`CodecInfo::check`] has accepted.
+    pub(crate) decoder: fn(&CodecUse) -> Arc<dyn PayloadDecoder>,
+    /// Finds the end of the first payload in a stream. Required for [`Framing::SelfDelimiting`].
+    frame: Option<fn(&[u8]) -> Frame>,
+    pub(crate) encoder: Option<CodecEncoder>,
+}
+
+/// The description of a stateless codec for `.from` alone that takes no parameters.
+const fn info(name: &'static str, framing: Framing) -> CodecInfo {
+    CodecInfo {
+        name,
+        writes: false,
+        framing,
+        names_event_type: false,
+        is_stateful: false,
+        parameters: &[],
+        check: |_| Ok(()),
+    }
+}
+
+impl Codec {
+    /// Finds the end of the first payload in a stream.
+    pub fn frame(&self, stream: &[u8]) -> Frame {
+        self.frame.map_or(Frame::Invalid, |frame| frame(stream))
+    }
+}
+
+/// The first payload in a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Frame {
+    /// It has this many bytes.
+    Complete(usize),
+    Incomplete,
+    Invalid,
+}
+
+pub(crate) trait PayloadDecoder: Debug + Send + Sync {
+    /// Appends the records of a payload. After an error, the caller discards them and rejects the whole payload.
+    fn decode(&self, payload: &[u8], topic: Option<&str>, out: &mut DecodedPayload) -> Result<(), Rejection>;
+
+    /// Adds what it has learned from earlier messages to a checkpoint.
+    fn save(&self, _state: &mut CodecState) {}
+
+    fn restore(&self, _state: &CodecState) {}
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CodecEncoder {
+    /// The media type.
+    pub content_type: &'static str,
+    /// Whether several payloads can be joined by line breaks, and sent again without effect.
+    pub is_batchable: bool,
+    pub encode: fn(&CodecUse, &OutputValue<'_>, &mut Vec<u8>) -> Result<(), EncodeError>,
+}
+
+/// What an output is to contain.
+pub(crate) struct OutputValue<'v> {
+    pub event: &'v Arc<str>,
+    /// The event time in ns.
+    pub time: i64,
+    /// The `body:`, or the fields of the record as a map.
+    pub value: &'v Value,
+    pub is_body: bool,
+}
+
+impl OutputValue<'_> {
+    /// Returns the value that JSON would contain: a body, or the record after its event type and timestamp.
+    fn flat(&self) -> Value {
+        let (Value::Map(fields), false) = (self.value, self.is_body) else { return self.value.clone() };
+        let envelope = [("event_type", Value::Str(self.event.clone())), ("timestamp", Value::Time(self.time))];
+        let envelope = envelope.into_iter().filter(|(name, _)| !fields.contains_key(*name));
+        let fields = fields.iter().map(|(name, value)| (name.clone(), value.clone()));
+        Value::Map(Arc::new(envelope.map(|(name, value)| (name.into(), value)).chain(fields).collect()))
+    }
+}
+
+/// A record cannot be expressed in a format. Its output becomes a dead letter.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct EncodeError(pub(crate) String);
+
+/// What decoders have learned from earlier messages. Checkpoints store it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct CodecState {
+    #[serde(default)]
+    sparkplug: sparkplug::EdgeNodes,
+}
+
+impl CodecState {
+    pub fn is_empty(&self) -> bool {
+        self.sparkplug.is_empty()
+    }
+}
+
+/// A message that a decoder asks its source to publish, at most once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reply {
+    pub topic: String,
+    pub payload: Vec<u8>,
+}

@@ -1,0 +1,202 @@
+//! MessagePack. A payload is a map, an array of maps, or a sequence of these.
+
+use super::{Codec, CodecEncoder, DecodedPayload, EncodeError, Frame, PayloadDecoder, Rejection, info};
+use rarog_lang::codec::{CodecInfo, Framing};
+use rarog_lang::eval::text::to_text;
+use rarog_lang::value::Value;
+use rmp::{Marker, decode, encode};
+use std::borrow::Cow;
+use std::io;
+use std::sync::Arc;
+
+const NAME: &str = "MessagePack";
+const TIMESTAMP_EXTENSION: i8 = -1;
+
+pub(super) static CODEC: Codec = Codec {
+    info: CodecInfo { writes: true, names_event_type: true, ..info("msgpack", Framing::SelfDelimiting) },
+    is_detectable: true,
+    is_verbatim: false,
+    decoder: |_| Arc::new(MsgpackDecoder),
+    frame: Some(frame),
+    encoder: Some(CodecEncoder {
+        content_type: "application/msgpack",
+        is_batchable: false,
+        encode: |_, output, out| write(&output.flat(), out).map_err(|error| EncodeError(error.to_string())),
+    }),
+};
+
+/// A scalar, or the header of an array or map.
+enum Item<'p> {
+    Null,
+    Bool(bool),
+    Int(i128),
+    Float(f64),
+    Text(&'p [u8]),
+    Bytes(&'p [u8]),
+    Extension(i8, &'p [u8]),
+    Array(u32),
+    Map(u32),
+    Reserved,
+}
+
+/// Takes the next item from `input`. Returns `None` if the input ends within it.
+fn item<'p>(input: &mut &'p [u8]) -> Option<Item<'p>> {
+    let take = |length: u32, input: &mut &'p [u8]| input.split_off(..length as usize);
+    Some(match Marker::from_u8(*input.first()?) {
+        Marker::Reserved => Item::Reserved,
+        Marker::Null => decode::read_nil(input).map(|()| Item::Null).ok()?,
+        Marker::True | Marker::False => Item::Bool(decode::read_bool(input).ok()?),
+        Marker::F32 => Item::Float(decode::read_f32(input).ok()?.into()),
+        Marker::F64 => Item::Float(decode::read_f64(input).ok()?),
+        Marker::FixStr(_) | Marker::Str8 | Marker::Str16 | Marker::Str32 => {
+            Item::Text(take(decode::read_str_len(input).ok()?, input)?)
+        }
+        Marker::Bin8 | Marker::Bin16 | Marker::Bin32 => Item::Bytes(take(decode::read_bin_len(input).ok()?, input)?),
+        Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => Item::Array(decode::read_array_len(input).ok()?),
+        Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => Item::Map(decode::read_map_len(input).ok()?),
+        Marker::FixExt1
+        | Marker::FixExt2
+        | Marker::FixExt4
+        | Marker::FixExt8
+        | Marker::FixExt16
+        | Marker::Ext8
+        | Marker::Ext16
+        | Marker::Ext32 => {
+            let meta = decode::read_ext_meta(input).ok()?;
+            Item::Extension(meta.typeid, take(meta.size, input)?)
+        }
+        _ => Item::Int(decode::read_int(input).ok()?),
+    })
+}
+
+fn frame(stream: &[u8]) -> Frame {
+    let (mut rest, mut open) = (stream, 1_u64);
+    while open > 0 {
+        open = match item(&mut rest) {
+            None => return Frame::Incomplete,
+            Some(Item::Reserved) => return Frame::Invalid,
+            Some(Item::Array(length)) => open - 1 + u64::from(length),
+            Some(Item::Map(length)) => open - 1 + 2 * u64::from(length),
+            Some(_) => open - 1,
+        };
+    }
+    Frame::Complete(stream.len() - rest.len())
+}
+
+#[derive(Debug)]
+struct MsgpackDecoder;
+
+impl PayloadDecoder for MsgpackDecoder {
+    fn decode(&self, payload: &[u8], _: Option<&str>, out: &mut DecodedPayload) -> Result<(), Rejection> {
+        let mut reader = MsgpackReader { rest: payload, length: payload.len(), at: 0, out };
+        loop {
+            match reader.next()? {
+                Item::Array(length) => (0..length).try_for_each(|_| reader.next().and_then(|of| reader.record(of)))?,
+                item => reader.record(item)?,
+            }
+            if reader.rest.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+struct MsgpackReader<'p, 'o> {
+    rest: &'p [u8],
+    /// Of the payload.
+    length: usize,
+    /// The offset of the last item.
+    at: usize,
+    out: &'o mut DecodedPayload,
+}
+
+impl<'p> MsgpackReader<'p, '_> {
+    fn invalid(&self, cause: &str) -> Rejection {
+        Rejection::invalid_at(NAME, self.at, cause)
+    }
+
+    fn next(&mut self) -> Result<Item<'p>, Rejection> {
+        self.at = self.length - self.rest.len();
+        item(&mut self.rest).ok_or_else(|| self.invalid("the payload ends within this value"))
+    }
+
+    fn utf8(&self, text: &'p [u8]) -> Result<&'p str, Rejection> {
+        str::from_utf8(text).map_err(|_| self.invalid("the string is not UTF-8"))
+    }
+
+    fn record(&mut self, item: Item<'p>) -> Result<(), Rejection> {
+        if matches!(item, Item::Map(_)) { self.value(item) } else { Err(Rejection::not_a_map(NAME, self.at)) }
+    }
+
+    fn value(&mut self, item: Item<'p>) -> Result<(), Rejection> {
+        match item {
+            Item::Reserved => return Err(self.invalid("this byte starts no value")),
+            Item::Null => self.out.null(),
+            Item::Bool(value) => self.out.literal(value),
+            Item::Int(int) => self.out.int(int),
+            Item::Float(float) => self.out.float(float),
+            Item::Text(text) => self.out.text(self.utf8(text)?),
+            Item::Extension(TIMESTAMP_EXTENSION, bytes) => {
+                self.out.time(timestamp(bytes).ok_or_else(|| self.invalid("a timestamp has 4, 8 or 12 bytes"))?);
+            }
+            Item::Bytes(bytes) | Item::Extension(_, bytes) => self.out.bytes(bytes)?,
+            Item::Array(length) => {
+                self.out.open(b'[')?;
+                (0..length).try_for_each(|_| self.next().and_then(|item| self.value(item)))?;
+                self.out.close(b']')?;
+            }
+            Item::Map(length) => {
+                self.out.open(b'{')?;
+                (0..length).try_for_each(|_| self.entry())?;
+                self.out.close(b'}')?;
+            }
+        }
+        Ok(())
+    }
+
+    fn entry(&mut self) -> Result<(), Rejection> {
+        let name = match self.next()? {
+            Item::Text(text) | Item::Bytes(text) => Cow::Borrowed(self.utf8(text)?),
+            Item::Int(int) => int.to_string().into(),
+            _ => return Err(self.invalid("a map key must be text or an integer")),
+        };
+        self.out.key(&name);
+        self.next().and_then(|item| self.value(item))
+    }
+}
+
+/// Returns nanoseconds since the epoch.
+fn timestamp(bytes: &[u8]) -> Option<i128> {
+    let number = bytes.iter().fold(0_u128, |number, byte| number << 8 | u128::from(*byte));
+    let (seconds, ns) = match bytes.len() {
+        4 => (number as i128, 0),
+        8 => ((number & ((1 << 34) - 1)) as i128, number >> 34),
+        12 => (i128::from(number as i64), number >> 64),
+        _ => return None,
+    };
+    Some(seconds * 1_000_000_000 + ns as i128)
+}
+
+/// Timestamps and durations are text, as in JSON.
+fn write(value: &Value, out: &mut Vec<u8>) -> io::Result<()> {
+    match value {
+        Value::Null => encode::write_nil(out)?,
+        Value::Bool(value) => encode::write_bool(out, *value)?,
+        Value::Int(int) => _ = encode::write_sint(out, *int)?,
+        Value::Float(float) => encode::write_f64(out, *float)?,
+        Value::Str(text) => encode::write_str(out, text)?,
+        Value::Time(_) | Value::Duration(_) => encode::write_str(out, &to_text(value))?,
+        Value::Array(items) => {
+            encode::write_array_len(out, items.len() as u32)?;
+            items.iter().try_for_each(|item| write(item, out))?;
+        }
+        Value::Map(map) => {
+            encode::write_map_len(out, map.len() as u32)?;
+            for (name, value) in map.iter() {
+                encode::write_str(out, name)?;
+                write(value, out)?;
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,182 @@
+//! Protocol Buffers with a schema. Programs hold the schema as a descriptor set, so workers need no files.
+
+use super::{Codec, DecodedPayload, PayloadDecoder, Rejection, info};
+use data_encoding::BASE64;
+use prost::Message;
+use prost_reflect::{
+    DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value,
+};
+use rarog_lang::codec::{CodecInfo, CodecUse, Framing};
+use rarog_lang::eval::text::to_text;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The package of the well-known types.
+const WELL_KNOWN: &str = "google.protobuf";
+/// Message types that an error lists.
+const SHOWN_TYPES: usize = 20;
+
+pub(super) static CODEC: Codec = Codec {
+    info: CodecInfo {
+        parameters: &["schema", "message"],
+        check: |settings| message_type(settings).map(drop),
+        ..info("protobuf", Framing::Messages)
+    },
+    is_detectable: false,
+    is_verbatim: false,
+    decoder: |settings| Arc::new(ProtobufDecoder(message_type(settings).expect("the checker has accepted it"))),
+    frame: None,
+    encoder: None,
+};
+
+/// Reads a `.proto` file with its imports, or a descriptor set, and returns it as a `data:` URL.
+pub fn inline_schema(path: &Path) -> Result<String, String> {
+    if !std::fs::metadata(path).map_err(|error| error.to_string())?.is_file() {
+        return Err("it is not a regular file".into());
+    }
+    let descriptors = match (path.extension(), path.file_name()) {
+        (Some(extension), Some(name)) if extension == "proto" => {
+            let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+            // The debug format names the file, line and column.
+            protox::compile([name], [folder, Path::new(".")]).map_err(|error| format!("{error:?}"))?.encode_to_vec()
+        }
+        _ => std::fs::read(path).map_err(|error| error.to_string())?,
+    };
+    pool(&descriptors)?;
+    Ok(format!("data:;base64,{}", BASE64.encode(&descriptors)))
+}
+
+fn pool(descriptors: &[u8]) -> Result<DescriptorPool, String> {
+    // The global pool has the well-known types, which descriptor sets often omit.
+    let mut pool = DescriptorPool::global();
+    pool.decode_file_descriptor_set(descriptors).map_err(|error| {
+        format!("the schema is neither a .proto file nor a descriptor set (protoc --include_imports -o FILE): {error}")
+    })?;
+    Ok(pool)
+}
+
+/// Finds `message:` by its full or short name. It may be omitted if the schema has one type.
+fn message_type(settings: &CodecUse) -> Result<MessageDescriptor, String> {
+    let encoded = settings.schema.as_deref().and_then(|url| url.split_once(";base64,")).map(|(_, encoded)| encoded);
+    let descriptors = encoded.and_then(|encoded| BASE64.decode(encoded.as_bytes()).ok());
+    let pool = pool(&descriptors.ok_or("schema must be a path in quotes, or \"data:;base64,…\"")?)?;
+    let name = settings.message.as_deref().map(|name| name.trim_start_matches('.'));
+    if let Some(found) = name.and_then(|name| pool.get_message_by_name(name)) {
+        return Ok(found);
+    }
+    let own: Vec<_> = pool.all_messages().filter(|of| !of.is_map_entry() && of.package_name() != WELL_KNOWN).collect();
+    let fitting: Vec<_> = own.iter().filter(|of| name.is_none_or(|name| of.name() == name)).collect();
+    if let [only] = fitting[..] {
+        return Ok(only.clone());
+    }
+    let known: Vec<&str> = own.iter().map(MessageDescriptor::full_name).take(SHOWN_TYPES).collect();
+    let cause = match name {
+        Some(name) if fitting.is_empty() => format!("the schema has no message {name}"),
+        Some(name) => format!("the schema has several messages named {name}"),
+        None => "message: is missing".into(),
+    };
+    Err(format!("{cause}; the schema defines {}", known.join(", ")))
+}
+
+#[derive(Debug)]
+struct ProtobufDecoder(MessageDescriptor);
+
+impl PayloadDecoder for ProtobufDecoder {
+    fn decode(&self, payload: &[u8], _: Option<&str>, out: &mut DecodedPayload) -> Result<(), Rejection> {
+        let mut rest = payload;
+        let message = DynamicMessage::decode(self.0.clone(), &mut rest).map_err(|error| {
+            let format = format!("protobuf message {}", self.0.full_name());
+            Rejection::invalid_at(&format, (payload.len() - rest.len()).saturating_sub(1), error)
+        })?;
+        if message.unknown_fields().next().is_some() {
+            out.warnings.push(format!(
+                "messages have fields that {} does not define, which are ignored: the schema is outdated, or they are \
+                 of another type",
+                self.0.full_name()
+            ));
+        }
+        write_message(&message, out)
+    }
+}
+
+/// Fields without presence have their default value when absent, since a sender omits a 0.
+fn write_message(message: &DynamicMessage, out: &mut DecodedPayload) -> Result<(), Rejection> {
+    out.open(b'{')?;
+    for field in message.descriptor().fields().filter(|field| !field.supports_presence() || message.has_field(field)) {
+        write_value(&message.get_field(&field), &field, out.key(field.name()))?;
+    }
+    out.close(b'}')
+}
+
+fn write_value(value: &Value, field: &FieldDescriptor, out: &mut DecodedPayload) -> Result<(), Rejection> {
+    match value {
+        Value::Bool(value) => out.literal(value),
+        Value::I32(int) => out.int(*int),
+        Value::I64(int) => out.int(*int),
+        Value::U32(int) => out.int(*int),
+        Value::U64(int) => out.int(*int),
+        Value::F32(float) => out.short_float(*float),
+        Value::F64(float) => out.float(*float),
+        Value::String(text) => out.text(text),
+        Value::Bytes(bytes) => out.bytes(bytes)?,
+        Value::EnumNumber(number) => match field.kind().as_enum().and_then(|of| of.get_value(*number)) {
+            Some(known) if known.full_name() == "google.protobuf.NULL_VALUE" => out.null(),
+            Some(known) => out.text(known.name()),
+            None => out.int(*number),
+        },
+        Value::Message(message) if message.descriptor().package_name() == WELL_KNOWN => write_well_known(message, out)?,
+        Value::Message(message) => write_message(message, out)?,
+        Value::List(items) => {
+            out.open(b'[')?;
+            items.iter().try_for_each(|item| write_value(item, field, out))?;
+            out.close(b']')?;
+        }
+        Value::Map(map) => {
+            let Kind::Message(entry) = field.kind() else { unreachable!("a map is a list of entry messages") };
+            // The order of a hash map would differ from run to run.
+            let mut entries: Vec<_> = map.iter().collect();
+            entries.sort_unstable_by_key(|(key, _)| *key);
+            out.open(b'{')?;
+            for (key, value) in entries {
+                write_value(value, &entry.map_entry_value_field(), out.key(&key_text(key)))?;
+            }
+            out.close(b'}')?;
+        }
+    }
+    Ok(())
+}
+
+fn key_text(key: &MapKey) -> String {
+    match key {
+        MapKey::Bool(value) => value.to_string(),
+        MapKey::I32(int) => int.to_string(),
+        MapKey::I64(int) => int.to_string(),
+        MapKey::U32(int) => int.to_string(),
+        MapKey::U64(int) => int.to_string(),
+        MapKey::String(text) => text.clone(),
+    }
+}
+
+/// Timestamps, durations, wrappers and `Struct` become the values that they stand for.
+fn write_well_known(message: &DynamicMessage, out: &mut DecodedPayload) -> Result<(), Rejection> {
+    let descriptor = message.descriptor();
+    let ns = || {
+        let (seconds, ns) = (message.get_field_by_number(1)?.as_i64()?, message.get_field_by_number(2)?.as_i32()?);
+        Some(i128::from(seconds) * 1_000_000_000 + i128::from(ns))
+    };
+    match (descriptor.name(), ns(), descriptor.get_field(1)) {
+        ("Timestamp", Some(ns), _) => out.time(ns),
+        ("Duration", Some(ns), _) if ns.abs() <= i64::MAX.into() => {
+            out.text(&to_text(&rarog_lang::value::Value::Duration(ns as i64)));
+        }
+        ("Value", ..) => match message.fields().next() {
+            Some((field, value)) => write_value(value, &field, out)?,
+            None => out.null(),
+        },
+        (name, _, Some(only)) if descriptor.fields().len() == 1 && (name == "Struct" || name.ends_with("Value")) => {
+            write_value(&message.get_field(&only), &only, out)?;
+        }
+        _ => write_message(message, out)?,
+    }
+    Ok(())
+}

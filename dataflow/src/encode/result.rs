@@ -1,0 +1,52 @@
+//! Serializes results for people and tests. A result that is sent with `body:` or `format:` also shows its payload.
+
+use super::{Encoder, PayloadEncoder};
+use crate::batch::Rows;
+use data_encoding::HEXLOWER;
+use rarog_lang::eval::text::write_json_string;
+use rarog_lang::plan::Plan;
+
+/// Serializes the results of one node.
+pub struct ResultEncoder {
+    pub record: Encoder,
+    payload: Option<PayloadEncoder>,
+}
+
+impl ResultEncoder {
+    /// Returns the encoder of each node that has results.
+    pub fn of_nodes(plan: &Plan) -> Vec<Option<ResultEncoder>> {
+        let nodes = (0..).zip(&plan.nodes).zip(plan.shown_payloads());
+        let encoders = nodes.map(|((id, node), payload)| {
+            node.op.gives_results().then(|| ResultEncoder {
+                record: Encoder::new(&plan.layouts[node.layout as usize]),
+                payload: payload.map(|payload| PayloadEncoder::new(plan, id, payload)),
+            })
+        });
+        encoders.collect()
+    }
+
+    /// Appends the line of `--output jsonl`.
+    pub fn jsonl(&self, out: &mut Vec<u8>, rows: &Rows, row: usize) {
+        self.record.jsonl(out, rows, row);
+        if self.payload.is_some() {
+            out.truncate(out.len() - b"}\n".len());
+            self.payload(out, b",", rows, row);
+            out.extend_from_slice(b"}\n");
+        }
+    }
+
+    /// Appends `separator` and the member `payload`, `payload_hex` or `payload_error`, if the payload is custom.
+    pub fn payload(&self, out: &mut Vec<u8>, separator: &[u8], rows: &Rows, row: usize) {
+        let encoded = self.payload.as_ref().and_then(|payload| payload.payloads(&rows.take(&[row as u32])).pop());
+        let (name, text) = match encoded {
+            None => return,
+            Some(Ok(payload)) if payload.is_binary() => ("payload_hex", HEXLOWER.encode(&payload.bytes)),
+            Some(Ok(payload)) => ("payload", String::from_utf8_lossy(&payload.bytes).into_owned()),
+            Some(Err(error)) => ("payload_error", error.to_string()),
+        };
+        out.extend_from_slice(separator);
+        write_json_string(out, name);
+        out.push(b':');
+        write_json_string(out, &text);
+    }
+}

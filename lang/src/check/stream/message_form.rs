@@ -1,0 +1,158 @@
+//! The `format:` of a `.from`, with the parameters that belong to it.
+
+use super::chain::Chain;
+use super::from::{Params, place, taken, taken_text, text_of};
+use crate::ast::{Arg, Ident};
+use crate::check::suggestion::did_you_mean;
+use crate::codec::{CodecInfo, CodecUse, Framing};
+use crate::diagnostic::Diagnostic;
+use crate::eval::text::to_text;
+use crate::plan::{MessageForm, MessageFormat};
+use crate::span::Span;
+use crate::value::Value;
+use std::sync::Arc;
+
+/// The formats that need no codec.
+const BUILT_IN: [&str; 4] = ["json", "text", "csv", "hex"];
+/// The parameters of `.from` that only codecs take.
+const OF_CODECS: [&str; 3] = ["schema", "message", "rebirth"];
+
+/// What a kind of connector delivers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Transport {
+    Messages,
+    /// Messages that the connector splits according to the format, which it must therefore be told.
+    Bodies,
+    /// Bytes, in formats that the connector knows itself.
+    File,
+    Lines,
+}
+
+impl Chain<'_, '_> {
+    /// Takes the parameters that say how messages become records. Also returns the column names if the connector reads
+    /// a CSV file without a header.
+    pub(super) fn form(
+        &mut self,
+        connector: u32,
+        params: &mut Params,
+        word: &Ident,
+        args: &[Arg],
+    ) -> (MessageForm, Vec<Arc<str>>) {
+        let each = taken_text(params, "each");
+        let fields = match taken(params, "fields") {
+            Some(Value::Array(fields)) => fields.iter().map(|field| to_text(field).into()).collect(),
+            _ => Vec::new(),
+        };
+        let transport = self.transport(connector);
+        let of = &self.expressions.connectors[connector as usize];
+        let file_format = (transport == Transport::File).then(|| text_of("format", params, of));
+        let of_connector = of.params.iter().filter(|_| matches!(transport, Transport::Bodies | Transport::File));
+        let given = params.iter().chain(of_connector).find(|(name, _)| &**name == "format").map(|(_, of)| to_text(of));
+        let span = place(args, "format").unwrap_or(word.span);
+        let codec = self.expressions.known.codecs.iter().find(|codec| Some(codec.name) == given.as_deref());
+        self.refuse_unused(&OF_CODECS, codec, args);
+        let settings = CodecUse {
+            schema: taken_text(params, "schema"),
+            message: taken_text(params, "message"),
+            rebirth: taken(params, "rebirth") == Some(Value::Bool(true)),
+            ..CodecUse::default()
+        };
+        let format = match (given.as_deref(), codec) {
+            (_, Some(codec)) => Some(self.decoded_by(codec, settings, transport, (span, args))),
+            (Some("text"), _) => Some(MessageFormat::Text),
+            (Some("hex"), _) => Some(MessageFormat::Hex),
+            (None, _) => None,
+            _ if transport == Transport::File => None,
+            (Some("csv"), _) => Some(MessageFormat::Csv(fields.clone())),
+            (Some("json"), _) => Some(MessageFormat::Json),
+            (Some(other), _) => {
+                let help = self.other_formats(other, &BUILT_IN, |_| true);
+                Some(self.parsed_as_json(span, format!("format {other} is unknown"), help))
+            }
+        };
+        if format.is_some() && transport != Transport::Bodies {
+            params.retain(|(name, _)| &**name != "format");
+        }
+        let is_csv_file = matches!(file_format.as_deref(), Some("" | "csv"));
+        let is_csv = is_csv_file || matches!(format, Some(MessageFormat::Csv(_)));
+        if let Some(place) = place(args, "fields").filter(|_| !is_csv) {
+            let problem = Diagnostic::new("E0304", place, "fields: requires format: \"csv\"");
+            self.expressions.report(problem.help("add format: \"csv\""));
+        }
+        let columns = if is_csv_file { fields } else { Vec::new() };
+        if !columns.is_empty() && file_format.is_some_and(|name| name.is_empty()) {
+            params.push(("format".into(), Value::Str("csv".into())));
+        }
+        (MessageForm { format: format.unwrap_or_default(), each }, columns)
+    }
+
+    /// Returns whether payloads in this form cannot name their event type.
+    pub(super) fn has_fixed_type(&self, form: &MessageForm) -> bool {
+        let MessageFormat::Codec(used) = &form.format else { return false };
+        self.expressions.known.codecs.iter().any(|codec| *codec.name == *used.name && !codec.names_event_type)
+    }
+
+    /// E0304 for those of `parameters` that are given although the codec does not take them.
+    pub(super) fn refuse_unused(&mut self, parameters: &[&str], codec: Option<&CodecInfo>, args: &[Arg]) {
+        for name in parameters.iter().filter(|name| !codec.is_some_and(|codec| codec.parameters.contains(name))) {
+            let Some(span) = place(args, name) else { continue };
+            let takes = self.expressions.known.codecs.iter().find(|codec| codec.parameters.contains(name));
+            let format = takes.map_or("…", |codec| codec.name);
+            let problem = Diagnostic::new("E0304", span, format!("{name}: requires format: \"{format}\""));
+            self.expressions.report(problem.help(format!("set format: \"{format}\", or remove {name}:")));
+        }
+    }
+
+    /// The help for an unknown format.
+    pub(super) fn other_formats(&self, name: &str, built_in: &[&'static str], fits: fn(&&CodecInfo) -> bool) -> String {
+        let codecs = self.expressions.known.codecs.iter().filter(fits).map(|codec| codec.name);
+        let known: Vec<&str> = built_in.iter().copied().chain(codecs).collect();
+        let near = did_you_mean(name, known.iter().copied());
+        near.unwrap_or_else(|| format!("the formats are {}", known.join(", ")))
+    }
+
+    fn transport(&self, connector: u32) -> Transport {
+        match self.expressions.kind_info(connector).map(|kind| (kind.topic, kind.parameter("format"))) {
+            None | Some((Some(_), None)) => Transport::Messages,
+            Some((Some(_), Some(_))) => Transport::Bodies,
+            Some((None, Some(_))) => Transport::File,
+            Some((None, None)) => Transport::Lines,
+        }
+    }
+
+    fn decoded_by(
+        &mut self,
+        codec: &CodecInfo,
+        settings: CodecUse,
+        transport: Transport,
+        (span, args): (Span, &[Arg]),
+    ) -> MessageFormat {
+        let name = codec.name;
+        if codec.parameters.contains(&"schema") && place(args, "schema").is_none() {
+            let help = "add schema: \"file.proto\", message: \"Name\"".into();
+            return self.parsed_as_json(span, format!("format {name} needs schema:"), help);
+        }
+        if transport == Transport::Lines && codec.framing != Framing::Lines {
+            let help = "use a connector that delivers messages, such as mqtt or http".into();
+            return self.parsed_as_json(span, format!("format {name} cannot be read from lines"), help);
+        }
+        if transport == Transport::File && codec.framing == Framing::Messages {
+            let message = format!("a file cannot delimit {name} messages: only recorded lines are decoded");
+            let help = "write each message as a line {\"@topic\": \"…\", \"@payload_hex\": \"…\"}";
+            self.expressions.report(Diagnostic::new("W0205", span, message).help(help));
+        }
+        let settings = CodecUse { name: name.into(), is_stateful: codec.is_stateful, ..settings };
+        // An empty schema stands for a file that could not be read, which is already reported.
+        if let (false, Err(why)) = (settings.schema.as_deref() == Some(""), (codec.check)(&settings)) {
+            let span = place(args, "message").or(place(args, "schema")).unwrap_or(span);
+            self.expressions.report(Diagnostic::new("E0305", span, why));
+        }
+        MessageFormat::Codec(settings)
+    }
+
+    fn parsed_as_json(&mut self, span: Span, cause: String, help: String) -> MessageFormat {
+        let problem = Diagnostic::new("W0205", span, format!("{cause}: messages are parsed as JSON"));
+        self.expressions.report(problem.help(help));
+        MessageFormat::Json
+    }
+}

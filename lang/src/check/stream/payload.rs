@@ -1,0 +1,206 @@
+//! The payload of a `.to` or `.alert`: `body:`, `format:` and its parameters, and `headers:`.
+
+use super::chain::Chain;
+use super::from::{argument, place};
+use crate::ast::{Arg, AstExpr, AstOp, ExprKind, Ident};
+use crate::codec::{CodecInfo, CodecUse, Measurement};
+use crate::diagnostic::Diagnostic;
+use crate::eval::text::to_text;
+use crate::plan::{Expr, Payload, PayloadFormat};
+use crate::span::Span;
+use crate::value::{Type, Value};
+use std::sync::Arc;
+
+/// The output formats that need no codec.
+const BUILT_IN: [&str; 3] = ["json", "text", "csv"];
+/// The parameters of `.to` that only codecs take.
+const OF_CODECS: [&str; 2] = ["measurement", "tags"];
+/// Headers that describe the connection or identify the output.
+const RESERVED_HEADERS: [&str; 5] = ["connection", "content-length", "host", "rarog-id", "transfer-encoding"];
+
+impl Chain<'_, '_> {
+    pub(super) fn payload(
+        &mut self,
+        word: &Ident,
+        args: &[Arg],
+        (connector, params): (u32, &[(Arc<str>, Value)]),
+    ) -> Payload {
+        let mut payload = self.request_payload(argument(args, "body"), argument(args, "headers"));
+        if !self.expressions.has_parameter(connector, "ordered") {
+            payload.order_key.clear();
+        }
+        let name = params.iter().find(|(name, _)| &**name == "format").map(|(_, value)| to_text(value));
+        let span = place(args, "format").unwrap_or(word.span);
+        let codec = self.expressions.known.codecs.iter().find(|codec| Some(codec.name) == name.as_deref());
+        self.refuse_unused(&OF_CODECS, codec, args);
+        let has_body = payload.body.is_some();
+        payload.format = match (name.as_deref(), codec) {
+            (None, _) => None,
+            (Some("json" | "jsonl" | "ndjson"), _) => Some(PayloadFormat::Json),
+            (Some("text"), _) => (has_body || self.has_text(span)).then_some(PayloadFormat::Text),
+            (Some("csv"), _) => {
+                let is_file = self.expressions.kind_info(connector).is_some_and(|of| of.parameter("paths").is_some());
+                let file = self.destination(connector, params).filter(|_| is_file);
+                if file.is_none() && !has_body {
+                    payload.body = self.csv_row(span);
+                }
+                Some(PayloadFormat::Csv { file: file.map(|(_, path)| to_text(&path).into()) })
+            }
+            (_, Some(codec)) if codec.writes => {
+                Some(PayloadFormat::Codec(self.encoded_by(codec, has_body, span, args)))
+            }
+            (Some(other), _) => {
+                let cause = if codec.is_some() || other == "hex" { "is only for .from" } else { "is unknown" };
+                let problem =
+                    Diagnostic::new("W0205", span, format!("format {other} {cause}: outputs are sent as JSON"));
+                let help = self.other_formats(other, &BUILT_IN, |codec| codec.writes);
+                self.expressions.report(problem.help(help));
+                None
+            }
+        };
+        payload
+    }
+
+    /// Checks the parameters that `.to` and `.alert` share.
+    pub(super) fn request_payload(&mut self, body: Option<&AstExpr>, headers: Option<&AstExpr>) -> Payload {
+        let body = body.map(|body| self.check(body).expr);
+        let headers = headers.map(|headers| self.headers(headers)).unwrap_or_default();
+        Payload { body, format: None, headers, order_key: self.order_key() }
+    }
+
+    /// The names in the stream's last `.partition_by`. If a key is computed, all outputs stay in order.
+    fn order_key(&self) -> Vec<Arc<str>> {
+        let keys = self.ast.ops.iter().rev().find_map(|op| match op {
+            AstOp::Call(word, keys) if &*word.name == "partition_by" => Some(keys),
+            _ => None,
+        });
+        let name = |key: &Arg| match (&key.name, &key.value.kind) {
+            (Some(Ident { name, .. }), _) | (None, ExprKind::Name(name)) => Some(name.clone()),
+            _ => None,
+        };
+        keys.and_then(|keys| keys.iter().map(name).collect()).unwrap_or_default()
+    }
+
+    /// Names must be constant, so that no record can add a header.
+    fn headers(&mut self, headers: &AstExpr) -> Vec<(Arc<str>, Expr)> {
+        let refusals = self.expressions.refusals();
+        let entries: Vec<_> = match self.check(headers).expr {
+            Expr::Map(entries) => entries,
+            Expr::Const(Value::Map(map)) => {
+                map.iter().map(|(name, of)| (name.clone(), Expr::Const(of.clone()))).collect()
+            }
+            _ if self.expressions.refusals() != refusals => Vec::new(),
+            _ => {
+                let help = "for example `{ \"Title\": f\"{room} is warm\" }`";
+                self.expressions.misfit("headers", "a map with constant names", help, headers.span);
+                Vec::new()
+            }
+        };
+        for (name, _) in &entries {
+            let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
+            let message = if name.is_empty() || !name.bytes().all(is_token) {
+                format!("{name:?} is not a valid header name")
+            } else if RESERVED_HEADERS.contains(&&*name.to_ascii_lowercase()) {
+                format!("header {name} is set automatically; remove it")
+            } else {
+                continue;
+            };
+            self.expressions.report(Diagnostic::new("E0305", headers.span, message));
+        }
+        entries
+    }
+
+    /// Returns whether records can have a field `value` or a single field, and warns unless all of them do.
+    fn has_text(&mut self, span: Span) -> bool {
+        let shape = self.record.clone().into_shape();
+        let fields: Vec<&str> = shape.fields.keys().map(|name| &**name).filter(|name| *name != "_revision").collect();
+        if fields.contains(&"value") || fields.len() == 1 && !shape.open {
+            return true;
+        }
+        let message = match shape.open {
+            true => "the fields are not declared: a record with several fields and no `value` is sent as JSON".into(),
+            false => format!(
+                "format text needs a field `value`, but there are {}: outputs are sent as JSON",
+                fields.join(", ")
+            ),
+        };
+        self.expressions.report(Diagnostic::new("W0205", span, message).help("say what to send: body: …"));
+        shape.open
+    }
+
+    /// Returns the fields as an array. A row without a header must not follow the order in which a sender wrote them.
+    fn csv_row(&mut self, span: Span) -> Option<Expr> {
+        if self.record.shape.open {
+            let message = "the fields are not declared, so the columns of the CSV rows can differ from row to row";
+            self.expressions.report(Diagnostic::new("W0209", span, message).help("list the columns: body: [a, b]"));
+        }
+        if self.record.shape.open || self.record.matched.is_some() {
+            return None;
+        }
+        let names: Vec<Arc<str>> = self.record.shape.fields.keys().cloned().collect();
+        Some(Expr::Array(
+            names.into_iter().map(|name| self.check(&AstExpr { kind: ExprKind::Name(name), span }).expr).collect(),
+        ))
+    }
+
+    fn encoded_by(&mut self, codec: &CodecInfo, has_body: bool, span: Span, args: &[Arg]) -> CodecUse {
+        let measurement = argument(args, "measurement").and_then(|value| match &value.kind {
+            ExprKind::Name(name) if self.expressions.declared().global(name).is_none() => {
+                Some(Measurement::Field(self.output_field(name, value.span, has_body)))
+            }
+            _ => self.expressions.text("measurement", value).map(Measurement::Constant),
+        });
+        let mut tags = argument(args, "tags").map(|tags| self.tags(tags, has_body)).unwrap_or_default();
+        tags.sort();
+        tags.dedup();
+        let settings = CodecUse { name: codec.name.into(), measurement, tags, ..CodecUse::default() };
+        if codec.parameters.contains(&"tags") && !has_body {
+            self.warn_of_untyped_fields(&settings, span);
+        }
+        settings
+    }
+
+    fn tags(&mut self, list: &AstExpr, has_body: bool) -> Vec<Arc<str>> {
+        let name = |item: &AstExpr| match &item.kind {
+            ExprKind::Name(name) | ExprKind::Str(name) => Some((name.clone(), item.span)),
+            _ => None,
+        };
+        let names: Option<Vec<_>> =
+            if let ExprKind::Array(items) = &list.kind { items.iter().map(name).collect() } else { None };
+        if names.is_none() {
+            self.expressions.misfit("tags", "an array of field names", "for example `[room, floor]`", list.span);
+        }
+        names.into_iter().flatten().map(|(name, span)| self.output_field(&name, span, has_body)).collect()
+    }
+
+    /// E0206 unless the records can have this field. The fields of a body are not checked.
+    fn output_field(&mut self, name: &Arc<str>, span: Span, has_body: bool) -> Arc<str> {
+        let shape = self.record.clone().into_shape();
+        if !has_body && !shape.open && !shape.fields.contains_key(name) {
+            let near = self.expressions.did_you_mean(name, || shape.fields.keys().collect());
+            let problem = Diagnostic::new("E0206", span, format!("the output has no field {name}"));
+            self.expressions.report(problem.help(near.unwrap_or_else(|| "add it to the .select or .emit".into())));
+        }
+        name.clone()
+    }
+
+    /// W0209: the type of a field in InfluxDB is that of its first value.
+    fn warn_of_untyped_fields(&mut self, settings: &CodecUse, span: Span) {
+        let shape = self.record.clone().into_shape();
+        let is_field = |name: &Arc<str>| {
+            !settings.tags.contains(name) && settings.measurement != Some(Measurement::Field(name.clone()))
+        };
+        let untyped = shape.fields.iter().filter(|(name, ty)| **ty == Type::Any && is_field(name));
+        let untyped: Vec<&str> = untyped.map(|(name, _)| &**name).collect();
+        let subject = match (shape.open, untyped.is_empty()) {
+            (true, _) => "the fields".into(),
+            (false, false) => untyped.join(", "),
+            (false, true) => return,
+        };
+        let message = format!(
+            "no type is declared for {subject}: 7 is written as an integer and 7.5 as a float, which conflict in InfluxDB"
+        );
+        let help = "declare numbers as float or int in the event, or convert them with to_float(…)";
+        self.expressions.report(Diagnostic::new("W0209", span, message).help(help));
+    }
+}

@@ -1,0 +1,81 @@
+//! How `.to` and `.alert` turn a record into a payload.
+
+use super::{Expr, Node, NodeId, Op, Plan};
+use crate::codec::CodecUse;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The payload and headers of an output. Expressions are evaluated on the node's layout.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Payload {
+    /// The value to send instead of the record.
+    pub body: Option<Expr>,
+    /// With `None`, records, maps and arrays are JSON, and other values are text.
+    pub format: Option<PayloadFormat>,
+    pub headers: Vec<(Arc<str>, Expr)>,
+    /// The fields that hold the stream's partition key. Only outputs with equal keys must arrive in order.
+    pub order_key: Vec<Arc<str>>,
+}
+
+/// The `format:` of a `.to`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum PayloadFormat {
+    Json,
+    /// The field `value`, or the only field.
+    Text,
+    /// One row. Outputs to the same `file` share its columns and header.
+    Csv {
+        file: Option<Arc<str>>,
+    },
+    Codec(CodecUse),
+}
+
+impl Payload {
+    /// Returns whether it is anything other than the record as JSON.
+    pub fn is_custom(&self) -> bool {
+        self.body.is_some() || !matches!(self.format, None | Some(PayloadFormat::Json))
+    }
+
+    pub(super) fn is_default(&self) -> bool {
+        *self == Payload::default()
+    }
+}
+
+/// Returns the `.emit` whose results also show the payload of a `.to` that reads `node`, if there is one.
+pub(crate) fn emit_before(nodes: &[Node], mut node: NodeId) -> Option<NodeId> {
+    loop {
+        match &nodes[node as usize].op {
+            Op::Emit => return Some(node),
+            Op::Send { payload, .. } if !payload.is_custom() => {}
+            Op::Alert { .. } | Op::Print(_) | Op::Log { .. } => {}
+            _ => return None,
+        }
+        node = *nodes[node as usize].inputs.first()?;
+    }
+}
+
+impl Op {
+    /// Returns the payload of a `.to` or `.alert`.
+    pub fn payload(&self) -> Option<&Payload> {
+        match self {
+            Op::Send { payload, .. } | Op::Alert { payload, .. } => Some(payload),
+            _ => None,
+        }
+    }
+}
+
+impl Plan {
+    /// Returns, for each node, the custom payload that is shown with its results.
+    pub fn shown_payloads(&self) -> Vec<Option<&Payload>> {
+        let mut shown = vec![None; self.nodes.len()];
+        for (id, node) in (0..).zip(&self.nodes) {
+            if let Op::Send { payload, output, .. } = &node.op
+                && payload.is_custom()
+                && let Some(result) = if *output { Some(id) } else { emit_before(&self.nodes, node.inputs[0]) }
+            {
+                shown[result as usize] = Some(&**payload);
+            }
+        }
+        shown
+    }
+}

@@ -1,0 +1,176 @@
+//! Merges the records of several files by event time, or sorts them.
+//!
+//! ```text
+//! file a ─► records with their times ─┐
+//!                                     ├─► the oldest first ─► (sort) ─► mixed chunk ─► decoder
+//! file b ─► records with their times ─┘
+//! ```
+//! Invariant: the records of one file keep their order unless they are sorted, and of equal times the earlier file's
+//! come first.
+
+mod sort;
+
+pub use sort::SortedRecords;
+
+use crate::checkpoint::FileProgress;
+use crate::chunks::ChunkCutter;
+use crate::error::{InputError, TextError};
+use rarog_connectors::file::{NextPiece, PieceReader};
+use rarog_dataflow::decode::{RecordTimer, TimedRecord};
+use rarog_dataflow::text::{SourceFile, TextFormat};
+use rarog_lang::plan::Plan;
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, VecDeque};
+use std::io;
+use std::sync::Arc;
+
+/// The size of a mixed chunk.
+pub const CHUNK_RECORDS: usize = 8192;
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// The bytes of a file.
+pub trait ByteSource {
+    /// Returns [`NextPiece::Quiet`] if the file may still grow. Other files do not wait for it then.
+    fn next_piece(&mut self) -> io::Result<NextPiece>;
+}
+
+impl ByteSource for PieceReader {
+    fn next_piece(&mut self) -> io::Result<NextPiece> {
+        self.next(None)
+    }
+}
+
+/// A file with the records that have been read and not yet merged.
+pub struct MergedFile<S> {
+    pub source: S,
+    name: Arc<str>,
+    cutter: ChunkCutter,
+    /// Known with the first records.
+    file: Option<Arc<SourceFile>>,
+    records: VecDeque<TimedRecord>,
+    /// The time of the last record that was merged.
+    time: i64,
+    /// `.evt`: the offset of the last BATCH that was read.
+    batch: i64,
+}
+
+impl<S> MergedFile<S> {
+    /// Returns whether it has ended and all its records are merged.
+    pub fn is_exhausted(&self) -> bool {
+        self.records.is_empty() && self.cutter.is_empty()
+    }
+
+    /// Returns the position of its next record. The caller adds what identifies the file.
+    pub fn progress(&self) -> FileProgress {
+        let next = self.records.front().map(|record| (record.source.position, record.source.batch));
+        let (offset, batch) = next.unwrap_or((self.cutter.position(), self.batch));
+        FileProgress { offset, time: self.time, batch, form: self.cutter.form().cloned(), ..FileProgress::default() }
+    }
+}
+
+pub struct FileMerge<S> {
+    pub files: Vec<MergedFile<S>>,
+    timer: RecordTimer,
+    /// Whether the files replace all sources of the program.
+    replaces_sources: bool,
+    /// With `false`, the files are parts of one that follow each other, and are read in turn.
+    pub by_time: bool,
+    /// Receives the notes on detected formats.
+    say: Box<dyn Fn(&str) + Send + Sync>,
+}
+
+impl<S: ByteSource> FileMerge<S> {
+    /// `subscriptions` is `None` for files that replace all sources.
+    pub fn new(plan: &Plan, subscriptions: Option<&[u32]>, say: Box<dyn Fn(&str) + Send + Sync>) -> FileMerge<S> {
+        let timer = RecordTimer::new(plan, subscriptions);
+        FileMerge { files: Vec::new(), timer, replaces_sources: subscriptions.is_none(), by_time: true, say }
+    }
+
+    pub fn say(&self, line: &str) {
+        (self.say)(line);
+    }
+
+    /// Adds a file whose `source` starts at the position `from`.
+    pub fn add(&mut self, name: &str, source: S, format: Option<TextFormat>, from: FileProgress) {
+        let (decoder, reading) = self.timer.decoder();
+        let format = format.or((reading.has_plain_lines() && !self.replaces_sources).then_some(TextFormat::Lines));
+        let cutter = ChunkCutter::new(format, None, from.offset, from.form).for_reading(decoder, reading);
+        let (name, records) = (name.into(), VecDeque::new());
+        self.files.push(MergedFile { source, name, cutter, file: None, records, time: from.time, batch: from.batch });
+    }
+
+    /// Returns up to `most` records, or none if no file has any now.
+    pub fn next_records(&mut self, most: usize) -> Result<Vec<TimedRecord>, InputError> {
+        let mut heads = BinaryHeap::new();
+        for index in 0..self.files.len() {
+            heads.extend(self.head(index)?);
+        }
+        let (mut records, mut bytes) = (Vec::new(), 0);
+        while records.len() < most
+            && bytes < CHUNK_BYTES
+            && let Some(Reverse((time, index))) = heads.pop()
+        {
+            let record = self.files[index].records.pop_front().expect("it has a head");
+            self.files[index].time = time;
+            bytes += record.bytes.len();
+            records.push(record);
+            heads.extend(self.head(index)?);
+        }
+        Ok(records)
+    }
+
+    /// Returns the time of a file's next record, with the index of the file.
+    fn head(&mut self, index: usize) -> Result<Option<Reverse<(i64, usize)>>, InputError> {
+        self.fill(index).map_err(|error| InputError::Text { name: self.files[index].name.to_string(), error })?;
+        Ok(self.files[index].records.front().map(|record| Reverse((record.time, index))))
+    }
+
+    fn fill(&mut self, index: usize) -> Result<(), TextError> {
+        let file = &mut self.files[index];
+        while file.records.is_empty() && !file.cutter.is_empty() {
+            let Some(part) = file.cutter.cut(true, || None)? else {
+                match file.source.next_piece()? {
+                    NextPiece::Piece(piece) => file.cutter.push(&piece.bytes),
+                    NextPiece::Quiet => break,
+                    NextPiece::End => file.cutter.end(),
+                }
+                continue;
+            };
+            let (decoder, reading) = self.timer.decoder();
+            let notes = file.cutter.notes(&file.name, decoder, Some(reading).filter(|_| !self.replaces_sources));
+            notes.iter().for_each(|note| (self.say)(note));
+            let source = || Arc::new(SourceFile { name: file.name.clone(), syntax: part.syntax.clone() });
+            let mut records =
+                RecordTimer::split(&part, file.file.get_or_insert_with(source), file.time, &mut file.batch);
+            if self.by_time {
+                self.timer.set_times(&mut records);
+            }
+            file.records = records.into();
+        }
+        Ok(())
+    }
+}
+
+/// The records of files that end.
+pub enum OrderedRecords<S> {
+    Merged(Box<FileMerge<S>>),
+    Sorted(SortedRecords),
+}
+
+impl<S: ByteSource> OrderedRecords<S> {
+    /// Sorting reads all files before it returns.
+    pub fn new(mut merge: FileMerge<S>, sorts: bool) -> Result<OrderedRecords<S>, InputError> {
+        Ok(match sorts {
+            true => OrderedRecords::Sorted(SortedRecords::new(|| merge.next_records(CHUNK_RECORDS), sort::RUN_BYTES)?),
+            false => OrderedRecords::Merged(Box::new(merge)),
+        })
+    }
+
+    /// Returns up to `most` records, or none at the end.
+    pub fn next_records(&mut self, most: usize) -> Result<Vec<TimedRecord>, InputError> {
+        match self {
+            OrderedRecords::Merged(merge) => merge.next_records(most),
+            OrderedRecords::Sorted(sorted) => sorted.next_records(most),
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! The input of a replay with several files, or with `--sort`.
+//!
+//! Its position is a number of records. A resumed run merges or sorts again, and skips that many.
+
+use super::ReplayStart;
+use crate::checkpoint::FileProgress;
+use crate::error::InputError;
+use crate::merge::{CHUNK_RECORDS, FileMerge, OrderedRecords};
+use rarog_connectors::file::PieceReader;
+use rarog_dataflow::decode::TimedRecord;
+use rarog_dataflow::text::{TextChunk, TextFormat};
+use rarog_lang::plan::Plan;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The `--input` files of a run.
+pub struct MergedInputs {
+    /// Each with its declared format.
+    pub files: Vec<(PathBuf, Option<TextFormat>)>,
+    pub sorts: bool,
+    /// Their [`merged_checksum`](crate::checkpoint::merged_checksum), if the run has checkpoints.
+    pub checksum: Option<u32>,
+}
+
+impl MergedInputs {
+    pub fn name(&self) -> String {
+        self.files.iter().map(|(path, _)| path.display().to_string()).collect::<Vec<_>>().join(", ")
+    }
+
+    pub(super) fn bytes(&self) -> Option<u64> {
+        let size = |(path, _): &(PathBuf, _)| path.metadata().ok().filter(|found| found.is_file()).map(|of| of.len());
+        self.files.iter().map(size).sum()
+    }
+}
+
+pub(super) struct MergedReplay {
+    records: OrderedRecords<PieceReader>,
+    batch_rows: usize,
+    /// The records that have been taken.
+    pub position: u64,
+    pub checksum: Option<u32>,
+}
+
+impl MergedReplay {
+    pub fn open(
+        inputs: &MergedInputs,
+        plan: &Plan,
+        batch_rows: Option<usize>,
+        from: &ReplayStart,
+    ) -> Result<MergedReplay, InputError> {
+        let reporter = from.reporter.clone();
+        let mut merge =
+            FileMerge::new(plan, None, Box::new(move |line| reporter.iter().for_each(|to| to.report(line))));
+        for (path, format) in &inputs.files {
+            let reader = PieceReader::open(path, 0).map_err(|error| InputError::file(path, error))?;
+            if reader.is_pipe() && from.checkpoints.is_some() {
+                return Err(InputError::NotSeekable(path.clone()));
+            }
+            merge.add(&path.to_string_lossy(), reader, *format, FileProgress::default());
+        }
+        let mut records = OrderedRecords::new(merge, inputs.sorts)?;
+        let mut position = 0;
+        while let left @ 1.. = from.position.offset - position
+            && let skipped @ 1.. = records.next_records(left.min(CHUNK_RECORDS as u64) as usize)?.len()
+        {
+            position += skipped as u64;
+        }
+        Ok(MergedReplay {
+            records,
+            batch_rows: batch_rows.unwrap_or(CHUNK_RECORDS),
+            position,
+            checksum: inputs.checksum,
+        })
+    }
+
+    /// Returns the next records and whether they are the last. Adds their size to `read`.
+    pub fn next(&mut self, most: Option<usize>, read: &AtomicU64) -> Result<(TextChunk, bool), InputError> {
+        let records = self.records.next_records(self.batch_rows.min(most.unwrap_or(usize::MAX)).max(1))?;
+        let part = TimedRecord::chunk(records, self.position);
+        self.position = part.behind;
+        read.fetch_add((part.text.len() + part.ends.len()) as u64, Ordering::Relaxed);
+        let is_last = part.ends.is_empty();
+        Ok((part, is_last))
+    }
+}

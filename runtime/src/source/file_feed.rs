@@ -1,0 +1,255 @@
+//! The thread that reads a glob, a followed path or a sorted file, and passes mixed chunks to the intake.
+//!
+//! Files are tracked by identity, not by name, so a rotated file is read to its end once.
+
+use super::tracked_file::{FileId, TrackedFile, id_of};
+use crate::checkpoint::FileProgress;
+use crate::chunks::text_format;
+use crate::error::InputError;
+use crate::merge::{CHUNK_RECORDS, FileMerge, MergedFile, OrderedRecords};
+use parking_lot::Mutex;
+use rarog_connectors::file::{FileSet, PieceReader};
+use rarog_connectors::text::LineFormat;
+use rarog_dataflow::decode::TimedRecord;
+use rarog_dataflow::text::{TextChunk, TextFormat};
+use rarog_lang::plan::Plan;
+use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+/// The interval at which followed files are checked for new lines, and their path for new files.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Chunks that may wait to be taken.
+const CHUNK_QUEUE: usize = 2;
+
+pub(super) enum FeedItem {
+    /// Records, and the position of each file after them.
+    Records(TextChunk, Vec<FileProgress>),
+    End,
+    Failed(InputError),
+}
+
+/// The receiving end. Dropping it ends the thread.
+pub(super) struct FileFeed {
+    items: Mutex<Receiver<FeedItem>>,
+    /// The records that a chunk may have.
+    most: Arc<AtomicUsize>,
+}
+
+/// What the thread starts with.
+pub(super) struct FeedStart {
+    pub set: FileSet,
+    pub plan: Arc<Plan>,
+    pub subscriptions: Vec<u32>,
+    pub saved: Vec<FileProgress>,
+    pub say: Arc<dyn Fn(&str) + Send + Sync>,
+    pub wake: Arc<dyn Fn() + Send + Sync>,
+}
+
+impl FileFeed {
+    pub fn start(start: FeedStart) -> io::Result<FileFeed> {
+        let (sender, items) = sync_channel(CHUNK_QUEUE);
+        // The first chunk is cut before the intake has said how large it may be.
+        let most = Arc::new(AtomicUsize::new(1));
+        let out = FeedSender { sender, most: Arc::downgrade(&most), wake: start.wake.clone() };
+        let run = move || {
+            let ended = if start.set.sorts { sort(&start, &out) } else { FileTracker::new(&start).run(&out) };
+            out.send(ended.map_or_else(FeedItem::Failed, |()| FeedItem::End));
+        };
+        std::thread::Builder::new().name("files".into()).spawn(run)?;
+        Ok(FileFeed { items: Mutex::new(items), most })
+    }
+
+    pub fn take(&self, most: Option<usize>) -> Option<FeedItem> {
+        self.most.store(most.unwrap_or(CHUNK_RECORDS).clamp(1, CHUNK_RECORDS), Ordering::Relaxed);
+        match self.items.lock().try_recv() {
+            Err(TryRecvError::Disconnected) => Some(FeedItem::Failed(InputError::file(
+                Path::new("files"),
+                io::Error::other("their reader has failed"),
+            ))),
+            item => item.ok(),
+        }
+    }
+}
+
+struct FeedSender {
+    sender: SyncSender<FeedItem>,
+    most: Weak<AtomicUsize>,
+    wake: Arc<dyn Fn() + Send + Sync>,
+}
+
+impl FeedSender {
+    /// Returns `None` once the receiver is gone.
+    fn most(&self) -> Option<usize> {
+        Some(self.most.upgrade()?.load(Ordering::Relaxed))
+    }
+
+    fn send(&self, item: FeedItem) {
+        _ = self.sender.send(item);
+        (self.wake)();
+    }
+}
+
+impl FeedStart {
+    fn merge<S: crate::merge::ByteSource>(&self) -> FileMerge<S> {
+        let say = self.say.clone();
+        FileMerge::new(&self.plan, Some(&self.subscriptions), Box::new(move |line| say(line)))
+    }
+
+    /// A rotated file has the format of the name that it had.
+    fn format(&self, path: &Path) -> Option<TextFormat> {
+        self.set
+            .format
+            .or_else(|| LineFormat::of_path(path))
+            .or_else(|| LineFormat::of_path(&self.set.path))
+            .map(text_format)
+    }
+
+    /// Lists files that must exist.
+    fn list(&self) -> Result<Vec<PathBuf>, InputError> {
+        Some(self.set.list()?)
+            .filter(|paths| !paths.is_empty())
+            .ok_or_else(|| InputError::NoMatch(self.set.path.clone()))
+    }
+}
+
+fn sort(start: &FeedStart, out: &FeedSender) -> Result<(), InputError> {
+    let mut merge = start.merge();
+    for path in if start.set.is_glob() { start.list()? } else { vec![start.set.path.clone()] } {
+        let reader = PieceReader::open(&path, 0).map_err(|error| InputError::file(&path, error))?;
+        merge.add(&path.to_string_lossy(), reader, start.format(&path), FileProgress::default());
+    }
+    let mut sorted = OrderedRecords::new(merge, true)?;
+    while let Some(most) = out.most() {
+        let records = sorted.next_records(most)?;
+        if records.is_empty() {
+            break;
+        }
+        out.send(FeedItem::Records(TimedRecord::chunk(records, 0), Vec::new()));
+    }
+    Ok(())
+}
+
+struct FileTracker<'s> {
+    start: &'s FeedStart,
+    merge: FileMerge<TrackedFile>,
+    /// Files that match and are not read, because they are compressed.
+    skipped: HashSet<PathBuf>,
+}
+
+impl<'s> FileTracker<'s> {
+    fn new(start: &'s FeedStart) -> FileTracker<'s> {
+        let mut merge = start.merge();
+        merge.by_time = start.set.is_glob();
+        FileTracker { start, merge, skipped: HashSet::new() }
+    }
+
+    fn run(mut self, out: &FeedSender) -> Result<(), InputError> {
+        let set = &self.start.set;
+        let paths = if set.follows { set.list()? } else { self.start.list()? };
+        if paths.is_empty() {
+            self.merge.say(&format!("warning: {}: no such file yet; waiting for it", set.path.display()));
+        }
+        self.start.saved.iter().try_for_each(|saved| self.resume(saved, &paths))?;
+        self.scan(paths)?;
+        let mut scanned = Instant::now();
+        while let Some(most) = out.most() {
+            let records = self.merge.next_records(most)?;
+            if !records.is_empty() {
+                let progress = |file: &MergedFile<TrackedFile>| file.source.identify(file.progress());
+                out.send(FeedItem::Records(
+                    TimedRecord::chunk(records, 0),
+                    self.merge.files.iter().map(progress).collect(),
+                ));
+            } else if set.follows {
+                std::thread::sleep(POLL_INTERVAL);
+            } else {
+                break;
+            }
+            if set.follows && scanned.elapsed() >= POLL_INTERVAL {
+                self.scan(set.list()?)?;
+                scanned = Instant::now();
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds the file of a stored position, under its old name or the one that rotation has given it.
+    fn resume(&mut self, saved: &FileProgress, matching: &[PathBuf]) -> Result<(), InputError> {
+        if saved.offset == 0 {
+            return Ok(());
+        }
+        let old = Path::new(&saved.path);
+        let is_same_inode = |path: &Path| id_of(path).is_some_and(|id| id.1 == saved.inode);
+        let mut candidates: Vec<PathBuf> = matching.iter().filter(|path| *path == old).cloned().collect();
+        if self.start.set.follows && !(is_same_inode(old) && TrackedFile::has(old, saved)) {
+            candidates.extend(siblings(&self.start.set, old, is_same_inode));
+            candidates.sort_by_key(|path| Reverse(is_same_inode(path)));
+        }
+        let is_free = |path: &&PathBuf| self.merge.files.iter().all(|file| Some(file.source.id) != id_of(path));
+        match candidates.iter().filter(|path| TrackedFile::has(path, saved)).find(is_free) {
+            Some(path) => self.add(path, saved.clone()),
+            None => {
+                self.merge.say(&format!(
+                    "warning: {} was replaced or removed since the checkpoint: anything after its byte {} is not read",
+                    saved.path, saved.offset
+                ));
+                Ok(())
+            }
+        }
+    }
+
+    /// Starts to read new files, and retires those that were rotated or truncated.
+    fn scan(&mut self, paths: Vec<PathBuf>) -> Result<(), InputError> {
+        let set = &self.start.set;
+        self.merge.files.retain(|file| !file.is_exhausted());
+        let found: Vec<(FileId, PathBuf)> = paths.into_iter().filter_map(|path| Some((id_of(&path)?, path))).collect();
+        let mut new: HashMap<FileId, &PathBuf> = found.iter().map(|(id, path)| (*id, path)).collect();
+        for MergedFile { source: file, .. } in &mut self.merge.files {
+            if file.is_truncated {
+                file.continue_in_copy(siblings(set, &file.path, |_| false));
+            }
+            match new.remove(&file.id).filter(|_| !file.is_truncated) {
+                Some(path) => (file.path, file.rotated) = (path.clone(), None),
+                None => _ = file.rotated.get_or_insert_with(Instant::now),
+            }
+        }
+        for (_, path) in found.iter().filter(|(id, _)| new.remove(id).is_some()) {
+            let is_compressed =
+                path.extension().is_some_and(|of| ["gz", "xz", "zst", "bz2"].iter().any(|known| of == *known));
+            if !(set.follows && is_compressed) {
+                self.add(path, FileProgress::default())?;
+            } else if self.skipped.insert(path.clone()) {
+                self.merge.say(&format!("{}: not read, because it is compressed", path.display()));
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, path: &Path, from: FileProgress) -> Result<(), InputError> {
+        match TrackedFile::open(path, from.offset, self.start.set.follows) {
+            Ok(file) => self.merge.add(&path.to_string_lossy(), file, self.start.format(path), from),
+            // It was rotated just now.
+            Err(error) if error.kind() == ErrorKind::NotFound && self.start.set.follows => {}
+            Err(error) => return Err(InputError::file(path, error)),
+        }
+        Ok(())
+    }
+}
+
+/// Returns the files beside `path` that rotation may have made of it: those that start with its stem, or that are `wanted`.
+fn siblings(set: &FileSet, path: &Path, wanted: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
+    let folder = path.parent().unwrap_or(Path::new(""));
+    let stem = path.file_stem().unwrap_or_default().as_encoded_bytes();
+    let entries = Path::new(".").join(folder).read_dir().into_iter().flatten().flatten();
+    let paths =
+        entries.map(|entry| (entry.file_name().as_encoded_bytes().starts_with(stem), folder.join(entry.file_name())));
+    let paths =
+        paths.filter(|(is_similar, path)| (*is_similar || wanted(path)) && path.is_file() && set.check(path).is_ok());
+    paths.map(|(_, path)| path).collect()
+}

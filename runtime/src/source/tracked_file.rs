@@ -1,0 +1,116 @@
+//! Reads a file that may grow, be renamed or be truncated meanwhile, and recognizes it again after a restart.
+
+use crate::checkpoint::FileProgress;
+use crate::merge::ByteSource;
+use rarog_connectors::file::{NextPiece, TextPiece};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+const READ_BYTES: usize = 64 * 1024;
+/// The bytes at the start of a file, and before the read position, that identify its content.
+const MARK_BYTES: u64 = 1024;
+/// A rotated file is read until it has not grown for this long, because its writer may not have reopened yet.
+const ROTATION_GRACE: Duration = Duration::from_secs(5);
+
+/// Device and inode number.
+pub(super) type FileId = (u64, u64);
+
+pub(super) fn id_of(path: &Path) -> Option<FileId> {
+    fs::metadata(path).ok().map(|found| (found.dev(), found.ino()))
+}
+
+pub(super) struct TrackedFile {
+    /// Where it was last seen.
+    pub path: PathBuf,
+    pub id: FileId,
+    /// Kept open only if the file is followed.
+    file: Option<File>,
+    offset: u64,
+    head: Vec<u8>,
+    tail: Vec<u8>,
+    /// Since when it has neither matched the path nor grown.
+    pub rotated: Option<Instant>,
+    /// Whether what was read is no longer in the file.
+    pub is_truncated: bool,
+}
+
+/// Reads up to `length` bytes.
+fn read(file: &File, offset: u64, length: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; length as usize];
+    let count = file.read_at(&mut bytes, offset)?;
+    bytes.truncate(count);
+    Ok(bytes)
+}
+
+impl TrackedFile {
+    pub fn open(path: &Path, offset: u64, follows: bool) -> io::Result<TrackedFile> {
+        let file = File::open(path)?;
+        let (found, marked) = (file.metadata()?, offset.min(MARK_BYTES));
+        let (head, tail) = (read(&file, 0, marked)?, read(&file, offset - marked, marked)?);
+        let (path, id, file) = (path.into(), (found.dev(), found.ino()), follows.then_some(file));
+        Ok(TrackedFile { path, id, file, offset, head, tail, rotated: None, is_truncated: false })
+    }
+
+    /// Adds the identity of the file to a position in it.
+    pub fn identify(&self, progress: FileProgress) -> FileProgress {
+        let head = &self.head[..self.head.len().min(progress.offset as usize)];
+        let head = (head.len() as u32, crc32fast::hash(head));
+        FileProgress { path: self.path.display().to_string(), inode: self.id.1, head, ..progress }
+    }
+
+    /// Returns whether it has the content that a position refers to.
+    pub fn has(path: &Path, progress: &FileProgress) -> bool {
+        let has = || {
+            let file = File::open(path)?;
+            let head = crc32fast::hash(&read(&file, 0, progress.head.0.into())?);
+            io::Result::Ok(file.metadata()?.len() >= progress.offset && head == progress.head.1)
+        };
+        path.is_file() && has().unwrap_or(false)
+    }
+
+    /// Continues in the copy that `copytruncate` has made, if it is among `candidates`.
+    pub fn continue_in_copy(&mut self, candidates: Vec<PathBuf>) {
+        let copies = candidates.into_iter().filter_map(|path| TrackedFile::open(&path, self.offset, true).ok());
+        let mut copies = copies.filter(|copy| copy.id != self.id && copy.head == self.head && copy.tail == self.tail);
+        match copies.next() {
+            Some(copy) => *self = TrackedFile { rotated: Some(Instant::now()), ..copy },
+            None => self.file = None,
+        }
+    }
+}
+
+impl ByteSource for TrackedFile {
+    fn next_piece(&mut self) -> io::Result<NextPiece> {
+        let bytes = match &self.file {
+            Some(_) if self.is_truncated => return Ok(NextPiece::Quiet),
+            None if self.is_truncated => return Ok(NextPiece::End),
+            None => read(&File::open(&self.path)?, self.offset, READ_BYTES as u64)?,
+            Some(file) => {
+                let available = file.metadata()?.len().saturating_sub(self.offset);
+                let bytes = read(file, self.offset, available.min(READ_BYTES as u64))?;
+                // Checked after the read, so that bytes from a new content are never taken for the old one's.
+                let marked = self.tail.len() as u64;
+                self.is_truncated =
+                    read(file, self.offset - marked, marked)? != self.tail || read(file, 0, marked)? != self.head;
+                if self.is_truncated {
+                    return Ok(NextPiece::Quiet);
+                }
+                bytes
+            }
+        };
+        if bytes.is_empty() {
+            let has_ended = self.file.is_none() || self.rotated.is_some_and(|since| since.elapsed() >= ROTATION_GRACE);
+            return Ok(if has_ended { NextPiece::End } else { NextPiece::Quiet });
+        }
+        self.head.extend(bytes.iter().take(MARK_BYTES as usize - self.head.len()));
+        self.tail.extend_from_slice(&bytes[bytes.len().saturating_sub(MARK_BYTES as usize)..]);
+        self.tail.drain(..self.tail.len().saturating_sub(MARK_BYTES as usize));
+        self.rotated = self.rotated.map(|_| Instant::now());
+        let offset = self.offset;
+        self.offset += bytes.len() as u64;
+        Ok(NextPiece::Piece(TextPiece { offset, bytes }))
+    }
+}
