@@ -18,10 +18,12 @@ defects         defects planted in the simulation, and 1,000 seeds with an objec
 kills           60 faults in a row on a cluster of real processes
 autonomy        ten minutes without coordinators
 measurements    the ignored tests that print figures
-fuzz-1          libFuzzer, ten minutes per target: the first quarter of the targets
-fuzz-2          the second quarter
-fuzz-3          the third quarter
-fuzz-4          the last quarter
+fuzz-1          libFuzzer, ten minutes per target: every sixth target, from the first
+fuzz-2          the same from the second
+fuzz-3          the same from the third
+fuzz-4          the same from the fourth
+fuzz-5          the same from the fifth
+fuzz-6          the same from the sixth
 mosquitto-trixie the live tests against the mosquitto of Debian trixie
 mosquitto-forky the same for Debian forky
 rabbitmq-conda  cuts, kills and replicas against RabbitMQ 4 from conda-forge; needs micromamba
@@ -48,7 +50,7 @@ run_part() {
         autonomy) RAROG_AWAY=600 run_tests --test integration -- without_any_coordinator ;;
         measurements) run_tests --lib --test control -- --ignored --nocapture ;;
         fuzz-*)
-            mapfile -t targets < <(tests/fuzz/run.sh --list | sed -n "${1#*-}~4p")
+            mapfile -t targets < <(tests/fuzz/run.sh --list | sed -n "${1#*-}~6p")
             tests/fuzz/run.sh 600 "${targets[@]}"
             ;;
         mosquitto-*) tests/mqtt/brokers.sh "${1#*-}" ;;

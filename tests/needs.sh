@@ -34,9 +34,26 @@ install_what_is_missing() {
     # Debian keeps the server outside of the PATH.
     command -v initdb > /dev/null || compgen -G '/usr/lib/postgresql/*/bin/initdb' > /dev/null || missing+=(postgresql)
     command -v chromedriver > /dev/null || missing+=(chromium chromium-driver fonts-dejavu-core)
+    /usr/bin/python3 -c 'import cbor2, msgpack, google.protobuf' 2> /dev/null || missing+=(python3-cbor2 python3-msgpack python3-protobuf)
+    command -v protoc > /dev/null && [ -d /usr/include/google/protobuf ] || missing+=(protobuf-compiler libprotobuf-dev)
     [ ${#missing[@]} -eq 0 ] || install_with_apt "${missing[@]}"
     [ -f "$RAROG_AXE" ] || install_axe
+    [ -x "$RAROG_INFLUXDB/influxd" ] || unpack_influxdb
 }
+
+# Installing the package would start a server on all interfaces, without authentication.
+export RAROG_INFLUXDB="${RAROG_INFLUXDB:-$RAROG_CACHE/tools/influxdb/usr/bin}"
+unpack_influxdb() (
+    echo "The tests need InfluxDB; unpacking Debian's packages into $RAROG_CACHE/tools/influxdb" >&2
+    mkdir -p "$RAROG_CACHE/tools/influxdb"
+    cd "$RAROG_CACHE/tools/influxdb" || exit
+    apt-cache show influxdb > /dev/null 2>&1 || install_with_apt
+    apt-get download -qq influxdb influxdb-client
+    for package in influxdb-client_*.deb influxdb_*.deb; do
+        dpkg-deb --extract "$package" .
+        rm "$package"
+    done
+)
 
 # For programs whose package has the same name.
 install_programs() {

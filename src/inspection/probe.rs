@@ -11,7 +11,7 @@ use rarog_control::seams::Pending;
 use rarog_control::worker::{LogItem, OutputWatch, RecordFilter};
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::column::Column;
-use rarog_dataflow::encode::Encoder;
+use rarog_dataflow::encode::ResultEncoder;
 use rarog_dataflow::kernel::Kernel;
 use rarog_dataflow::rt::{Gauges, RecordObserver};
 use rarog_lang::check::suggestion::did_you_mean;
@@ -123,7 +123,7 @@ impl ReaderQuota {
 
 /// How the records of one node are shown.
 struct NodeDisplay {
-    encoder: Encoder,
+    encoder: ResultEncoder,
     conditions: Vec<RecordCondition>,
 }
 
@@ -139,7 +139,7 @@ pub fn look(plan: &Plan, gauges: &Gauges, glance: &RecordFilter) -> Result<Box<d
     let shown = nodes.iter().map(|&node| {
         let layout = &plan.layouts[plan.nodes[node as usize].layout as usize];
         let conditions = glance.condition.as_deref().map_or(Ok(Vec::new()), |text| conditions(text, layout));
-        Ok((node, NodeDisplay { encoder: Encoder::new(layout), conditions: conditions? }))
+        Ok((node, NodeDisplay { encoder: ResultEncoder::of_node(plan, node), conditions: conditions? }))
     });
     let shown = shown.collect::<Result<_, String>>()?;
     let ((sender, batches), unseen) = (channel(BEHIND_LIMIT), Arc::<SkippedRecords>::default());
@@ -346,7 +346,8 @@ mod tests {
         let layout = &plan.layouts[plan.nodes[ids[0] as usize].layout as usize];
         let conditions =
             glance.condition.as_deref().map_or(Vec::new(), |text| conditions(text, layout).expect("right"));
-        let shown = BTreeMap::from([(ids[0], NodeDisplay { encoder: Encoder::new(layout), conditions })]);
+        let shown =
+            BTreeMap::from([(ids[0], NodeDisplay { encoder: ResultEncoder::of_node(&plan, ids[0]), conditions })]);
         let ((batches, receiver), unseen) = (channel(BEHIND_LIMIT), Arc::<SkippedRecords>::default());
         let probe = Probe { nodes: ids, batches, unseen: unseen.clone() };
         (LookReader::new(receiver, unseen, shown, glance), probe)

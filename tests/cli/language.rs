@@ -49,6 +49,11 @@ fn programs_for_devices_put_out_what_is_shown() {
 }
 
 #[test]
+fn programs_for_formats_put_out_what_is_shown() {
+    programs_put_out_what_is_shown("docs/formats.md", 0);
+}
+
+#[test]
 fn programs_that_give_other_results_than_in_varpulis_put_out_what_is_shown() {
     programs_put_out_what_is_shown("docs/varpulis.md", 1);
 }

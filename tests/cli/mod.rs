@@ -18,6 +18,7 @@ mod files;
 mod front_end;
 mod generate;
 mod help;
+mod history;
 mod http;
 #[cfg(target_os = "linux")]
 mod image;
@@ -29,6 +30,7 @@ mod look;
 mod looks;
 #[cfg(target_os = "linux")]
 mod memory;
+mod payloads;
 #[path = "../support/process.rs"]
 mod process;
 mod projects;

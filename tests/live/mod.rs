@@ -7,6 +7,7 @@ mod devices;
 mod engine;
 mod exactly_once;
 mod faults;
+mod formats;
 mod harness;
 mod http;
 mod look;

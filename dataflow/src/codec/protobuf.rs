@@ -38,7 +38,9 @@ pub fn inline_schema(path: &Path) -> Result<String, String> {
         (Some(extension), Some(name)) if extension == "proto" => {
             let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
             // The debug format names the file, line and column.
-            protox::compile([name], [folder, Path::new(".")]).map_err(|error| format!("{error:?}"))?.encode_to_vec()
+            protox::compile([folder.join(name)], [folder, Path::new(".")])
+                .map_err(|error| format!("{error:?}"))?
+                .encode_to_vec()
         }
         _ => std::fs::read(path).map_err(|error| error.to_string())?,
     };
@@ -64,7 +66,8 @@ fn message_type(settings: &CodecUse) -> Result<MessageDescriptor, String> {
     if let Some(found) = name.and_then(|name| pool.get_message_by_name(name)) {
         return Ok(found);
     }
-    let own: Vec<_> = pool.all_messages().filter(|of| !of.is_map_entry() && of.package_name() != WELL_KNOWN).collect();
+    let own: Vec<_> =
+        pool.all_messages().filter(|of| !of.is_map_entry() && !of.package_name().starts_with(WELL_KNOWN)).collect();
     let fitting: Vec<_> = own.iter().filter(|of| name.is_none_or(|name| of.name() == name)).collect();
     if let [only] = fitting[..] {
         return Ok(only.clone());

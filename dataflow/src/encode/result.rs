@@ -4,7 +4,7 @@ use super::{Encoder, PayloadEncoder};
 use crate::batch::Rows;
 use data_encoding::HEXLOWER;
 use rarog_lang::eval::text::write_json_string;
-use rarog_lang::plan::Plan;
+use rarog_lang::plan::{NodeId, Payload, Plan};
 
 /// Serializes the results of one node.
 pub struct ResultEncoder {
@@ -16,13 +16,22 @@ impl ResultEncoder {
     /// Returns the encoder of each node that has results.
     pub fn of_nodes(plan: &Plan) -> Vec<Option<ResultEncoder>> {
         let nodes = (0..).zip(&plan.nodes).zip(plan.shown_payloads());
-        let encoders = nodes.map(|((id, node), payload)| {
-            node.op.gives_results().then(|| ResultEncoder {
-                record: Encoder::new(&plan.layouts[node.layout as usize]),
-                payload: payload.map(|payload| PayloadEncoder::new(plan, id, payload)),
-            })
-        });
-        encoders.collect()
+        nodes
+            .map(|((id, node), payload)| node.op.gives_results().then(|| ResultEncoder::new(plan, id, payload)))
+            .collect()
+    }
+
+    /// Returns the encoder for the records that leave any node, with the payload that they are sent as.
+    pub fn of_node(plan: &Plan, node: NodeId) -> ResultEncoder {
+        let own = plan.nodes[node as usize].op.payload().filter(|payload| payload.is_custom());
+        ResultEncoder::new(plan, node, own.or(plan.shown_payloads()[node as usize]))
+    }
+
+    fn new(plan: &Plan, node: NodeId, payload: Option<&Payload>) -> ResultEncoder {
+        ResultEncoder {
+            record: Encoder::new(&plan.layouts[plan.nodes[node as usize].layout as usize]),
+            payload: payload.map(|payload| PayloadEncoder::new(plan, node, payload)),
+        }
     }
 
     /// Appends the line of `--output jsonl`.

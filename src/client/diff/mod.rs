@@ -34,7 +34,8 @@ pub fn diff(args: &DiffArgs) -> Result<bool, Failure> {
 
 /// The operators of a program that lose what they hold when another one takes its place.
 pub fn lost_by_reload(old: &str, new: &Plan) -> Vec<StatefulOperator> {
-    let old = compile(old, &CompileOptions::default()).plan.unwrap_or_default();
+    let options = CompileOptions { codecs: rarog_dataflow::codec::infos(), ..CompileOptions::default() };
+    let old = compile(old, &options).plan.unwrap_or_default();
     state_changes::of_program(&old, new).into_iter().filter(StatefulOperator::is_lost).collect()
 }
 

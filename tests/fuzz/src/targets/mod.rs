@@ -3,6 +3,7 @@
 pub mod checkpoints;
 pub mod folders;
 pub mod letters;
+pub mod payloads;
 pub mod programs;
 pub mod records;
 pub mod requests;
@@ -10,13 +11,19 @@ pub mod sockets;
 
 use crate::Target;
 
-pub static TARGETS: [&Target; 15] = [
+pub static TARGETS: [&Target; 21] = [
     &programs::PROGRAMS,
     &records::EVT,
     &records::JSON_LINES,
     &records::CSV,
     &records::ANY_TEXT,
     &records::MESSAGES,
+    &payloads::CBOR,
+    &payloads::MSGPACK,
+    &payloads::INFLUX,
+    &payloads::PROTOBUF,
+    &payloads::SPARKPLUG,
+    &payloads::BYTES,
     &checkpoints::CHECKPOINTS,
     &checkpoints::STATES,
     &letters::DEAD_LETTERS,

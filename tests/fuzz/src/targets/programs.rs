@@ -69,7 +69,11 @@ pub static PROGRAMS: Target = Target {
 
 fn run(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
-    let options = CompileOptions { connector_kinds: connector_kinds::all(), ..CompileOptions::default() };
+    let options = CompileOptions {
+        connector_kinds: connector_kinds::all(),
+        codecs: rarog_dataflow::codec::infos(),
+        ..CompileOptions::default()
+    };
     let compiled = compile(&text, &options);
     let has_errors = compiled.diagnostics.iter().any(|problem| problem.severity == Severity::Error);
     assert_eq!(compiled.plan.is_some(), !has_errors, "there is a plan, or it is said why not");

@@ -1,0 +1,88 @@
+//! Runs on files of past events: merging, sorting, time zones, computed times, and cells that are not numbers.
+
+use crate::cli::process::Finished;
+use crate::cli::rarog;
+use crate::cli::scratch::Scratch;
+use serde_json::{Value, json};
+
+const READING: &str = "event R:\n    at: timestamp\n    n: int\n";
+
+/// Runs a program with each file as an `--input`.
+fn run(scratch: &Scratch, program: &str, files: &[(&str, &str)], options: &[&str]) -> Finished {
+    let program = scratch.file("program.vpl", program);
+    let paths: Vec<String> = files.iter().map(|(name, content)| scratch.file(name, content)).collect();
+    let inputs = paths.iter().flat_map(|path| ["--input", path]);
+    rarog(&["run", &program].into_iter().chain(inputs).chain(options.iter().copied()).collect::<Vec<_>>())
+}
+
+fn column(finished: &Finished, name: &str) -> Value {
+    let value = |line| serde_json::from_str::<Value>(line).expect("a line of JSON")["data"][name].take();
+    finished.stdout.lines().map(value).collect()
+}
+
+#[test]
+fn inputs_of_different_formats_are_merged_by_event_time() {
+    let files = [
+        ("a.csv", "n;at\n1;2026-01-01 10:00\n4;2026-01-01 13:00\nx;2026-01-01 13:30\n"),
+        ("b.jsonl", "{\"at\":\"2026-01-01T10:00:00Z\",\"n\":2}\n{\"at\":\"2026-01-01T11:00:00Z\",\"n\":3}\n"),
+    ];
+    let program = format!("{READING}stream S = R.emit(n)");
+    let finished = run(&Scratch::new("merged"), &program, &files, &["--time-zone", "Europe/Berlin"]);
+    assert_eq!(column(&finished.exits(0).says(&["bad_field", "a.csv"]), "n"), json!([1, 2, 3, 4]));
+}
+
+#[test]
+fn newest_first_file_names_sort() {
+    let rows: String = (0..20).rev().map(|n| format!("2026-01-01T00:{n:02}:00Z,{n}\n")).collect();
+    let files = [("a.csv", &*format!("at,n\n{rows}"))];
+    let program = format!("{READING}stream S = R.window(10m).aggregate(n: sum(n)).emit(n)");
+    let scratch = Scratch::new("newest-first");
+    run(&scratch, &program, &files, &[]).says(&["--sort"]);
+    let sorted = run(&scratch, &program, &files, &["--sort"]).exits(0).says(&["late 0"]);
+    assert_eq!(column(&sorted, "n"), json!([45, 145]));
+}
+
+#[test]
+fn end_keep_does_not_fire_absences() {
+    let files = [("a.evt", "@0s Order { id: 1 }\n@100s Order { id: 2 }\n")];
+    let program = "stream S = Order as o -> not Paid where id == o.id .within(1m) .emit(id: o.id)";
+    let scratch = Scratch::new("end-keep");
+    assert_eq!(column(&run(&scratch, program, &files, &[]).exits(0), "id"), json!([1, 2]));
+    assert_eq!(column(&run(&scratch, program, &files, &["--end", "keep"]).exits(0), "id"), json!([1]));
+    let from_file =
+        format!("connector f = file(path: \"{}\")\nstream In = Order.from(f)\n{program}", scratch.path("a.evt"));
+    assert_eq!(column(&run(&scratch, &from_file, &[], &["--end", "keep"]).exits(0), "id"), json!([1]));
+}
+
+#[test]
+fn timestamp_takes_an_expression_or_days() {
+    let scratch = Scratch::new("computed-time");
+    let times = |parameters: &str, csv: &str| {
+        let program =
+            format!("connector f = file(path: \"x\")\nstream S = R.from(f, {parameters}).emit(t: event_time())");
+        column(&run(&scratch, &program, &[("a.csv", csv)], &[]).exits(0), "t")
+    };
+    let joined = times(r#"timestamp: Date + " " + Time, time_zone: "+01:00""#, "Date,Time\n2026-03-02,08:10:00\n");
+    assert_eq!(joined, json!(["2026-03-02T07:10:00Z"]));
+    assert_eq!(times(r#"timestamp: "day", time_unit: "d""#, "day,x\n20000.5,1\n"), json!(["2024-10-04T12:00:00Z"]));
+}
+
+#[test]
+fn placeholders_and_units_apply_to_declared_columns_only() {
+    let program = "event R:\n    temperature: float\n    open: bool\n    note: str\n    other: any\nstream S = R.emit(temperature, open, note, other)";
+    let csv = "Temperature [°C],Open,Note,other\n4.5,yes,n/a,no\nn/a,No,-,-\nNaN,true,yes,NaN\n-,no,a,b\n#N/A,no,a,b\n";
+    let finished =
+        run(&Scratch::new("placeholders"), program, &[("a.csv", csv)], &[]).exits(0).says(&["dead 0", "#N/A): 4"]);
+    assert_eq!(column(&finished, "temperature"), json!([4.5, null, null, null, null]));
+    assert_eq!(column(&finished, "open"), json!([true, false, true, false, false]));
+    assert_eq!(column(&finished, "note"), json!(["n/a", "-", "yes", "a", "a"]));
+    assert_eq!(column(&finished, "other"), json!(["no", "-", "NaN", "b", "b"]));
+}
+
+#[test]
+fn file_source_warns_about_a_missing_column() {
+    let scratch = Scratch::new("missing-column");
+    let path = scratch.file("a.csv", "at,amount_eur\n2026-01-01T00:00:00Z,5\n");
+    let program = format!("connector f = file(path: \"{path}\")\n{READING}stream S = R.from(f).where(n > 1).emit(n)");
+    run(&scratch, &program, &[], &[]).exits(0).says(&["column", "amount_eur"]);
+}

@@ -1,0 +1,125 @@
+//! Payloads in the formats of codecs. An input is a series of messages with [`SEPARATOR`] between them.
+
+use crate::{MemoryLimit, Target, root};
+use rarog_dataflow::batch::Chunk;
+use rarog_dataflow::codec::{self, Frame};
+use rarog_dataflow::decode::{Decoder, IncomingMessage};
+use rarog_lang::compile::{CompileOptions, compile};
+use rarog_lang::plan::Plan;
+use std::sync::{Arc, LazyLock};
+
+const SEPARATOR: &[u8] = b"|--|";
+
+/// The records of a message may take 64 times its size.
+const MEMORY: MemoryLimit = MemoryLimit { base: 16 << 20, per_byte: 4096 };
+
+pub static CBOR: Target = Target {
+    name: "cbor",
+    seeds: || vec![bytes(CBOR_SEED), bytes("bf61769f7f6161ff5f4101ffffff")],
+    words: &["|--|", "av", "bat", "dtypeaR"],
+    memory: MEMORY,
+    run: |input| decode(input, &["cbor"]),
+};
+
+pub static MSGPACK: Target = Target {
+    name: "msgpack",
+    seeds: || vec![bytes(MSGPACK_SEED)],
+    words: &["|--|", "type", "at"],
+    memory: MEMORY,
+    run: |input| decode(input, &["msgpack"]),
+};
+
+pub static INFLUX: Target = Target {
+    name: "influx",
+    seeds: || {
+        vec![b"# note\nclimate,room=a\\ b v=1.5,n=7i,u=7u,s=\"x\\\"\ny\",b=t 1769846400000000000\r\nm at=1\n".into()]
+    },
+    words: &["|--|", ",", "=", " ", "\"", "\\", "\n", "7i", "1e9", "true", "timestamp=", "#", "\u{e9}"],
+    memory: MEMORY,
+    run: |input| decode(input, &["influx"]),
+};
+
+pub static PROTOBUF: Target = Target {
+    name: "protobuf",
+    seeds: || vec![bytes(PROTOBUF_SEED)],
+    words: &["|--|", "\n\u{2}\u{8}\u{1}", "2\u{0}", "B\u{0}", "\u{b}", "\u{c}"],
+    memory: MEMORY,
+    run: |input| decode(input, &["protobuf"]),
+};
+
+pub static SPARKPLUG: Target = Target {
+    name: "sparkplug",
+    seeds: || vec![[BIRTH, DATA, BIRTH, DATA, BIRTH].map(bytes).join(SEPARATOR)],
+    words: &["|--|", "\u{12}\u{2}\u{10}\u{1}", "\"\u{12}SPBV1.0_COMPRESSED", "{\"online\":true}"],
+    memory: MEMORY,
+    run: |input| {
+        let kinds = ["g/NBIRTH/n", "g/NDATA/n", "g/DBIRTH/n/d", "g/DDATA/n/d", "g/NDEATH/n", "STATE/h"];
+        decode(input, &kinds.map(|kind| format!("spBv1.0/{kind}")));
+    },
+};
+
+pub static BYTES: Target = Target {
+    name: "bytes",
+    seeds: || vec![bytes("001f8bff"), b"{\"@decoded\":true,\"value\":1}".into()],
+    words: &["|--|", "{", "\0"],
+    memory: MEMORY,
+    run: |input| decode(input, &["bytes"]),
+};
+
+const CBOR_SEED: &str = "82a3616da10762c3a96176880139012bf93e00f6f54161c482200fc249400000000000000000626174c11a6955b900a261760164747970656152";
+const MSGPACK_SEED: &str = "9283a26174d7ff00004e206955b900a1769701d1fed4cb3ff8000000000000c0c3c40161d40378a16d8107a2c3a982a474797065a152a17601";
+const PROTOBUF_SEED: &str = "0a060880edf6cb0610091dcdcca841210000000000000000280132030a01613a0b01fe\
+    ffffffffffffffff0142060a026f6e10014a0200ff52030a016e";
+const BIRTH: &str = "0880c8c398c133120b0a05626453657120045801120e0a0161100120178201046162636412130a01\
+    741002201392010912070a01722002500512140a016420108a010c12016e180122050a0308ff011800";
+const DATA: &str = "080212071001820102616212071003650000803f1801";
+
+fn bytes(hex: &str) -> Vec<u8> {
+    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex digits")).collect()
+}
+
+const PROGRAM: &str = r#"
+connector broker = mqtt(host: "localhost")
+
+event R:
+    at: timestamp
+
+stream Cbor = R.from(broker, topic: "cbor", format: "cbor").to(broker, topic: "out")
+stream Msgpack = R.from(broker, topic: "msgpack", format: "msgpack").to(broker, topic: "out")
+stream Influx = Point.from(broker, topic: "influx", format: "influx").to(broker, topic: "out")
+stream Protobuf = R.from(broker, topic: "protobuf", format: "protobuf", schema: "SCHEMA", message: "Reading").emit(flags)
+stream Sparkplug = Metric.from(broker, topic: "spBv1.0/#", format: "sparkplug", rebirth: true).emit(name, value)
+stream Bytes = Raw.from(broker, topic: "bytes", format: "bytes").emit(value)
+"#;
+
+static PLAN: LazyLock<Plan> = LazyLock::new(|| {
+    let schema = codec::inline_schema(&root().join("tests/live/formats/plant.proto")).expect("it is a schema");
+    let options = CompileOptions { codecs: codec::infos(), ..CompileOptions::default() };
+    let compiled = compile(&PROGRAM.replace("SCHEMA", &schema), &options);
+    compiled.plan.unwrap_or_else(|| panic!("{:?}", compiled.diagnostics))
+});
+
+/// Decodes the messages, each on the next of the topics.
+fn decode(mut input: &[u8], topics: &[impl AsRef<str>]) {
+    let decoder = Decoder::new(&PLAN);
+    for topic in topics.iter().cycle() {
+        let end = input.windows(SEPARATOR.len()).position(|window| window == SEPARATOR);
+        let payload = &input[..end.unwrap_or(input.len())];
+        let reading = decoder.readings().of_recorded(&Arc::from(topic.as_ref()), false);
+        let chunk = Chunk { now: Some(1_767_254_400_000_000_000), ..Chunk::default() };
+        let decoded = decoder.messages(chunk, &[IncomingMessage { payload, reading: &reading }]);
+        let is_replayed = payload.starts_with(b"{\"@decoded\"");
+        assert!(
+            is_replayed || decoded.chunk.dead.iter().all(|dead| dead.reason != "bad_json"),
+            "codecs write valid JSON"
+        );
+        for codec in codec::CODECS {
+            if let Frame::Complete(length) = codec.frame(payload) {
+                assert_eq!(codec.frame(&payload[..length]), Frame::Complete(length));
+                assert_eq!(codec.frame(&payload[..length - 1]), Frame::Incomplete);
+            }
+        }
+        let Some(end) = end else { return };
+        input = &input[end + SEPARATOR.len()..];
+    }
+}

@@ -1,0 +1,134 @@
+//! Files that are written by record, and files that are followed.
+
+use super::{Directory, PATIENCE, stop, wait_for_data};
+use rarog_mqtt_tests::cluster::wait_until;
+use serde_json::json;
+use std::fmt::Write as _;
+use std::fs::{self, File};
+use std::io::Write;
+
+const ROUTED: &str = r#"connector i = file(path: "DIR/in.jsonl")
+connector o = file(paths: "DIR/out/{day}/{site}.csv")
+connector all = file(path: "DIR/all.csv")
+event R:
+    day: int
+    site: str
+    n: int
+stream S = R.from(i).to(o, format: "csv", body: {n: n, site: site}).to(all, format: "csv", body: {n: n})
+"#;
+
+#[test]
+fn routed_files_are_exactly_once_across_kills() {
+    const RECORDS: usize = 60_000;
+    let directory = Directory::new();
+    let line = |n: usize| format!("{{\"day\":{},\"site\":\"s{}\",\"n\":{n}}}\n", n / 6_000, n % 30);
+    directory.write("in.jsonl", (0..RECORDS).map(line).collect::<String>());
+    let options = "--checkpoint-dir DIR/state --checkpoint-interval 20ms --batch-rows 200 --workers 2";
+    for day in [0, 2, 4, 6] {
+        let mut process = directory.start(ROUTED, options);
+        wait_until("a new file", PATIENCE, || directory.path(&format!("out/{day}/s7.csv")).exists().then_some(()));
+        process.kill();
+    }
+    directory.run(ROUTED, options);
+    for (day, site) in (0..10).flat_map(|day| (0..30).map(move |site| (day, site))) {
+        let mut expected = String::from("n,site\n");
+        (day * 6_000 + site..(day + 1) * 6_000).step_by(30).for_each(|n| _ = writeln!(expected, "{n},s{site}"));
+        assert_eq!(directory.read(format!("out/{day}/s{site}.csv")), expected);
+    }
+    let all: String = (0..RECORDS).map(|n| format!("{n}\n")).collect();
+    assert!(directory.read("all.csv") == format!("n\n{all}"), "all.csv has duplicates or gaps");
+}
+
+#[test]
+fn values_stay_inside_their_segment_and_their_cell() {
+    let directory = Directory::new();
+    let sites = ["../../escape", "..", "=1+1", "a,\"b\""];
+    directory.write("in.jsonl", sites.map(|site| format!("{}\n", json!({"day": 1, "site": site, "n": -1}))).concat());
+    directory.run(&ROUTED.replace("{day}/{site}.csv", "{site}/x.csv"), "");
+    assert_eq!(fs::read_dir(directory.path("out")).expect("it was created").count(), 2);
+    assert_eq!(directory.read("out/=1+1/x.csv"), "n,site\n-1,'=1+1\n");
+    assert_eq!(directory.read("out/a,\"b\"/x.csv"), "n,site\n-1,\"a,\"\"b\"\"\"\n");
+    directory.assert_dead(&[("undeliverable", "starts a directory"), ("undeliverable", "path segment")]);
+}
+
+#[test]
+fn csv_files_have_one_header() {
+    let directory = Directory::new();
+    directory.write("in.jsonl", "{\"a\":1,\"timestamp\":5}\n");
+    let program = r#"connector i = file(path: "DIR/in.jsonl")
+        connector o = file(path: "DIR/out.csv")
+        stream S = R.from(i).emit(a).to(o, format: "csv")"#;
+    for program in [program, program, &program.replace("emit(a)", "emit(b: a)")] {
+        directory.run(program, "");
+    }
+    let row = "S,1970-01-01T00:00:00.005Z,1\n";
+    assert_eq!(directory.read("out.csv"), format!("event_type,timestamp,a\n{row}{row}"));
+    directory.assert_dead(&[("undeliverable", "header")]);
+}
+
+fn append(directory: &Directory, name: &str, text: &str) {
+    let file = File::options().append(true).create(true).open(directory.path(name));
+    file.and_then(|mut file| file.write_all(text.as_bytes())).expect("the directory is writable");
+}
+
+#[test]
+fn follow_survives_rotation_truncation_and_restarts() {
+    let directory = Directory::new();
+    let program = r#"connector log = file(path: "DIR/app.log", follow: true)
+        stream S = Line.from(log, format: "text").where(event_time() > @2026-01-01).emit(value)"#;
+    let rotate = |to: &str| fs::rename(directory.path("app.log"), directory.path(to)).expect("the log exists");
+    let lines = |lines: &[&str]| lines.iter().map(|line| json!({"value": line})).collect::<Vec<_>>();
+    append(&directory, "app.log", "first\nsec");
+    let process = directory.start(program, "--checkpoint-dir DIR/state");
+    wait_for_data(&process, 1);
+    append(&directory, "app.log", "ond\n");
+    wait_for_data(&process, 2);
+    rotate("app.log.1");
+    append(&directory, "app.log.1", "in the old file\n");
+    append(&directory, "app.log", "rotated\n");
+    wait_for_data(&process, 4);
+    directory.write("app.log", "truncated, and longer\n");
+    let expected = lines(&["first", "second", "in the old file", "rotated", "truncated, and longer"]);
+    assert_eq!(wait_for_data(&process, 5), expected);
+    stop(process);
+
+    append(&directory, "app.log", "while stopped\n");
+    rotate("app.log.2");
+    append(&directory, "app.log", "rotated while stopped\n");
+    let process = directory.start(program, "--checkpoint-dir DIR/state");
+    assert_eq!(wait_for_data(&process, 2), lines(&["while stopped", "rotated while stopped"]));
+    stop(process);
+}
+
+#[test]
+fn followed_glob_picks_up_new_csv_files() {
+    let directory = Directory::new();
+    let program = r#"connector logs = file(path: "DIR/*.csv", follow: true)
+        stream S = R.from(logs).emit(a, b)"#;
+    directory.write("1.csv", "a,b\n1,2\n");
+    let process = directory.start(program, "");
+    wait_for_data(&process, 1);
+    directory.write("2.csv", "b;a\n3;4\n");
+    wait_for_data(&process, 2);
+    append(&directory, "1.csv", "5,6\n");
+    assert_eq!(wait_for_data(&process, 3), [json!({"a": 1, "b": 2}), json!({"a": 4, "b": 3}), json!({"a": 5, "b": 6})]);
+    stop(process);
+}
+
+#[test]
+fn globs_are_merged_by_event_time_across_checkpoints() {
+    let directory = Directory::new();
+    for file in 0..3 {
+        let rows: String = (file..900).step_by(3).map(|n| format!("{},{n}\n", 1_769_846_400 + n)).collect();
+        directory.write(&format!("part{file}.csv"), format!("timestamp,n\n{rows}"));
+    }
+    let program = r#"connector parts = file(path: "DIR/part?.csv")
+        connector o = file(path: "DIR/numbers")
+        stream S = R.from(parts).emit(n).to(o, format: "text")"#;
+    directory.run_in_pieces(program, "--workers 2 --batch-rows 200");
+    assert_eq!(directory.read("numbers"), (0..900).map(|n| format!("{n}\n")).collect::<String>());
+    directory.write("part?.csv", "n\n7\n");
+    directory.write("numbers", "");
+    directory.run(program, "");
+    assert_eq!(directory.read("numbers"), "7\n", "a file has exactly this name");
+}

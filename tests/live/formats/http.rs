@@ -1,0 +1,125 @@
+//! Paths, headers, bodies and order of HTTP requests.
+
+use super::{Directory, PATIENCE, documented, stop, wait_for_data};
+use rarog_mqtt_tests::ports::free_port;
+use rarog_mqtt_tests::web::{Parcel, Web, post, read};
+use serde_json::json;
+use std::sync::Barrier;
+
+/// Runs the operators on a file of JSON lines, with the connector `web`.
+fn send(directory: &Directory, web: &Web, operators: &str, lines: impl IntoIterator<Item = serde_json::Value>) {
+    directory.write("in.jsonl", lines.into_iter().map(|line| format!("{line}\n")).collect::<String>());
+    let program = format!(
+        "connector i = file(path: \"DIR/in.jsonl\")\nconnector web = http(url: \"http://127.0.0.1:{}/api\")\n\
+         stream S = R.from(i){operators}",
+        web.port
+    );
+    directory.run(&program, "--workers 2");
+}
+
+#[track_caller]
+fn assert_request(request: &Parcel, first: &str, headers: &[&str], body: &str) {
+    assert_eq!((&*request.first, &*request.body), (&*format!("{first} HTTP/1.1"), body));
+    for header in headers {
+        assert!(request.headers.lines().any(|line| line == *header), "{header}: {request:?}");
+    }
+}
+
+#[test]
+fn values_cannot_add_segments_parameters_or_headers() {
+    let (directory, web) = (Directory::new(), Web::start(0, |_| "200 OK"));
+    let operators =
+        r#".to(web, path: "device/{room}/fan?level={level}", method: "PUT", headers: {"Title": title}, body: "ON")"#;
+    let records = [
+        json!({"room": "a/b?c#é", "level": "1&admin=1", "title": "hot"}),
+        json!({"room": "..", "level": 1, "title": "x"}),
+        json!({"room": "a", "level": 1, "title": "x\r\nEvil: 1"}),
+        json!({"room": "a", "level": 2}),
+    ];
+    send(&directory, &web, operators, records);
+    let requests = web.requests();
+    assert_eq!(requests.len(), 2);
+    let headers = ["title:hot", "content-type:text/plain; charset=utf-8"];
+    assert_request(&requests[0], "PUT /api/device/a%2Fb%3Fc%23%C3%A9/fan?level=1%26admin%3D1", &headers, "ON");
+    assert!(!requests[1].headers.contains("title"), "{:?}", requests[1]);
+    directory.assert_dead(&[("undeliverable", "path segment"), ("undeliverable", "line break")]);
+}
+
+#[test]
+fn outputs_of_one_key_stay_in_order_across_retries() {
+    for (operators, keys) in [(".to(web)", 1), (".partition_by(k).aggregate(k: k, n: last(n)).to(web)", 7)] {
+        let is_refused = |number: usize| number % 50 == 3;
+        let directory = Directory::new();
+        let web = Web::start(0, move |number| if is_refused(number) { "503 Busy" } else { "200 OK" });
+        send(&directory, &web, operators, (0..200).map(|n| json!({"k": n % keys, "n": n})));
+        let requests = web.requests().into_iter().enumerate();
+        let accepted: Vec<_> = requests.filter(|(number, _)| !is_refused(*number)).map(|(_, of)| of.json()).collect();
+        for key in 0..keys {
+            let of_key = accepted.iter().filter(|body| body["k"] == key).map(|body| body["n"].as_u64());
+            assert!(of_key.eq((key..200).step_by(keys as usize).map(Some)), "{operators}: {accepted:?}");
+        }
+    }
+}
+
+#[test]
+fn different_keys_and_unordered_outputs_are_concurrent() {
+    for operators in [".to(web, ordered: false)", ".partition_by(n).aggregate(n: n, c: count()).to(web)"] {
+        // No request is answered until four are open.
+        let all_open = Barrier::new(4);
+        let web = Web::start(0, move |_| {
+            all_open.wait();
+            "200 OK"
+        });
+        let directory = Directory::new();
+        send(&directory, &web, operators, (0..4).map(|n| json!({"n": n})));
+        let mut bodies: Vec<_> = web.requests().iter().map(|request| request.json()["n"].as_u64()).collect();
+        bodies.sort_unstable();
+        assert_eq!(bodies, [0, 1, 2, 3].map(Some), "{operators}");
+    }
+}
+
+#[test]
+fn alerts_take_a_body_and_headers() {
+    let (directory, web) = (Directory::new(), Web::start(0, |_| "200 OK"));
+    let operators = format!(
+        r#".alert(webhook: "http://127.0.0.1:{}/hook", body: {{content: f"{{room}} burns"}}, headers: {{"X-Room": room}})"#,
+        web.port
+    );
+    send(&directory, &web, &operators, [json!({"room": "attic"})]);
+    let headers = ["x-room:attic", "content-type:application/json"];
+    assert_request(&web.requests()[0], "POST /hook", &headers, r#"{"content":"attic burns"}"#);
+}
+
+#[test]
+fn documented_program_posts_to_ntfy_and_slack() {
+    let (directory, ntfy, slack) = (Directory::new(), Web::start(0, |_| "200 OK"), Web::start(0, |_| "200 OK"));
+    let local = |web: &Web| format!("http://127.0.0.1:{}", web.port);
+    let addresses = [("https://ntfy.sh", &*local(&ntfy)), ("https://hooks.slack.com", &*local(&slack))];
+    let program = documented("ntfy and Slack", &addresses).replace("= Climate\n", "= Climate.from(i)\n");
+    directory.write("in.jsonl", "{\"room\":\"<!here> R&D\",\"celsius\":31.26}\n");
+    directory.run(&format!("connector i = file(path: \"DIR/in.jsonl\")\n{program}"), "");
+    let headers = ["title:Heat in <!here> R&D", "priority:high"];
+    assert_request(&ntfy.requests()[0], "POST /my-alarms", &headers, "<!here> R&D is 31.3 °C");
+    let body = r#"{"text":"&lt;!here&gt; R&amp;D is 31.3 °C"}"#;
+    assert_request(&slack.requests()[0], "POST /services/T000/B000/XXXX", &["content-type:application/json"], body);
+}
+
+#[test]
+fn posted_bodies_are_decoded_by_their_format() {
+    let (directory, port) = (Directory::new(), free_port());
+    let program = format!(
+        "connector door = http(port: {port})\n\
+         stream A = Point.from(door, path: \"/write\", format: \"influx\").emit(measurement, v)\n\
+         stream B = Raw.from(door, path: \"/raw\", format: \"bytes\").emit(value)"
+    );
+    let mut process = directory.start(&program, "");
+    process.wait_for_stderr("(in): listening", PATIENCE);
+    for (path, body) in [("/write", "a v=1i\nb v=\nc v=\"x\""), ("/raw", "{}")] {
+        assert_eq!(read(&mut post(port, path, body)).expect("it is answered").first, "HTTP/1.1 200 OK");
+    }
+    let expected =
+        [json!({"measurement": "a", "v": 1}), json!({"measurement": "c", "v": "x"}), json!({"value": [123, 125]})];
+    assert_eq!(wait_for_data(&process, 3), expected);
+    stop(process);
+    directory.assert_dead(&[("bad_line", "line 2, column 5")]);
+}

@@ -1,0 +1,125 @@
+//! Line protocol against Debian's InfluxDB.
+
+use super::{Directory, PATIENCE, documented, stop, wait_for_data};
+use rarog_mqtt_tests::cluster::{wait_until, wait_until_or_tell};
+use rarog_mqtt_tests::ports::free_port;
+use serde_json::{Value, json};
+use std::fs::File;
+use std::path::PathBuf;
+use std::process::{Child, Command};
+
+/// A server with the database `plant`.
+struct InfluxDb {
+    directory: Directory,
+    port: u16,
+    process: Child,
+}
+
+/// Finds a program in the directory that tests/needs.sh unpacks, or else in the `PATH`.
+fn program(name: &str) -> Command {
+    Command::new(PathBuf::from(std::env::var_os("RAROG_INFLUXDB").unwrap_or_default()).join(name))
+}
+
+impl InfluxDb {
+    fn start() -> InfluxDb {
+        let (directory, port, rpc_port) = (Directory::new(), free_port(), free_port());
+        let root = directory.0.display();
+        // By default it listens on all interfaces.
+        let settings = format!(
+            "reporting-enabled = false\nbind-address = \"127.0.0.1:{rpc_port}\"\n[meta]\ndir = \"{root}/meta\"\n\
+             [data]\ndir = \"{root}/data\"\nwal-dir = \"{root}/wal\"\n[monitor]\nstore-enabled = false\n\
+             [http]\nbind-address = \"127.0.0.1:{port}\"\n"
+        );
+        directory.write("influxdb.conf", settings);
+        let log = File::create(directory.path("influxdb.log")).expect("the directory is writable");
+        let mut command = program("influxd");
+        command
+            .arg("-config")
+            .arg(directory.path("influxdb.conf"))
+            .stdout(log.try_clone().expect("a file"))
+            .stderr(log);
+        let server = InfluxDb { process: command.spawn().expect("InfluxDB is installed"), directory, port };
+        let log = || server.directory.read("influxdb.log");
+        wait_until_or_tell(PATIENCE, || server.try_query("CREATE DATABASE plant"), log);
+        server
+    }
+
+    fn try_query(&self, query: &str) -> Option<Value> {
+        let options = format!("-host 127.0.0.1 -port {} -database plant -format json -execute", self.port);
+        let output = program("influx").args(options.split(' ')).arg(query).output().expect("the client is installed");
+        serde_json::from_slice(&output.stdout).ok().filter(|_| output.status.success())
+    }
+
+    fn rows(&self, query: &str) -> Value {
+        self.try_query(query).expect("the query succeeds")["results"][0]["series"][0]["values"].clone()
+    }
+
+    /// Writes JSON lines through the program of docs/devices.md.
+    fn write(&self, lines: impl Iterator<Item = Value>, edit: impl Fn(String) -> String) {
+        let program = documented("InfluxDB", &[("localhost:8086", &format!("127.0.0.1:{}", self.port))]);
+        let program = edit(program.replace("= Climate\n", "= Climate.from(i)\n"));
+        self.directory.write("in.jsonl", lines.map(|line| format!("{line}\n")).collect::<String>());
+        self.directory.run(&format!("connector i = file(path: \"DIR/in.jsonl\")\n{program}"), "");
+    }
+}
+
+impl Drop for InfluxDb {
+    fn drop(&mut self) {
+        drop(self.process.kill());
+        drop(self.process.wait());
+    }
+}
+
+const START_NS: i64 = 1_769_846_400_000_000_000;
+
+#[test]
+fn special_characters_round_trip_through_influxdb() {
+    let server = InfluxDb::start();
+    let texts = ["living room", "a,b=c", "say \"hi\"", "c:\\dir", "x admin=1i 5", "é🔥"];
+    let lines =
+        (0..).zip(texts).map(|(n, room)| json!({"at": START_NS + n, "room": room, "celsius": 21, "battery": n}));
+    server.write(lines, |program| program.replace("select(room,", "select(room, note: room, ok: true,"));
+    let rows: Vec<Value> = (0..).zip(texts).map(|(n, text)| json!([START_NS + n, n, 21, text, true, text])).collect();
+    assert_eq!(server.rows("SELECT * FROM climate"), json!(rows));
+    let types = json!([["battery", "integer"], ["celsius", "float"], ["note", "string"], ["ok", "boolean"]]);
+    assert_eq!(server.rows("SHOW FIELD KEYS"), types);
+
+    // InfluxDB serializes the points that a query writes, and posts them to its subscribers.
+    let port = free_port();
+    let program = format!(
+        "connector door = http(port: {port})\n\
+         stream S = Point.from(door, path: \"/write\", format: \"influx\").emit(measurement, room, note, battery, celsius, ok)"
+    );
+    let mut subscriber = server.directory.start(&program, "");
+    subscriber.wait_for_stderr("(in): listening", PATIENCE);
+    server.rows(&format!("CREATE SUBSCRIPTION s ON plant.autogen DESTINATIONS ALL 'http://127.0.0.1:{port}'"));
+    wait_until("the subscription", PATIENCE, || {
+        server.directory.read("influxdb.log").contains("new subscription").then_some(())
+    });
+    server.rows("SELECT * INTO copy FROM climate GROUP BY *");
+    let mut read = wait_for_data(&subscriber, texts.len());
+    read.sort_by_key(|point| point["battery"].as_u64());
+    let point = |(n, text)| json!({"measurement": "copy", "room": text, "note": text, "battery": n, "celsius": 21.0, "ok": true});
+    assert_eq!(read, (0..).zip(texts).map(point).collect::<Vec<_>>());
+    stop(subscriber);
+    server.directory.assert_dead(&[]);
+}
+
+#[test]
+fn batches_lose_only_the_refused_lines() {
+    let server = InfluxDb::start();
+    let line = |n: i64| {
+        let (room, battery) = match n {
+            7_000 => ("a", json!("empty")),
+            8_000 => ("a\nother injected=1", json!(1)),
+            _ => ("a", json!(1)),
+        };
+        json!({"at": START_NS + n, "room": room, "celsius": 1.5, "battery": battery})
+    };
+    server.write((0..12_000).map(line), |program| program.replace("battery: int", "battery: any"));
+    assert_eq!(server.rows("SELECT count(celsius) FROM climate"), json!([[0, 11_999]]));
+    assert_eq!(server.rows("SHOW MEASUREMENTS"), json!([["climate"]]));
+    server.directory.assert_dead(&[("undeliverable", "field type conflict")]);
+    let requests = server.directory.read("influxdb.log").matches("POST /write").count();
+    assert!((3..2_000).contains(&requests), "{requests} requests");
+}
