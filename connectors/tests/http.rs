@@ -187,7 +187,8 @@ fn a_server_that_never_takes_it_is_given_up_after_some_attempts() {
 fn a_server_that_dies_is_waited_for_and_holds_the_pipeline_back() {
     let (listener, port) = listen();
     drop(listener);
-    let config = HttpSinkConfig { unconfirmed_limit: 10, attempts: 1, ..HttpSinkConfig::new(target(port)) };
+    let config =
+        HttpSinkConfig { unconfirmed_limit: 10, attempts: 1, is_ordered: false, ..HttpSinkConfig::new(target(port)) };
     let (sink, outcomes, said) = sink(config);
     assert!(sink.has_room());
     sink.send_over(&(0..50).map(output).collect::<Vec<_>>());

@@ -10,7 +10,7 @@ use std::time::SystemTime;
 
 /// Fields of a record that are remembered.
 const FIELDS_LIMIT: usize = 200;
-/// Seconds since 1970 of the years 2001 to 2100, which may also be written in milliseconds: other numbers are no times.
+/// Seconds since 1970 of the years 2001 to 2100, which may also be written in smaller units: other numbers are no times.
 const EPOCH_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_102_444_800;
 /// Parts of the names of fields that are times.
 const TIME_NAMES: [&str; 4] = ["time", "date", "ts", "at"];
@@ -95,7 +95,8 @@ impl SeenValues {
             Value::Number(number) => match (number.as_i64(), number.as_f64().unwrap_or_default()) {
                 (Some(int), _) => {
                     self.is_int = true;
-                    self.is_count |= !EPOCH_SECONDS.contains(&int) && !EPOCH_SECONDS.contains(&(int / 1000));
+                    self.is_count |=
+                        [1, 1000, 1_000_000, 1_000_000_000].iter().all(|unit| !EPOCH_SECONDS.contains(&(int / unit)));
                 }
                 (None, float) if float.fract() == 0.0 && float.abs() >= i64::MAX as f64 => {
                     (self.is_long, self.is_count) = (true, true);

@@ -25,7 +25,11 @@ impl LiveView {
     /// The first record of a topic has come.
     pub fn begins(&self, topic: &str, payload: &[u8]) {
         if self.screen.is_none() {
-            let text = String::from_utf8_lossy(&payload[..payload.len().min(SHOWN_CHARS * 4)]);
+            let start = &payload[..payload.len().min(SHOWN_CHARS * 4)];
+            let text = match str::from_utf8(payload) {
+                Ok(_) => String::from_utf8_lossy(start),
+                Err(_) => start.iter().map(|byte| format!("{byte:02x} ")).collect(),
+            };
             let shown: String = printable(text.trim()).chars().take(SHOWN_CHARS).collect();
             let place = if topic.is_empty() { String::new() } else { format!("{}  ", printable(topic)) };
             say_line!("{place}{shown}");

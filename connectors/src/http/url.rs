@@ -160,6 +160,8 @@ mod tests {
             let error = Url::parse(text).expect_err(text).to_string();
             assert!(error.contains(why), "{error}");
         }
-        assert!(Url::parse("http://h").expect("it is one").join("a?b").is_err());
+        let url = Url::parse("http://h?c").expect("it is one");
+        assert!(url.join("a#b").is_err());
+        assert_eq!(url.join("a?b").expect("it has a query").target(), "/a?c&b");
     }
 }

@@ -205,8 +205,9 @@ fn encode(settings: &CodecUse, output: &OutputValue<'_>, out: &mut Vec<u8>) -> R
     }
     let mut separator = b' ';
     for (name, value) in fields.iter() {
-        // InfluxDB reserves this name for the timestamp of the line.
-        let is_line_time = &**name == "time" && *value == Value::Time(output.time);
+        // InfluxDB reserves `time` for the timestamp of the line, and the decoder calls it `timestamp`.
+        let is_line_time = matches!(&**name, "time" | "timestamp")
+            && matches!(value, Value::Time(ns) | Value::Int(ns) if *ns == output.time);
         if *value != Value::Null && !is_line_time && Some(&**name) != field && !settings.tags.contains(name) {
             out.push(std::mem::replace(&mut separator, b','));
             write_name(out, name, OF_NAME)?;

@@ -87,7 +87,7 @@ event R:
 stream Cbor = R.from(broker, topic: "cbor", format: "cbor").to(broker, topic: "out")
 stream Msgpack = R.from(broker, topic: "msgpack", format: "msgpack").to(broker, topic: "out")
 stream Influx = Point.from(broker, topic: "influx", format: "influx").to(broker, topic: "out")
-stream Protobuf = R.from(broker, topic: "protobuf", format: "protobuf", schema: "SCHEMA", message: "Reading").emit(flags)
+stream Protobuf = R.from(broker, topic: "protobuf", format: "protobuf", schema: "SCHEMA", message: "Reading").to(broker, topic: "out")
 stream Sparkplug = Metric.from(broker, topic: "spBv1.0/#", format: "sparkplug", rebirth: true).emit(name, value)
 stream Bytes = Raw.from(broker, topic: "bytes", format: "bytes").emit(value)
 "#;
