@@ -388,11 +388,18 @@ pub trait SinkSetup: Debug + Send {
     /// Sets the timeout for the first connection.
     fn set_connect_timeout(&mut self, _timeout: Option<Duration>) {}
 
-    /// Returns the broker sessions that the sink creates. Checkpoints store pending outputs under the client id of the
-    /// first.
+    /// Returns the broker sessions that the sink creates.
     fn sessions(&self) -> Vec<BrokerSession> {
         Vec::new()
     }
+
+    /// Returns the name under which checkpoints store its pending outputs. It can change in [`SinkSetup::take_over`].
+    fn sender_id(&self) -> String {
+        self.sessions().into_iter().next().map(|session| session.client_id).unwrap_or_default()
+    }
+
+    /// Called if the pipeline has periodic checkpoints, so that it can deliver exactly once.
+    fn set_checkpointed(&mut self) {}
 
     /// Returns whether delivery is exactly once. Such a sink receives only outputs that are in a stored checkpoint, and
     /// their tags are never reused.
@@ -401,8 +408,8 @@ pub trait SinkSetup: Debug + Send {
     }
 
     /// Queues the pending outputs of an earlier run before all others, and returns those that the sink cannot accept.
-    /// `maybe_sent` is true if that run may have sent them.
-    fn take_over(&mut self, outputs: Vec<Output>, _maybe_sent: bool) -> Vec<Output> {
+    /// `sender` is the [`SinkSetup::sender_id`] of that run, or empty if it has not sent them.
+    fn take_over(&mut self, outputs: Vec<Output>, _sender: &str) -> Vec<Output> {
         outputs
     }
 

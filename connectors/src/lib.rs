@@ -39,6 +39,7 @@ mod name_lookup;
 pub mod output_topic;
 pub mod poll;
 pub mod postgres;
+mod queued_sink;
 mod random;
 pub mod redis;
 pub mod request;

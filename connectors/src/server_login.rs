@@ -41,6 +41,8 @@ pub(crate) struct ServerLogin {
     pub(crate) username: Option<String>,
     pub(crate) password: Option<String>,
     pub(crate) tls: TlsFiles,
+    /// Whether the certificate must be for the host, even if a CA of `ca_file` has signed it.
+    pub(crate) checks_name: bool,
 }
 
 impl ServerLogin {
@@ -57,6 +59,7 @@ impl ServerLogin {
             username: settings.text("username")?.or_else(|| url.username.clone()),
             password: settings.text("password")?.or_else(|| url.password.clone()),
             tls: TlsFiles::of_settings(settings)?,
+            checks_name: true,
         })
     }
 
@@ -71,7 +74,7 @@ impl ServerLogin {
 
     /// The client of TLS; the error says what is wrong with the certificates.
     pub(crate) fn tls_client(&self) -> Result<TlsConnector, TlsError> {
-        Ok(Arc::new(self.tls.client()?).into())
+        Ok(Arc::new(self.tls.pinning_client(self.checks_name)?).into())
     }
 
     pub(crate) async fn dial(&self) -> Result<TcpStream, TransportError> {

@@ -18,6 +18,24 @@ pub const WHOLE_MESSAGES: &str = "whole messages";
 /// The internal flag of a `.to` whose outputs carry their path as their topic.
 pub const PATH_PER_OUTPUT: &str = "a path per output";
 
+/// The internal list of the fields that the records of a `.to` are known to have.
+pub const FIELDS: &str = "the known fields";
+/// The internal flag of a `.to` whose records are the changes of a table.
+pub const CHANGES: &str = "changes of a table";
+
+/// The static type of a field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FieldType {
+    Bool,
+    Int,
+    Float,
+    Text,
+    Timestamp,
+    Duration,
+    /// An array, a map, or not known.
+    Other,
+}
+
 /// The value of a parameter.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SettingValue {
@@ -30,6 +48,8 @@ pub enum SettingValue {
     Duration(i64),
     List(Vec<SettingValue>),
     Map(Vec<(String, String)>),
+    /// The value of [`FIELDS`].
+    Fields(Vec<(String, FieldType)>),
 }
 
 /// Names and values of parameters.

@@ -84,42 +84,66 @@ impl TlsFiles {
         let (certificates, key) = identity.read()?;
         builder.with_client_auth_cert(certificates, key).map_err(|error| identity.misfit(&error))
     }
-}
 
-impl TlsFiles {
     /// Like [`Self::client`], for connecting by IP address: the certificate is verified against `name`.
     pub fn client_for(&self, name: &str) -> Result<ClientConfig, TlsError> {
+        let invalid = |error| TlsError::NobodyTrusted(format!(" for {name} ({error})"));
+        self.client_with(ExpectedName::Fixed(ServerName::try_from(name.to_owned()).map_err(invalid)?), Vec::new())
+    }
+
+    /// Like [`Self::client`], but also trusts a server whose own certificate is in the CA file. Without `checks_name`,
+    /// it trusts every server that an authority in that file has signed.
+    pub(crate) fn pinning_client(&self, checks_name: bool) -> Result<ClientConfig, TlsError> {
+        let Some(ca) = &self.ca else { return self.client() };
+        self.client_with(if checks_name { ExpectedName::OfAddress } else { ExpectedName::Any }, certificates(ca)?)
+    }
+
+    fn client_with(&self, name: ExpectedName, pinned: Vec<CertificateDer<'static>>) -> Result<ClientConfig, TlsError> {
         let mut client = self.client()?;
-        let roots = match &self.ca {
-            Some(path) => authorities(path)?,
-            None => of_this_machine()?,
-        };
-        let unusable = |why: String| TlsError::NobodyTrusted(format!(" for {name} ({why})"));
+        let roots = self.ca.as_deref().map_or_else(of_this_machine, authorities)?;
         let certificates = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
-        let certificates = certificates.map_err(|error| unusable(error.to_string()))?;
-        let name = ServerName::try_from(name.to_owned()).map_err(|error| unusable(error.to_string()))?;
-        client.dangerous().set_certificate_verifier(Arc::new(NamedServer { name, certificates }));
+        let certificates = certificates.map_err(|error| TlsError::NobodyTrusted(format!(" ({error})")))?;
+        client.dangerous().set_certificate_verifier(Arc::new(ServerVerifier { name, pinned, certificates }));
         Ok(client)
     }
 }
 
-/// Proves certificates for a name, whatever address a connection is made to.
+#[derive(Debug, PartialEq)]
+enum ExpectedName {
+    OfAddress,
+    Fixed(ServerName<'static>),
+    Any,
+}
+
 #[derive(Debug)]
-struct NamedServer {
-    name: ServerName<'static>,
+struct ServerVerifier {
+    name: ExpectedName,
+    /// Certificates that need neither an issuer nor a name.
+    pinned: Vec<CertificateDer<'static>>,
     certificates: Arc<WebPkiServerVerifier>,
 }
 
-impl ServerCertVerifier for NamedServer {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
-        _address: &ServerName<'_>,
+        address: &ServerName<'_>,
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.certificates.verify_server_cert(certificate, others, &self.name, ocsp_response, now)
+        use CertificateError::{ExpiredContext, NotValidForName, NotValidForNameContext, NotValidYetContext};
+        let name = if let ExpectedName::Fixed(name) = &self.name { name } else { address };
+        // The validity period is checked first, and the name last.
+        let is_excused = |error: &CertificateError| match error {
+            ExpiredContext { .. } | NotValidYetContext { .. } => false,
+            NotValidForName | NotValidForNameContext { .. } if self.name == ExpectedName::Any => true,
+            _ => self.pinned.contains(certificate),
+        };
+        match self.certificates.verify_server_cert(certificate, others, name, ocsp_response, now) {
+            Err(rustls::Error::InvalidCertificate(error)) if is_excused(&error) => Ok(ServerCertVerified::assertion()),
+            result => result,
+        }
     }
 
     fn verify_tls12_signature(
@@ -235,6 +259,18 @@ pub fn failure(error: &(dyn Error + 'static), names: TlsSettingNames) -> Option<
     let text = match error {
         InvalidCertificate(CertificateError::UnknownIssuer) => {
             format!("its certificate is not signed by a trusted CA; specify the CA with {ca}")
+        }
+        // rustls passes these on without a type of their own.
+        InvalidCertificate(CertificateError::Other(other)) => match &*format!("{:?}", other.0) {
+            "CaUsedAsEndEntity" => {
+                "its certificate is self-signed or that of a CA; issue a server certificate from it".into()
+            }
+            "UnsupportedCertVersion" => "its certificate is X.509 version 1; issue one with a subjectAltName".into(),
+            _ => error.to_string(),
+        },
+        InvalidCertificate(CertificateError::NotValidForNameContext { presented, .. }) if presented.is_empty() => {
+            "its certificate has no subjectAltName, and a common name does not count; issue one with the host name"
+                .into()
         }
         InvalidCertificate(_) => error.to_string(),
         AlertReceived(AlertDescription::CertificateRequired) => {

@@ -304,7 +304,9 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
             format!(".alert({}, {message:?})", webhook.as_deref().unwrap_or("no webhook"))
         }
         Op::Send { connector: index, params: all, payload, .. } => {
-            format!(".to({}{}{})", connector(*index), params(all), body(payload))
+            let key = payload.row.as_ref().map(|row| row.key.join(", ")).filter(|key| !key.is_empty());
+            let key = key.map(|key| format!(", key: [{key}]")).unwrap_or_default();
+            format!(".to({}{}{key}{})", connector(*index), params(all), body(payload))
         }
         Op::Emit => ".emit".into(),
         Op::Join(join) => composed::join(plan, node, join),

@@ -32,7 +32,7 @@ pub use operator::{
     TimeDependence, TopicPart,
 };
 pub(crate) use payload::emit_before;
-pub use payload::{Payload, PayloadFormat};
+pub use payload::{Payload, PayloadFormat, RowShape};
 pub use placing::result_producers;
 pub use subscription::{
     ComputedTime, Input, MessageForm, MessageFormat, MessageProperty, Subscription, UntypedMessage,

@@ -60,6 +60,7 @@ pub fn constant(setting: &SettingValue) -> Value {
         SettingValue::Flag(flag) => Value::Bool(*flag),
         SettingValue::Duration(ns) => Value::Duration(*ns),
         SettingValue::List(items) => Value::Array(Arc::new(items.iter().map(constant).collect())),
+        SettingValue::Fields(_) => Value::Null,
         SettingValue::Map(entries) => {
             let entry = |(name, text): &(String, String)| (name.as_str().into(), Value::Str(text.as_str().into()));
             Value::Map(Arc::new(entries.iter().map(entry).collect()))

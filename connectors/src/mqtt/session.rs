@@ -231,7 +231,8 @@ impl SinkSetup for MqttSinkEnd {
         self.0.echo.is_some()
     }
 
-    fn take_over(&mut self, outputs: Vec<Output>, maybe_sent: bool) -> Vec<Output> {
+    fn take_over(&mut self, outputs: Vec<Output>, sender: &str) -> Vec<Output> {
+        let maybe_sent = !sender.is_empty();
         self.0.taken_over.extend(outputs.into_iter().map(|output| (output, maybe_sent)));
         Vec::new()
     }

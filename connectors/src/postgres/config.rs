@@ -13,7 +13,7 @@ const DEFAULT_USER: &str = "postgres";
 const KNOWN_OPTIONS: &str = "the url supports only the query parameters sslmode, sslrootcert, application_name, options, connect_timeout, \
      target_session_attrs and channel_binding";
 
-/// Whether TLS is spoken. If it is, the certificate and its name are proven.
+/// Whether TLS is spoken. If it is, the certificate is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SslMode {
     Disable,
@@ -62,6 +62,7 @@ impl PostgresConfig {
                 _ => return Err(settings.invalid(KNOWN_OPTIONS)),
             }
         }
+        login.checks_name = mode.as_deref() != Some("verify-ca");
         let ssl_mode = match mode.as_deref() {
             None | Some("allow" | "prefer") if requires_channel_binding => SslMode::Require,
             None if login.names_certificates() => SslMode::Require,

@@ -11,6 +11,7 @@ use fallible_iterator::FallibleIterator;
 use postgres_protocol::IsNull;
 use postgres_protocol::message::backend::{ErrorResponseBody, Header, Message};
 use postgres_protocol::message::frontend;
+use std::borrow::Cow;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,11 +21,53 @@ use tokio::runtime::Handle;
 
 /// Room for one read.
 const READ_BYTES: usize = 16 * 1024;
+/// The data in one message of a `COPY`.
+const COPY_BYTES: usize = 64 * 1024;
 /// How long it is tried to cancel a query.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The server's reason for rejecting a query. The connection remains usable.
-pub(super) struct QueryRejected(pub(super) String);
+pub(super) struct QueryRejected {
+    pub(super) message: String,
+    /// The SQLSTATE.
+    pub(super) code: String,
+    /// How many statements of the transaction had completed.
+    pub(super) statement: usize,
+}
+
+/// Statements that are sent together and commit together. No round trip lies between them.
+#[derive(Default)]
+pub(super) struct Transaction(BytesMut);
+
+impl Transaction {
+    /// Replaces the statement that [`Self::execute`] and [`Self::copy`] run.
+    pub(super) fn prepare(&mut self, sql: &str) -> io::Result<()> {
+        frontend::parse("", sql, [], &mut self.0)
+    }
+
+    pub(super) fn execute<'v>(&mut self, values: impl IntoIterator<Item = Option<Cow<'v, str>>>) -> io::Result<()> {
+        self.bind(values)?;
+        frontend::execute("", 0, &mut self.0)
+    }
+
+    /// Without types and formats, the server infers the types and everything is text.
+    fn bind<'v>(&mut self, values: impl IntoIterator<Item = Option<Cow<'v, str>>>) -> io::Result<()> {
+        let write = |value: Option<Cow<'_, str>>, out: &mut BytesMut| {
+            out.extend_from_slice(value.as_deref().unwrap_or_default().as_bytes());
+            Ok(if value.is_some() { IsNull::No } else { IsNull::Yes })
+        };
+        frontend::bind("", "", [], values, write, [], &mut self.0).map_err(|_| io::Error::other("a value is too long"))
+    }
+
+    pub(super) fn copy(&mut self, data: &[u8]) -> io::Result<()> {
+        self.execute([])?;
+        for part in data.chunks(COPY_BYTES) {
+            frontend::CopyData::new(part)?.write(&mut self.0);
+        }
+        frontend::copy_done(&mut self.0);
+        Ok(())
+    }
+}
 
 pub(super) struct PostgresConnection {
     stream: Box<dyn ServerStream>,
@@ -45,8 +88,66 @@ impl PostgresConnection {
     pub(super) async fn send(&mut self, write: impl FnOnce(&mut BytesMut) -> io::Result<()>) -> io::Result<()> {
         let mut messages = BytesMut::new();
         write(&mut messages)?;
-        self.stream.write_all(&messages).await?;
-        self.stream.flush().await
+        self.send_bytes(&messages).await
+    }
+
+    /// Buffers what the server says meanwhile, because it stops reading while it cannot write.
+    async fn send_bytes(&mut self, messages: &[u8]) -> io::Result<()> {
+        let (mut reader, mut writer) = tokio::io::split(&mut self.stream);
+        let mut writing = std::pin::pin!(async {
+            writer.write_all(messages).await?;
+            writer.flush().await
+        });
+        while self.received.len() <= self.limit_bytes {
+            self.received.reserve(READ_BYTES);
+            tokio::select! {
+                biased;
+                written = &mut writing => return written,
+                read = reader.read_buf(&mut self.received) => if read? == 0 {
+                    return Err(io::ErrorKind::UnexpectedEof.into());
+                }
+            }
+        }
+        Err(io::Error::other(TransportError::TooLarge { limit_bytes: self.limit_bytes }))
+    }
+
+    /// Waits until the server ends an idle connection. Cancel safe.
+    pub(super) async fn ended(&mut self) -> io::Error {
+        match self.receive().await {
+            Ok(Message::ErrorResponse(error)) => io::Error::other(refusal(&error)),
+            Ok(_) => not_postgres(),
+            Err(error) => error,
+        }
+    }
+
+    pub(super) async fn commit(&mut self, transaction: Transaction) -> io::Result<Result<(), QueryRejected>> {
+        self.run(transaction, |_| Ok(())).await
+    }
+
+    /// Sends a transaction and passes on the server's answers.
+    async fn run(
+        &mut self,
+        Transaction(mut messages): Transaction,
+        mut answer: impl FnMut(Message) -> io::Result<()>,
+    ) -> io::Result<Result<(), QueryRejected>> {
+        frontend::sync(&mut messages);
+        self.is_busy = true;
+        self.send_bytes(&messages).await?;
+        let (mut statement, mut rejected) = (0, None);
+        loop {
+            match self.receive().await {
+                Ok(Message::CommandComplete(_)) => statement += 1,
+                Ok(Message::ErrorResponse(error)) => {
+                    let code = field(&error, b'C').unwrap_or_default();
+                    rejected = Some(QueryRejected { message: refusal(&error), code, statement });
+                }
+                Ok(Message::ReadyForQuery(_)) => break,
+                Ok(other) => answer(other)?,
+                Err(error) => return Err(rejected.map_or(error, |rejected| io::Error::other(rejected.message))),
+            }
+        }
+        self.is_busy = false;
+        Ok(rejected.map_or(Ok(()), Err))
     }
 
     /// The next message that answers something.
@@ -70,25 +171,31 @@ impl PostgresConnection {
 
     /// All rows as JSON lines, with a key only the first; or why the server refuses, after which the connection goes on.
     pub(super) async fn query(&mut self, sql: &str, key: Option<&str>) -> io::Result<Result<Bytes, QueryRejected>> {
-        self.is_busy = true;
-        self.send(|out| write_query(sql, key, out)).await?;
-        let (mut writer, mut lines, mut refused) = (RowWriter::default(), Vec::new(), None);
-        loop {
-            match self.receive().await {
-                Ok(Message::RowDescription(columns)) => writer = RowWriter::new(&columns, key.is_none())?,
-                Ok(Message::DataRow(row)) => writer.write(&row, &mut lines)?,
-                Ok(Message::NoData) => refused = Some("the query does not return rows; use a SELECT".to_owned()),
-                Ok(Message::ErrorResponse(error)) => refused = Some(refusal(&error)),
-                Ok(Message::ReadyForQuery(_)) => break,
-                Ok(_) => {}
-                Err(error) => return Err(refused.map_or(error, io::Error::other)),
+        let mut transaction = Transaction::default();
+        transaction.prepare(sql)?;
+        transaction.bind(key.map(|key| Some(key.into())))?;
+        frontend::describe(b'P', "", &mut transaction.0)?;
+        // At most so many rows; 0: all.
+        frontend::execute("", key.map_or(0, |_| 1), &mut transaction.0)?;
+        let (mut writer, mut lines, mut has_rows, limit_bytes) =
+            (RowWriter::default(), Vec::new(), true, self.limit_bytes);
+        let answer = |message| {
+            match message {
+                Message::RowDescription(columns) => writer = RowWriter::new(&columns, key.is_none())?,
+                Message::DataRow(row) => writer.write(&row, &mut lines)?,
+                Message::NoData => has_rows = false,
+                _ => {}
             }
-            if lines.len() > self.limit_bytes {
-                return Err(io::Error::other(TransportError::TooLarge { limit_bytes: self.limit_bytes }));
+            if lines.len() > limit_bytes {
+                Err(io::Error::other(TransportError::TooLarge { limit_bytes }))
+            } else {
+                Ok(())
             }
-        }
-        self.is_busy = false;
-        Ok(refused.map_or(Ok(lines.into()), |why| Err(QueryRejected(why))))
+        };
+        let result = self.run(transaction, answer).await?;
+        let message = "the query does not return rows; use a SELECT".into();
+        let no_rows = QueryRejected { message, code: String::new(), statement: 0 };
+        Ok(result.and(has_rows.then(|| lines.into()).ok_or(no_rows)))
     }
 
     /// Leaves in the way that the server does not log as a fault.
@@ -106,32 +213,27 @@ impl Drop for PostgresConnection {
         if let (true, Some((process, secret)), Ok(runtime)) = (self.is_busy, self.cancel_key, Handle::try_current()) {
             let (address, mut request) = (self.address, BytesMut::new());
             frontend::cancel_request(process, secret, &mut request);
-            let cancel = async move { TcpStream::connect(address).await?.write_all(&request).await };
+            let stream = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
+            // PgBouncer cancels only for a client that is still connected, and only while the request's connection is open.
+            let cancel = async move {
+                let _until_cancelled = stream;
+                let mut connection = TcpStream::connect(address).await?;
+                connection.write_all(&request).await?;
+                connection.read(&mut [0]).await
+            };
             runtime.spawn(tokio::time::timeout(CANCEL_TIMEOUT, cancel));
         }
     }
 }
 
-/// Without types and formats the server infers the type of the key, and everything is text.
-fn write_query(sql: &str, key: Option<&str>, out: &mut BytesMut) -> io::Result<()> {
-    let write_key = |key: &str, out: &mut BytesMut| {
-        out.extend_from_slice(key.as_bytes());
-        Ok(IsNull::No)
-    };
-    frontend::parse("", sql, [], out)?;
-    frontend::bind("", "", [], key, write_key, [], out).map_err(|_| io::Error::other("the key is too long"))?;
-    frontend::describe(b'P', "", out)?;
-    // At most so many rows; 0: all.
-    frontend::execute("", key.map_or(0, |_| 1), out)?;
-    frontend::sync(out);
-    Ok(())
+fn field(error: &ErrorResponseBody, kind: u8) -> Option<String> {
+    let found = error.fields().find(|field| Ok(field.type_() == kind)).ok()??;
+    Some(String::from_utf8_lossy(found.value_bytes()).into_owned())
 }
 
 /// The message of an error.
 pub(super) fn refusal(error: &ErrorResponseBody) -> String {
-    let message = error.fields().find(|field| Ok(field.type_() == b'M')).ok().flatten();
-    let text = message.as_ref().map_or("an error".into(), |field| String::from_utf8_lossy(field.value_bytes()));
-    format!("the server answered: {text}")
+    format!("the server answered: {}", field(error, b'M').unwrap_or_else(|| "an error".into()))
 }
 
 pub(super) fn not_postgres() -> io::Error {

@@ -2,24 +2,28 @@
 
 use super::config::PostgresConfig;
 use super::queries::{KeyQuery, TableQuery};
+use super::sink::{Delivery, PostgresSetup};
+use super::target::{TableTarget, quoted_table};
+use crate::client_id::ConnectionEnd;
 use crate::client_identity::ClientIdentity;
-use crate::connector::{ConnectorKind, PlannedSource, Warnings};
-use crate::declaration::{KindDeclaration, Parameter, SettingType};
+use crate::connector::{ConnectorKind, Destination, PlannedSink, PlannedSource, Warnings};
+use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
 use crate::error::{ConfigError, ConnectorUrlError};
+use crate::message::SendOptions;
 use crate::poll::PollSetup;
 use crate::poll::repeat::FETCH_TIMEOUT;
 use crate::request::{RequestSetup, concurrency, concurrency_parameter};
 use crate::server_login::{CA_FILE, CERT_FILE, KEY_FILE, PASSWORD, PASSWORD_FILE};
 use crate::server_url::parameters_of_url;
 use crate::settings::{ConnectorSettings, NamedSettings};
-use postgres_protocol::escape::escape_identifier;
+use std::sync::Arc;
 
 /// The `postgres` kind, or its alias `database`.
 pub struct PostgresKind(pub &'static KindDeclaration);
 
 pub static POSTGRES: KindDeclaration = KindDeclaration {
     name: "postgres",
-    summary: "Queries PostgreSQL for the row of a key, or for all rows of a table. Supports TLS.",
+    summary: "Writes rows to PostgreSQL, or queries it for the row of a key or all rows of a table. Supports TLS.",
     parameters: &[
         Parameter::text(
             "url",
@@ -27,13 +31,35 @@ pub static POSTGRES: KindDeclaration = KindDeclaration {
             "`postgres://user:password@host:5432/database?sslmode=require`; only the host is needed.",
         ),
         Parameter::text("query", "", "`.enrich`: SQL with `$1` for the key. Tables: SQL that returns all rows."),
-        Parameter::text("table", "", "Tables: `name` or `schema.name`, instead of `query`. Case-sensitive."),
+        Parameter::text(
+            "table",
+            "",
+            "`name` or `schema.name`, case-sensitive: what `.to` writes to, or what a table reads instead of `query`.",
+        ),
+        Parameter {
+            name: "key",
+            takes: SettingType::Texts,
+            default: "",
+            description: "`.to`: the columns by which rows are upserted.",
+        },
+        Parameter {
+            name: "create",
+            takes: SettingType::Flag,
+            default: "false",
+            description: "`.to`: create the table if it does not exist.",
+        },
+        Parameter {
+            name: "delivery",
+            takes: SettingType::OneOf(&["exactly_once", "at_least_once"]),
+            default: "",
+            description: "`.to`: by default exactly once if the pipeline has checkpoints. `exactly_once` requires them.",
+        },
         concurrency_parameter("8"),
         Parameter {
             name: "timeout",
             takes: SettingType::Duration,
             default: "1m",
-            description: "Tables: fetch timeout, including the time to connect.",
+            description: "Tables: fetch timeout, including the time to connect. `.to`: the timeout of a transaction.",
         },
         Parameter::text("username", "postgres", "User name. Overrides the one in the URL."),
         PASSWORD,
@@ -48,7 +74,20 @@ pub static POSTGRES: KindDeclaration = KindDeclaration {
     topic: None,
     has_wildcards: false,
     source: &[],
-    sink: &[],
+    sink: &[
+        Guarantee {
+            when: &[("delivery", "exactly_once")],
+            text: "exactly once: the position is committed with the rows",
+        },
+        Guarantee {
+            when: &[("delivery", "at_least_once")],
+            text: "at least once; with key: a repeated row has no effect",
+        },
+        Guarantee {
+            when: &[],
+            text: "with checkpoints exactly once, as the position is committed with the rows; otherwise at least once",
+        },
+    ],
 };
 
 /// Varpulis's name for `postgres`.
@@ -81,6 +120,42 @@ impl ConnectorKind for PostgresKind {
         subscriptions.first().map_or(Ok(Vec::new()), |settings| Err(settings.unsupported(why)))
     }
 
+    fn sinks(
+        &self,
+        uses: &[ConnectorSettings],
+        client: &ClientIdentity,
+        _warnings: &mut Warnings,
+    ) -> Result<Vec<PlannedSink>, ConfigError> {
+        let mut sinks: Vec<(&ConnectorSettings, PostgresSetup, Vec<_>)> = Vec::new();
+        for (number, settings) in uses.iter().enumerate() {
+            let place =
+                sinks.iter().position(|(first, ..)| first.connector == settings.connector).unwrap_or(sinks.len());
+            if place == sinks.len() {
+                let client_id = (client.client_id)("", &settings.connector, ConnectionEnd::OnceSink);
+                let (config, limit) =
+                    (PostgresConfig::new(settings)?, settings.duration("timeout")?.unwrap_or(FETCH_TIMEOUT));
+                sinks.push((settings, PostgresSetup::new(config, limit, delivery(settings)?, client_id), Vec::new()));
+            }
+            let (first, setup, destinations) = &mut sinks[place];
+            if delivery(first)? != delivery(settings)? {
+                return Err(settings.invalid("its outputs share transactions, so set delivery on the connector"));
+            }
+            if let Some((name, _)) = settings.of_use.iter().find(|(name, _)| NOT_FOR_ROWS.contains(&&**name)) {
+                return Err(settings.invalid(format_args!("{name} does not apply to rows; remove it")));
+            }
+            let target = Arc::new(TableTarget::new(settings)?);
+            let options = SendOptions::from_bytes((setup.targets.len() as u16).to_le_bytes());
+            destinations.push((number, Destination { topic: target.topic.clone(), options }));
+            setup.targets.push(target);
+        }
+        let planned = sinks.into_iter().map(|(settings, setup, destinations)| PlannedSink {
+            connector: settings.connector.clone(),
+            setup: Box::new(setup),
+            destinations,
+        });
+        Ok(planned.collect())
+    }
+
     fn requests(&self, settings: &ConnectorSettings) -> Result<Box<dyn RequestSetup>, ConfigError> {
         let config = PostgresConfig::new(settings)?;
         let why = ".enrich needs a query with $1 for the key: query: \"SELECT * FROM users WHERE id = $1\"";
@@ -90,6 +165,20 @@ impl ConnectorKind for PostgresKind {
 
     fn polled(&self, settings: &ConnectorSettings) -> Option<Result<Box<dyn PollSetup>, ConfigError>> {
         Some(table_query(settings))
+    }
+}
+
+/// The parameters of `.to` that describe messages.
+const NOT_FOR_ROWS: [&str; 7] = ["topic", "qos", "client_id", "retain", "path", "method", "format"];
+
+fn delivery(settings: &ConnectorSettings) -> Result<Delivery, ConfigError> {
+    match settings.text("delivery")?.as_deref() {
+        None => Ok(Delivery::OnceIfCheckpointed),
+        Some("at_least_once") => Ok(Delivery::AtLeastOnce),
+        Some("exactly_once") => Ok(Delivery::ExactlyOnce),
+        Some(other) => {
+            Err(settings.invalid(format_args!("delivery {other} is unknown; use at_least_once or exactly_once")))
+        }
     }
 }
 
@@ -106,9 +195,7 @@ fn table_query(settings: &ConnectorSettings) -> Result<Box<dyn PollSetup>, Confi
     };
     let sql = match given {
         (Some(sql), None) => sql,
-        (None, Some(table)) => {
-            format!("SELECT * FROM {}", table.split('.').map(escape_identifier).collect::<Vec<_>>().join("."))
-        }
+        (None, Some(table)) => format!("SELECT * FROM {}", quoted_table(&table)),
         (Some(_), Some(_)) => return Err(settings.invalid("both query and table are set; remove one of them")),
         (None, None) => {
             return Err(settings.invalid(".from needs table: \"devices\", or a query without $1"));

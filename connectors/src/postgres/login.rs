@@ -3,7 +3,7 @@
 //! Invariant: a password is sent as it is only over TLS, or if the URL says `sslmode=disable`.
 
 use super::config::{PostgresConfig, SslMode};
-use super::connection::{PostgresConnection, QueryRejected, not_postgres, refusal};
+use super::connection::{PostgresConnection, not_postgres, refusal};
 use crate::error::TransportError;
 use crate::io_threads::may_block;
 use crate::server_login::transport_error;
@@ -30,7 +30,7 @@ pub(super) async fn connect(config: &PostgresConfig, limit_bytes: usize) -> Resu
     match connection.query(&format!("SELECT 1 WHERE {condition}"), None).await.map_err(transport_error)? {
         Ok(rows) if !rows.is_empty() => Ok(connection),
         Ok(_) => Err(TransportError::Rejected("the server does not match target_session_attrs of the url".into())),
-        Err(QueryRejected(why)) => Err(TransportError::Rejected(why)),
+        Err(rejected) => Err(TransportError::Rejected(rejected.message)),
     }
 }
 

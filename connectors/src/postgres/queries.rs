@@ -1,7 +1,7 @@
 //! The two uses of a database: a query for each key, over connections that are kept, and one for all rows, over a new one each time.
 
 use super::config::PostgresConfig;
-use super::connection::{PostgresConnection, QueryRejected};
+use super::connection::PostgresConnection;
 use super::login::connect;
 use crate::access::Resource;
 use crate::connector::SourceHooks;
@@ -49,7 +49,7 @@ impl KeyServer for KeyQuery {
         Ok(match connection.query(&self.sql, Some(key)).await.map_err(transport_error)? {
             Ok(line) if line.is_empty() => Err(RequestError::NotFound),
             Ok(line) => json_object(&line),
-            Err(QueryRejected(why)) => Err(RequestError::Failed(why)),
+            Err(rejected) => Err(RequestError::Failed(rejected.message)),
         })
     }
 }
@@ -86,7 +86,7 @@ impl TableOrigin for TableQuery {
         let mut connection = connect(&self.config, TEXT_LIMIT_BYTES).await?;
         let rows = connection.query(&self.sql, None).await.map_err(transport_error)?;
         connection.close().await;
-        let bytes = rows.map_err(|QueryRejected(why)| TransportError::Rejected(why))?;
+        let bytes = rows.map_err(|rejected| TransportError::Rejected(rejected.message))?;
         let text = PolledText { bytes, format: Some(LineFormat::Jsonl) };
         Ok(Some(if text.bytes.is_empty() { PolledText::no_rows() } else { text }))
     }

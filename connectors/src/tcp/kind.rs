@@ -1,6 +1,5 @@
 //! The kind `tcp`.
 
-use super::sink::TcpSink;
 use super::source::TcpSource;
 use crate::access::{AddressLimit, Resource};
 use crate::client_identity::ClientIdentity;
@@ -11,6 +10,7 @@ use crate::connector::{
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
 use crate::error::{ConfigError, ConnectorUrlError, OpenError};
 use crate::host_port::UrlHost;
+use crate::queued_sink::QueuedSink;
 use crate::settings::{ConnectorSettings, NamedSettings, SettingValue};
 use std::sync::Arc;
 use std::time::Duration;
@@ -180,6 +180,6 @@ impl SinkSetup for TcpServer {
     }
 
     fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
-        Ok(Box::new(TcpSink::start(self.address, self.connect_timeout, hooks)?))
+        Ok(Box::new(QueuedSink::start(self.address, &[], self.connect_timeout, hooks)?))
     }
 }

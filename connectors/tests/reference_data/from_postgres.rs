@@ -131,6 +131,33 @@ fn logins_follow_sslmode() {
 }
 
 #[test]
+fn certificates_without_the_host_name_need_verify_ca_or_pinning() {
+    let mut server = Postgres::start();
+    server.sql("ALTER SYSTEM SET ssl = on");
+    let url = server.url();
+    let login = |mode: &str, ca: &str| {
+        let (url, ca) = (format!("{url}?sslmode={mode}"), format!("{TLS}/{ca}.pem"));
+        Client::new("postgres", &[("url", &url), ("query", "SELECT $1"), ("ca_file", &ca)])
+    };
+    let mut serve = |certificate: &str| {
+        for (name, extension) in [("server.crt", "pem"), ("server.key", "key")] {
+            server.write(name, &std::fs::read(format!("{TLS}/{certificate}.{extension}")).expect("it is there"));
+        }
+        server.stop();
+        server.start_again();
+    };
+    serve("elsewhere");
+    assert!(login("verify-ca", "ca").ask("k").is_ok());
+    login("verify-full", "ca").assert_fails("k", "not valid for name");
+    login("verify-ca", "stranger").assert_fails("k", "not signed by a trusted CA");
+    serve("self-signed");
+    assert!(login("verify-full", "self-signed").ask("k").is_ok());
+    login("verify-ca", "ca").assert_fails("k", "self-signed");
+    serve("expired");
+    login("verify-ca", "expired").assert_fails("k", "expired");
+}
+
+#[test]
 fn connect_timeout_limits_the_login() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("there is a port");
     let url = format!("postgres://{}?connect_timeout=1", silent.local_addr().expect("it has one"));

@@ -2,6 +2,7 @@
 
 use super::{Expr, Node, NodeId, Op, Plan};
 use crate::codec::CodecUse;
+use crate::value::Type;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -15,6 +16,19 @@ pub struct Payload {
     pub headers: Vec<(Arc<str>, Expr)>,
     /// The fields that hold the stream's partition key. Only outputs with equal keys must arrive in order.
     pub order_key: Vec<Arc<str>>,
+    /// Set if the destination is a database table.
+    pub row: Option<RowShape>,
+}
+
+/// What is known about the rows that a `.to` writes to a database table.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct RowShape {
+    /// Records can have further fields.
+    pub fields: Vec<(Arc<str>, Type)>,
+    /// The `key:` of the `.to`, or that of the table whose changes these are.
+    pub key: Vec<Arc<str>>,
+    /// Whether the records are changes, with rows in `before` and `after`.
+    pub is_changes: bool,
 }
 
 /// The `format:` of a `.to`.

@@ -32,6 +32,9 @@ pub(super) fn open(
     reports: &SinkReports,
     options: &PipelineOptions,
 ) -> Result<Vec<OpenSink>, PipelineError> {
+    if checkpoints.is_some_and(|checkpoints| !checkpoints.is_at_end()) {
+        sinks.iter_mut().for_each(|end| end.setup.set_checkpointed());
+    }
     let left = taken_over(&mut sinks, left, reports);
     let open_sink = |(SinkEndpoint { name, mut setup }, left): (SinkEndpoint, SinkOutputs)| {
         setup.set_connect_timeout(options.connect_timeout);
@@ -53,15 +56,10 @@ pub(super) fn open(
     sinks.into_iter().zip(left).map(open_sink).collect()
 }
 
-/// The client id by which a later run finds the outputs of a sink.
-fn client_id(setup: &dyn SinkSetup) -> String {
-    setup.sessions().into_iter().next().map(|session| session.client_id).unwrap_or_default()
-}
-
 /// By sink, what an earlier run has left for it: outputs of its client, or else of its connector, for the program may have changed.
 /// What no sink takes is written off as dead letters.
 fn taken_over(sinks: &mut [SinkEndpoint], left: Vec<SinkOutputs>, reports: &SinkReports) -> Vec<SinkOutputs> {
-    let clients: Vec<String> = sinks.iter().map(|end| client_id(&*end.setup)).collect();
+    let clients: Vec<String> = sinks.iter().map(|end| end.setup.sender_id()).collect();
     let mut of_sinks: Vec<SinkOutputs> = sinks.iter().map(|_| SinkOutputs::default()).collect();
     for SinkOutputs { sink, outputs } in left {
         let of_client = clients.iter().position(|client| !client.is_empty() && *client == sink.client);
@@ -76,7 +74,7 @@ fn taken_over(sinks: &mut [SinkEndpoint], left: Vec<SinkOutputs>, reports: &Sink
             Some(place) => {
                 let (own, before) = (&mut of_sinks[place], outputs.clone());
                 own.sink.next = own.sink.next.max(sink.next);
-                let refused = sinks[place].setup.take_over(outputs, !sink.client.is_empty());
+                let refused = sinks[place].setup.take_over(outputs, &sink.client);
                 own.outputs.extend(before.into_iter().filter(|output| !refused.contains(output)));
                 refused
             }
@@ -103,7 +101,7 @@ fn outbox(
             "connector {connector}: delivery exactly_once needs checkpoints, but this pipeline is not checkpointed"
         )));
     };
-    let sink = SinkManifest { client: client_id(setup), connector: connector.to_string(), next: left.sink.next };
+    let sink = SinkManifest { client: setup.sender_id(), connector: connector.to_string(), next: left.sink.next };
     Ok(Some(Arc::new(Outbox::new(holds, SinkOutputs { sink, ..left }, checkpoints.clone()))))
 }
 

@@ -19,8 +19,11 @@ use rarog_connectors::connector::{
 };
 use rarog_connectors::http::webhook;
 use rarog_connectors::output_topic::TemplateKind;
+use rarog_connectors::settings::{CHANGES, FIELDS, FieldType, NamedSettings};
 use rarog_connectors::settings::{ConnectorSettings, FOR_TABLE, PATH_PER_OUTPUT, SettingValue, WHOLE_MESSAGES};
+use rarog_lang::plan::RowShape;
 use rarog_lang::plan::{Expr, MessageFormat, Op, Plan, TopicPart};
+use rarog_lang::value::Type;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -270,6 +273,8 @@ fn sinks(
         for (number, settings) in numbers.iter().zip(&mut settings) {
             let has_template = !topic_parts(plan, senders[*number]).is_empty();
             settings.of_use.extend(has_template.then(|| (PATH_PER_OUTPUT.into(), SettingValue::Flag(true))));
+            let row = plan.nodes[senders[*number]].op.payload().and_then(|payload| payload.row.as_ref());
+            settings.of_use.extend(row.into_iter().flat_map(row_settings));
         }
         for PlannedSink { connector, setup, destinations } in kind.sinks(&settings, client, warnings)? {
             let name = EndpointName { connector, kind: kind.declaration().name, comes_in: false };
@@ -294,6 +299,28 @@ fn sinks(
         sinks.push(end);
     }
     Ok((sinks, sending))
+}
+
+fn row_settings(row: &RowShape) -> NamedSettings {
+    let field = |(name, ty): &(Arc<str>, Type)| {
+        let ty = match ty {
+            Type::Bool => FieldType::Bool,
+            Type::Int => FieldType::Int,
+            Type::Float => FieldType::Float,
+            Type::Str => FieldType::Text,
+            Type::Time => FieldType::Timestamp,
+            Type::Duration => FieldType::Duration,
+            _ => FieldType::Other,
+        };
+        (name.to_string(), ty)
+    };
+    let key = SettingValue::List(row.key.iter().map(|name| SettingValue::Text(name.to_string())).collect());
+    let mut settings = vec![
+        (FIELDS.into(), SettingValue::Fields(row.fields.iter().map(field).collect())),
+        (CHANGES.into(), SettingValue::Flag(row.is_changes)),
+    ];
+    settings.extend((!row.key.is_empty()).then(|| ("key".into(), key)));
+    settings
 }
 
 /// The connector and the parameters of a node that sends.

@@ -10,7 +10,7 @@ use crate::plan::{AT_LEAST_ONCE, DELIVERY, EXACTLY_ONCE, Op, emit_before};
 use crate::value::Value;
 use std::sync::Arc;
 
-const TO: [&str; 15] = [
+const TO: [&str; 18] = [
     "topic",
     "qos",
     "delivery",
@@ -26,9 +26,12 @@ const TO: [&str; 15] = [
     "tags",
     "ordered",
     "concurrency",
+    "table",
+    "key",
+    "create",
 ];
 /// Parameters that are not constants for the connector.
-const EXPRESSIONS: [&str; 5] = ["timestamp", "body", "headers", "measurement", "tags"];
+const EXPRESSIONS: [&str; 6] = ["timestamp", "body", "headers", "measurement", "tags", "key"];
 
 type ConnectorParams = Vec<(Arc<str>, Value)>;
 
@@ -39,8 +42,15 @@ impl Chain<'_, '_> {
             return;
         };
         let topic = self.output_topic(word, args, (connector, &params));
-        self.known_to_connector(connector, &[DELIVERY, "paths", "headers", "ordered", "concurrency"], args);
-        let payload = Box::new(self.payload(word, args, (connector, &params)));
+        self.known_to_connector(
+            connector,
+            &[DELIVERY, "paths", "headers", "ordered", "concurrency", "table", "key", "create"],
+            args,
+        );
+        let mut payload = Box::new(self.payload(word, args, (connector, &params)));
+        if self.expressions.has_parameter(connector, "create") {
+            payload.row = Some(self.row_shape(argument(args, "key"), payload.body.as_ref()));
+        }
         let emit = emit_before(&self.graph.nodes, self.record.node);
         let is_shown_by_emit = emit.is_some_and(|emit| self.graph.nodes[emit as usize].stream == self.stream);
         let output = !self.has_emit || payload.is_custom() && !is_shown_by_emit;
@@ -132,7 +142,7 @@ impl Chain<'_, '_> {
                     _ => None,
                 })
             }
-            flag @ ("retain" | "retained" | "follow" | "rebirth" | "ordered") => {
+            flag @ ("retain" | "retained" | "follow" | "rebirth" | "ordered" | "create") => {
                 self.expressions.asked(flag, &arg.value, "true or false", "without quotes", |value| match value {
                     Value::Bool(_) => Some(value.clone()),
                     _ => None,

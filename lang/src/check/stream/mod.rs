@@ -38,6 +38,7 @@ mod payload;
 mod record;
 mod rollups;
 mod routing;
+mod row_shape;
 mod row_versions;
 mod sequence;
 mod shape;

@@ -65,7 +65,7 @@ impl Chain<'_, '_> {
     pub(super) fn request_payload(&mut self, body: Option<&AstExpr>, headers: Option<&AstExpr>) -> Payload {
         let body = body.map(|body| self.check(body).expr);
         let headers = headers.map(|headers| self.headers(headers)).unwrap_or_default();
-        Payload { body, format: None, headers, order_key: self.order_key() }
+        Payload { body, format: None, headers, order_key: self.order_key(), row: None }
     }
 
     /// The names in the stream's last `.partition_by`. If a key is computed, all outputs stay in order.

@@ -1,0 +1,238 @@
+//! Writes outputs to tables, a batch per transaction.
+//!
+//! If the server refuses a row, batches shrink until that row is alone, and it becomes a dead letter.
+
+use super::config::PostgresConfig;
+use super::connection::{PostgresConnection, QueryRejected, Transaction};
+use super::login::connect;
+use super::position::WriterPosition;
+use super::rows::{RowBatch, RowChange};
+use super::target::{OpenTable, TableTarget};
+use crate::access::Resource;
+use crate::connector::{Sink, SinkHooks, SinkSetup};
+use crate::error::{OpenError, TransportError};
+use crate::message::Output;
+use crate::poll::TEXT_LIMIT_BYTES;
+use crate::queued_sink::{Interruption, OutputWriter, QueuedSink, SinkQueue};
+use crate::random::SplitMix64;
+use crate::server_login::transport_error;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+const BATCH_ROWS: usize = 10_000;
+const BATCH_BYTES: usize = 4 << 20;
+/// The SQLSTATE classes that a row's values cause: cardinality, data, integrity, triggers, check options and limits.
+const ROW_ERRORS: [&str; 8] = ["09", "21", "22", "23", "27", "44", "54", "P0"];
+
+/// The `delivery` parameter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Delivery {
+    AtLeastOnce,
+    OnceIfCheckpointed,
+    ExactlyOnce,
+}
+
+#[derive(Debug)]
+pub(super) struct PostgresSetup {
+    config: PostgresConfig,
+    time_limit: Duration,
+    pub(super) targets: Vec<Arc<TableTarget>>,
+    delivery: Delivery,
+    /// The pipeline's name at the server.
+    client_id: String,
+    /// The client id and a random suffix, which checkpoints pass on. Tags increase only within one such lineage.
+    writer: String,
+    taken_over: Vec<Output>,
+    connect_timeout: Option<Duration>,
+}
+
+impl PostgresSetup {
+    pub(super) fn new(config: PostgresConfig, time_limit: Duration, delivery: Delivery, client_id: String) -> Self {
+        let writer = format!("{client_id}/{:016x}", SplitMix64::from_process().next_u64());
+        let (targets, taken_over) = (Vec::new(), Vec::new());
+        PostgresSetup { config, time_limit, targets, delivery, client_id, writer, taken_over, connect_timeout: None }
+    }
+}
+
+impl SinkSetup for PostgresSetup {
+    fn describe(&self) -> String {
+        self.config.to_string()
+    }
+
+    fn resources(&mut self) -> Vec<Resource<'_>> {
+        self.config.login.resources()
+    }
+
+    fn set_connect_timeout(&mut self, timeout: Option<Duration>) {
+        self.connect_timeout = timeout;
+    }
+
+    fn set_checkpointed(&mut self) {
+        if self.delivery == Delivery::OnceIfCheckpointed {
+            self.delivery = Delivery::ExactlyOnce;
+        }
+    }
+
+    fn delivers_once(&self) -> bool {
+        self.delivery == Delivery::ExactlyOnce
+    }
+
+    fn sender_id(&self) -> String {
+        if self.delivers_once() { self.writer.clone() } else { String::new() }
+    }
+
+    fn take_over(&mut self, outputs: Vec<Output>, sender: &str) -> Vec<Output> {
+        if sender.rsplit_once('/').is_some_and(|(client_id, _)| client_id == self.client_id) {
+            self.writer = sender.into();
+        }
+        let is_known = |output: &Output| self.targets.iter().any(|target| target.topic == output.topic);
+        let (known, refused): (Vec<_>, _) = outputs.into_iter().partition(is_known);
+        self.taken_over.extend(known);
+        self.taken_over.sort_by_key(|output| output.tag);
+        refused
+    }
+
+    fn open(mut self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
+        self.config.check()?;
+        let (taken_over, connect_timeout) = (std::mem::take(&mut self.taken_over), self.connect_timeout);
+        let position = self.delivers_once().then(|| WriterPosition::new(self.writer.clone(), &taken_over));
+        let writer = TableWriter { setup: *self, position, has_connected: false };
+        Ok(Box::new(QueuedSink::start(writer, &taken_over, connect_timeout, hooks)?))
+    }
+}
+
+struct TableWriter {
+    setup: PostgresSetup,
+    position: Option<WriterPosition>,
+    has_connected: bool,
+}
+
+impl fmt::Display for TableWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.setup.config.fmt(f)
+    }
+}
+
+struct WriterSession {
+    connection: PostgresConnection,
+    tables: Vec<OpenTable>,
+}
+
+impl OutputWriter for TableWriter {
+    type Connection = WriterSession;
+
+    fn connect_limit(&self) -> Duration {
+        self.setup.time_limit
+    }
+
+    async fn connect(&mut self) -> Result<WriterSession, Interruption> {
+        let mut connection = connect(&self.setup.config, TEXT_LIMIT_BYTES).await?;
+        let mut tables = Vec::new();
+        for target in &self.setup.targets {
+            tables.push(target.open(&mut connection).await.map_err(|interruption| match interruption {
+                // The table has fitted before, so it is probably being migrated.
+                Interruption::Permanent(why) if self.has_connected => Interruption::Retry(why.to_string()),
+                other => other,
+            })?);
+        }
+        if let Some(position) = &mut self.position {
+            position.load(&mut connection).await?;
+        }
+        self.has_connected = true;
+        Ok(WriterSession { connection, tables })
+    }
+
+    async fn write(&mut self, mut session: WriterSession, queue: &SinkQueue) -> Interruption {
+        let mut limit = BATCH_ROWS;
+        loop {
+            let mut batch = tokio::select! {
+                biased;
+                error = session.connection.ended() => return transport_error(error).into(),
+                batch = queue.take(limit, BATCH_BYTES) => batch,
+            };
+            match self.write_batch(&mut session, &mut batch, queue).await {
+                Ok(Ok(())) => {
+                    queue.confirm(&batch);
+                    limit = (limit * 2).min(BATCH_ROWS);
+                }
+                Ok(Err(rejected)) if batch.len() == 1 => queue.refuse(batch.remove(0), rejected.message),
+                Ok(Err(_)) => {
+                    limit = batch.len() / 2;
+                    queue.put_back(batch);
+                }
+                Err(interruption) => {
+                    queue.put_back(batch);
+                    return interruption;
+                }
+            }
+        }
+    }
+}
+
+impl TableWriter {
+    /// Writes a batch, after settling and removing the outputs that need no writing. The inner error is a refused row.
+    async fn write_batch(
+        &mut self,
+        session: &mut WriterSession,
+        batch: &mut Vec<Output>,
+        queue: &SinkQueue,
+    ) -> Result<Result<(), QueryRejected>, Interruption> {
+        let written = self.position.as_ref().map_or(Ok(0), |position| position.written(batch))?;
+        queue.confirm(batch.drain(..written).as_slice());
+        let Some(last) = batch.last().cloned() else { return Ok(Ok(())) };
+        let mut transaction = Transaction::default();
+        self.position.iter_mut().try_for_each(|of| of.advance(&last, &mut transaction)).map_err(transport_error)?;
+        let (transaction, unfit) = statements(transaction, &session.tables, batch).map_err(transport_error)?;
+        if !unfit.is_empty() {
+            // The column may have been added since the connection was made.
+            for table in &session.tables {
+                if table.has_changed(&mut session.connection).await? {
+                    return Err(Interruption::Retry("the columns of a table have changed".into()));
+                }
+            }
+            let mut unfit = unfit.into_iter().peekable();
+            for (index, output) in std::mem::take(batch).into_iter().enumerate() {
+                match unfit.next_if(|(of, _)| *of == index) {
+                    Some((_, why)) => queue.refuse(output, why),
+                    None => batch.push(output),
+                }
+            }
+        }
+        let limit = self.setup.time_limit;
+        let result = tokio::time::timeout(limit, session.connection.commit(transaction)).await;
+        match result.map_err(|_| TransportError::Timeout { awaited: "commit", limit })?.map_err(transport_error)? {
+            Ok(()) => {
+                self.position.iter_mut().for_each(|position| position.committed(&last));
+                Ok(Ok(()))
+            }
+            Err(rejected) if self.position.is_some() && rejected.statement == 0 && rejected.code == "23502" => {
+                Err(Interruption::Retry("another connection has advanced the position".into()))
+            }
+            Err(rejected) if batch.is_empty() || !ROW_ERRORS.iter().any(|class| rejected.code.starts_with(class)) => {
+                Err(rejected.into())
+            }
+            Err(rejected) => Ok(Err(rejected)),
+        }
+    }
+}
+
+/// Adds the rows to a transaction. Also returns the outputs that fit no row, by index and with the reason.
+fn statements(
+    transaction: Transaction,
+    tables: &[OpenTable],
+    batch: &[Output],
+) -> io::Result<(Transaction, Vec<(usize, String)>)> {
+    let (mut rows, mut unfit) = (RowBatch::new(transaction), Vec::new());
+    for (index, output) in batch.iter().enumerate() {
+        // Several `.to` can write different fields to one table. The options say which, unless the program has changed.
+        let numbered = tables.get(usize::from(u16::from_le_bytes(output.options.to_bytes())));
+        let table = numbered.into_iter().chain(tables).find(|table| table.target.topic == output.topic);
+        let table = table.expect("outputs are made for targets, or taken over for them");
+        match RowChange::parse(table, &output.payload) {
+            Ok(change) => rows.add(table, &change)?,
+            Err(why) => unfit.push((index, why)),
+        }
+    }
+    Ok((rows.finish()?, unfit))
+}

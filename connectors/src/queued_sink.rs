@@ -1,0 +1,261 @@
+//! A sink that queues outputs for one connection, and reconnects for ever.
+//!
+//! Invariant: an output counts as queued until its outcome has been reported.
+
+use crate::backoff::Backoff;
+use crate::connector::{ConnectionError, ConnectionState, OutcomeHook, Sink, SinkHooks, StateHook};
+use crate::error::{OpenError, TransportError};
+use crate::io_threads::{ConnectionTask, latest, may_block};
+use crate::message::{Outcome, Output, RefusedOutput, Ticket};
+use crate::random::SplitMix64;
+use parking_lot::{Condvar, Mutex};
+use std::collections::VecDeque;
+use std::fmt::Display;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+
+/// Outputs that may wait before the intake has to hold back, and their bytes.
+const QUEUE_LIMIT: usize = 20_000;
+const QUEUE_LIMIT_BYTES: usize = 64 * 1024 * 1024;
+
+/// The protocol of a [`QueuedSink`]. It is displayed as its server's address.
+pub(crate) trait OutputWriter: Display + Send + 'static {
+    type Connection: Send;
+
+    /// Returns how long a connection may take.
+    fn connect_limit(&self) -> Duration {
+        Duration::from_secs(10)
+    }
+
+    fn connect(&mut self) -> impl Future<Output = Result<Self::Connection, Interruption>> + Send;
+
+    /// Writes outputs until the connection is of no more use. Each output that it takes is settled or put back.
+    fn write(&mut self, connection: Self::Connection, queue: &SinkQueue) -> impl Future<Output = Interruption> + Send;
+}
+
+/// Why a connection has ended or was not made.
+pub(crate) enum Interruption {
+    Retry(String),
+    Permanent(ConnectionError),
+}
+
+impl From<TransportError> for Interruption {
+    fn from(error: TransportError) -> Interruption {
+        Interruption::Retry(error.to_string())
+    }
+}
+
+/// Dropping it cuts the connection and discards the queue.
+pub(crate) struct QueuedSink {
+    queue: Arc<SinkQueue>,
+    task: ConnectionTask,
+}
+
+pub(crate) struct SinkQueue {
+    content: Mutex<QueueContent>,
+    filled: Notify,
+    /// Outputs have been settled, or the connection has another state.
+    moved: Condvar,
+    outcomes: OutcomeHook,
+    on_state: StateHook,
+}
+
+struct QueueContent {
+    outputs: VecDeque<Output>,
+    /// The outputs without an outcome, including those that the writer has taken, and their bytes.
+    pending: usize,
+    bytes: usize,
+    confirmed: u64,
+    state: ConnectionState,
+}
+
+impl QueuedSink {
+    /// Starts to connect, and fails permanently if the first connection takes longer than `connect_timeout`.
+    pub(crate) fn start(
+        writer: impl OutputWriter,
+        taken_over: &[Output],
+        connect_timeout: Option<Duration>,
+        hooks: SinkHooks,
+    ) -> Result<QueuedSink, OpenError> {
+        let state = ConnectionState::Connecting;
+        let queue = Arc::new(SinkQueue {
+            content: Mutex::new(QueueContent { outputs: VecDeque::new(), pending: 0, bytes: 0, confirmed: 0, state }),
+            filled: Notify::new(),
+            moved: Condvar::new(),
+            outcomes: hooks.outcomes,
+            on_state: hooks.state,
+        });
+        queue.push(taken_over);
+        let of_task = queue.clone();
+        let task = ConnectionTask::spawn(|guard| async move {
+            let _guard = guard;
+            let failure = write_until_failed(&of_task, writer, connect_timeout).await;
+            of_task.set_state(ConnectionState::Failed(failure));
+        });
+        Ok(QueuedSink { queue, task: task.map_err(OpenError::Spawn)? })
+    }
+
+    /// Waits for a condition. Returns `false` at the deadline, or if the sink has ended. Callbacks do not wait.
+    fn wait(&self, timeout: Duration, holds: impl Fn(&QueueContent) -> bool) -> bool {
+        let mut content = self.queue.content.lock();
+        let waits = |content: &mut QueueContent| !holds(content) && !content.state.is_final();
+        self.queue.moved.wait_while_until(&mut content, waits, latest(Instant::now() + timeout));
+        holds(&content)
+    }
+}
+
+impl Sink for QueuedSink {
+    fn send(&self, outputs: &[Output]) -> io::Result<()> {
+        self.queue.push(outputs);
+        Ok(())
+    }
+
+    fn has_room(&self) -> bool {
+        let content = self.queue.content.lock();
+        content.pending < QUEUE_LIMIT && content.bytes < QUEUE_LIMIT_BYTES
+    }
+
+    fn wait_connected(&self, timeout: Duration) -> bool {
+        self.wait(timeout, |content| content.state == ConnectionState::Connected)
+    }
+
+    fn flush(&self, timeout: Duration) -> bool {
+        self.wait(timeout, |content| content.pending == 0)
+    }
+
+    fn close(&self, timeout: Duration) {
+        self.flush(timeout);
+        self.task.cut();
+        self.queue.set_state(ConnectionState::Closed);
+    }
+
+    fn state(&self) -> ConnectionState {
+        self.queue.content.lock().state.clone()
+    }
+
+    fn confirmed(&self) -> u64 {
+        self.queue.content.lock().confirmed
+    }
+}
+
+fn payload_bytes(outputs: &[Output]) -> usize {
+    outputs.iter().map(|output| output.payload.len()).sum()
+}
+
+impl SinkQueue {
+    fn push(&self, outputs: &[Output]) {
+        let mut content = self.content.lock();
+        content.pending += outputs.len();
+        content.bytes += payload_bytes(outputs);
+        content.outputs.extend(outputs.iter().cloned());
+        drop(content);
+        self.filled.notify_one();
+    }
+
+    fn set_state(&self, state: ConnectionState) {
+        let mut content = self.content.lock();
+        if content.state == state || content.state.is_final() {
+            return;
+        }
+        content.state = state.clone();
+        drop(content);
+        self.moved.notify_all();
+        may_block(|| (self.on_state)(&state));
+    }
+
+    /// Waits for outputs and takes the first ones: at least one, and otherwise within both limits. Cancel safe.
+    pub(crate) async fn take(&self, limit: usize, limit_bytes: usize) -> Vec<Output> {
+        loop {
+            if let Some(outputs) = self.try_take(limit, limit_bytes) {
+                return outputs;
+            }
+            self.filled.notified().await;
+        }
+    }
+
+    fn try_take(&self, limit: usize, limit_bytes: usize) -> Option<Vec<Output>> {
+        let (outputs, mut bytes) = (&mut self.content.lock().outputs, 0);
+        let fitting = outputs.iter().take(limit).take_while(|output| {
+            bytes += output.payload.len();
+            bytes <= limit_bytes
+        });
+        let count = fitting.count().max(1);
+        (!outputs.is_empty()).then(|| outputs.drain(..count).collect())
+    }
+
+    /// Returns outputs to the front of the queue.
+    pub(crate) fn put_back(&self, outputs: Vec<Output>) {
+        let mut content = self.content.lock();
+        outputs.into_iter().rev().for_each(|output| content.outputs.push_front(output));
+    }
+
+    pub(crate) fn confirm(&self, outputs: &[Output]) {
+        if outputs.is_empty() {
+            return;
+        }
+        self.set_state(ConnectionState::Connected);
+        self.content.lock().confirmed += outputs.len() as u64;
+        let confirmed = |output: &Output| Outcome::Confirmed { ticket: Ticket(0), tag: output.tag };
+        (self.outcomes)(&outputs.iter().map(confirmed).collect::<Vec<_>>());
+        self.release(outputs.len(), payload_bytes(outputs));
+    }
+
+    /// Makes an output a dead letter.
+    pub(crate) fn refuse(&self, output: Output, reason: String) {
+        self.set_state(ConnectionState::Connected);
+        let bytes = output.payload.len();
+        let refused = Outcome::Failed(Box::new(RefusedOutput { ticket: Ticket(0), output, reason }));
+        may_block(|| (self.outcomes)(&[refused]));
+        self.release(1, bytes);
+    }
+
+    fn release(&self, count: usize, bytes: usize) {
+        let mut content = self.content.lock();
+        content.pending -= count;
+        content.bytes -= bytes;
+        drop(content);
+        self.moved.notify_all();
+        // The caller looks for room when it is told of outcomes.
+        (self.outcomes)(&[]);
+    }
+}
+
+async fn write_until_failed(
+    queue: &SinkQueue,
+    mut writer: impl OutputWriter,
+    connect_timeout: Option<Duration>,
+) -> ConnectionError {
+    let mut first = connect_timeout.map(|timeout| (Instant::now() + timeout, timeout));
+    let (mut backoff, mut random, mut has_connected) = (Backoff::default(), SplitMix64::from_process(), false);
+    loop {
+        let left = first.map_or(Duration::MAX, |(deadline, _)| deadline.saturating_duration_since(Instant::now()));
+        let limit = left.min(writer.connect_limit());
+        let interruption = match tokio::time::timeout(limit, writer.connect()).await {
+            Ok(Ok(connection)) => {
+                // A server that accepts connections but no outputs has not recovered.
+                if !std::mem::replace(&mut has_connected, true) || queue.content.lock().pending == 0 {
+                    queue.set_state(ConnectionState::Connected);
+                }
+                first = None;
+                writer.write(connection, queue).await
+            }
+            Ok(Err(interruption)) => interruption,
+            Err(_) => TransportError::Timeout { awaited: "answer", limit }.into(),
+        };
+        let reason = match interruption {
+            Interruption::Retry(reason) => reason,
+            Interruption::Permanent(failure) => return failure,
+        };
+        if let Some((_, after)) = first.filter(|(deadline, _)| Instant::now() >= *deadline) {
+            let why = format!("no connection to {writer} within {} ms: {reason}", after.as_millis());
+            return ConnectionError::Unreachable(why);
+        }
+        if queue.content.lock().state == ConnectionState::Connected {
+            backoff.reset();
+        }
+        queue.set_state(ConnectionState::Disconnected(reason));
+        tokio::time::sleep(backoff.next_delay(random.next_u64())).await;
+    }
+}

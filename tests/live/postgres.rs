@@ -1,0 +1,235 @@
+//! Outputs to PostgreSQL, judged with `psql`.
+
+use super::cluster::commands::rarog;
+use super::directory::{Directory, PATIENCE, stop, with_broker};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_or_tell};
+use rarog_mqtt_tests::postgres::Postgres;
+use rarog_mqtt_tests::{Broker, Publisher, Settings};
+use serde_json::{Value, json};
+use std::ops::Range;
+
+fn with_database(server: &Postgres, streams: &str) -> String {
+    format!("connector db = postgres(url: \"{}\")\n{streams}", server.url())
+}
+
+/// Returns a program in which the connector `i` reads these records.
+fn reading(directory: &Directory, server: &Postgres, streams: &str, records: &[Value]) -> String {
+    directory.write("in.jsonl", records.iter().map(|record| format!("{record}\n")).collect::<String>());
+    with_database(server, &format!("connector i = file(path: \"DIR/in.jsonl\")\n{streams}"))
+}
+
+fn write(server: &Postgres, streams: &str, records: &[Value]) -> Directory {
+    let directory = Directory::new();
+    directory.run(&reading(&directory, server, streams, records), "");
+    directory
+}
+
+fn wait_for_rows(server: &Postgres, query: &str, expected: &str) {
+    wait_until_or_tell(PATIENCE, || (server.sql(query) == expected).then_some(()), || server.sql(query));
+}
+
+#[test]
+fn records_become_rows() {
+    let server = Postgres::start();
+    values_keep_their_meaning(&server);
+    created_tables_have_the_types_of_the_fields(&server);
+    upserts_leave_other_columns_alone(&server);
+    changes_keep_a_table_in_step(&server);
+    refused_rows_do_not_affect_their_batch(&server);
+    tables_that_do_not_fit_are_explained(&server);
+}
+
+fn values_keep_their_meaning(server: &Postgres) {
+    let text = "'); DROP TABLE t; --\t\\N\n\\.\né\"";
+    for (table, key) in [("copied", ""), ("upserted", ", key: [N]")] {
+        server.sql(&format!(
+            "CREATE TABLE {table} (id serial, n int UNIQUE, s text, j jsonb, a text[], b bytea, timestamp timestamptz)"
+        ));
+        let records =
+            [json!({"N": 7.0, "s": text, "j": text, "a": [text, null], "b": [0, 255], "timestamp": 1_769_846_400})];
+        write(server, &format!("stream S = R.from(i).emit(N, s, j, a, b).to(db, table: \"{table}\"{key})"), &records);
+        let row: Value =
+            serde_json::from_str(&server.sql(&format!("SET timezone = 'UTC'; SELECT to_json(t) FROM {table} t")))
+                .expect("one row");
+        let expected = json!({"id": 1, "n": 7, "s": text, "j": text, "a": [text, null], "b": "\\x00ff",
+            "timestamp": "2026-01-31T08:00:00+00:00"});
+        assert_eq!(row, expected, "{table}");
+    }
+}
+
+fn created_tables_have_the_types_of_the_fields(server: &Postgres) {
+    let streams = "event R:\n    site: str\n    n: int\n    x: float\n    on: bool\n    more: any\n\
+        stream S = R.from(i).select(site, n, x, on, more, d: 90s).to(db, table: \"My Rows\", create: true, key: [site, timestamp])";
+    let record = json!({"site": "a", "n": 1, "x": 2, "on": true, "more": {"a": 1}});
+    write(server, streams, &[record.clone(), record]);
+    let types = "SELECT string_agg(column_name || ' ' || udt_name, ', ' ORDER BY ordinal_position) \
+        FROM information_schema.columns WHERE table_name = 'My Rows'";
+    assert_eq!(
+        server.sql(types),
+        "timestamp timestamptz, site text, n int8, x float8, on bool, more jsonb, d interval"
+    );
+    assert_eq!(server.sql("SELECT site, x, more, d FROM \"My Rows\""), "a|2|{\"a\": 1}|00:01:30");
+}
+
+fn upserts_leave_other_columns_alone(server: &Postgres) {
+    server
+        .sql("CREATE TABLE latest (k text PRIMARY KEY, v int, note text); INSERT INTO latest VALUES ('a', 0, 'kept')");
+    let records = [json!({"k": "a", "v": 1}), json!({"k": "b", "v": 2}), json!({"k": "a"}), json!({"v": 3})];
+    let directory = write(server, "stream S = R.from(i).emit(k, v).to(db, table: \"latest\", key: [k])", &records);
+    assert_eq!(server.sql("SELECT * FROM latest ORDER BY k"), "a||kept\nb|2|");
+    directory.assert_dead(&[("undeliverable", "the key k is null")]);
+}
+
+fn changes_keep_a_table_in_step(server: &Postgres) {
+    let streams = "event R:\n    k: str\n    v: int\nstream In = R.from(i)\ntable T = In.key(k)\n\
+        view Big = T.where(v > 10).select(k, v)\n\
+        stream A = T.changes().to(db, table: \"mirror\", create: true)\n\
+        stream B = Big.changes().to(db, table: \"big\", create: true)";
+    let rows = [("a", 11), ("b", 12), ("c", 1), ("a", 2), ("c", 13)].map(|(k, v)| json!({"k": k, "v": v}));
+    write(server, streams, &rows).assert_dead(&[]);
+    assert_eq!(server.sql("SELECT * FROM mirror ORDER BY k"), "a|2\nb|12\nc|13");
+    assert_eq!(server.sql("SELECT * FROM big ORDER BY k"), "b|12\nc|13");
+}
+
+fn refused_rows_do_not_affect_their_batch(server: &Postgres) {
+    server.sql("CREATE TABLE strict (n int UNIQUE DEFERRABLE INITIALLY DEFERRED CHECK (n <> 500), s varchar(3))");
+    let record = |n: u64| match n {
+        900 => json!({"n": "x"}),
+        1300 => json!({"n": n, "s": "long"}),
+        1700 => json!({"n": 3}),
+        1900 => json!({"n": n, "other": 1}),
+        _ => json!({"n": n}),
+    };
+    let directory =
+        write(server, "stream S = R.from(i).to(db, table: \"strict\")", &(0..2000).map(record).collect::<Vec<_>>());
+    assert_eq!(server.sql("SELECT count(*) FROM strict"), "1995");
+    let details = ["check constraint", "type integer", "too long", "unique constraint", "no column other"];
+    directory.assert_dead(&details.map(|detail| ("undeliverable", detail)));
+}
+
+fn tables_that_do_not_fit_are_explained(server: &Postgres) {
+    server.sql("CREATE TABLE plain (k text, v int)");
+    for (operators, said) in [
+        (".emit(k).to(db, table: \"Plain\")", "table Plain: it does not exist"),
+        (".emit(k, value: v).to(db, table: \"plain\")", "no column value; its columns are k, v"),
+        (".emit(k, v).to(db, table: \"plain\", key: [k])", "CREATE UNIQUE INDEX ON \"plain\" (\"k\")"),
+        (".emit(k, v).to(db, table: \"plain\", key: [kk])", "the rows have no field kk"),
+        (".emit(k).to(db)", "needs a table"),
+        (".emit(k).to(db, table: \"plain\", delivery: \"exactly_once\")", "needs checkpoints"),
+    ] {
+        let directory = Directory::new();
+        let program =
+            reading(&directory, server, &format!("stream S = R.from(i){operators}"), &[json!({"k": "a", "v": 1})]);
+        let mut process = directory.start(&program, "");
+        assert!(
+            !process.wait(PATIENCE).success() && process.stderr().contains(said),
+            "{operators}: {}",
+            process.stderr()
+        );
+    }
+    assert_eq!(server.sql("SELECT count(*) FROM plain"), "0");
+}
+
+/// Each second has 100 readings of each of 5 keys.
+const SUMS: &str = r#"event R:
+    at: timestamp
+    k: int
+    v: int
+stream Rows = R.from(broker, topic: "in").select(k, v).to(db, table: "readings")
+stream Sums = R.partition_by(k).window(1s).aggregate(k: k, n: count(), total: sum(v)).to(db, table: "sums")
+"#;
+/// Without keys, so that a repeated row shows.
+const TABLES: &str =
+    "CREATE TABLE readings (k int, v int); CREATE TABLE sums (timestamp timestamptz, k int, n int, total int)";
+
+fn publish(broker: &Broker, numbers: Range<u64>) {
+    let mut publisher = Publisher::connect(&broker.uri(), "load");
+    for v in numbers {
+        publisher.publish("in", 1, json!({"at": 1_769_846_400_000 + 2 * v, "k": v % 5, "v": v}).to_string());
+    }
+    publisher.finish();
+}
+
+/// Asserts that the first `count` readings, and their windows, are there exactly once.
+fn assert_complete(server: &Postgres, broker: &Broker, count: u64) {
+    publish(broker, count..count + 5);
+    wait_for_rows(server, "SELECT count(DISTINCT v) FROM readings", &(count + 5).to_string());
+    wait_for_rows(server, "SELECT count(DISTINCT (timestamp, k)) FROM sums", &(count / 100).to_string());
+    assert_eq!(server.sql("SELECT count(*) FROM readings"), (count + 5).to_string());
+    let expected = format!("{}|{count}|{}", count / 100, count * (count - 1) / 2);
+    assert_eq!(server.sql("SELECT count(*), sum(n), sum(total) FROM sums"), expected);
+}
+
+#[test]
+fn windows_arrive_once_across_kills_and_server_restarts() {
+    let (mut server, directory) = (Postgres::start(), Directory::new());
+    let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
+    server.sql(TABLES);
+    let program = with_broker(&broker, &with_database(&server, SUMS));
+    let start = || directory.connect(&program, "--checkpoint-dir DIR/state --checkpoint-interval 50ms");
+    let mut process = start();
+    for round in 0..20 {
+        if round % 8 == 3 {
+            server.stop();
+        }
+        publish(&broker, round * 500..(round + 1) * 500);
+        if round % 8 == 3 {
+            server.start_again();
+        }
+        // Every other kill follows a commit, of which the newest checkpoint may not know.
+        if round % 2 == 1 {
+            wait_for_rows(&server, &format!("SELECT max(v) >= {} FROM readings", round * 500), "t");
+        }
+        process.kill();
+        process = start();
+    }
+    assert_complete(&server, &broker, 10_000);
+    stop(process);
+    directory.assert_dead(&[]);
+}
+
+#[test]
+fn rows_arrive_once_across_a_failover_and_a_rescale() {
+    let (server, mut cluster) = (Postgres::start(), Cluster::start(&Layout::independent(1, &[0, 0])));
+    server.sql(TABLES);
+    cluster.wait_for_workers(0, 2, PATIENCE);
+    let file = cluster.directory().join("sums.vpl");
+    std::fs::write(&file, with_broker(&cluster.broker, &with_database(&server, SUMS))).expect("it is writable");
+    rarog(&cluster, &["deploy", &file.to_string_lossy(), "--wait"]);
+    publish(&cluster.broker, 0..700);
+    wait_for_rows(&server, "SELECT count(*) > 0 FROM sums", "t");
+    // A worker that hangs, unlike one that dies, keeps its connection.
+    let index = cluster.worker(&cluster.wait_placed(0, "sums", "", PATIENCE).0);
+    publish(&cluster.broker, 700..1200);
+    cluster.workers[index].pause();
+    wait_for_rows(&server, "SELECT count(DISTINCT v) FROM readings", "1200");
+    publish(&cluster.broker, 1200..1700);
+    wait_for_rows(&server, "SELECT count(DISTINCT v) FROM readings", "1700");
+    cluster.workers[index].resume();
+    cluster.wait_for_workers(0, 2, PATIENCE);
+    rarog(&cluster, &["rescale", "sums", "--replicas", "2", "--partition-key", "k", "--wait"]);
+    publish(&cluster.broker, 1700..2500);
+    assert_complete(&server, &cluster.broker, 2500);
+}
+
+#[test]
+fn outputs_wait_for_a_privilege_and_find_a_new_column() {
+    let (server, broker, directory) = (Postgres::start(), Broker::start(), Directory::new());
+    server.sql("CREATE TABLE t (a int); CREATE USER writer PASSWORD 'p'");
+    let url = format!("postgres://writer:p@127.0.0.1:{}/postgres", server.port);
+    let streams = format!(
+        "connector db = postgres(url: \"{url}\")\nstream S = R.from(broker, topic: \"in\").to(db, table: \"t\")"
+    );
+    let mut process = directory.connect(&with_broker(&broker, &streams), "");
+    let mut publisher = Publisher::connect(&broker.uri(), "load");
+    publisher.publish("in", 1, r#"{"a":1}"#);
+    process.wait_for_stderr("permission denied for table t", PATIENCE);
+    server.sql("GRANT INSERT ON t TO writer");
+    wait_for_rows(&server, "SELECT * FROM t", "1");
+    server.sql("ALTER TABLE t ADD b int");
+    publisher.publish("in", 1, r#"{"a":2,"b":3}"#);
+    publisher.finish();
+    wait_for_rows(&server, "SELECT * FROM t ORDER BY a", "1|\n2|3");
+    stop(process);
+    directory.assert_dead(&[]);
+}
