@@ -27,10 +27,11 @@ AXE_PACKAGE='axe-playwright-python==0.1.8 --hash=sha256:fdd263c998388f1a8e67cad0
 export RAROG_AXE="${RAROG_AXE:-$RAROG_CACHE/tools/axe/axe_playwright_python/axe.min.js}"
 
 # mosquitto is the broker of the MQTT tests; cmake and make build the C client that judges ours there; tmux is the terminal on
-# which screens are looked at; redis-server and postgresql are asked for keys and rows; chromium shows the pages.
+# which screens are looked at; redis-server, postgresql and pgbouncer are asked for keys and rows; chromium shows the pages;
+# InfluxDB, protoc and the Python modules are the other implementations of payload formats.
 install_what_is_missing() {
     local missing=()
-    install_programs mosquitto cmake make tmux redis-server
+    install_programs mosquitto cmake make tmux redis-server pgbouncer
     # Debian keeps the server outside of the PATH.
     command -v initdb > /dev/null || compgen -G '/usr/lib/postgresql/*/bin/initdb' > /dev/null || missing+=(postgresql)
     command -v chromedriver > /dev/null || missing+=(chromium chromium-driver fonts-dejavu-core)

@@ -193,6 +193,11 @@ fn losses(plan: &Plan) -> Vec<String> {
             names.join(", ")
         ));
     }
+    if plan.follows_files() {
+        lines.push(
+            "the position in followed files: without --checkpoint-dir, they are read again from their start".into(),
+        );
+    }
     if plan.nodes.iter().any(|node| matches!(node.op, Op::Timer { .. })) {
         lines.push("a timer restarts from its initial delay, unless --checkpoint-dir preserves its schedule".into());
     }

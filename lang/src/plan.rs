@@ -107,7 +107,18 @@ impl Plan {
     /// Returns whether later results depend on state from earlier records, which a crash without a checkpoint would
     /// lose.
     pub fn remembers_records(&self) -> bool {
-        self.nodes.iter().any(|node| node.op.remembers_records()) || self.stateful_format().is_some()
+        self.nodes.iter().any(|node| node.op.remembers_records())
+            || self.stateful_format().is_some()
+            || self.follows_files()
+    }
+
+    /// Returns whether a source has `follow: true`. Only checkpoints store how far it has read.
+    pub fn follows_files(&self) -> bool {
+        self.subscriptions.iter().any(|subscription| {
+            let of_connector = self.connectors.get(subscription.connector as usize).map_or(&[][..], |of| &of.params);
+            let follow = subscription.params.iter().chain(of_connector).find(|(name, _)| &**name == "follow");
+            follow.is_some_and(|(_, value)| crate::eval::text::to_text(value) == "true")
+        })
     }
 
     /// Returns the name of an input format whose messages depend on earlier ones, if the program has one.

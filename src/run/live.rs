@@ -43,10 +43,11 @@ pub fn run(
     check_file_options(args, &pipelines)?;
     if args.checkpoint_dir.is_none() {
         for pipeline in pipelines.iter().filter(|pipeline| pipeline.plan.remembers_records()) {
-            context.reporter.report(&format!(
-                "{}: a crash loses the state of its windows and other operators; --checkpoint-dir preserves it",
-                pipeline.name
-            ));
+            let loss = match pipeline.plan.follows_files() {
+                true => "a restart loses its state and its position in followed files",
+                false => "a crash loses the state of its windows and other operators",
+            };
+            context.reporter.report(&format!("{}: {loss}; --checkpoint-dir preserves it", pipeline.name));
         }
     }
     let metrics = args.metrics.as_deref().map(|address| RunListener::listen("--metrics", address)).transpose()?;

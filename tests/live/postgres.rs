@@ -213,6 +213,16 @@ fn rows_arrive_once_across_a_failover_and_a_rescale() {
 }
 
 #[test]
+fn rows_arrive_once_through_pgbouncer() {
+    let (mut server, directory) = (Postgres::start(), Directory::new());
+    server.sql("CREATE TABLE t (n int CHECK (n <> 7))");
+    let records: Vec<_> = (0..3000).map(|n| json!({"n": n})).collect();
+    let program = reading(&directory, &server, "stream S = R.from(i).emit(n).to(db, table: \"t\")", &records);
+    directory.run_in_pieces(&program.replace(&server.url(), &server.start_pooler()), "--batch-rows 500");
+    assert_eq!(server.sql("SELECT count(*), count(DISTINCT n) FROM t"), "2999|2999");
+}
+
+#[test]
 fn outputs_wait_for_a_privilege_and_find_a_new_column() {
     let (server, broker, directory) = (Postgres::start(), Broker::start(), Directory::new());
     server.sql("CREATE TABLE t (a int); CREATE USER writer PASSWORD 'p'");

@@ -4,10 +4,11 @@
 #![allow(dead_code, reason = "each test uses a part")]
 
 use super::ports::free_port;
+use std::net::TcpStream;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 use std::{env, fs};
 
 /// Of the user `postgres`.
@@ -21,6 +22,7 @@ pub struct Postgres {
     pub port: u16,
     folder: PathBuf,
     user: Option<u32>,
+    pooler: Option<Child>,
 }
 
 impl Postgres {
@@ -31,7 +33,7 @@ impl Postgres {
         fs::create_dir(&folder).expect("a temporary folder can be made");
         let user = (fs::metadata(&folder).expect("it is there").uid() == 0).then_some(NOBODY);
         chown(&folder, user, user).expect("it is ours");
-        let mut server = Postgres { port, folder, user };
+        let mut server = Postgres { port, folder, user, pooler: None };
         let options = "-D . -U postgres -E UTF8 --no-locale --no-sync --auth-local=trust --auth-host=scram-sha-256";
         run(server.program("initdb").args(options.split(' ')));
         let sockets = format!("unix_socket_directories='{}'", server.folder.display());
@@ -45,6 +47,24 @@ impl Postgres {
     /// With user, password and database.
     pub fn url(&self) -> String {
         format!("postgres://postgres:{PASSWORD}@127.0.0.1:{}/postgres", self.port)
+    }
+
+    /// Starts PgBouncer in transaction mode, and returns its URL.
+    pub fn start_pooler(&mut self) -> String {
+        let (port, folder) = (free_port(), self.folder.display());
+        let settings = format!(
+            "[databases]\npostgres = host={folder} port={} user=postgres\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
+             listen_port = {port}\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\n",
+            self.port
+        );
+        self.write("pgbouncer.ini", settings.as_bytes());
+        let pooler = self.program("pgbouncer").arg("pgbouncer.ini").stderr(Stdio::null()).spawn();
+        let pooler = self.pooler.insert(pooler.expect("pgbouncer is installed"));
+        while TcpStream::connect(("127.0.0.1", port)).is_err() {
+            assert!(pooler.try_wait().is_ok_and(|ended| ended.is_none()), "pgbouncer has ended");
+            std::thread::yield_now();
+        }
+        format!("postgres://postgres@127.0.0.1:{port}/postgres")
     }
 
     /// Runs statements; gives rows as lines, with `|` between their values.
@@ -74,7 +94,7 @@ impl Postgres {
     fn program(&self, name: &str) -> Command {
         // Debian keeps them outside of the PATH.
         let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-        let folders = versions.map(|version| version.path().join("bin")).filter(|bin| bin.join("initdb").exists());
+        let folders = versions.map(|version| version.path().join("bin")).filter(|bin| bin.join(name).exists());
         let mut command = Command::new(folders.max().as_deref().unwrap_or(Path::new("")).join(name));
         // Variables such as PGHOSTADDR would lead to another server.
         command.current_dir(&self.folder).env_clear().env("PATH", env::var_os("PATH").unwrap_or_default());
@@ -87,6 +107,9 @@ impl Postgres {
 
 impl Drop for Postgres {
     fn drop(&mut self) {
+        if let Some(mut pooler) = self.pooler.take() {
+            _ = (pooler.kill(), pooler.wait());
+        }
         // It may be stopped already.
         _ = self.program("pg_ctl").args(["stop", "-D", ".", "-m", "immediate"]).output();
         _ = fs::remove_dir_all(&self.folder);

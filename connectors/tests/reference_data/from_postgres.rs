@@ -32,11 +32,13 @@ fn client(url: &str, query: &str) -> Client {
 
 #[test]
 fn keys_give_rows() {
-    let server = Postgres::start();
+    let mut server = Postgres::start();
     values_have_their_types(&server);
     keys_are_values_and_never_sql(&server);
     few_connections_are_enough(&server);
-    a_query_that_nobody_waits_for_is_cancelled(&server);
+    for url in [server.url(), server.start_pooler()] {
+        a_query_that_nobody_waits_for_is_cancelled(&server, &url);
+    }
 }
 
 fn values_have_their_types(server: &Postgres) {
@@ -65,9 +67,9 @@ fn few_connections_are_enough(server: &Postgres) {
     assert_eq!(few.ask_all(2000).into_iter().find(Result::is_err), None);
 }
 
-fn a_query_that_nobody_waits_for_is_cancelled(server: &Postgres) {
+fn a_query_that_nobody_waits_for_is_cancelled(server: &Postgres, url: &str) {
     let sleepers = || server.sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'");
-    let slow = client(&server.url(), "SELECT pg_sleep($1)");
+    let slow = client(url, "SELECT pg_sleep($1)");
     slow.begin("600");
     wait_for("the query", || sleepers() == "1");
     drop(slow);

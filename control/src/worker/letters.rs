@@ -30,8 +30,18 @@ use tokio::sync::OwnedMutexGuard;
 pub const AGAIN_AT_ONCE: usize = 500;
 
 /// Reasons for which a record never came in: another program may take it. The others were taken in, and have caused what they could.
-const NEVER_CAME_IN: [&str; 8] =
-    ["bad_json", "not_object", "no_type", "bad_event_time", "bad_field", "bad_text", "no_array", "future"];
+const NEVER_CAME_IN: [&str; 10] = [
+    "bad_json",
+    "not_object",
+    "no_type",
+    "bad_event_time",
+    "bad_field",
+    "bad_text",
+    "no_array",
+    "future",
+    "bad_payload",
+    "unknown_alias",
+];
 
 /// The reason of outputs that a server does not take.
 const UNDELIVERABLE: &str = "undeliverable";

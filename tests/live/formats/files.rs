@@ -1,7 +1,8 @@
 //! Files that are written by record, and files that are followed.
 
 use super::{Directory, PATIENCE, stop, wait_for_data};
-use rarog_mqtt_tests::cluster::wait_until;
+use crate::live::cluster::commands::rarog;
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
 use serde_json::json;
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -98,6 +99,30 @@ fn follow_survives_rotation_truncation_and_restarts() {
     let process = directory.start(program, "--checkpoint-dir DIR/state");
     assert_eq!(wait_for_data(&process, 2), lines(&["while stopped", "rotated while stopped"]));
     stop(process);
+}
+
+#[test]
+fn followed_file_and_routed_outputs_survive_a_failover() {
+    let (mut cluster, directory) = (Cluster::start(&Layout::independent(1, &[0, 0])), Directory::new());
+    cluster.wait_for_workers(0, 2, PATIENCE);
+    let program = r#"connector log = file(path: "DIR/in.log", follow: true)
+        connector o = file(paths: "DIR/out/{k}")
+        stream S = R.from(log).to(o, body: n)"#;
+    directory.write("logs.vpl", program.replace("DIR", &directory.0.to_string_lossy()));
+    rarog(&cluster, &["deploy", &directory.path("logs.vpl").to_string_lossy(), "--wait"]);
+    let log = |key: &str, n: u64| {
+        append(&directory, "in.log", &format!("{}\n", json!({"k": key, "n": n})));
+        let has_it = || directory.read(format!("out/{key}")).ends_with(&format!("{n}\n")).then_some(());
+        wait_until("the line", PATIENCE, has_it);
+    };
+    log("a", 1);
+    wait_until("a checkpoint", PATIENCE, || cluster.checkpoint(0, "logs"));
+    log("b", 2);
+    let index = cluster.worker(&cluster.wait_placed(0, "logs", "", PATIENCE).0);
+    cluster.workers[index].kill();
+    log("a", 3);
+    log("b", 4);
+    assert_eq!([directory.read("out/a"), directory.read("out/b")], ["1\n3\n", "2\n4\n"]);
 }
 
 #[test]

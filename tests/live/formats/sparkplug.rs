@@ -130,7 +130,7 @@ fn documented_program_requests_a_rebirth_and_keeps_aliases_across_a_restart() {
 }
 
 #[test]
-fn aliases_survive_a_failover_and_a_rescale() {
+fn aliases_serve_a_replay_and_survive_a_failover_and_a_rescale() {
     let mut cluster = Cluster::start(&Layout::independent(1, &[0, 0]));
     cluster.wait_for_workers(0, 2, PATIENCE);
     let streams =
@@ -139,19 +139,21 @@ fn aliases_survive_a_failover_and_a_rescale() {
     std::fs::write(&file, with_broker(&cluster.broker, &streams)).expect("the directory is writable");
     let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out", 1);
     rarog(&cluster, &["deploy", &file.to_string_lossy(), "--wait"]);
-    let sent = python(&[BIRTH, &temperature(1, 1.5), &temperature(2, 2.5)]);
-    publish(&cluster.broker, &[("DBIRTH/edge1/oven", &sent[0])]);
+    let sent = python(&[BIRTH, &temperature(1, 1.5), &temperature(2, 2.5), &temperature(255, 0.5)]);
+    publish(&cluster.broker, &[("DDATA/edge1/oven", &sent[3]), ("DBIRTH/edge1/oven", &sent[0])]);
     observer.wait_for(1, PATIENCE);
+    rarog(&cluster, &["dlq", "replay", "metrics"]);
+    observer.wait_for(2, PATIENCE);
     let (worker, _) = cluster.wait_placed(0, "metrics", "", PATIENCE);
     let index = cluster.worker(&worker);
     cluster.workers[index].kill();
     publish(&cluster.broker, &[("DDATA/edge1/oven", &sent[1])]);
-    observer.wait_for(2, PATIENCE);
+    observer.wait_for(3, PATIENCE);
     cluster.workers[index].launch();
     cluster.wait_for_workers(0, 2, PATIENCE);
     rarog(&cluster, &["rescale", "metrics", "--replicas", "2", "--partition-key", "device", "--wait"]);
     publish(&cluster.broker, &[("DDATA/edge1/oven", &sent[2])]);
-    observer.wait_for(3, PATIENCE);
+    observer.wait_for(4, PATIENCE);
     let payloads: Vec<Vec<u8>> = observer.seen().into_iter().map(|seen| seen.payload).collect();
-    assert_eq!(payloads, ["Temperature=180.5", "Temperature=1.5", "Temperature=2.5"].map(Vec::from));
+    assert_eq!(payloads, ["180.5", "0.5", "1.5", "2.5"].map(|value| format!("Temperature={value}").into_bytes()));
 }
