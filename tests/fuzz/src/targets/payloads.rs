@@ -18,7 +18,7 @@ pub static CBOR: Target = Target {
     seeds: || vec![bytes(CBOR_SEED), bytes("bf61769f7f6161ff5f4101ffffff")],
     words: &["|--|", "av", "bat", "dtypeaR"],
     memory: MEMORY,
-    run: |input| decode(input, &["cbor"]),
+    run: |input| decode(&PLAN, input, &["cbor"]),
 };
 
 pub static MSGPACK: Target = Target {
@@ -26,7 +26,7 @@ pub static MSGPACK: Target = Target {
     seeds: || vec![bytes(MSGPACK_SEED)],
     words: &["|--|", "type", "at"],
     memory: MEMORY,
-    run: |input| decode(input, &["msgpack"]),
+    run: |input| decode(&PLAN, input, &["msgpack"]),
 };
 
 pub static INFLUX: Target = Target {
@@ -36,7 +36,7 @@ pub static INFLUX: Target = Target {
     },
     words: &["|--|", ",", "=", " ", "\"", "\\", "\n", "7i", "1e9", "true", "timestamp=", "#", "\u{e9}"],
     memory: MEMORY,
-    run: |input| decode(input, &["influx"]),
+    run: |input| decode(&PLAN, input, &["influx"]),
 };
 
 pub static PROTOBUF: Target = Target {
@@ -44,7 +44,7 @@ pub static PROTOBUF: Target = Target {
     seeds: || vec![bytes(PROTOBUF_SEED)],
     words: &["|--|", "\n\u{2}\u{8}\u{1}", "2\u{0}", "B\u{0}", "\u{b}", "\u{c}"],
     memory: MEMORY,
-    run: |input| decode(input, &["protobuf"]),
+    run: |input| decode(&WITH_PROTOBUF, input, &["protobuf"]),
 };
 
 pub static SPARKPLUG: Target = Target {
@@ -54,7 +54,7 @@ pub static SPARKPLUG: Target = Target {
     memory: MEMORY,
     run: |input| {
         let kinds = ["g/NBIRTH/n", "g/NDATA/n", "g/DBIRTH/n/d", "g/DDATA/n/d", "g/NDEATH/n", "STATE/h"];
-        decode(input, &kinds.map(|kind| format!("spBv1.0/{kind}")));
+        decode(&PLAN, input, &kinds.map(|kind| format!("spBv1.0/{kind}")));
     },
 };
 
@@ -63,7 +63,7 @@ pub static BYTES: Target = Target {
     seeds: || vec![bytes("001f8bff"), b"{\"@decoded\":true,\"value\":1}".into()],
     words: &["|--|", "{", "\0"],
     memory: MEMORY,
-    run: |input| decode(input, &["bytes"]),
+    run: |input| decode(&PLAN, input, &["bytes"]),
 };
 
 const CBOR_SEED: &str = "82a3616da10762c3a96176880139012bf93e00f6f54161c482200fc249400000000000000000626174c11a6955b900a261760164747970656152";
@@ -87,21 +87,28 @@ event R:
 stream Cbor = R.from(broker, topic: "cbor", format: "cbor").to(broker, topic: "out")
 stream Msgpack = R.from(broker, topic: "msgpack", format: "msgpack").to(broker, topic: "out")
 stream Influx = Point.from(broker, topic: "influx", format: "influx").to(broker, topic: "out")
-stream Protobuf = R.from(broker, topic: "protobuf", format: "protobuf", schema: "SCHEMA", message: "Reading").to(broker, topic: "out")
 stream Sparkplug = Metric.from(broker, topic: "spBv1.0/#", format: "sparkplug", rebirth: true).emit(name, value)
 stream Bytes = Raw.from(broker, topic: "bytes", format: "bytes").emit(value)
 "#;
 
-static PLAN: LazyLock<Plan> = LazyLock::new(|| {
-    let schema = codec::inline_schema(&root().join("tests/live/formats/plant.proto")).expect("it is a schema");
-    let options = CompileOptions { codecs: codec::infos(), ..CompileOptions::default() };
-    let compiled = compile(&PROGRAM.replace("SCHEMA", &schema), &options);
+fn plan(program: &str) -> Plan {
+    let compiled = compile(program, &CompileOptions { codecs: codec::infos(), ..CompileOptions::default() });
     compiled.plan.unwrap_or_else(|| panic!("{:?}", compiled.diagnostics))
+}
+
+static PLAN: LazyLock<Plan> = LazyLock::new(|| plan(PROGRAM));
+
+/// Separate, because each decoder parses the schema.
+static WITH_PROTOBUF: LazyLock<Plan> = LazyLock::new(|| {
+    let schema = codec::inline_schema(&root().join("tests/live/formats/plant.proto")).expect("it is a schema");
+    let from =
+        format!(r#"from(broker, topic: "protobuf", format: "protobuf", schema: "{schema}", message: "Reading")"#);
+    plan(&format!(r#"{PROGRAM}stream Protobuf = R.{from}.to(broker, topic: "out")"#))
 });
 
 /// Decodes the messages, each on the next of the topics.
-fn decode(mut input: &[u8], topics: &[impl AsRef<str>]) {
-    let decoder = Decoder::new(&PLAN);
+fn decode(plan: &Plan, mut input: &[u8], topics: &[impl AsRef<str>]) {
+    let decoder = Decoder::new(plan);
     for topic in topics.iter().cycle() {
         let end = input.windows(SEPARATOR.len()).position(|window| window == SEPARATOR);
         let payload = &input[..end.unwrap_or(input.len())];
