@@ -80,6 +80,23 @@ impl Journal {
         })
     }
 
+    /// Covers a single file until the first checkpoint records its length. Returns `None` if there is a checkpoint, or no
+    /// directory for the journal.
+    pub fn until_checkpoint(file: &Path, recovery: &FileRecovery) -> io::Result<Option<Journal>> {
+        let (Some(folder), Some(name)) = (&recovery.folder, file.to_str()) else { return Ok(None) };
+        let mut checksum = flate2::Crc::new();
+        checksum.update(format!("{}\n{name}", recovery.pipeline).as_bytes());
+        let path = folder.join(format!(".rarog-{:08x}.journal", checksum.sum()));
+        if recovery.next_chunk > 0 {
+            _ = fs::remove_file(path);
+            return Ok(None);
+        }
+        fs::create_dir_all(folder)?;
+        let mut journal = Journal::recover(path, recovery, &AccessPolicy::default())?;
+        journal.log(std::iter::once(&name.into()))?;
+        Ok(Some(journal))
+    }
+
     /// Logs the lengths of those files that have not been written since the last barrier.
     pub fn log<'p>(&mut self, paths: impl Iterator<Item = &'p Arc<str>>) -> io::Result<()> {
         let first = self.entries.len();

@@ -1,6 +1,7 @@
 //! The kinds `file` and `stdin`.
 
 use super::header::{FileHeader, confirmed, other_header};
+use super::journal::{FileRecovery, Journal};
 use super::polled::TableFile;
 use super::routed::RoutedFiles;
 use super::{FileSet, FileSink, PieceReader};
@@ -146,7 +147,7 @@ impl ConnectorKind for FileKind {
             match sinks.iter_mut().find(|(other, _)| *other == path) {
                 Some((_, sink)) => sink.destinations.push(destination),
                 None => {
-                    let setup = Box::new(AppendedFile(path.clone()));
+                    let setup = Box::new(AppendedFile(path.clone(), None));
                     let connector = settings.connector.clone();
                     sinks.push((path, PlannedSink { connector, setup, destinations: vec![destination] }));
                 }
@@ -298,7 +299,7 @@ pub(super) fn open_text(
 }
 
 #[derive(Debug)]
-struct AppendedFile(PathBuf);
+struct AppendedFile(PathBuf, Option<FileRecovery>);
 
 impl SinkSetup for AppendedFile {
     fn describe(&self) -> String {
@@ -313,9 +314,17 @@ impl SinkSetup for AppendedFile {
         Some(&self.0)
     }
 
+    fn recover(&mut self, recovery: &FileRecovery) {
+        self.1 = Some(recovery.clone());
+    }
+
     fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
-        let file = FileSink::open(&self.0).map_err(|error| OpenError::Write { path: self.0.clone(), error })?;
-        Ok(Box::new(LineSink::new(AppendedLines { path: self.0, file, header: FileHeader::default() }, hooks)))
+        let failed = |error| OpenError::Write { path: self.0.clone(), error };
+        let journal = self.1.as_ref().map_or(Ok(None), |recovery| Journal::until_checkpoint(&self.0, recovery));
+        let journal = Mutex::new(journal.map_err(failed)?);
+        let file = FileSink::open(&self.0).map_err(failed)?;
+        let lines = AppendedLines { path: self.0, file, header: FileHeader::default() };
+        Ok(Box::new(LineSink { journal, ..LineSink::new(lines, hooks) }))
     }
 }
 
@@ -349,12 +358,14 @@ impl LineWriter for AppendedLines {
 /// Writes each output as a line; it is confirmed when the operating system has it.
 pub(crate) struct LineSink<W> {
     writer: Mutex<W>,
+    /// Stands in for the first checkpoint.
+    journal: Mutex<Option<Journal>>,
     outcomes: OutcomeHook,
 }
 
 impl<W: LineWriter> LineSink<W> {
     pub(crate) fn new(writer: W, hooks: SinkHooks) -> LineSink<W> {
-        LineSink { writer: Mutex::new(writer), outcomes: hooks.outcomes }
+        LineSink { writer: Mutex::new(writer), journal: Mutex::default(), outcomes: hooks.outcomes }
     }
 }
 
@@ -366,5 +377,12 @@ impl<W: LineWriter> Sink for LineSink<W> {
         drop(writer);
         (self.outcomes)(&outcomes);
         Ok(())
+    }
+
+    fn checkpoint_stored(&self, chunk: u64) {
+        if let Some(mut journal) = self.journal.lock().take() {
+            // If it remains, the next run removes it.
+            _ = journal.stored(chunk).and_then(|()| journal.close());
+        }
     }
 }

@@ -26,7 +26,8 @@ fn routed_files_are_exactly_once_across_kills() {
     directory.write("in.jsonl", (0..RECORDS).map(line).collect::<String>());
     let options = "--checkpoint-dir DIR/state --checkpoint-interval 20ms --batch-rows 200 --workers 2";
     for day in [0, 2, 4, 6] {
-        let mut process = directory.start(ROUTED, options);
+        // The first kill precedes the first checkpoint.
+        let mut process = directory.start(ROUTED, &options.replace("20ms", if day == 0 { "1h" } else { "20ms" }));
         wait_until("a new file", PATIENCE, || directory.path(&format!("out/{day}/s7.csv")).exists().then_some(()));
         process.kill();
     }
