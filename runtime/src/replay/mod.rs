@@ -383,7 +383,10 @@ impl ReplayShared {
                 let places = places.chain(decoded.remarks.iter_mut().map(|remark| &mut remark.position));
                 places.flatten().for_each(|place| *place = order.in_file(*place));
             }
-            inner.spare.lock().push(part.text);
+            // Merged chunks bring their own buffers, so the pool would only grow.
+            if !matches!(part.syntax, rarog_dataflow::text::TextSyntax::Mixed(_)) {
+                inner.spare.lock().push(part.text);
+            }
             drop(carry);
             if let Some((checkpoints, at, behind)) = behind {
                 let at = FilePosition { time: behind.time(), codecs: inner.decoder.readings().save(), ..at };
