@@ -191,3 +191,13 @@ fn what_cannot_be_read_is_said() {
     );
     assert!(Replay::open(Path::new("/"), Some(TextFormat::Json), plan(), None, ReplayStart::default()).is_err());
 }
+
+#[test]
+fn memory_does_not_grow_with_merged_inputs() {
+    let path = file("merged.jsonl", &"{\"type\":\"A\",\"i\":1}\n".repeat(100));
+    let inputs = MergedInputs { files: vec![(path.clone(), None); 2], sorts: false, checksum: None };
+    let replay = Replay::merged(&inputs, &plan(), Some(10), ReplayStart::default()).expect("it can be read");
+    assert_eq!(see(&replay).0.len(), 200);
+    assert!(replay.inner.spare.lock().len() < 3);
+    std::fs::remove_file(path).expect("it was written");
+}
