@@ -29,8 +29,7 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The server's reason for rejecting a query. The connection remains usable.
 pub(super) struct QueryRejected {
     pub(super) message: String,
-    /// The SQLSTATE.
-    pub(super) code: String,
+    pub(super) sqlstate: String,
     /// How many statements of the transaction had completed.
     pub(super) statement: usize,
 }
@@ -138,8 +137,8 @@ impl PostgresConnection {
             match self.receive().await {
                 Ok(Message::CommandComplete(_)) => statement += 1,
                 Ok(Message::ErrorResponse(error)) => {
-                    let code = field(&error, b'C').unwrap_or_default();
-                    rejected = Some(QueryRejected { message: refusal(&error), code, statement });
+                    let sqlstate = field(&error, b'C').unwrap_or_default();
+                    rejected = Some(QueryRejected { message: refusal(&error), sqlstate, statement });
                 }
                 Ok(Message::ReadyForQuery(_)) => break,
                 Ok(other) => answer(other)?,
@@ -194,7 +193,7 @@ impl PostgresConnection {
         };
         let result = self.run(transaction, answer).await?;
         let message = "the query does not return rows; use a SELECT".into();
-        let no_rows = QueryRejected { message, code: String::new(), statement: 0 };
+        let no_rows = QueryRejected { message, sqlstate: String::new(), statement: 0 };
         Ok(result.and(has_rows.then(|| lines.into()).ok_or(no_rows)))
     }
 

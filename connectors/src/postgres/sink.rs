@@ -206,10 +206,12 @@ impl TableWriter {
                 self.position.iter_mut().for_each(|position| position.committed(&last));
                 Ok(Ok(()))
             }
-            Err(rejected) if self.position.is_some() && rejected.statement == 0 && rejected.code == "23502" => {
+            Err(rejected) if self.position.is_some() && rejected.statement == 0 && rejected.sqlstate == "23502" => {
                 Err(Interruption::Retry("another connection has advanced the position".into()))
             }
-            Err(rejected) if batch.is_empty() || !ROW_ERRORS.iter().any(|class| rejected.code.starts_with(class)) => {
+            Err(rejected)
+                if batch.is_empty() || !ROW_ERRORS.iter().any(|class| rejected.sqlstate.starts_with(class)) =>
+            {
                 Err(rejected.into())
             }
             Err(rejected) => Ok(Err(rejected)),

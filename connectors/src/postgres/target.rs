@@ -132,7 +132,7 @@ impl TableTarget {
         let (name, key) = (quoted_table(&self.name), table.names(&table.key));
         let probe = format!("EXPLAIN INSERT INTO {name} DEFAULT VALUES ON CONFLICT ({key}) DO NOTHING");
         match execute(connection, &probe).await? {
-            Err(rejected) if rejected.code == NO_UNIQUE_INDEX => {
+            Err(rejected) if rejected.sqlstate == NO_UNIQUE_INDEX => {
                 Err(unfit(format!("the key needs a unique index: CREATE UNIQUE INDEX ON {name} ({key})")))
             }
             _ => Ok(table),

@@ -20,7 +20,7 @@ pub struct TimedRecord {
     /// Its event time in ns. A record that has none, or is invalid, has the time of the previous one.
     pub time: i64,
     pub source: RecordSource,
-    /// Not empty.
+    /// Never empty, because blank lines are not records.
     pub bytes: Vec<u8>,
 }
 
