@@ -2,22 +2,23 @@
 
 use crate::cluster::engine::replica::replica_of_record;
 use rarog_connectors::KINDS;
-use rarog_connectors::declaration::{Guarantee, Parameter, SettingType as Declared};
+use rarog_connectors::declaration::{self, Guarantee, Parameter, SettingType as Declared};
 use rarog_control::compile::ConnectorRules;
 use rarog_lang::connector_kind::{ConditionalText, ConnectorKindInfo, KindParameter, ParameterType};
+use rarog_lang::topic::TopicSyntax;
 use rarog_runtime::wiring::ends;
 use std::sync::LazyLock;
 
 static KINDS_OF_BUILD: LazyLock<Vec<ConnectorKindInfo>> = LazyLock::new(|| {
     let kinds = KINDS.iter().map(|kind| kind.declaration());
-    let kind = |kind: &'static rarog_connectors::declaration::KindDeclaration| ConnectorKindInfo {
+    let kind = |kind: &'static declaration::KindDeclaration| ConnectorKindInfo {
         name: kind.name,
         parameters: kind.parameters.iter().map(parameter).collect(),
         one_of: kind.one_of,
         pair: kind.pair,
         shown: kind.shown,
         topic: kind.topic,
-        has_wildcards: kind.has_wildcards,
+        topic_syntax: topic_syntax(kind.topic_syntax),
         source: kind.source.iter().map(text).collect(),
         sink: kind.sink.iter().map(text).collect(),
     };
@@ -37,6 +38,15 @@ pub fn rules() -> ConnectorRules {
 
 pub fn all() -> &'static [ConnectorKindInfo] {
     &KINDS_OF_BUILD
+}
+
+pub fn topic_syntax(declared: declaration::TopicSyntax) -> TopicSyntax {
+    match declared {
+        declaration::TopicSyntax::Path => TopicSyntax::Path,
+        declaration::TopicSyntax::Mqtt => TopicSyntax::Mqtt,
+        declaration::TopicSyntax::Nats => TopicSyntax::Nats,
+        declaration::TopicSyntax::Kafka => TopicSyntax::Kafka,
+    }
 }
 
 fn parameter(parameter: &Parameter) -> KindParameter {

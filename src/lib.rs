@@ -10,6 +10,7 @@ mod client;
 pub mod cluster;
 mod config;
 pub mod connector_kinds;
+mod connector_test;
 #[cfg(feature = "demo")]
 mod demo;
 mod example;

@@ -24,10 +24,10 @@ use std::sync::Arc;
 pub fn compile(program: &Path, connectors: &ConnectorArgs, live: bool) -> Result<(Plan, Arc<str>), ExitCode> {
     let mut compiled = front_end(program, connectors)?;
     let text = compiled.sources.first().map(|source| source.text.as_str().into()).unwrap_or_default();
-    let unopened: Vec<Diagnostic> = compiled.plan.iter().filter(|_| live).flat_map(ends::unopened).collect();
-    if !unopened.is_empty() {
+    let tolerated: Vec<Diagnostic> = compiled.plan.iter().filter(|_| live).flat_map(ends::tolerated).collect();
+    if !tolerated.is_empty() {
         compiled.plan = None;
-        compiled.diagnostics.extend(unopened);
+        compiled.diagnostics.extend(tolerated);
         compiled.diagnostics.sort_by_key(|diagnostic| diagnostic.span);
     }
     say_once(&mut compiled.diagnostics, "W0504");

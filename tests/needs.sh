@@ -40,6 +40,8 @@ install_what_is_missing() {
     [ ${#missing[@]} -eq 0 ] || install_with_apt "${missing[@]}"
     [ -f "$RAROG_AXE" ] || install_axe
     [ -x "$RAROG_INFLUXDB/influxd" ] || unpack_influxdb
+    install_kafka_build_tools
+    [ -f "$RAROG_LOG_SERVERS/complete" ] || install_log_servers
 }
 
 # Installing the package would start a server on all interfaces, without authentication.
@@ -54,6 +56,31 @@ unpack_influxdb() (
         dpkg-deb --extract "$package" .
         rm "$package"
     done
+)
+
+# What the feature `kafka` builds librdkafka with.
+install_kafka_build_tools() {
+    install_programs make
+    install_cpp_compiler
+    command -v pkg-config > /dev/null && pkg-config --exists openssl || install_with_apt libssl-dev pkg-config
+}
+
+# noida-db imitates a Kafka broker. The Python clients judge the Kafka and NATS connectors. NATS is unpacked like InfluxDB.
+LOG_PACKAGES=(noida-db==0.2.3 kafka-python==3.0.13 fastavro==1.14.0 nats-py==2.17.0 nkeys==0.2.1 lz4==4.4.5 zstandard==0.25.0)
+export RAROG_LOG_SERVERS="${RAROG_LOG_SERVERS:-$RAROG_CACHE/tools/log-servers}"
+install_log_servers() (
+    echo "The tests need servers and clients for Kafka and NATS; installing into $RAROG_LOG_SERVERS" >&2
+    install_python_venv
+    python3 -m venv "$RAROG_LOG_SERVERS"
+    cd "$RAROG_LOG_SERVERS" || exit
+    bin/pip install --quiet --disable-pip-version-check "${LOG_PACKAGES[@]}"
+    # The script of that name would keep signals from the server.
+    install -m 755 lib/python*/site-packages/noida_db/noida-db bin/noida-db-server
+    apt-cache show nats-server > /dev/null 2>&1 || install_with_apt
+    apt-get download -qq nats-server
+    dpkg-deb --fsys-tarfile nats-server_*.deb | tar -x -C bin --strip-components 3 ./usr/sbin/nats-server
+    rm nats-server_*.deb
+    touch complete
 )
 
 # For programs whose package has the same name.

@@ -49,16 +49,25 @@ pub fn for_run(prefix: &str, name: &str, connector: &str, end: ConnectionEnd) ->
     if clean == plain && clean.len() <= MAX_LENGTH && !ambiguous {
         return clean;
     }
-    let hash = fnv1a([prefix, name, connector, end]);
+    let hash = fnv1a(&[prefix, name, connector, end].map(str::as_bytes));
     let room = MAX_LENGTH - SUFFIX_LENGTH - 1;
     format!("{}-{}", &clean[..clean.len().min(room)], base32(hash))
 }
 
+/// Returns a stable hash that can be part of a name.
+pub(crate) fn fingerprint(text: &str) -> String {
+    base32(fingerprint_of_bytes(text.as_bytes()))
+}
+
+pub(crate) fn fingerprint_of_bytes(bytes: &[u8]) -> u64 {
+    fnv1a(&[bytes])
+}
+
 /// FNV-1a over the parts, with a separator that no part can contain as UTF-8.
-fn fnv1a(parts: [&str; 4]) -> u64 {
+fn fnv1a(parts: &[&[u8]]) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for part in parts {
-        for byte in part.bytes().chain([0xFF]) {
+        for byte in part.iter().copied().chain([0xFF]) {
             hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
     }

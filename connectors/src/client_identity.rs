@@ -85,6 +85,10 @@ pub struct MarkerTopics {
 
 /// The identity of a pipeline at its servers.
 pub struct ClientIdentity {
+    /// The name of the pipeline, which is the same for all its replicas and deployments.
+    pub name: String,
+    /// The index of this replica, and the number of replicas.
+    pub replica: (u16, u16),
     pub client_id: ClientIds,
     /// How long brokers keep the sessions while the pipeline is disconnected, unless the program overrides it.
     pub session_expiry: Duration,
@@ -106,6 +110,8 @@ impl ClientIdentity {
     pub fn of_run(name: &str) -> ClientIdentity {
         let name = name.to_owned();
         ClientIdentity {
+            name: name.clone(),
+            replica: (0, 1),
             client_id: Box::new(move |prefix, connector, end| client_id::for_run(prefix, &name, connector, end)),
             session_expiry: SESSION_EXPIRY,
             permit: None,

@@ -16,7 +16,10 @@ use crate::failure_log::TroubleHook;
 use crate::file::{FileRecovery, FileSet};
 use crate::message::{Message, Outcome, Output, Receipt, ResumeState, SendOptions};
 use crate::output_topic::TemplateKind;
+use crate::partitioned::{PartitionPosition, PartitionedSource};
 use crate::poll::{PollSetup, PolledSource};
+use crate::probe::Probe;
+use crate::registry::SchemaCompiler;
 use crate::request::RequestSetup;
 use crate::settings::{ConnectorSettings, NamedSettings};
 use crate::text::TextSource;
@@ -33,9 +36,9 @@ pub trait ConnectorKind: Sync {
     /// Returns the kind's name, parameters and guarantees.
     fn declaration(&self) -> &'static KindDeclaration;
 
-    /// Returns whether this build implements the kind. If not, programs that use it run only on files.
-    fn can_be_opened(&self) -> bool {
-        true
+    /// Returns whether `rarog check` only warns about invalid parameters, because a release accepted any.
+    fn is_checked_leniently(&self) -> bool {
+        false
     }
 
     /// Returns the URL schemes that select this kind.
@@ -93,6 +96,11 @@ pub trait ConnectorKind: Sync {
     /// Plans a source that fetches a whole table periodically. Returns `None` if the `.from` is an ordinary source.
     fn polled(&self, _settings: &ConnectorSettings) -> Option<Result<Box<dyn PollSetup>, ConfigError>> {
         None
+    }
+
+    /// Plans the test of a connector.
+    fn probe(&self, settings: &ConnectorSettings) -> Result<Box<dyn Probe>, ConfigError> {
+        Err(settings.unsupported(format_args!("{} has no server to test", self.declaration().name)))
     }
 
     /// Removes a session that an earlier pipeline left at the server. Kinds without sessions do nothing.
@@ -166,6 +174,17 @@ pub trait SourceSetup: Debug + Send {
 
     /// Sets the timeout for the first connection.
     fn set_connect_timeout(&mut self, _timeout: Option<Duration>) {}
+
+    /// Provides the formats of a schema registry.
+    fn set_schema_compiler(&mut self, _compiler: SchemaCompiler) {}
+
+    /// Returns the key of its positions in checkpoints, if it has partitions.
+    fn partitions_name(&self) -> Option<&str> {
+        None
+    }
+
+    /// Restores the positions of its partitions.
+    fn resume_partitions(&mut self, _positions: &[PartitionPosition]) {}
 
     /// Returns the broker session that the source creates, if any.
     fn session(&self) -> Option<BrokerSession> {
@@ -278,6 +297,16 @@ pub trait MessageSource: Send + Sync {
         false
     }
 
+    fn partitioned(&self) -> Option<&PartitionedSource> {
+        None
+    }
+
+    /// Returns whether a source without marker messages has reached the point at which other replicas continue. Only
+    /// asked during a rescale.
+    fn is_handed_over(&self) -> bool {
+        false
+    }
+
     /// Stops accepting new messages.
     fn stop(&self);
 
@@ -387,6 +416,9 @@ pub trait SinkSetup: Debug + Send {
 
     /// Sets the timeout for the first connection.
     fn set_connect_timeout(&mut self, _timeout: Option<Duration>) {}
+
+    /// Provides the formats of a schema registry.
+    fn set_schema_compiler(&mut self, _compiler: SchemaCompiler) {}
 
     /// Returns the broker sessions that the sink creates.
     fn sessions(&self) -> Vec<BrokerSession> {

@@ -18,12 +18,21 @@ pub struct KindDeclaration {
     pub shown: Option<&'static str>,
     /// The parameter that selects the topics or the path of a `.from`. `None`: it reads everything.
     pub topic: Option<&'static str>,
-    /// Whether topics have levels and wildcards. If so, the last level is the default event type of a message.
-    pub has_wildcards: bool,
+    pub topic_syntax: TopicSyntax,
     /// The delivery guarantees of sources; may be empty.
     pub source: &'static [Guarantee],
     /// The delivery guarantees of sinks.
     pub sink: &'static [Guarantee],
+}
+
+/// How the topics of a `.from` are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TopicSyntax {
+    /// A literal path, or none.
+    Path,
+    Mqtt,
+    Nats,
+    Kafka,
 }
 
 /// A connector parameter. `.from` and `.to` can override most parameters.

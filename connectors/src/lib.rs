@@ -7,6 +7,7 @@
 //! ```text
 //!   MQTT broker ──> mqtt::MqttSource ──┐               ┌──> mqtt::MqttSink ──> MQTT broker
 //!   file, stdin ──> file::PieceReader ─┼──> pipeline ──┼──> file::FileSink
+//!   Kafka, NATS ──> partitioned ───────┤               ├──> QueuedSink ──> Kafka, NATS, PostgreSQL, TCP
 //!   HTTP        ──> http::HttpSource ──┤               ├──> http::HttpSink ──> HTTP
 //!   seed        ──> generator ─────────┘               └──> console::ConsoleSink
 //! ```
@@ -33,15 +34,22 @@ pub mod generator;
 mod host_port;
 pub mod http;
 mod io_threads;
+pub mod kafka;
 pub mod message;
 pub mod mqtt;
 mod name_lookup;
+pub mod nats;
+mod once;
 pub mod output_topic;
+pub mod partitioned;
 pub mod poll;
 pub mod postgres;
+pub mod probe;
 mod queued_sink;
 mod random;
+mod reconnect;
 pub mod redis;
+pub mod registry;
 pub mod request;
 mod server_login;
 mod server_url;
@@ -52,7 +60,6 @@ mod silent_port;
 pub mod tcp;
 pub mod text;
 pub mod tls;
-pub mod unopened;
 
 use connector::ConnectorKind;
 
@@ -69,8 +76,8 @@ pub static KINDS: &[&dyn ConnectorKind] = &[
     &postgres::PostgresKind(&postgres::POSTGRES),
     &postgres::PostgresKind(&postgres::DATABASE),
     &redis::RedisKind,
-    &unopened::UnopenedKind(&unopened::KAFKA),
-    &unopened::UnopenedKind(&unopened::NATS),
+    &kafka::KafkaKind,
+    &nats::NatsKind,
 ];
 
 /// Looks up a connector kind by name.

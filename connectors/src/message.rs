@@ -32,6 +32,18 @@ pub struct Message {
     pub is_redelivered: bool,
     /// Whether the message is part of the snapshot that the broker sends to a new subscriber, rather than a live update.
     pub is_snapshot: bool,
+    /// Where it is in its topic, if that has partitions.
+    pub place: Option<RecordPlace>,
+    /// Whether it has no payload at all, as opposed to an empty one.
+    pub is_tombstone: bool,
+    /// Why it is a dead letter, if its source could not convert it.
+    pub rejection: Option<Arc<str>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RecordPlace {
+    pub partition: u32,
+    pub offset: u64,
 }
 
 impl Message {
@@ -47,7 +59,16 @@ impl Message {
             receipt: Receipt::NONE,
             is_redelivered: false,
             is_snapshot: false,
+            place: None,
+            is_tombstone: false,
+            rejection: None,
         }
+    }
+
+    pub(crate) fn of_partition(topic: Arc<str>, payload: Bytes, place: RecordPlace) -> Message {
+        // Offsets have far fewer than 48 bits.
+        let position = MessagePosition::new(place.offset ^ u64::from(place.partition).rotate_left(48), 0);
+        Message { place: Some(place), position: Some(position), ..Message::new(topic, payload) }
     }
 }
 
@@ -113,7 +134,7 @@ pub struct Output {
     pub options: SendOptions,
     /// A number chosen by the caller and returned with the [`Outcome`].
     pub tag: u64,
-    /// `None` stands for the default. Checkpoints do not store it.
+    /// `None` stands for the default. Checkpoints store only its key and headers.
     pub metadata: Option<Box<OutputMetadata>>,
 }
 
@@ -139,6 +160,8 @@ pub struct OutputMetadata {
     pub is_batchable: bool,
     /// Valid names with values that contain no control characters.
     pub headers: Vec<(Arc<str>, String)>,
+    /// The key of a Kafka record.
+    pub key: Option<Bytes>,
     /// The first line of a file of such payloads, with its line break.
     pub file_header: Option<Arc<[u8]>>,
     /// Outputs with equal keys must arrive in order.
@@ -151,6 +174,7 @@ impl OutputMetadata {
         is_binary: false,
         is_batchable: false,
         headers: Vec::new(),
+        key: None,
         file_header: None,
         order_key: 0,
     };

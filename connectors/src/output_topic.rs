@@ -12,6 +12,10 @@ const TOPIC_BYTES: usize = u16::MAX as usize;
 /// The levels of a topic at the most: mosquitto takes no more.
 const TOPIC_LEVELS: usize = 200;
 
+const KAFKA_TOPIC_BYTES: usize = 249;
+/// A server closes the connection over a protocol line of more than 4 KiB.
+const SUBJECT_BYTES: usize = 3072;
+
 /// The length of a URL path with its query that servers commonly accept.
 const URL_PATH_BYTES: usize = 8000;
 /// `NAME_MAX` of common file systems.
@@ -27,6 +31,9 @@ pub enum TemplateKind {
     /// A path with an optional query.
     Url,
     File,
+    /// A NATS subject.
+    Subject,
+    KafkaTopic,
 }
 
 /// A record's values do not form a valid topic. Its output becomes a dead letter.
@@ -45,6 +52,14 @@ pub enum TopicError {
     TooDeep { levels: usize },
     #[error("topics that begin with `$` are reserved for the broker")]
     Reserved,
+    #[error("`.` starts a new token of the subject; add `...` after the field name to allow that")]
+    SubjectSeparator,
+    #[error("names that begin with `$`, `__` or `_INBOX.` are reserved for the server")]
+    ReservedName,
+    #[error("a token of the subject is empty")]
+    EmptyToken,
+    #[error("the name has {bytes} bytes; the limit is {limit}")]
+    NameTooLong { bytes: usize, limit: usize },
     #[error("a file name cannot contain {0:?}")]
     FileCharacter(char),
     #[error("`/` starts a directory; add `...` after the field name to allow that")]
@@ -88,6 +103,11 @@ impl OutputTopic {
             }
             return Ok(());
         }
+        if matches!(self.kind, TemplateKind::Subject | TemplateKind::KafkaTopic) {
+            self.text.push_str(value);
+            let adds_token = self.kind == TemplateKind::Subject && !takes_rest && value.contains('.');
+            return if adds_token { Err(TopicError::SubjectSeparator) } else { Ok(()) };
+        }
         let is_topic = self.kind == TemplateKind::Topic;
         if let Some(char) = value.chars().find(|char| is_topic && matches!(char, '+' | '#') || !is_text(*char)) {
             return Err(if is_topic { TopicError::Character(char) } else { TopicError::FileCharacter(char) });
@@ -121,8 +141,15 @@ impl OutputTopic {
 
     /// Validates and returns the topic or path.
     pub fn finish(self) -> Result<Arc<str>, TopicError> {
-        if self.kind != TemplateKind::Topic {
-            return self.finish_path();
+        match self.kind {
+            TemplateKind::Topic => {}
+            TemplateKind::Url | TemplateKind::File => return self.finish_path(),
+            // The subjects of the server's APIs, and the internal topics of a cluster.
+            _ if self.first_value == Some(0) && ["$", "__", "_INBOX."].iter().any(|of| self.text.starts_with(of)) => {
+                return Err(TopicError::ReservedName);
+            }
+            TemplateKind::Subject => return check_subject(&self.text).map(|()| self.text.into()),
+            TemplateKind::KafkaTopic => return check_kafka_topic(&self.text).map(|()| self.text.into()),
         }
         let levels = self.text.split('/').count();
         match self.text.len() {
@@ -134,6 +161,24 @@ impl OutputTopic {
             _ => Ok(self.text.into()),
         }
     }
+}
+
+fn check_name(name: &str, limit: usize, is_allowed: fn(char) -> bool) -> Result<(), TopicError> {
+    match (name.len(), name.chars().find(|char| !is_allowed(*char))) {
+        (0, _) => Err(TopicError::Empty),
+        (_, Some(char)) => Err(TopicError::Character(char)),
+        (bytes, _) if bytes > limit => Err(TopicError::NameTooLong { bytes, limit }),
+        _ => Ok(()),
+    }
+}
+
+pub(crate) fn check_kafka_topic(topic: &str) -> Result<(), TopicError> {
+    check_name(topic, KAFKA_TOPIC_BYTES, |char| char.is_ascii_alphanumeric() || matches!(char, '.' | '_' | '-'))
+}
+
+fn check_subject(subject: &str) -> Result<(), TopicError> {
+    check_name(subject, SUBJECT_BYTES, |char| is_text(char) && !char.is_whitespace() && !matches!(char, '*' | '>'))?;
+    if subject.split('.').any(str::is_empty) { Err(TopicError::EmptyToken) } else { Ok(()) }
 }
 
 /// Brokers may close the connection over control characters, and over what Unicode says is no character.

@@ -2,12 +2,11 @@
 //!
 //! Invariant: an output counts as queued until its outcome has been reported.
 
-use crate::backoff::Backoff;
 use crate::connector::{ConnectionError, ConnectionState, OutcomeHook, Sink, SinkHooks, StateHook};
-use crate::error::{OpenError, TransportError};
+use crate::error::OpenError;
 use crate::io_threads::{ConnectionTask, latest, may_block};
 use crate::message::{Outcome, Output, RefusedOutput, Ticket};
-use crate::random::SplitMix64;
+use crate::reconnect::{Attempts, CONNECT_LIMIT, Interruption};
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -26,25 +25,13 @@ pub(crate) trait OutputWriter: Display + Send + 'static {
 
     /// Returns how long a connection may take.
     fn connect_limit(&self) -> Duration {
-        Duration::from_secs(10)
+        CONNECT_LIMIT
     }
 
     fn connect(&mut self) -> impl Future<Output = Result<Self::Connection, Interruption>> + Send;
 
     /// Writes outputs until the connection is of no more use. Each output that it takes is settled or put back.
     fn write(&mut self, connection: Self::Connection, queue: &SinkQueue) -> impl Future<Output = Interruption> + Send;
-}
-
-/// Why a connection has ended or was not made.
-pub(crate) enum Interruption {
-    Retry(String),
-    Permanent(ConnectionError),
-}
-
-impl From<TransportError> for Interruption {
-    fn from(error: TransportError) -> Interruption {
-        Interruption::Retry(error.to_string())
-    }
 }
 
 /// Dropping it cuts the connection and discards the queue.
@@ -165,6 +152,11 @@ impl SinkQueue {
         may_block(|| (self.on_state)(&state));
     }
 
+    /// Reports that outputs are not being delivered. The next outcome ends that.
+    pub(crate) fn stall(&self, reason: String) {
+        self.set_state(ConnectionState::Disconnected(reason));
+    }
+
     /// Waits for outputs and takes the first ones: at least one, and otherwise within both limits. Cancel safe.
     pub(crate) async fn take(&self, limit: usize, limit_bytes: usize) -> Vec<Output> {
         loop {
@@ -227,35 +219,28 @@ async fn write_until_failed(
     mut writer: impl OutputWriter,
     connect_timeout: Option<Duration>,
 ) -> ConnectionError {
-    let mut first = connect_timeout.map(|timeout| (Instant::now() + timeout, timeout));
-    let (mut backoff, mut random, mut has_connected) = (Backoff::default(), SplitMix64::from_process(), false);
+    let (mut attempts, mut has_connected) = (Attempts::new(&writer, connect_timeout), false);
     loop {
-        let left = first.map_or(Duration::MAX, |(deadline, _)| deadline.saturating_duration_since(Instant::now()));
-        let limit = left.min(writer.connect_limit());
-        let interruption = match tokio::time::timeout(limit, writer.connect()).await {
-            Ok(Ok(connection)) => {
+        let interruption = match attempts.within(writer.connect_limit(), writer.connect()).await {
+            Ok(connection) => {
                 // A server that accepts connections but no outputs has not recovered.
                 if !std::mem::replace(&mut has_connected, true) || queue.content.lock().pending == 0 {
                     queue.set_state(ConnectionState::Connected);
                 }
-                first = None;
+                attempts.connected();
                 writer.write(connection, queue).await
             }
-            Ok(Err(interruption)) => interruption,
-            Err(_) => TransportError::Timeout { awaited: "answer", limit }.into(),
+            Err(interruption) => interruption,
         };
-        let reason = match interruption {
-            Interruption::Retry(reason) => reason,
-            Interruption::Permanent(failure) => return failure,
-        };
-        if let Some((_, after)) = first.filter(|(deadline, _)| Instant::now() >= *deadline) {
-            let why = format!("no connection to {writer} within {} ms: {reason}", after.as_millis());
-            return ConnectionError::Unreachable(why);
-        }
         if queue.content.lock().state == ConnectionState::Connected {
-            backoff.reset();
+            attempts.recovered();
         }
-        queue.set_state(ConnectionState::Disconnected(reason));
-        tokio::time::sleep(backoff.next_delay(random.next_u64())).await;
+        match attempts.failed(interruption) {
+            Ok((reason, delay)) => {
+                queue.stall(reason);
+                tokio::time::sleep(delay).await;
+            }
+            Err(failure) => return failure,
+        }
     }
 }

@@ -27,7 +27,7 @@ pub(crate) const CERT_FILE: Parameter =
     Parameter::text("cert_file", "", "Client certificate, as PEM; needs `key_file`.");
 pub(crate) const KEY_FILE: Parameter = Parameter::text("key_file", "", "Private key of `cert_file`, as PEM.");
 
-const NAMES: TlsSettingNames = TlsSettingNames { ca: "ca_file", identity: "cert_file and key_file" };
+pub(crate) const TLS_NAMES: TlsSettingNames = TlsSettingNames { ca: "ca_file", identity: "cert_file and key_file" };
 
 /// A connection, with or without TLS.
 pub(crate) trait ServerStream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -105,6 +105,6 @@ impl fmt::Debug for ServerLogin {
 pub(crate) fn transport_error(error: io::Error) -> TransportError {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => TransportError::Closed,
-        _ => TransportError::of_io(error, NAMES),
+        _ => TransportError::of_io(error, TLS_NAMES),
     }
 }

@@ -4,6 +4,7 @@
 //! durations are read from text as well. Invariant: a parameter that is present and cannot be read is an error that names it;
 //! limits are those of the declaration.
 
+use crate::connector::Warnings;
 use crate::declaration::{KindDeclaration, SettingType};
 use crate::error::ConfigError;
 use std::fmt::Display;
@@ -15,6 +16,10 @@ pub const FOR_TABLE: &str = "for a table";
 
 /// The internal flag of a `.from` whose messages are not JSON, and so must not be split.
 pub const WHOLE_MESSAGES: &str = "whole messages";
+/// The internal flag of a `.from` in a program that reads the headers of messages.
+pub const READS_HEADERS: &str = "reads headers";
+/// The internal flag of a `.from` in a program that reads the keys of messages.
+pub const READS_KEY: &str = "reads the key";
 /// The internal flag of a `.to` whose outputs carry their path as their topic.
 pub const PATH_PER_OUTPUT: &str = "a path per output";
 
@@ -80,6 +85,13 @@ impl ConnectorSettings {
     /// Formats a warning about this connector.
     pub fn warning(&self, text: impl Display) -> String {
         format!("connector {}: {text}", self.connector)
+    }
+
+    /// Warns about those of `names` that the `.from` or `.to` has, although they mean nothing to this kind.
+    pub(crate) fn warn_of_unused(&self, names: &[&str], warnings: &mut Warnings) {
+        for (name, _) in self.of_use.iter().filter(|(name, _)| names.contains(&&**name)) {
+            warnings.add(self.warning(format_args!("{name} has no effect on {}; remove it", self.declaration.name)));
+        }
     }
 
     /// Returns the raw value of a parameter.
@@ -202,7 +214,7 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::declaration::Parameter;
+    use crate::declaration::{Parameter, TopicSyntax};
 
     static DECLARATION: KindDeclaration = KindDeclaration {
         name: "some",
@@ -220,7 +232,7 @@ pub(crate) mod tests {
         pair: None,
         shown: None,
         topic: None,
-        has_wildcards: false,
+        topic_syntax: TopicSyntax::Path,
         source: &[],
         sink: &[],
     };

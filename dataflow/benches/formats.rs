@@ -70,7 +70,7 @@ fn decoder(format: &str) -> Outcome<Decoder> {
 
 fn time(decoder: &Decoder, payloads: &[Vec<u8>]) -> Duration {
     let reading = decoder.readings().of_recorded(&"spBv1.0/g/NDATA/n".into(), false);
-    let messages: Vec<_> = payloads.iter().map(|payload| IncomingMessage { payload, reading: &reading }).collect();
+    let messages: Vec<_> = payloads.iter().map(|payload| IncomingMessage::new(payload, &reading)).collect();
     let started = Instant::now();
     for messages in messages.chunks(CHUNK_MESSAGES) {
         let chunk = decoder.messages(Chunk::default(), messages).chunk;

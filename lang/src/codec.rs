@@ -66,7 +66,7 @@ pub fn schema_paths(program: &mut Program) -> impl Iterator<Item = (&mut Arc<str
         _ => &mut [],
     });
     let args = ops.flat_map(|op| match op {
-        AstOp::Call(word, args) if &*word.name == "from" => &mut args[..],
+        AstOp::Call(word, args) if matches!(&*word.name, "from" | "to") => &mut args[..],
         _ => &mut [],
     });
     args.filter_map(|Arg { name, value }| match &mut value.kind {

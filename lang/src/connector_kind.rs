@@ -4,6 +4,7 @@
 use crate::eval::text::to_text;
 use crate::eval::time::parse_duration;
 use crate::plan::Connector;
+use crate::topic::TopicSyntax;
 use crate::value::Value;
 use std::sync::Arc;
 
@@ -21,8 +22,7 @@ pub struct ConnectorKindInfo {
     pub shown: Option<&'static str>,
     /// The parameter that selects the topics or path of a `.from`. With `None`, it reads everything.
     pub topic: Option<&'static str>,
-    /// Whether topics have levels and wildcards, and their last level gives the type of an untyped message.
-    pub has_wildcards: bool,
+    pub topic_syntax: TopicSyntax,
     /// Descriptions of the guarantees as a source. The first one that matches applies.
     pub source: Vec<ConditionalText>,
     /// Descriptions of the guarantees as a sink.

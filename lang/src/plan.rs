@@ -135,7 +135,14 @@ impl Plan {
             let Op::Send { connector, params, .. } = &node.op else { return false };
             let of_connector = self.connectors.get(*connector as usize).map_or(&[][..], |connector| &connector.params);
             let delivery = params.iter().chain(of_connector).find(|(name, _)| **name == *DELIVERY);
-            delivery.is_some_and(|(_, value)| matches!(value, Value::Str(text) if **text == *EXACTLY_ONCE))
+            // Varpulis's parameters for Kafka.
+            let implies = |(name, value): &(Arc<str>, Value)| {
+                &**name == "transactional_id" || &**name == "exactly_once" && *value == Value::Bool(true)
+            };
+            delivery.map_or_else(
+                || of_connector.iter().any(implies),
+                |(_, value)| matches!(value, Value::Str(text) if **text == *EXACTLY_ONCE),
+            )
         })
     }
 

@@ -3,6 +3,7 @@
 //! ```text
 //! tele/{device}/SENSOR   tele/+/SENSOR   device: text
 //! home/{floor}/{rest...} home/+/#        floor, rest: text
+//! orders.{region}.>      orders.*.>      region: text (NATS)
 //! ```
 
 use crate::variables::{TextPart, outside, parts};
@@ -13,6 +14,45 @@ use std::sync::Arc;
 /// Topic prefix of marker messages, which a pipeline uses to find its position in a broker session. Markers are not
 /// records.
 pub const MARKER_TOPICS: &str = "rarog/marker/";
+
+/// How a kind of connector writes its topics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TopicSyntax {
+    /// Levels separated by `/`, with `+` and `#`.
+    #[default]
+    Mqtt,
+    /// Levels separated by `.`, with `*` and `>`.
+    Nats,
+    /// A name in which `*` is any text.
+    Kafka,
+    /// A literal path, or no topic.
+    Path,
+}
+
+impl TopicSyntax {
+    /// Returns whether topics have levels, the last of which gives the type of an untyped message.
+    pub fn has_levels(self) -> bool {
+        matches!(self, TopicSyntax::Mqtt | TopicSyntax::Nats)
+    }
+
+    /// Returns the separator, and the wildcards for one level and for all further ones.
+    pub fn marks(self) -> (&'static str, &'static str, &'static str) {
+        if self == TopicSyntax::Nats { (".", "*", ">") } else { ("/", "+", "#") }
+    }
+
+    fn is_mqtt(&self) -> bool {
+        *self == TopicSyntax::Mqtt
+    }
+
+    /// Splits a pattern at the separators that are not in braces.
+    fn split(self, text: &str) -> impl Iterator<Item = &str> {
+        let mut is_in_braces = false;
+        text.split(move |char| {
+            is_in_braces = self == TopicSyntax::Nats && (char == '{' || is_in_braces && char != '}');
+            !is_in_braces && self.marks().0.starts_with(char)
+        })
+    }
+}
 
 /// One level of a pattern.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,19 +66,44 @@ enum TopicLevel {
 }
 
 /// The topics that a `.from` reads.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicPattern {
     /// `$share/GROUP/`, or nothing.
     shared: Arc<str>,
     levels: Vec<TopicLevel>,
+    #[serde(default, skip_serializing_if = "TopicSyntax::is_mqtt")]
+    syntax: TopicSyntax,
+}
+
+/// The ids of operators are derived from this text, so it stays as in 0.2.0, which took other topics for paths.
+impl std::fmt::Debug for TopicPattern {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let shown = if self.syntax.is_mqtt() { self } else { &TopicPattern::of_path(&self.to_string()) };
+        f.debug_struct("TopicPattern").field("shared", &shown.shared).field("levels", &shown.levels).finish()
+    }
 }
 
 impl TopicPattern {
     /// Parses a pattern such as `tele/{device}/SENSOR`.
     pub fn parse(text: &str) -> Result<TopicPattern, String> {
-        let group = text.strip_prefix("$share/").and_then(|rest| rest.split_once('/'));
+        TopicPattern::parse_levels(text, TopicSyntax::Mqtt)
+    }
+
+    /// Parses a pattern in any syntax. Only that of MQTT can be invalid here; the connector judges the others.
+    pub fn parse_as(text: &str, syntax: TopicSyntax) -> Result<TopicPattern, String> {
+        let literal = || TopicPattern { shared: "".into(), levels: vec![TopicLevel::Text(text.into())], syntax };
+        match syntax {
+            TopicSyntax::Mqtt => TopicPattern::parse(text),
+            TopicSyntax::Nats => Ok(TopicPattern::parse_levels(text, syntax).unwrap_or_else(|_| literal())),
+            TopicSyntax::Kafka => Ok(literal()),
+            TopicSyntax::Path => Ok(TopicPattern::of_path(text)),
+        }
+    }
+
+    fn parse_levels(text: &str, syntax: TopicSyntax) -> Result<TopicPattern, String> {
+        let group = text.strip_prefix("$share/").and_then(|rest| rest.split_once('/')).filter(|_| syntax.is_mqtt());
         let plain = group.map_or(text, |(_, plain)| plain);
-        let levels: Result<Vec<TopicLevel>, String> = plain.split('/').map(level).collect();
+        let levels: Result<Vec<TopicLevel>, String> = syntax.split(plain).map(|text| level(text, syntax)).collect();
         let levels = levels?;
         let mut seen = HashSet::new();
         if let Some(twice) = levels.iter().filter_map(TopicLevel::name).find(|name| !seen.insert(*name)) {
@@ -48,39 +113,41 @@ impl TopicPattern {
         if levels.iter().rev().skip(1).any(is_rest) {
             return Err("{name...} matches the rest of the topic: nothing can follow it".into());
         }
-        Ok(TopicPattern { shared: text[..text.len() - plain.len()].into(), levels })
+        Ok(TopicPattern { shared: text[..text.len() - plain.len()].into(), levels, syntax })
     }
 
     /// Returns the pattern with its [variables](crate::variables) substituted.
     pub fn filled_in(&self, fill_in: impl Fn(&str) -> Result<String, String>) -> Result<TopicPattern, String> {
-        let mut levels = Vec::with_capacity(self.levels.len());
+        let (mut levels, (separator, any, rest)) = (Vec::with_capacity(self.levels.len()), self.syntax.marks());
         for level in &self.levels {
             match level {
-                TopicLevel::Text(text) => levels.extend(fill_in(text)?.split('/').map(|level| match level {
-                    "+" => TopicLevel::Any(None),
-                    "#" => TopicLevel::Rest(None),
+                TopicLevel::Text(text) => levels.extend(fill_in(text)?.split(separator).map(|level| match level {
+                    _ if level == any => TopicLevel::Any(None),
+                    _ if level == rest => TopicLevel::Rest(None),
                     text => TopicLevel::Text(text.into()),
                 })),
                 known => levels.push(known.clone()),
             }
         }
-        Ok(TopicPattern { shared: self.shared.clone(), levels })
+        Ok(TopicPattern { levels, ..self.clone() })
     }
 
     /// Creates a pattern for one literal server path, adding a leading slash if it is missing.
     pub fn of_path(text: &str) -> TopicPattern {
         let levels = text.strip_prefix('/').unwrap_or(text).split('/').map(|level| TopicLevel::Text(level.into()));
-        TopicPattern { shared: "".into(), levels: std::iter::once(TopicLevel::Text("".into())).chain(levels).collect() }
+        let levels = std::iter::once(TopicLevel::Text("".into())).chain(levels).collect();
+        TopicPattern { shared: "".into(), levels, syntax: TopicSyntax::Mqtt }
     }
 
     /// Returns the topic filter to subscribe with.
     pub fn filter(&self) -> String {
+        let (separator, any, rest) = self.syntax.marks();
         let levels = self.levels.iter().map(|level| match level {
             TopicLevel::Text(text) => text,
-            TopicLevel::Any(_) => "+",
-            TopicLevel::Rest(_) => "#",
+            TopicLevel::Any(_) => any,
+            TopicLevel::Rest(_) => rest,
         });
-        format!("{}{}", self.shared, levels.collect::<Vec<_>>().join("/"))
+        format!("{}{}", self.shared, levels.collect::<Vec<_>>().join(separator))
     }
 
     /// Returns the pattern with a field for each wildcard: `a/+/#` becomes `a/{device}/{rest...}`.
@@ -95,7 +162,7 @@ impl TopicPattern {
             TopicLevel::Rest(None) => TopicLevel::Rest(Some("rest".into())),
             known => known.clone(),
         });
-        TopicPattern { shared: self.shared.clone(), levels: levels.collect() }.to_string()
+        TopicPattern { levels: levels.collect(), ..self.clone() }.to_string()
     }
 
     /// Returns the names of the captured fields, in order.
@@ -110,11 +177,16 @@ impl TopicPattern {
 
     /// Returns whether `topic` matches the pattern.
     pub fn matches(&self, topic: &str) -> bool {
-        let reaches = !topic.starts_with('$') || matches!(self.levels.first(), Some(TopicLevel::Text(_)));
-        let mut of_topic = topic.split('/');
+        if let (TopicSyntax::Kafka, [TopicLevel::Text(pattern)]) = (self.syntax, &self.levels[..]) {
+            return has_variable(pattern) || matches_glob(pattern, topic);
+        }
+        let reaches = !self.syntax.is_mqtt()
+            || !topic.starts_with('$')
+            || matches!(self.levels.first(), Some(TopicLevel::Text(_)));
+        let mut of_topic = topic.split(self.syntax.marks().0);
         for level in &self.levels {
             match (level, of_topic.next()) {
-                (TopicLevel::Rest(_), _) => return reaches,
+                (TopicLevel::Rest(_), next) => return reaches && (next.is_some() || self.syntax.is_mqtt()),
                 (TopicLevel::Any(_), Some(_)) => {}
                 (TopicLevel::Text(text), Some(of_topic)) if **text == *of_topic || has_variable(text) => {}
                 _ => return false,
@@ -123,13 +195,18 @@ impl TopicPattern {
         reaches && of_topic.next().is_none()
     }
 
+    pub fn syntax(&self) -> TopicSyntax {
+        self.syntax
+    }
+
     /// Returns the fields captured from a matching topic. A `{rest...}` field is omitted if the topic ends before it.
     pub fn fields<'t>(&self, topic: &'t str) -> Vec<(Arc<str>, &'t str)> {
         let mut fields = Vec::new();
         let mut left = Some(topic);
         for level in &self.levels {
             let Some(here) = left else { break };
-            let (first, behind) = here.split_once('/').map_or((here, None), |(first, behind)| (first, Some(behind)));
+            let (first, behind) =
+                here.split_once(self.syntax.marks().0).map_or((here, None), |(first, behind)| (first, Some(behind)));
             match level {
                 TopicLevel::Any(Some(name)) => fields.push((name.clone(), first)),
                 TopicLevel::Rest(Some(name)) => fields.push((name.clone(), here)),
@@ -152,14 +229,15 @@ impl TopicLevel {
 
 impl std::fmt::Display for TopicPattern {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (separator, any, rest) = self.syntax.marks();
         let levels = self.levels.iter().map(|level| match level {
             TopicLevel::Text(text) => text.to_string(),
-            TopicLevel::Any(None) => "+".into(),
-            TopicLevel::Rest(None) => "#".into(),
+            TopicLevel::Any(None) => any.into(),
+            TopicLevel::Rest(None) => rest.into(),
             TopicLevel::Any(Some(name)) => format!("{{{name}}}"),
             TopicLevel::Rest(Some(name)) => format!("{{{name}...}}"),
         });
-        write!(f, "{}{}", self.shared, levels.collect::<Vec<_>>().join("/"))
+        write!(f, "{}{}", self.shared, levels.collect::<Vec<_>>().join(separator))
     }
 }
 
@@ -168,11 +246,20 @@ fn has_variable(text: &str) -> bool {
     text.contains("${") && parts(text).iter().any(|part| matches!(part, TextPart::Variable(_)))
 }
 
-fn level(text: &str) -> Result<TopicLevel, String> {
+fn matches_glob(pattern: &str, text: &str) -> bool {
+    let Some((start, tail)) = pattern.split_once('*') else { return pattern == text };
+    let (middle, end) = tail.rsplit_once('*').unwrap_or(("", tail));
+    let between = text.strip_prefix(start).and_then(|rest| rest.strip_suffix(end));
+    between
+        .and_then(|between| middle.split('*').try_fold(between, |rest, part| Some(rest.split_once(part)?.1)))
+        .is_some()
+}
+
+fn level(text: &str, syntax: TopicSyntax) -> Result<TopicLevel, String> {
     let Some(inside) = text.strip_prefix('{').and_then(|text| text.strip_suffix('}')) else {
         return match text {
-            "+" => Ok(TopicLevel::Any(None)),
-            "#" => Ok(TopicLevel::Rest(None)),
+            _ if text == syntax.marks().1 => Ok(TopicLevel::Any(None)),
+            _ if text == syntax.marks().2 => Ok(TopicLevel::Rest(None)),
             _ if outside(text).contains(['{', '}']) => {
                 Err(format!("in `{text}` the braces cover only part of a level: {{name}} must be a whole level"))
             }

@@ -187,6 +187,8 @@ pub struct RecordOrigin {
     pub connector: Option<Arc<str>>,
     /// The topic of a message.
     pub topic: Option<Arc<str>>,
+    /// The partition of a message, whose offset is then the position of the record.
+    pub partition: Option<u32>,
 }
 
 /// The dead letters of one pipeline.
@@ -260,6 +262,9 @@ fn line(record: &DeadRecord, place: &RecordOrigin) -> Value {
         "stream": record.stream,
         "raw": String::from_utf8_lossy(&record.raw),
     });
+    if let Some(partition) = place.partition {
+        line["partition"] = partition.into();
+    }
     if let Some(hex) = hex(&record.raw) {
         line["raw_hex"] = hex.into();
     }
@@ -285,7 +290,9 @@ fn sample(record: &DeadRecord, place: &RecordOrigin, count: u64) -> String {
     let shown = beginning(&record.raw);
     let of =
         |word: &str, name: &Option<Arc<str>>| name.as_ref().map(|name| format!(" {word} {name}")).unwrap_or_default();
-    let at = format!("{}{}", of("from", &place.topic), of("at", &record.stream));
+    let offset =
+        place.partition.zip(record.position).map(|(partition, offset)| format!("[{partition}] offset {offset}"));
+    let at = format!("{}{}{}", of("from", &place.topic), offset.unwrap_or_default(), of("at", &record.stream));
     let more = if count == SAMPLES_PER_REASON {
         " (further ones with this reason are only counted; see --dead-letters)"
     } else {

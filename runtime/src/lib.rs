@@ -25,6 +25,7 @@ pub mod replay;
 pub mod reporter;
 pub mod results;
 pub mod run_report;
+pub mod schemas;
 pub mod secrets;
 pub mod settings;
 pub mod sink;

@@ -3,12 +3,15 @@
 //! Nothing here waits: a connection has an inbox of its own, files and generators are read by a thread with a short queue.
 //! Invariant: what a source has given is not given again, and is given in the order in which it came, per source of the plan.
 
+mod envelope;
 mod file_feed;
 mod markers;
 mod open_text;
+mod partition_clocks;
 mod polled_table;
 mod tracked_file;
 
+pub use envelope::MessageEnvelope;
 pub use markers::SessionMarkers;
 pub use open_text::{OpenText, TextRecords, TextStart};
 pub use polled_table::{PolledTable, RefreshPart};
@@ -16,11 +19,13 @@ pub use polled_table::{PolledTable, RefreshPart};
 use crate::intake::wall_clock;
 use crate::wiring::{SourceEndpoint, SourceRoute};
 use markers::MessageUse;
+use partition_clocks::PartitionClocks;
 use rarog_connectors::client_identity::PayloadFilter;
 use rarog_connectors::connector::{MessageSource, OpenConnectorSource, SourceHooks};
 use rarog_connectors::error::OpenError;
 use rarog_connectors::message::Message;
 use rarog_dataflow::decode::{Decoder, TopicReading, TopicReadings};
+use rarog_lang::plan::Plan;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +44,11 @@ pub enum ChunkBody {
         readings: Vec<Arc<TopicReading>>,
         /// The plan's sources that receive them; never empty.
         sources: Arc<[u32]>,
+        /// The largest clock that the chunk may have, because other partitions have not come further.
+        clock_limit: i64,
     },
+    /// The clock of a source with partitions has advanced.
+    Clock { source: u32, clock: i64 },
     /// Injected messages, which need no acknowledgement.
     Injected {
         messages: Vec<Message>,
@@ -104,6 +113,23 @@ impl OpenSource {
                 OpenSource::Text(Box::new(text.map_err(OpenError::Spawn)?))
             }
         })
+    }
+
+    /// Makes a source with partitions keep a clock for each, if results depend on the order of its records. `idle` has
+    /// the idle timeout of each source of the plan.
+    pub fn merge_partitions(&mut self, plan: &Plan, idle: &[Duration]) {
+        let OpenSource::Messages(routed) = self else { return };
+        let is_ordered = plan.remembers_records() && !routed.routes.iter().all(SourceRoute::is_for_tables);
+        if let Some(partitioned) = routed.source.partitioned().filter(|_| is_ordered) {
+            partitioned.set_timer(partition_clocks::timer(plan, &routed.routes, &routed.source));
+            routed.clocks = Some(PartitionClocks::new(&routed.routes, idle));
+        }
+    }
+
+    /// Returns the plan's sources that it feeds from partitions, each with whether one of these keeps it from being idle.
+    pub fn partition_activity(&self) -> impl Iterator<Item = (u32, bool)> {
+        let clocks = if let OpenSource::Messages(routed) = self { routed.clocks.as_ref() } else { None };
+        clocks.into_iter().flat_map(PartitionClocks::activity)
     }
 
     /// Takes the available input without blocking: at most `rows` messages, and at most `most` records of any kind.
@@ -192,6 +218,7 @@ pub struct RoutedMessages {
     is_at_marker: bool,
     /// Were the last messages all for others? Then more may be there already, of which the source does not tell.
     has_passed_over: bool,
+    clocks: Option<PartitionClocks>,
 }
 
 /// What is known of a topic.
@@ -219,8 +246,8 @@ impl MessageChunk {
         self.readings.push(reading);
     }
 
-    fn body(self) -> ChunkBody {
-        ChunkBody::Messages { messages: self.messages, readings: self.readings, sources: self.sources }
+    fn body(self, clock_limit: i64) -> ChunkBody {
+        ChunkBody::Messages { messages: self.messages, readings: self.readings, sources: self.sources, clock_limit }
     }
 }
 
@@ -243,6 +270,7 @@ impl RoutedMessages {
             markers,
             is_at_marker,
             has_passed_over,
+            clocks: None,
         }
     }
 
@@ -303,7 +331,29 @@ impl RoutedMessages {
             }
         }
         self.has_passed_over = has_come && gathered.is_empty() && !self.is_at_marker;
-        gathered.into_iter().map(MessageChunk::body).collect()
+        self.is_at_marker |= self.markers.ends_at.is_some() && !has_come && self.source.is_handed_over();
+        self.bodies(gathered)
+    }
+
+    /// Limits the clocks of chunks to those of the partitions, and appends the clocks that they do not convey.
+    fn bodies(&mut self, chunks: Vec<MessageChunk>) -> Vec<ChunkBody> {
+        let Some((clocks, partitioned)) = self.clocks.as_mut().zip(self.source.partitioned()) else {
+            return chunks.into_iter().map(|chunk| chunk.body(i64::MAX)).collect();
+        };
+        clocks.update(&partitioned.clocks(), |topic| {
+            self.routes
+                .iter()
+                .filter(|route| self.source.matches(&route.filter, topic))
+                .map(|route| route.source)
+                .collect()
+        });
+        let limited = |chunk: MessageChunk| {
+            let limit = clocks.limit(&chunk.sources);
+            chunk.body(limit)
+        };
+        let mut bodies: Vec<ChunkBody> = chunks.into_iter().map(limited).collect();
+        bodies.extend(clocks.advanced().map(|(source, clock)| ChunkBody::Clock { source, clock }));
+        bodies
     }
 
     /// A chunk with a marker alone, which is acknowledged like what follows it.

@@ -9,6 +9,8 @@ Examples:
   rarog look mqtt://localhost                         all topics, until Ctrl-C
   rarog look mqtt://localhost 'tele/#' --for 10s
   rarog look mqtts://user:password@broker 'zigbee2mqtt/+' --program > first.vpl
+  rarog look kafka://localhost orders                 starts 100 records before the end
+  rarog look nats://localhost 'orders.>'             jetstream://… reads a stream instead
   rarog look readings.csv
   rarog look http://localhost:8080/events --count 1   a request that a device posts to this machine
 
@@ -22,7 +24,7 @@ pub struct LookArgs {
     /// Broker or file: a URL such as mqtt://localhost, a path, or `-` for standard input
     #[arg(value_name = "SOURCE")]
     pub source: String,
-    /// Topic filters; `+` matches one level, `#` all remaining levels [default: #]
+    /// Topic filters, with the broker's wildcards [default: all topics]
     #[arg(value_name = "TOPIC")]
     pub topics: Vec<String>,
     /// Stop after this time; by default run until Ctrl-C or the end of the file

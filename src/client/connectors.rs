@@ -16,6 +16,7 @@ pub fn connectors(args: &ConnectorsArgs) -> Result<bool, Failure> {
         None => list::connectors(&args.reading),
         Some(ConnectorsAction::Ls { reading }) => list::connectors(reading),
         Some(ConnectorsAction::Add(args)) => add(args).map(|()| true),
+        Some(ConnectorsAction::Test(args)) => super::connector_test::test(args),
         Some(ConnectorsAction::Rm { name, cluster }) => remove(name, cluster).map(|()| true),
     }
 }
@@ -52,12 +53,17 @@ fn spec(args: &AddConnectorArgs) -> Result<ConnectorSpec, Failure> {
     Ok(ConnectorSpec { name: args.name.clone(), connector_type, params, description: None })
 }
 
+/// Fails with the known names unless the cluster has this connector.
+pub fn find(client: &ClusterClient, name: &str) -> Result<(), Failure> {
+    if client.find::<Value>(&path(name))?.is_some() {
+        return Ok(());
+    }
+    Err(names::unknown("connector", name, client.connectors()?.iter().map(|it| it.name.as_str())))
+}
+
 fn remove(name: &str, cluster: &Cluster) -> Result<(), Failure> {
     let client = ClusterClient::of(cluster)?;
-    if client.find::<Value>(&path(name))?.is_none() {
-        let all = client.connectors()?;
-        return Err(names::unknown("connector", name, all.iter().map(|it| it.name.as_str())));
-    }
+    find(&client, name)?;
     client.ensure::<Value>(Method::DELETE, &path(name), None)?;
     stdout::print(&format!("removed {name}\n"));
     Ok(())

@@ -144,7 +144,11 @@ impl Document for ShownLetter {
             let place = [
                 of("from", it.connector.clone()),
                 of("topic", it.topic.as_deref().filter(|topic| !topic.is_empty()).map(shown)),
-                of("at byte", it.position.map(|position| position.to_string())),
+                of("partition", it.partition.map(|partition| partition.to_string())),
+                of(
+                    if it.partition.is_some() { "at offset" } else { "at byte" },
+                    it.position.map(|position| position.to_string()),
+                ),
                 of("in stream", it.stream.clone()),
                 of("by replica", it.replica.map(|replica| replica.to_string())),
                 of("on", it.worker_id.clone()),

@@ -8,6 +8,7 @@
 
 mod apply;
 mod call;
+mod connector_test;
 mod connectors;
 mod context;
 mod contexts;

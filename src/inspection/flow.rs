@@ -1,6 +1,7 @@
 //! What a pipeline that runs does: its counters, the rows of its tables, and records as they pass.
 
 use super::{event_time, probe, recording};
+use rarog_control::api::types::PartitionLag;
 use rarog_control::wire::PipelineLoad;
 use rarog_control::worker::{
     CallDurations, CheckpointPauses, FoundRows, OperatorFlow, OutputWatch, PipelineFlow, RecordFilter, RowRequest,
@@ -8,6 +9,7 @@ use rarog_control::worker::{
 use rarog_dataflow::rt::{Gauges, OperatorCounts};
 use rarog_dataflow::table::QueryResult;
 use rarog_runtime::pipeline::LivePipeline;
+use rarog_runtime::pipeline::status::EndpointStatus;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -25,6 +27,7 @@ pub fn read(live: &LivePipeline, counts: fn(&Gauges) -> Vec<OperatorCounts>) -> 
     let [lookup_misses, enrich_failures] = live.misses();
     let [missing_cells, sequence_gaps] = live.input_gaps();
     PipelineFlow {
+        partitions: live.ends().iter().flat_map(partitions).collect(),
         missing_cells,
         sequence_gaps,
         lookup_misses,
@@ -53,6 +56,17 @@ pub fn read(live: &LivePipeline, counts: fn(&Gauges) -> Vec<OperatorCounts>) -> 
             .collect(),
         event_times: event_time::of_streams(live.plan(), &live.intake().clock_statuses(), unix_ns()),
     }
+}
+
+fn partitions(end: &EndpointStatus) -> impl Iterator<Item = PartitionLag> {
+    end.partitions.iter().map(|of| PartitionLag {
+        connector: end.name.connector.to_string(),
+        topic: of.id.topic.to_string(),
+        partition: of.id.partition,
+        offset: of.offset,
+        lag: of.lag,
+        skipped: of.skipped,
+    })
 }
 
 /// The sums that go to coordinators, of a placement with this epoch. No state is weighed for them.

@@ -17,6 +17,7 @@ pub fn of(record: &DeadRecord, place: &RecordOrigin) -> Letter {
         detail: record.detail.clone(),
         connector: text(&place.connector),
         topic: text(&place.topic),
+        partition: place.partition,
         position: record.position,
         stream: text(&record.stream),
         raw: String::from_utf8_lossy(raw).into_owned(),

@@ -16,6 +16,7 @@ use rarog_lang::eval::text::write_json_string;
 use rarog_lang::plan::TABLE_MEMBER;
 use rarog_runtime::intake::{LiveIntake, ObservedChunk, ObservedRecords};
 use rarog_runtime::recording::table_lines;
+use rarog_runtime::source::MessageEnvelope;
 use rarog_runtime::wiring::tables::TableRoute;
 use serde_json::Value;
 use std::collections::VecDeque;
@@ -111,10 +112,15 @@ fn line(message: &Message, now: i64, decoder: &Decoder) -> String {
         Ok(Value::Object(object)) => Some(object),
         _ => None,
     };
+    let envelope = MessageEnvelope(message).recorded();
+    let now = envelope.as_ref().and_then(|envelope| envelope.time_ns).unwrap_or(now);
     let mut line = arrival(object.as_ref().filter(|_| !decoder.readings().is_by_arrival(topic)), now, decoder);
     line += "{\"@topic\":";
     write_json_string(&mut line, topic);
     line += if *is_snapshot { ",\"@retained\":true" } else { "" };
+    if let Some(envelope) = envelope {
+        line += &format!(",\"@envelope\":{}", serde_json::json!(envelope));
+    }
     match (object, std::str::from_utf8(payload)) {
         (Some(object), Ok(text)) => {
             // Line breaks between members mean nothing, and there are none elsewhere in JSON.

@@ -41,7 +41,7 @@ pub fn main(args: &LookArgs) -> Result<(), Failure> {
     stop.on_request(move || _ = on_stop.try_send(()));
     let (looked_at, source) = source::open(args, wake)?;
     let (mut records, mut view) = (RecordReader::new(&looked_at, source)?, LiveView::new());
-    let mut seen = SeenRecords::new(!looked_at.filters.is_empty(), &looked_at.name);
+    let mut seen = SeenRecords::new(looked_at.syntax, &looked_at.name);
     let ends = args.duration.map(|duration| Instant::now() + duration);
     let failure = loop {
         let left = ends.map_or(LOOK, |ends| ends.saturating_duration_since(Instant::now()).min(LOOK));

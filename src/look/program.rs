@@ -21,7 +21,7 @@ const SPARKPLUG_FIELDS: &str = "group, node, device, kind, name";
 /// Words that are no names.
 const RESERVED: [&str; 11] = ["true", "false", "null", "and", "or", "not", "in", "is", "if", "then", "else"];
 /// Parameters that no program says aloud.
-const SECRETS: [&str; 2] = ["username", "password"];
+const SECRETS: [&str; 5] = ["username", "password", "sasl_username", "sasl_password", "token"];
 
 /// What a program is written of.
 pub struct FoundEvents<'f> {
@@ -83,6 +83,7 @@ pub fn write(found: &FoundEvents<'_>, whole: bool) -> String {
 /// A topic whose levels have names where they differ.
 struct NamedTopic {
     levels: Vec<Result<String, String>>,
+    separator: &'static str,
 }
 
 impl NamedTopic {
@@ -91,7 +92,7 @@ impl NamedTopic {
             Ok(level) => level.clone(),
             Err(name) => format!("{{{name}}}"),
         };
-        self.levels.iter().map(level).collect::<Vec<_>>().join("/")
+        self.levels.iter().map(level).collect::<Vec<_>>().join(self.separator)
     }
 
     fn names(&self) -> impl Iterator<Item = &str> {
@@ -125,7 +126,7 @@ impl FoundEvent {
             };
             levels.push(Ok(level.clone()));
         }
-        NamedTopic { levels }
+        NamedTopic { levels, separator: self.records.syntax.marks().0 }
     }
 
     /// A name for the event: the one that it says, else the last word of its topic.
@@ -274,7 +275,7 @@ impl FoundEvent {
 /// The declaration of the connector, without who reads there, unless the password is only the name of a variable.
 fn connector(connector: &Connector) -> String {
     let is_named = |(name, value): &(Arc<str>, Value)| match value {
-        Value::Str(text) => &**name == "password" && is_variable(text),
+        Value::Str(text) => (name.ends_with("password") || &**name == "token") && is_variable(text),
         _ => false,
     };
     let shows_all = connector.params.iter().any(is_named);
@@ -343,7 +344,7 @@ mod tests {
     use super::*;
 
     fn found(topic: Option<&str>, named: Option<&str>, records: &[&str]) -> FoundEvent {
-        let mut seen = TopicRecords::new(topic.unwrap_or_default(), "#");
+        let mut seen = TopicRecords::new(topic.unwrap_or_default(), "#", Default::default());
         for record in records {
             seen.count += 1;
             match serde_json::from_str(record) {

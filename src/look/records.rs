@@ -71,7 +71,7 @@ impl RecordReader {
         match self {
             RecordReader::Messages(source, filters) => {
                 let messages = source.receive(limit.min(MESSAGES) as usize);
-                for message in &messages {
+                for message in messages.iter().filter(|message| !message.is_tombstone) {
                     let filter = filters.iter().find(|filter| source.matches(filter, &message.topic));
                     see(&message.topic, filter.map_or("", |filter| filter), &message.payload);
                 }

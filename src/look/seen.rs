@@ -7,6 +7,7 @@ use super::program::{FoundEvent, SPARKPLUG, is_name};
 use super::topics::{TopicRecords, joined};
 use indexmap::IndexMap;
 use rarog_dataflow::codec::{FormatDetector, is_like_protobuf};
+use rarog_lang::topic::TopicSyntax;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ pub struct SeenRecords {
     pub others: u64,
     /// Do records come at topics?
     has_topics: bool,
+    syntax: TopicSyntax,
     /// What records without a topic and a type are called: the name of their file.
     name: String,
     detector: FormatDetector,
@@ -51,9 +53,9 @@ pub struct TopicRow<'s> {
 
 impl SeenRecords {
     /// Nothing so far. `source`: the path or address.
-    pub fn new(has_topics: bool, source: &str) -> SeenRecords {
+    pub fn new(syntax: TopicSyntax, source: &str) -> SeenRecords {
         let name = Path::new(source).file_stem().unwrap_or_default().to_string_lossy().into_owned();
-        SeenRecords { has_topics, name, ..SeenRecords::default() }
+        SeenRecords { has_topics: syntax != TopicSyntax::Path, syntax, name, ..SeenRecords::default() }
     }
 
     /// Do records come at topics?
@@ -98,7 +100,7 @@ impl SeenRecords {
             self.others += 1;
             return false;
         }
-        let new = || SeenTopic { records: TopicRecords::new(topic, filter), last: String::new() };
+        let new = || SeenTopic { records: TopicRecords::new(topic, filter, self.syntax), last: String::new() };
         let seen = self.topics.entry(key).or_insert_with(new);
         seen.records.count += 1;
         seen.records.format = format.or(seen.records.format);

@@ -5,11 +5,13 @@
 
 use crate::args::LookArgs;
 use crate::failure::Failure;
-use crate::program;
+use crate::{connector_kinds, program};
 use parking_lot::Mutex;
 use rarog_connectors::client_identity::ClientIdentity;
 use rarog_connectors::connector::{ConnectionState, OpenConnectorSource, SourceHooks, Warnings};
+use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::Connector;
+use rarog_lang::topic::TopicSyntax;
 use rarog_lang::value::Value;
 use rarog_runtime::error::PipelineError;
 use rarog_runtime::secrets::Secrets;
@@ -19,9 +21,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
-/// All topics of a broker, but for those that it makes itself.
-const ALL_TOPICS: &str = "#";
-
 /// Something that is looked at.
 pub struct LookedAt {
     /// The connector, as a program would name it.
@@ -30,6 +29,7 @@ pub struct LookedAt {
     pub name: String,
     /// The topics, if it has topics.
     pub filters: Vec<String>,
+    pub syntax: TopicSyntax,
     /// Why it has ended, if it has failed.
     pub failure: Arc<Mutex<Option<Failure>>>,
 }
@@ -44,15 +44,18 @@ impl LookedAt {
 /// Opens it; `wake` hears of everything that happens.
 pub fn open(args: &LookArgs, wake: SyncSender<()>) -> Result<(LookedAt, OpenConnectorSource), Failure> {
     let connector = connector(&args.source).map_err(Failure::usage)?;
-    let has_topics = rarog_connectors::kind(&connector.kind).is_some_and(|kind| kind.declaration().has_wildcards);
-    let filters = match (has_topics, &args.topics[..]) {
-        (true, []) => vec![ALL_TOPICS.to_owned()],
-        (true, topics) => topics.to_vec(),
-        (false, []) => Vec::new(),
-        (false, _) => return Err(Failure::usage(format!("{} has no topics; omit them", args.source))),
+    let declared = rarog_connectors::kind(&connector.kind).map(|kind| kind.declaration().topic_syntax);
+    let syntax = declared.map_or(TopicSyntax::Path, connector_kinds::topic_syntax);
+    let of_url = connector.params.iter().find(|(name, _)| &**name == "topic").map(|(_, topic)| to_text(topic));
+    let all = if syntax == TopicSyntax::Kafka { "*" } else { syntax.marks().2 };
+    let filters = match (syntax, &args.topics[..]) {
+        (TopicSyntax::Path, []) => Vec::new(),
+        (TopicSyntax::Path, _) => return Err(Failure::usage(format!("{} has no topics; omit them", args.source))),
+        (_, []) => vec![of_url.filter(|_| syntax != TopicSyntax::Mqtt).unwrap_or_else(|| all.to_owned())],
+        (_, topics) => topics.to_vec(),
     };
     if let Some(shared) = filters.iter().find(|filter| filter.starts_with("$share/")) {
-        let own = shared.splitn(3, '/').nth(2).unwrap_or(ALL_TOPICS);
+        let own = shared.splitn(3, '/').nth(2).unwrap_or(all);
         let message = format!("{shared} would take messages from the other subscribers that share it; look at {own}");
         return Err(Failure::usage(message));
     }
@@ -71,6 +74,7 @@ pub fn open(args: &LookArgs, wake: SyncSender<()>) -> Result<(LookedAt, OpenConn
     // One connector is one connection, whatever the topics are.
     let planned = planned.map_err(|error| Failure::usage(secrets.hidden(&error.to_string())))?.into_iter().next();
     let mut setup = planned.ok_or_else(|| Failure::usage("nothing can be read there"))?.setup;
+    setup.set_schema_compiler(rarog_runtime::schemas::compile);
     setup.set_connect_timeout(Some(args.connect_timeout));
     let failure = Arc::new(Mutex::new(None));
     let name = secrets.hidden(&setup.describe());
@@ -80,7 +84,7 @@ pub fn open(args: &LookArgs, wake: SyncSender<()>) -> Result<(LookedAt, OpenConn
     {
         say_line!("listening on {address}");
     }
-    Ok((LookedAt { connector, name, filters, failure }, source))
+    Ok((LookedAt { connector, name, filters, syntax, failure }, source))
 }
 
 /// Says when a connection comes and goes, and keeps why it has ended.
@@ -125,7 +129,11 @@ fn connector(source: &str) -> Result<Connector, String> {
         "-" => Ok(Connector { name: "input".into(), kind: "stdin".into(), params: Vec::new() }),
         url if is_url && url.starts_with("http") => served(url),
         url if is_url => {
-            let name = if url.starts_with("mqtt") { "broker" } else { "source" };
+            let name = if ["mqtt", "kafka", "nats", "jetstream"].iter().any(|scheme| url.starts_with(scheme)) {
+                "broker"
+            } else {
+                "source"
+            };
             program::connector_of_url(name, url).map_err(|why| format!("{url}: {why}"))
         }
         path => {

@@ -7,6 +7,7 @@
 //! ```
 
 use super::shape::RecordShape;
+use rarog_lang::topic::TopicSyntax;
 use std::collections::BTreeMap;
 
 /// What came at a topic, or at several.
@@ -14,6 +15,7 @@ use std::collections::BTreeMap;
 pub struct TopicRecords {
     /// Levels; `None`: it differs.
     pub levels: Vec<Option<String>>,
+    pub syntax: TopicSyntax,
     /// What their records have in common.
     pub shape: RecordShape,
     /// Messages that were no objects but single values.
@@ -34,13 +36,15 @@ pub struct TopicRecords {
 
 impl TopicRecords {
     /// Nothing so far at a topic. Its levels where `filter` has a `+` are those that the user wants to differ.
-    pub fn new(topic: &str, filter: &str) -> TopicRecords {
-        let mut of_filter = filter.split('/');
-        let level = |level: &str| (of_filter.next() != Some("+")).then(|| level.to_owned());
-        let levels = topic.split('/').map(level).collect();
+    pub fn new(topic: &str, filter: &str, syntax: TopicSyntax) -> TopicRecords {
+        let (separator, any, _) = syntax.marks();
+        let mut of_filter = filter.split(separator);
+        let level = |level: &str| (of_filter.next() != Some(any)).then(|| level.to_owned());
+        let levels = topic.split(separator).map(level).collect();
         let shape = RecordShape::default();
         TopicRecords {
             levels,
+            syntax,
             shape,
             plain: 0,
             is_binary: false,
@@ -87,7 +91,13 @@ pub fn joined(topics: Vec<TopicRecords>) -> Vec<TopicRecords> {
         }
     }
     let mut all: Vec<TopicRecords> = same.into_values().collect();
-    let depth = all.iter().map(|topic| topic.levels.len()).max().unwrap_or(0);
+    // The name of a Kafka topic cannot become a field.
+    let depth = all
+        .iter()
+        .filter(|topic| topic.syntax != TopicSyntax::Kafka)
+        .map(|topic| topic.levels.len())
+        .max()
+        .unwrap_or(0);
     for level in 0..depth {
         let mut groups: BTreeMap<Vec<Option<String>>, Vec<TopicRecords>> = BTreeMap::new();
         for topic in all {
@@ -131,7 +141,7 @@ mod tests {
     /// The topics that come of these, with `+` where they differ.
     fn topics(filter: &str, messages: &[(&str, &str)]) -> Vec<String> {
         let records = messages.iter().map(|(topic, payload)| {
-            let mut records = TopicRecords::new(topic, filter);
+            let mut records = TopicRecords::new(topic, filter, TopicSyntax::Mqtt);
             records.count = 1;
             match serde_json::from_str(payload) {
                 Ok(record) => records.shape.see(&record),

@@ -47,15 +47,11 @@ fn diagnostics_for_people_show_the_place() {
 }
 
 #[test]
-fn connectors_that_cannot_be_opened_yet_keep_no_program_from_a_file() {
+fn mistakes_of_a_kafka_connector_keep_no_program_from_a_file() {
     const PROGRAM: &str = "tests/cases/connector-declared-only/program.vpl";
-    let checked = rarog(&["check", PROGRAM]).exits(0).says(&["W0600", "kafka cannot be opened yet", "--input"]);
+    let checked = rarog(&["check", PROGRAM]).exits(0).says(&["W0600", "connector Orders"]);
     assert!(!checked.stderr.contains("error["), "{}", checked.stderr);
-    rarog(&["run", PROGRAM]).exits(1).says(&[
-        "error[E0600]",
-        "kafka cannot be opened yet",
-        "nats cannot be opened yet",
-    ]);
+    rarog(&["run", PROGRAM]).exits(1).says(&["error[E0600]", "connector Orders"]);
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod faults;
 mod formats;
 mod harness;
 mod http;
+mod logs;
 mod look;
 mod mqtt;
 mod other_brokers;

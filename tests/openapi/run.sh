@@ -54,8 +54,9 @@ serve() { # NAME OPTION…: starts a server
 coordinator="http://127.0.0.1:$(free_port)"
 worker="http://127.0.0.1:$(free_port)"
 serve coordinator coordinator --port "${coordinator##*:}" --raft-data-dir "$work/coordinator"
-serve member server --port 0 --state-dir "$work/member" --worker-id member --coordinator "$coordinator"
-serve worker server --port "${worker##*:}" --state-dir "$work/worker"
+# Random connectors are tested, too, and must reach nothing.
+serve member server --allow-hosts none --port 0 --state-dir "$work/member" --worker-id member --coordinator "$coordinator"
+serve worker server --allow-hosts none --port "${worker##*:}" --state-dir "$work/worker"
 
 mkdir "$work/sensors"
 cat > "$work/sensors/hot.vpl" << 'VPL'

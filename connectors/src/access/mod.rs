@@ -17,6 +17,7 @@ pub use hosts::AddressLimit;
 use folders::resolved;
 use hosts::AllowedHost;
 use std::ffi::OsStr;
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
@@ -47,6 +48,8 @@ pub enum Resource<'r> {
         /// Set by [`AccessPolicy::check`] to the addresses that the host may resolve to.
         limit: &'r mut AddressLimit,
     },
+    /// Servers that a cluster names later. [`AccessPolicy::check`] sets the policy against which each must be checked.
+    AdvertisedServers(&'r mut AccessPolicy),
     /// A port to listen on.
     Port(u16),
 }
@@ -84,6 +87,13 @@ impl AccessPolicy {
         all.into_iter().filter_map(|(is_unlimited, what)| is_unlimited.then_some(what)).collect()
     }
 
+    /// Checks whether a server may be reached at one of its addresses.
+    pub(crate) fn check_address(&self, host: &str, address: SocketAddr) -> Result<(), AccessError> {
+        let mut limit = AddressLimit::default();
+        self.check(Resource::Server { host, port: address.port(), limit: &mut limit })?;
+        limit.among(host, vec![address]).map(drop)
+    }
+
     /// Checks whether a resource may be used.
     pub fn check(&self, resource: Resource<'_>) -> Result<(), AccessError> {
         match resource {
@@ -101,6 +111,10 @@ impl AccessPolicy {
                 let Some(hosts) = &self.hosts else { return Ok(()) };
                 let refusal = || AccessError::Server { host: host.to_owned(), port };
                 *limit = hosts::limit_of(hosts, host, port).ok_or_else(refusal)?;
+                Ok(())
+            }
+            Resource::AdvertisedServers(policy) => {
+                *policy = self.clone();
                 Ok(())
             }
             Resource::Port(port) => {

@@ -5,6 +5,7 @@ use crate::access::Resource;
 use crate::client_identity::ClientIdentity;
 use crate::connector::{ConnectorKind, PlannedSink, Sink, SinkHooks, SinkSetup, Warnings};
 use crate::declaration::KindDeclaration;
+use crate::declaration::TopicSyntax;
 use crate::error::{ConfigError, OpenError};
 use crate::file::{FORMAT, LineSink, LineWriter, WRITTEN, lines_destination};
 use crate::message::{Outcome, Output, Ticket};
@@ -26,7 +27,7 @@ const fn declaration(name: &'static str) -> KindDeclaration {
         pair: None,
         shown: None,
         topic: None,
-        has_wildcards: false,
+        topic_syntax: TopicSyntax::Path,
         source: &[],
         sink: WRITTEN,
     }

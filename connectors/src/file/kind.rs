@@ -11,7 +11,7 @@ use crate::connector::{
     ConnectorKind, Destination, OpenConnectorSource, OutcomeHook, PlannedSink, PlannedSource, Route, Sink, SinkHooks,
     SinkSetup, SourceHooks, SourceSetup, Warnings,
 };
-use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
+use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType, TopicSyntax};
 use crate::error::{ConfigError, ConnectorUrlError, OpenError, ReadError};
 use crate::message::{Outcome, Output};
 use crate::poll::PollSetup;
@@ -71,7 +71,7 @@ static FILE: KindDeclaration = KindDeclaration {
     pair: None,
     shown: None,
     topic: None,
-    has_wildcards: false,
+    topic_syntax: TopicSyntax::Path,
     source: &[],
     sink: WRITTEN,
 };
@@ -87,7 +87,7 @@ static STDIN: KindDeclaration = KindDeclaration {
     pair: None,
     shown: None,
     topic: None,
-    has_wildcards: false,
+    topic_syntax: TopicSyntax::Path,
     source: &[],
     sink: WRITTEN,
 };

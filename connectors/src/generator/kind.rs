@@ -4,7 +4,7 @@ use super::{Generator, GeneratorConfig};
 use crate::access::Resource;
 use crate::client_identity::ClientIdentity;
 use crate::connector::{ConnectorKind, OpenConnectorSource, PlannedSource, Route, SourceHooks, SourceSetup, Warnings};
-use crate::declaration::{KindDeclaration, Parameter, SettingType};
+use crate::declaration::{KindDeclaration, Parameter, SettingType, TopicSyntax};
 use crate::error::{ConfigError, OpenError};
 use crate::file::{NextPiece, TextPiece, WRITTEN};
 use crate::settings::ConnectorSettings;
@@ -52,7 +52,7 @@ static GENERATOR: KindDeclaration = KindDeclaration {
     pair: None,
     shown: None,
     topic: None,
-    has_wildcards: false,
+    topic_syntax: TopicSyntax::Path,
     source: &[],
     sink: WRITTEN,
 };

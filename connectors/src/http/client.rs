@@ -161,7 +161,9 @@ pub(super) async fn connect(target: &HttpTarget) -> Result<HttpConnection, Trans
 }
 
 /// Speaks HTTP over a connection that stands.
-async fn begin(stream: impl Read + Write + Unpin + Send + 'static) -> Result<HttpConnection, TransportError> {
+pub(super) async fn begin(
+    stream: impl Read + Write + Unpin + Send + 'static,
+) -> Result<HttpConnection, TransportError> {
     let (sender, connection) = handshake(stream).await?;
     // Ends with the connection; what goes wrong is reported to the request as well.
     tokio::spawn(async move { _ = connection.await });

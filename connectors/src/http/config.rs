@@ -40,7 +40,7 @@ impl HttpTarget {
     }
 
     /// All that requests to it use.
-    pub(super) fn resources(&mut self) -> Vec<Resource<'_>> {
+    pub(crate) fn resources(&mut self) -> Vec<Resource<'_>> {
         let (host, port) = self.url.address();
         vec![Resource::Server { host, port, limit: &mut self.limit }]
     }

@@ -4,11 +4,12 @@
 //! of errors repeat them.
 
 use super::body::{BodyError, unpacked};
-use super::client::{HttpConnection, connect, request_to, retry_after};
+use super::client::{HttpConnection, begin, connect, request_to, retry_after};
 use super::pages::{append_page, next_page};
 use super::{HttpTarget, Url, tls};
 use crate::access::Resource;
 use crate::connector::SourceHooks;
+use crate::dial::dial;
 use crate::error::{OpenError, TransportError};
 use crate::failure_log::TroubleHook;
 use crate::io_threads::may_block;
@@ -17,6 +18,7 @@ use crate::poll::{PollSetup, PolledSource, PolledText, TEXT_LIMIT_BYTES};
 use crate::request::attempt::{KeyAnswer, KeyServer, json_object};
 use crate::request::{ANSWER_LIMIT_BYTES, RequestClient, RequestError, RequestSetup, queue};
 use crate::text::LineFormat;
+use crate::tls::{TlsFiles, TlsSettingNames};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -27,6 +29,7 @@ use hyper::header::{
 use hyper::http::request::Builder;
 use hyper::http::response::Parts;
 use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::value::RawValue;
 use std::collections::HashSet;
@@ -83,6 +86,29 @@ impl KeyServer for HttpTarget {
             _ => Err(RequestError::Failed(format!("the server answered {status}"))),
         })
     }
+}
+
+/// Gets `uri`, or posts JSON to it, over a connection of its own. `ca` names the setting for the certificates.
+pub(crate) async fn exchange(
+    target: &HttpTarget,
+    (files, ca): (&TlsFiles, &'static str),
+    uri: &str,
+    json: Option<Bytes>,
+) -> Result<(StatusCode, Bytes), TransportError> {
+    let (host, port) = target.url.address();
+    let stream = dial(host, port, &target.limit).await?;
+    let mut connection = match target.url.is_secure() {
+        true => {
+            let config = (files.client()?.into(), TlsSettingNames { ca, ..tls::NAMES });
+            begin(TokioIo::new(tls::connect_with(config, host, stream).await?)).await?
+        }
+        false => begin(TokioIo::new(stream)).await?,
+    };
+    let target = HttpTarget { method: if json.is_some() { "POST" } else { "GET" }.into(), ..target.clone() };
+    let request =
+        Request::builder().uri(uri).header(ACCEPT, "application/json").header(CONTENT_TYPE, "application/json");
+    let response = connection.send_request(request_to(&target, request, json.unwrap_or_default())?).await?;
+    Ok((response.status(), whole(response.into_body(), TEXT_LIMIT_BYTES).await?))
 }
 
 /// A URL that gives all rows of a table.

@@ -10,7 +10,7 @@ use crate::connector::{
     ConnectionState, ConnectorKind, Destination, MessageCounts, MessageSource, OpenConnectorSource, PlannedSink,
     PlannedSource, Route, Sink, SinkHooks, SinkSetup, SourceHooks, SourceSetup, Warnings,
 };
-use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
+use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType, TopicSyntax};
 use crate::error::{ConfigError, ConnectorUrlError, OpenError};
 use crate::failure_log::TroubleReport;
 use crate::file::line_format;
@@ -18,6 +18,7 @@ use crate::message::{Message, Output, Receipt};
 use crate::output_topic::TemplateKind;
 use crate::poll::PollSetup;
 use crate::poll::repeat::FETCH_TIMEOUT;
+use crate::probe::{ConnectProbe, Probe, ProbeStep};
 use crate::request::{RequestSetup, concurrency, concurrency_parameter};
 use crate::settings::{
     ConnectorSettings, NamedSettings, PATH_PER_OUTPUT, SettingValue, WHOLE_MESSAGES, name_in_braces,
@@ -97,7 +98,7 @@ static DECLARATION: KindDeclaration = KindDeclaration {
     pair: None,
     shown: None,
     topic: Some("path"),
-    has_wildcards: false,
+    topic_syntax: TopicSyntax::Path,
     source: &[],
     sink: &[Guarantee {
         when: &[],
@@ -139,6 +140,16 @@ impl ConnectorKind for HttpKind {
     fn requests(&self, settings: &ConnectorSettings) -> Result<Box<dyn RequestSetup>, ConfigError> {
         let target = fetched_target(settings, settings.text("method")?)?;
         Ok(Box::new(HttpKeys { target, concurrency: concurrency(settings)? }))
+    }
+
+    fn probe(&self, settings: &ConnectorSettings) -> Result<Box<dyn Probe>, ConfigError> {
+        let target = fetched_target(settings, None)?;
+        Ok(Box::new(ConnectProbe {
+            steps: ProbeStep::those([target.url.is_secure(), false, false, false]),
+            target,
+            resources: HttpTarget::resources,
+            attempt: |target| Box::pin(async { Ok(super::client::connect(target).await.map(drop)?) }),
+        }))
     }
 
     fn polled(&self, settings: &ConnectorSettings) -> Option<Result<Box<dyn PollSetup>, ConfigError>> {

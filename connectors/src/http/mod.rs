@@ -21,6 +21,7 @@ mod url;
 pub use body::MESSAGE_LIMIT_BYTES;
 pub(crate) use client::with_cause;
 pub use config::{HttpSinkConfig, HttpTarget, TargetError};
+pub(crate) use fetch::exchange;
 pub use kind::{HttpKind, webhook};
 pub use request::BODY_LIMIT_BYTES;
 pub use sink::{HttpSink, HttpSinkCounters};

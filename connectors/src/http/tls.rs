@@ -10,7 +10,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 /// How authorities are given here; a client has no certificate.
-const NAMES: TlsSettingNames =
+pub(super) const NAMES: TlsSettingNames =
     TlsSettingNames { ca: "SSL_CERT_FILE", identity: "a client certificate, which HTTP requests do not support" };
 
 /// The configuration of all connections; the error says why there is none.
@@ -31,8 +31,17 @@ pub(crate) fn check() -> Result<(), TlsError> {
 
 /// Speaks TLS over a connection to this host.
 pub(crate) async fn connect(host: &str, stream: TcpStream) -> Result<TlsStream<TcpStream>, TransportError> {
+    connect_with((config()?, NAMES), host, stream).await
+}
+
+/// Like [`connect`], with a configuration of its own.
+pub(super) async fn connect_with(
+    (config, names): (Arc<ClientConfig>, TlsSettingNames),
+    host: &str,
+    stream: TcpStream,
+) -> Result<TlsStream<TcpStream>, TransportError> {
     let name = ServerName::try_from(host.to_owned())
         .map_err(|error| TransportError::Handshake(format!("host {host}: {error}")))?;
-    let connected = TlsConnector::from(config()?).connect(name, stream).await;
-    connected.map_err(|error| TransportError::of_io(error, NAMES))
+    let connected = TlsConnector::from(config).connect(name, stream).await;
+    connected.map_err(|error| TransportError::of_io(error, names))
 }

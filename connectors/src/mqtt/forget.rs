@@ -3,6 +3,10 @@
 //! Connects once with clean start and no expiry and leaves again. Invariant: the answer is `Ok`
 //! only after the broker has accepted that connection, so the session is gone.
 
+use super::config::Address;
+use super::loss::REFUSED;
+use crate::dial::dial;
+use crate::probe::{ProbeStep, StepFailure};
 use std::time::{Duration, Instant};
 
 use rumqttc::Outgoing;
@@ -33,15 +37,7 @@ async fn try_until(config: &MqttConfig, timeout: Duration) -> Result<(), MqttErr
     let (mut backoff, mut reason) = (Backoff::default(), "no answer".to_owned());
     for address in config.addresses.iter().cycle() {
         let left = deadline.saturating_duration_since(Instant::now());
-        let terms = SessionTerms {
-            clean_start: true,
-            expiry: Duration::ZERO,
-            receive_maximum: 1,
-            manual_acks: true,
-            in_flight: 1,
-        };
-        let visit = async { visit(ClientOptions::new(config, address, terms)?).await };
-        match tokio::time::timeout(left, visit).await {
+        match tokio::time::timeout(left, visit(config, address)).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(loss)) => reason = format!("{address}: {}", loss.reason),
             Err(_) => break,
@@ -55,9 +51,27 @@ async fn try_until(config: &MqttConfig, timeout: Duration) -> Result<(), MqttErr
     Err(MqttError::ConnectTimeout { broker: broker_text(&config.addresses), after: timeout, reason })
 }
 
-/// One connection: in, accepted, out.
-async fn visit(options: ClientOptions) -> Result<(), ConnectionLoss> {
-    let (client, mut connection, _) = connect(options, 1).await?;
+/// Tests the connection to each broker, with a client id that has no session.
+pub(super) async fn probe(config: &MqttConfig) -> Result<(), StepFailure> {
+    for address in &config.addresses {
+        let at = |failure: StepFailure| failure.step.fails(format_args!("{address}: {}", failure.reason));
+        dial(&address.host, address.port, &address.limit).await.map_err(|error| at(error.into()))?;
+        let Err(ConnectionLoss { reason, .. }) = visit(config, address).await else { continue };
+        let step = match reason.starts_with(REFUSED) {
+            true => ProbeStep::Login,
+            false if address.secure => ProbeStep::Tls,
+            false => ProbeStep::Connection,
+        };
+        return Err(at(step.fails(reason)));
+    }
+    Ok(())
+}
+
+/// One connection with a clean session: in, accepted, out.
+async fn visit(config: &MqttConfig, address: &Address) -> Result<(), ConnectionLoss> {
+    let terms =
+        SessionTerms { clean_start: true, expiry: Duration::ZERO, receive_maximum: 1, manual_acks: true, in_flight: 1 };
+    let (client, mut connection, _) = connect(ClientOptions::new(config, address, terms)?, 1).await?;
     // The session went with the CONNACK; a failure from here on changes nothing.
     if client.disconnect().await.is_ok() {
         while let Ok(event) = connection.poll().await {

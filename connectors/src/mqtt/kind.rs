@@ -18,8 +18,9 @@ use crate::client_identity::{ClientIdentity, MarkerTopics, ReplicaShare};
 use crate::connector::{
     ConnectionError, ConnectorKind, Destination, LeftSession, PlannedSink, PlannedSource, Route, Warnings,
 };
-use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
+use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType, TopicSyntax};
 use crate::error::{ConfigError, ConnectorUrlError, SessionError};
+use crate::probe::{ConnectProbe, Probe, ProbeStep};
 use crate::settings::{ConnectorSettings, FOR_TABLE, NamedSettings, SettingValue};
 use crate::tls::TlsFiles;
 use std::collections::{HashMap, HashSet};
@@ -130,7 +131,7 @@ static DECLARATION: KindDeclaration = KindDeclaration {
     pair: Some(["cert_file", "key_file"]),
     shown: Some("topic"),
     topic: Some("topic"),
-    has_wildcards: true,
+    topic_syntax: TopicSyntax::Mqtt,
     source: &[
         Guarantee {
             when: &[("qos", "0")],
@@ -238,6 +239,16 @@ impl ConnectorKind for MqttKind {
             PlannedSink { connector, setup: Box::new(MqttSinkEnd(config)), destinations }
         };
         Ok(connections.into_iter().map(planned).collect())
+    }
+
+    fn probe(&self, settings: &ConnectorSettings) -> Result<Box<dyn Probe>, ConfigError> {
+        let target = connection(&ClientIdentity::of_observer(), settings, ConnectionEnd::Source)?;
+        Ok(Box::new(ConnectProbe {
+            steps: ProbeStep::those([target.addresses.iter().any(|address| address.secure), true, false, false]),
+            target,
+            resources: MqttConfig::resources,
+            attempt: |config| Box::pin(super::forget::probe(config)),
+        }))
     }
 
     fn remove_session(&self, connector: &ConnectorSettings, session: &LeftSession<'_>) -> Result<bool, SessionError> {

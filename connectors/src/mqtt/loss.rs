@@ -11,6 +11,7 @@ use std::error::Error;
 /// How the parameters of connectors name certificates.
 const NAMES: tls::TlsSettingNames = tls::TlsSettingNames { ca: "ca_file", identity: "cert_file and key_file" };
 const CLOSED: &str = "the broker closed the connection";
+pub(super) const REFUSED: &str = "the broker refused the connection";
 const USE_311: &str = "if the broker does not support MQTT 5 (NATS, RabbitMQ before 3.13), set protocol: \"3.1.1\"";
 
 #[derive(Debug)]
@@ -62,7 +63,7 @@ impl ConnectionLoss {
     }
 
     fn refused(code: &impl std::fmt::Debug) -> Self {
-        Self { reason: format!("the broker refused the connection: {code:?}"), kind: EndKind::Refused }
+        Self { reason: format!("{REFUSED}: {code:?}"), kind: EndKind::Refused }
     }
 
     /// The broker ended it without a word.

@@ -50,6 +50,8 @@ pub use config::{Address, AddressError, EchoConfig, MqttConfig, Protocol, SinkCo
 pub use encoding::{PacketPosition, PublishOptions, Qos};
 pub use forget::forget;
 pub use kind::MqttKind;
+#[cfg(feature = "kafka")]
+pub(crate) use permit::PermitCheck;
 pub use permit::{Permission, PermissionRequest, Permit, WAITING_FOR_OWNER};
 pub use sink::{CloseReport, MqttSink};
 pub use source::{MqttSource, is_filter};

@@ -7,11 +7,12 @@ use super::target::{TableTarget, quoted_table};
 use crate::client_id::ConnectionEnd;
 use crate::client_identity::ClientIdentity;
 use crate::connector::{ConnectorKind, Destination, PlannedSink, PlannedSource, Warnings};
-use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
+use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType, TopicSyntax};
 use crate::error::{ConfigError, ConnectorUrlError};
 use crate::message::SendOptions;
 use crate::poll::PollSetup;
 use crate::poll::repeat::FETCH_TIMEOUT;
+use crate::probe::Probe;
 use crate::request::{RequestSetup, concurrency, concurrency_parameter};
 use crate::server_login::{CA_FILE, CERT_FILE, KEY_FILE, PASSWORD, PASSWORD_FILE};
 use crate::server_url::parameters_of_url;
@@ -72,7 +73,7 @@ pub static POSTGRES: KindDeclaration = KindDeclaration {
     pair: Some(["cert_file", "key_file"]),
     shown: None,
     topic: None,
-    has_wildcards: false,
+    topic_syntax: TopicSyntax::Path,
     source: &[],
     sink: &[
         Guarantee {
@@ -134,7 +135,7 @@ impl ConnectorKind for PostgresKind {
                 let client_id = (client.client_id)("", &settings.connector, ConnectionEnd::OnceSink);
                 let (config, limit) =
                     (PostgresConfig::new(settings)?, settings.duration("timeout")?.unwrap_or(FETCH_TIMEOUT));
-                sinks.push((settings, PostgresSetup::new(config, limit, delivery(settings)?, client_id), Vec::new()));
+                sinks.push((settings, PostgresSetup::new(config, limit, delivery(settings)?, &client_id), Vec::new()));
             }
             let (first, setup, destinations) = &mut sinks[place];
             if delivery(first)? != delivery(settings)? {
@@ -161,6 +162,10 @@ impl ConnectorKind for PostgresKind {
         let why = ".enrich needs a query with $1 for the key: query: \"SELECT * FROM users WHERE id = $1\"";
         let sql = settings.text("query")?.filter(|sql| takes_key(sql)).ok_or_else(|| settings.invalid(why))?;
         Ok(Box::new(KeyQuery { config, sql, concurrency: concurrency(settings)? }))
+    }
+
+    fn probe(&self, settings: &ConnectorSettings) -> Result<Box<dyn Probe>, ConfigError> {
+        super::probe::probe(settings)
     }
 
     fn polled(&self, settings: &ConnectorSettings) -> Option<Result<Box<dyn PollSetup>, ConfigError>> {

@@ -12,6 +12,7 @@ mod json;
 mod kind;
 mod login;
 mod position;
+mod probe;
 mod queries;
 mod rows;
 mod sink;

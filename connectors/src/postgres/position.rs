@@ -4,9 +4,9 @@
 
 use super::connection::{PostgresConnection, Transaction};
 use super::target::{columns_of, execute, select};
-use crate::connector::ConnectionError;
 use crate::message::Output;
-use crate::queued_sink::Interruption;
+use crate::once::{WrittenPosition, position};
+use crate::reconnect::Interruption;
 use postgres_protocol::escape::escape_literal;
 use serde::Deserialize;
 use std::io;
@@ -18,72 +18,42 @@ const DEFINITION: &str = "CREATE TABLE IF NOT EXISTS rarog_positions \
 const ADVANCE: &str = "INSERT INTO rarog_positions AS p (writer, position) VALUES ($1, $2) ON CONFLICT (writer) \
     DO UPDATE SET position = CASE p.position WHEN $3 THEN excluded.position END, updated_at = now()";
 
-pub(super) struct WriterPosition {
-    writer: String,
-    stored: i64,
-    /// The last output that an earlier run or connection may have written.
-    uncertain: i64,
+/// Reads the position. It ends a transaction that a predecessor has left open, which would hold its lock for ever.
+pub(super) async fn load(
+    written: &mut WrittenPosition,
+    connection: &mut PostgresConnection,
+) -> Result<(), Interruption> {
+    #[derive(Deserialize)]
+    struct Stored {
+        position: i64,
+    }
+    if columns_of(connection, TABLE).await?.is_empty() {
+        execute(connection, DEFINITION).await?.map_err(|rejected| {
+            let remedy = "grant CREATE on the schema, or set delivery: \"at_least_once\"";
+            Interruption::Retry(format!("cannot create {TABLE}: {}; {remedy}", rejected.message))
+        })?;
+    }
+    let own_row = format!("FROM {TABLE} WHERE writer = {}", escape_literal(written.writer.as_str()));
+    let holder =
+        format!("FROM pg_stat_activity WHERE usename = current_user AND backend_xid = (SELECT xmax {own_row})");
+    // If it is refused, the predecessor still cannot commit after this writer.
+    _ = execute(connection, &format!("SELECT pg_terminate_backend(pid) {holder}")).await?;
+    let stored: Vec<Stored> = select(connection, &format!("SELECT position {own_row}")).await?;
+    written.stored = stored.first().map_or(0, |stored| stored.position);
+    if stored.is_empty() {
+        let row = format!(
+            "INSERT INTO {TABLE} VALUES ({}, 0) ON CONFLICT DO NOTHING",
+            escape_literal(written.writer.as_str())
+        );
+        execute(connection, &row).await??;
+    }
+    Ok(())
 }
 
-/// The tags of an outbox differ only in their lower 63 bits.
-fn position(output: &Output) -> i64 {
-    (output.tag & (u64::MAX >> 1)) as i64
-}
-
-impl WriterPosition {
-    pub(super) fn new(writer: String, taken_over: &[Output]) -> WriterPosition {
-        WriterPosition { writer, stored: 0, uncertain: taken_over.last().map_or(0, position) }
-    }
-
-    /// Reads the position. It ends a transaction that a predecessor has left open, which would hold its lock for ever.
-    pub(super) async fn load(&mut self, connection: &mut PostgresConnection) -> Result<(), Interruption> {
-        #[derive(Deserialize)]
-        struct Stored {
-            position: i64,
-        }
-        if columns_of(connection, TABLE).await?.is_empty() {
-            execute(connection, DEFINITION).await?.map_err(|rejected| {
-                let remedy = "grant CREATE on the schema, or set delivery: \"at_least_once\"";
-                Interruption::Retry(format!("cannot create {TABLE}: {}; {remedy}", rejected.message))
-            })?;
-        }
-        let own_row = format!("FROM {TABLE} WHERE writer = {}", escape_literal(&self.writer));
-        let holder =
-            format!("FROM pg_stat_activity WHERE usename = current_user AND backend_xid = (SELECT xmax {own_row})");
-        // If it is refused, the predecessor still cannot commit after this writer.
-        _ = execute(connection, &format!("SELECT pg_terminate_backend(pid) {holder}")).await?;
-        let stored: Vec<Stored> = select(connection, &format!("SELECT position {own_row}")).await?;
-        self.stored = stored.first().map_or(0, |stored| stored.position);
-        if stored.is_empty() {
-            let row =
-                format!("INSERT INTO {TABLE} VALUES ({}, 0) ON CONFLICT DO NOTHING", escape_literal(&self.writer));
-            execute(connection, &row).await??;
-        }
-        Ok(())
-    }
-
-    /// Returns how many of the first outputs are in the database already.
-    pub(super) fn written(&self, outputs: &[Output]) -> Result<usize, Interruption> {
-        let count = outputs.partition_point(|output| position(output) <= self.stored);
-        if outputs[..count].last().is_none_or(|last| position(last) <= self.uncertain) {
-            return Ok(count);
-        }
-        Err(Interruption::Permanent(ConnectionError::TakenOver(format!(
-            "another process writes to the database as {}; it runs from a copy of this pipeline's checkpoints",
-            self.writer
-        ))))
-    }
-
-    /// Adds the first statement of the transaction that ends with `last`.
-    pub(super) fn advance(&mut self, last: &Output, transaction: &mut Transaction) -> io::Result<()> {
-        self.uncertain = self.uncertain.max(position(last));
-        transaction.prepare(ADVANCE)?;
-        transaction.execute(
-            [self.writer.clone(), position(last).to_string(), self.stored.to_string()].map(|text| Some(text.into())),
-        )
-    }
-
-    pub(super) fn committed(&mut self, last: &Output) {
-        self.stored = position(last);
-    }
+/// Adds the first statement of the transaction that ends with `last`.
+pub(super) fn advance(written: &mut WrittenPosition, last: &Output, transaction: &mut Transaction) -> io::Result<()> {
+    written.attempt(last);
+    transaction.prepare(ADVANCE)?;
+    let values = [written.writer.as_str().into(), position(last).to_string(), written.stored.to_string()];
+    transaction.execute(values.map(|text| Some(text.into())))
 }

@@ -5,16 +5,17 @@
 use super::config::PostgresConfig;
 use super::connection::{PostgresConnection, QueryRejected, Transaction};
 use super::login::connect;
-use super::position::WriterPosition;
+use super::position;
 use super::rows::{RowBatch, RowChange};
 use super::target::{OpenTable, TableTarget};
 use crate::access::Resource;
 use crate::connector::{Sink, SinkHooks, SinkSetup};
 use crate::error::{OpenError, TransportError};
 use crate::message::Output;
+use crate::once::{WriterName, WrittenPosition};
 use crate::poll::TEXT_LIMIT_BYTES;
-use crate::queued_sink::{Interruption, OutputWriter, QueuedSink, SinkQueue};
-use crate::random::SplitMix64;
+use crate::queued_sink::{OutputWriter, QueuedSink, SinkQueue};
+use crate::reconnect::Interruption;
 use crate::server_login::transport_error;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,19 +40,16 @@ pub(super) struct PostgresSetup {
     time_limit: Duration,
     pub(super) targets: Vec<Arc<TableTarget>>,
     delivery: Delivery,
-    /// The pipeline's name at the server.
-    client_id: String,
-    /// The client id and a random suffix, which checkpoints pass on. Tags increase only within one such lineage.
-    writer: String,
+    writer: WriterName,
     taken_over: Vec<Output>,
     connect_timeout: Option<Duration>,
 }
 
 impl PostgresSetup {
-    pub(super) fn new(config: PostgresConfig, time_limit: Duration, delivery: Delivery, client_id: String) -> Self {
-        let writer = format!("{client_id}/{:016x}", SplitMix64::from_process().next_u64());
+    pub(super) fn new(config: PostgresConfig, time_limit: Duration, delivery: Delivery, client_id: &str) -> Self {
+        let writer = WriterName::new(client_id);
         let (targets, taken_over) = (Vec::new(), Vec::new());
-        PostgresSetup { config, time_limit, targets, delivery, client_id, writer, taken_over, connect_timeout: None }
+        PostgresSetup { config, time_limit, targets, delivery, writer, taken_over, connect_timeout: None }
     }
 }
 
@@ -79,13 +77,11 @@ impl SinkSetup for PostgresSetup {
     }
 
     fn sender_id(&self) -> String {
-        if self.delivers_once() { self.writer.clone() } else { String::new() }
+        if self.delivers_once() { self.writer.as_str().into() } else { String::new() }
     }
 
     fn take_over(&mut self, outputs: Vec<Output>, sender: &str) -> Vec<Output> {
-        if sender.rsplit_once('/').is_some_and(|(client_id, _)| client_id == self.client_id) {
-            self.writer = sender.into();
-        }
+        self.writer.inherit(sender);
         let is_known = |output: &Output| self.targets.iter().any(|target| target.topic == output.topic);
         let (known, refused): (Vec<_>, _) = outputs.into_iter().partition(is_known);
         self.taken_over.extend(known);
@@ -96,7 +92,7 @@ impl SinkSetup for PostgresSetup {
     fn open(mut self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
         self.config.check()?;
         let (taken_over, connect_timeout) = (std::mem::take(&mut self.taken_over), self.connect_timeout);
-        let position = self.delivers_once().then(|| WriterPosition::new(self.writer.clone(), &taken_over));
+        let position = self.delivers_once().then(|| WrittenPosition::new(self.writer.clone(), &taken_over));
         let writer = TableWriter { setup: *self, position, has_connected: false };
         Ok(Box::new(QueuedSink::start(writer, &taken_over, connect_timeout, hooks)?))
     }
@@ -104,7 +100,7 @@ impl SinkSetup for PostgresSetup {
 
 struct TableWriter {
     setup: PostgresSetup,
-    position: Option<WriterPosition>,
+    position: Option<WrittenPosition>,
     has_connected: bool,
 }
 
@@ -137,7 +133,7 @@ impl OutputWriter for TableWriter {
             })?);
         }
         if let Some(position) = &mut self.position {
-            position.load(&mut connection).await?;
+            position::load(position, &mut connection).await?;
         }
         self.has_connected = true;
         Ok(WriterSession { connection, tables })
@@ -182,7 +178,10 @@ impl TableWriter {
         queue.confirm(batch.drain(..written).as_slice());
         let Some(last) = batch.last().cloned() else { return Ok(Ok(())) };
         let mut transaction = Transaction::default();
-        self.position.iter_mut().try_for_each(|of| of.advance(&last, &mut transaction)).map_err(transport_error)?;
+        self.position
+            .iter_mut()
+            .try_for_each(|of| position::advance(of, &last, &mut transaction))
+            .map_err(transport_error)?;
         let (transaction, unfit) = statements(transaction, &session.tables, batch).map_err(transport_error)?;
         if !unfit.is_empty() {
             // The column may have been added since the connection was made.

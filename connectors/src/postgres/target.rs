@@ -3,7 +3,7 @@
 use super::connection::{PostgresConnection, QueryRejected, Transaction};
 use crate::connector::ConnectionError;
 use crate::error::ConfigError;
-use crate::queued_sink::Interruption;
+use crate::reconnect::Interruption;
 use crate::server_login::transport_error;
 use crate::settings::{CHANGES, ConnectorSettings, FIELDS, FieldType, SettingValue};
 use postgres_protocol::escape::{escape_identifier, escape_literal};

@@ -2,8 +2,10 @@
 
 use super::keys::RedisKeys;
 use crate::connector::ConnectorKind;
-use crate::declaration::{KindDeclaration, Parameter};
+use crate::declaration::{KindDeclaration, Parameter, TopicSyntax};
 use crate::error::{ConfigError, ConnectorUrlError};
+use crate::probe::{ConnectProbe, Probe, ProbeStep};
+use crate::request::attempt::KeyServer;
 use crate::request::{RequestSetup, concurrency, concurrency_parameter};
 use crate::server_login::{CA_FILE, CERT_FILE, KEY_FILE, PASSWORD, PASSWORD_FILE, ServerLogin};
 use crate::server_url::{ServerUrl, parameters_of_url};
@@ -35,7 +37,7 @@ static DECLARATION: KindDeclaration = KindDeclaration {
     pair: Some(["cert_file", "key_file"]),
     shown: None,
     topic: None,
-    has_wildcards: false,
+    topic_syntax: TopicSyntax::Path,
     source: &[],
     sink: &[],
 };
@@ -58,18 +60,32 @@ impl ConnectorKind for RedisKind {
     }
 
     fn requests(&self, settings: &ConnectorSettings) -> Result<Box<dyn RequestSetup>, ConfigError> {
-        let url = ServerUrl::parse(&settings.text("url")?.unwrap_or_default()).map_err(|why| settings.invalid(why))?;
-        let database = if url.path.is_empty() { Ok(0) } else { url.path.parse() };
-        let ("" | "redis" | "rediss", Ok(database), []) = (&*url.scheme, database, &url.options[..]) else {
-            return Err(settings.invalid("write the url as redis://host:port/NUMBER, or with rediss:// for TLS"));
-        };
-        let login = ServerLogin::new(settings, &url, DEFAULT_PORT)?;
-        Ok(Box::new(RedisKeys {
-            is_secure: url.scheme == "rediss" || login.names_certificates(),
-            login,
-            database,
-            prefix: settings.text("key_prefix")?.unwrap_or_default(),
-            concurrency: concurrency(settings)?,
+        Ok(Box::new(keys(settings)?))
+    }
+
+    fn probe(&self, settings: &ConnectorSettings) -> Result<Box<dyn Probe>, ConfigError> {
+        let target = keys(settings)?;
+        Ok(Box::new(ConnectProbe {
+            steps: ProbeStep::those([target.is_secure, true, false, false]),
+            target,
+            resources: |keys| keys.login.resources(),
+            attempt: |keys| Box::pin(async { Ok(keys.connect().await.map(drop)?) }),
         }))
     }
+}
+
+fn keys(settings: &ConnectorSettings) -> Result<RedisKeys, ConfigError> {
+    let url = ServerUrl::parse(&settings.text("url")?.unwrap_or_default()).map_err(|why| settings.invalid(why))?;
+    let database = if url.path.is_empty() { Ok(0) } else { url.path.parse() };
+    let ("" | "redis" | "rediss", Ok(database), []) = (&*url.scheme, database, &url.options[..]) else {
+        return Err(settings.invalid("write the url as redis://host:port/NUMBER, or with rediss:// for TLS"));
+    };
+    let login = ServerLogin::new(settings, &url, DEFAULT_PORT)?;
+    Ok(RedisKeys {
+        is_secure: url.scheme == "rediss" || login.names_certificates(),
+        login,
+        database,
+        prefix: settings.text("key_prefix")?.unwrap_or_default(),
+        concurrency: concurrency(settings)?,
+    })
 }

@@ -7,9 +7,11 @@ use crate::connector::{
     ConnectorKind, Destination, OpenConnectorSource, PlannedSink, PlannedSource, Route, Sink, SinkHooks, SinkSetup,
     SourceHooks, SourceSetup, Warnings,
 };
-use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
+use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType, TopicSyntax};
+use crate::dial::dial;
 use crate::error::{ConfigError, ConnectorUrlError, OpenError};
 use crate::host_port::UrlHost;
+use crate::probe::{ConnectProbe, Probe};
 use crate::queued_sink::QueuedSink;
 use crate::settings::{ConnectorSettings, NamedSettings, SettingValue};
 use std::sync::Arc;
@@ -42,7 +44,7 @@ static DECLARATION: KindDeclaration = KindDeclaration {
     pair: None,
     shown: Some("port"),
     topic: None,
-    has_wildcards: false,
+    topic_syntax: TopicSyntax::Path,
     source: &[Guarantee {
         when: &[],
         text: "at most once: in-flight data is lost when rarog stops or the connection closes",
@@ -92,6 +94,17 @@ impl ConnectorKind for TcpKind {
             sources.push(PlannedSource { connector, setup: Box::new(address), routes: vec![route] });
         }
         Ok(sources)
+    }
+
+    fn probe(&self, settings: &ConnectorSettings) -> Result<Box<dyn Probe>, ConfigError> {
+        Ok(Box::new(ConnectProbe {
+            steps: Vec::new(),
+            target: TcpServer { address: address(settings)?, connect_timeout: None },
+            resources: TcpServer::resources,
+            attempt: |TcpServer { address, .. }| {
+                Box::pin(async { Ok(dial(&address.host, address.port, &address.limit).await.map(drop)?) })
+            },
+        }))
     }
 
     fn sinks(

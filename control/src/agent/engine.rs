@@ -9,7 +9,9 @@
 //!   this placement is the owner.
 
 use super::copies::{CopyStore, Segment, SegmentId};
+use crate::api::types::ConnectorTest;
 use crate::model::ids::{EpochNumber, PipelineKey, WorkerId};
+use crate::model::spec::ConnectorSpec;
 use crate::model::state::{CheckpointId, ClientSession, Phase, Tombstone};
 use crate::seams::Pending;
 use crate::wire::{InstallOrder, OwnershipVerdict, WorkerMetrics};
@@ -275,6 +277,11 @@ pub trait Engine: Send + Sync {
     /// Removes the session of this name ([`crate::model::names::session`]) at its broker. One that has
     /// [moved](Tombstone::moved) is left alone if somebody comes for it.
     fn remove_session(&self, session: &str, tombstone: &Tombstone);
+
+    /// Connects to the server of a connector, without reading or writing data. Fails if the test cannot be run.
+    fn test_connector(&self, _connector: ConnectorSpec) -> Pending<'static, Result<ConnectorTest, Refused>> {
+        Box::pin(std::future::ready(Err(Refused::Cannot("this worker cannot test connectors".into()))))
+    }
 
     /// What all pipelines do.
     fn metrics(&self) -> WorkerMetrics;

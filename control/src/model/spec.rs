@@ -84,10 +84,11 @@ pub struct ConnectorSpec {
 }
 
 /// Parameters whose values must not show.
-pub const SECRET_PARAMS: [&str; 6] = ["password", "token", "api_key", "secret", "credentials", "headers"];
+pub const SECRET_PARAMS: [&str; 8] =
+    ["password", "token", "api_key", "secret", "credentials", "headers", "sasl_password", "registry_password"];
 
 /// Parameters that hold URLs, whose paths may be secrets.
-pub const URL_PARAMS: [&str; 2] = ["url", "base_url"];
+pub const URL_PARAMS: [&str; 4] = ["url", "base_url", "servers", "brokers"];
 
 /// What stands for a value that must not show.
 pub const HIDDEN: &str = "***";

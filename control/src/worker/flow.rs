@@ -6,6 +6,7 @@ use super::inspection::LocalState;
 use super::{CallDurations, FoundRows, OutputWatch, RowRequest, WorkerApi, logs};
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
+use crate::api::types::PartitionLag;
 use crate::api::types::{FlowCounters, FlowList, OperatorFlow, RecordFilter, StreamClock};
 use crate::model::ids::PipelineKey;
 use axum::Json;
@@ -54,6 +55,7 @@ pub struct PipelineFlow {
     pub missing_cells: u64,
     /// Gaps in the sequence numbers of Sparkplug nodes.
     pub sequence_gaps: u64,
+    pub partitions: Vec<PartitionLag>,
 }
 
 /// Looks into pipelines that run.
@@ -118,6 +120,7 @@ pub(super) async fn flows(State(worker): State<Arc<WorkerApi>>) -> Json<FlowList
             processing_time_ns: flow.processing_time_ns(),
             state_bytes: flow.state_bytes(),
             lag_ms: flow.lag_ms(),
+            partitions: flow.partitions,
             group_name: None,
             worker_id: None,
         })

@@ -61,6 +61,7 @@ pub fn graph(plan: &Plan, flow: Option<&PipelineFlow>) -> PipelineGraph {
         event_times: flow.map(|flow| flow.event_times.clone()),
         events_in: flow.map(|flow| flow.events_in),
         at_ns: flow.map(|flow| flow.at_ns),
+        partitions: flow.map(|flow| flow.partitions.clone()).unwrap_or_default(),
     }
 }
 

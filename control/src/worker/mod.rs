@@ -5,6 +5,7 @@
 //!                       └──> Placed                     what the cluster has placed here: to be read, not to be changed
 //! ```
 
+mod connector_test;
 mod exposition;
 mod flow;
 pub(crate) mod graph;

@@ -4,6 +4,7 @@
 
 use super::exposition::{CallDurations, counter, gauge, labels, summary, summary_with_quantiles};
 use super::{CheckpointPauses, OperatorFlow, PipelineFlow};
+use crate::api::types::PartitionLag;
 use rarog_lang::plan::{Node, Op, Plan, Stream};
 
 /// A pipeline that runs.
@@ -66,6 +67,17 @@ pub fn text(pipelines: &[RunningPipeline]) -> String {
                 it.flow.ignored_removals.iter().map(|(table, count)| (it.labels(&[("table", table)]), *count))
             }),
         ),
+        gauge(
+            "rarog_partition_lag",
+            "Records of a partition that wait to be read.",
+            u64::max,
+            pipelines.iter().flat_map(|it| it.by_partition(|of| of.lag)),
+        ),
+        counter(
+            "rarog_partition_records_skipped_total",
+            "Records of a partition that the server deleted before they were read.",
+            pipelines.iter().flat_map(|it| it.by_partition(|of| of.skipped)),
+        ),
         summary_with_quantiles(
             "rarog_checkpoint_pause_seconds",
             "Time for which a checkpoint pauses a pipeline.",
@@ -77,6 +89,13 @@ pub fn text(pipelines: &[RunningPipeline]) -> String {
 }
 
 impl RunningPipeline<'_> {
+    fn by_partition(&self, value: fn(&PartitionLag) -> u64) -> impl Iterator<Item = (String, u64)> {
+        self.flow.partitions.iter().map(move |of| {
+            let own = [("connector", &*of.connector), ("topic", &*of.topic), ("partition", &of.partition.to_string())];
+            (self.labels(&own), value(of))
+        })
+    }
+
     fn labels(&self, own: &[(&str, &str)]) -> String {
         labels(own.iter().copied().chain([("group", self.group), ("pipeline", self.name)]))
     }

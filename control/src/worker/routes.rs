@@ -2,7 +2,7 @@
 
 use super::http::usage;
 use super::http::{deploy, event, events, health, list, pipeline_metrics, prometheus, ready, reload, remove, show};
-use super::{WorkerApi, flow, letters, states, transfers};
+use super::{WorkerApi, connector_test, flow, letters, states, transfers};
 use crate::api::auth::Access::{self, Open};
 use crate::api::auth::ApiKeys;
 use crate::api::auth::Role::{Operator, Viewer};
@@ -59,6 +59,10 @@ pub fn routes() -> Vec<ApiRoute<Arc<WorkerApi>>> {
             .gives::<types::LocalPipelineMetrics>(200)
             .fails(&[404]),
         get("/flows", Viewer, flow::flows).says("Get the live counters of all pipelines").gives::<types::FlowList>(200),
+        post("/connector-tests", Operator, connector_test::test)
+            .says("Test whether this worker can use a connector")
+            .takes::<types::ConnectorView>()
+            .gives::<types::ConnectorTest>(200),
         get("/dlq", Viewer, letters::owners)
             .says("List the pipelines whose dead letters this worker stores")
             .gives::<types::LetterOwners>(200)

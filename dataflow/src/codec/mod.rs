@@ -3,6 +3,7 @@
 //! A decoder transcodes a payload to JSON objects, so that declarations, event time and limits work as for JSON
 //! (docs/adr/0021-codecs-transcode-to-json.md). Codecs know nothing about connectors.
 
+mod avro;
 mod bytes;
 mod cbor;
 mod detect;
@@ -10,21 +11,24 @@ mod influx;
 mod json_out;
 mod msgpack;
 mod protobuf;
+mod registered;
 mod sparkplug;
 
 pub use detect::{FormatDetector, is_like_protobuf};
 pub(crate) use json_out::{DecodedPayload, Rejection};
-pub use protobuf::inline_schema;
+pub use registered::RegistrySchema;
 
+use data_encoding::BASE64;
 use rarog_lang::codec::{CodecInfo, CodecUse, Framing};
 use rarog_lang::value::Value;
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
+use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
 /// All codecs, in the order in which [`FormatDetector`] tries them.
-pub static CODECS: [&Codec; 6] =
-    [&sparkplug::CODEC, &msgpack::CODEC, &cbor::CODEC, &influx::CODEC, &protobuf::CODEC, &bytes::CODEC];
+pub static CODECS: [&Codec; 7] =
+    [&sparkplug::CODEC, &msgpack::CODEC, &cbor::CODEC, &influx::CODEC, &protobuf::CODEC, &avro::CODEC, &bytes::CODEC];
 
 /// Returns the descriptions that the compiler needs.
 pub fn infos() -> &'static [CodecInfo] {
@@ -35,6 +39,34 @@ pub fn infos() -> &'static [CodecInfo] {
 /// Looks up a codec that the checker has accepted.
 pub fn named(name: &str) -> &'static Codec {
     CODECS.iter().find(|codec| codec.info.name == name).expect("plans name only registered codecs")
+}
+
+/// Reads an Avro schema (`.avsc` or `.json`), a `.proto` file with its imports, or a descriptor set, and returns it as
+/// a `data:` URL.
+pub fn inline_schema(path: &Path) -> Result<String, String> {
+    if !std::fs::metadata(path).map_err(|error| error.to_string())?.is_file() {
+        return Err("it is not a regular file".into());
+    }
+    let bytes = match path.extension().is_some_and(|extension| extension == "avsc" || extension == "json") {
+        true => {
+            let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+            text.trim_start_matches('\u{feff}').into()
+        }
+        false => protobuf::descriptors(path)?,
+    };
+    Ok(format!("data:;base64,{}", BASE64.encode(&bytes)))
+}
+
+fn schema_bytes(settings: &CodecUse) -> Result<Vec<u8>, &'static str> {
+    let encoded = settings.schema.as_deref().and_then(|url| url.split_once(";base64,")).map(|(_, encoded)| encoded);
+    encoded
+        .and_then(|encoded| BASE64.decode(encoded.as_bytes()).ok())
+        .ok_or("schema must be a path in quotes, or \"data:;base64,…\"")
+}
+
+/// Returns whether every output has this member, so that a schema need not.
+fn is_envelope(member: &str) -> bool {
+    matches!(member, "event_type" | "timestamp")
 }
 
 /// A payload format.

@@ -1,7 +1,6 @@
 //! Protocol Buffers with a schema. Programs hold the schema as a descriptor set, so workers need no files.
 
-use super::{Codec, DecodedPayload, PayloadDecoder, Rejection, info};
-use data_encoding::BASE64;
+use super::{Codec, DecodedPayload, PayloadDecoder, Rejection, info, schema_bytes};
 use prost::Message;
 use prost_reflect::{
     DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value,
@@ -29,11 +28,8 @@ pub(super) static CODEC: Codec = Codec {
     encoder: None,
 };
 
-/// Reads a `.proto` file with its imports, or a descriptor set, and returns it as a `data:` URL.
-pub fn inline_schema(path: &Path) -> Result<String, String> {
-    if !std::fs::metadata(path).map_err(|error| error.to_string())?.is_file() {
-        return Err("it is not a regular file".into());
-    }
+/// Reads a `.proto` file with its imports, or a descriptor set.
+pub(super) fn descriptors(path: &Path) -> Result<Vec<u8>, String> {
     let descriptors = match (path.extension(), path.file_name()) {
         (Some(extension), Some(name)) if extension == "proto" => {
             let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -45,7 +41,7 @@ pub fn inline_schema(path: &Path) -> Result<String, String> {
         _ => std::fs::read(path).map_err(|error| error.to_string())?,
     };
     pool(&descriptors)?;
-    Ok(format!("data:;base64,{}", BASE64.encode(&descriptors)))
+    Ok(descriptors)
 }
 
 fn pool(descriptors: &[u8]) -> Result<DescriptorPool, String> {
@@ -59,9 +55,7 @@ fn pool(descriptors: &[u8]) -> Result<DescriptorPool, String> {
 
 /// Finds `message:` by its full or short name. It may be omitted if the schema has one type.
 fn message_type(settings: &CodecUse) -> Result<MessageDescriptor, String> {
-    let encoded = settings.schema.as_deref().and_then(|url| url.split_once(";base64,")).map(|(_, encoded)| encoded);
-    let descriptors = encoded.and_then(|encoded| BASE64.decode(encoded.as_bytes()).ok());
-    let pool = pool(&descriptors.ok_or("schema must be a path in quotes, or \"data:;base64,…\"")?)?;
+    let pool = pool(&schema_bytes(settings)?)?;
     let name = settings.message.as_deref().map(|name| name.trim_start_matches('.'));
     if let Some(found) = name.and_then(|name| pool.get_message_by_name(name)) {
         return Ok(found);
@@ -103,7 +97,7 @@ impl PayloadDecoder for ProtobufDecoder {
 }
 
 /// Fields without presence have their default value when absent, since a sender omits a 0.
-fn write_message(message: &DynamicMessage, out: &mut DecodedPayload) -> Result<(), Rejection> {
+pub(super) fn write_message(message: &DynamicMessage, out: &mut DecodedPayload) -> Result<(), Rejection> {
     out.open(b'{')?;
     for field in message.descriptor().fields().filter(|field| !field.supports_presence() || message.has_field(field)) {
         write_value(&message.get_field(&field), &field, out.key(field.name()))?;

@@ -283,8 +283,7 @@ impl Decoder {
     ) -> DecodedChunk {
         let (seq, spans) = (chunk.seq, record_spans(&part.text, &part.ends, &part.syntax));
         let payload = |index: usize| &part.text[spans[index].0..spans[index].1];
-        let messages =
-            (0..spans.len()).map(|index| (index, IncomingMessage { payload: payload(index), reading }, None));
+        let messages = (0..spans.len()).map(|index| (index, IncomingMessage::new(payload(index), reading), None));
         let dead = |refused: InvalidRecord, raw: Option<Vec<u8>>| {
             let (span, whole) = (spans[refused.index], payload(refused.index));
             InvalidRecord { span, ..refused }.into_dead(seq, raw.as_deref().unwrap_or(whole), None)
@@ -433,7 +432,7 @@ impl Decoder {
     ) -> DecodedMessages {
         let mut buffer = RecordBuffer::with_room(messages);
         messages.iter().for_each(|message| buffer.add(*message));
-        let RecordBuffer { bytes, records, refused, notes, transcoding } = buffer;
+        let RecordBuffer { bytes, records, refused, notes, transcoding, .. } = buffer;
         let DecodedPayload { warnings, sequence_gaps, replies, .. } = transcoding.payload;
         warnings.into_iter().for_each(|warning| self.tables.advice.add(warning));
         assert!(bytes.len() <= CHUNK_BYTES, "a chunk's spans have 31 bits");

@@ -5,6 +5,8 @@
 //! ```
 
 use super::decoder::InvalidRecord;
+use super::envelope::BrokerEnvelope;
+use super::error::Reason;
 use super::lines::{follow, invalid, take};
 use super::notes::DecodeNotes;
 use super::payload;
@@ -24,6 +26,13 @@ pub struct IncomingMessage<'m> {
     pub payload: &'m [u8],
     /// The decoding rules for its topic.
     pub reading: &'m TopicReading,
+    pub envelope: Option<&'m dyn BrokerEnvelope>,
+}
+
+impl<'m> IncomingMessage<'m> {
+    pub fn new(payload: &'m [u8], reading: &'m TopicReading) -> IncomingMessage<'m> {
+        IncomingMessage { payload, reading, envelope: None }
+    }
 }
 
 /// A message with its index and the event time that stands beside it, ns.
@@ -38,6 +47,8 @@ pub(super) struct RecordBuffer<'m> {
     pub refused: Vec<(InvalidRecord, Option<Vec<u8>>)>,
     pub notes: DecodeNotes,
     pub transcoding: Transcoding,
+    /// That of the message that is being added.
+    pub envelope: Option<&'m dyn BrokerEnvelope>,
 }
 
 /// A record in the buffer.
@@ -50,6 +61,7 @@ pub(super) struct BufferedRecord<'m> {
     /// Event time that stands beside a line, ns.
     pub offset: Option<i64>,
     pub part: MessagePart,
+    pub envelope: Option<&'m dyn BrokerEnvelope>,
 }
 
 /// Which part of its message a record is.
@@ -106,6 +118,10 @@ impl<'m> RecordBuffer<'m> {
     /// Adds a message, or a line.
     pub fn add(&mut self, (index, message, offset): PlacedMessage<'m>) {
         self.transcoding.next_message();
+        self.envelope = message.envelope;
+        if let Some(why) = message.envelope.and_then(BrokerEnvelope::rejection) {
+            return self.refused.push((InvalidRecord::new(index, (0, 0), Reason::BadPayload, why), None));
+        }
         for reading in &message.reading.0 {
             payload::take_apart(self, (index, offset), message.payload, reading);
         }
@@ -126,7 +142,7 @@ impl<'m> RecordBuffer<'m> {
         }
         let span = (start, self.bytes.len());
         self.bytes.push(BEHIND);
-        self.records.push(BufferedRecord { span, message, reading, offset, part });
+        self.records.push(BufferedRecord { span, message, reading, offset, part, envelope: self.envelope });
     }
 }
 
@@ -157,6 +173,7 @@ pub(super) fn each_record<'m>(
         let (start, end) = record.span;
         let (untyped, offset) = (record.reading.untyped, record.offset);
         builder.came_by(record.reading);
+        builder.came_in(record.envelope);
         if follow::<false>(scanner, (start, Some(end)), text.as_bytes(), offset, untyped, builder).is_none() {
             let scanned = scanner.record::<false>(&text.as_bytes()[start..], text.len(), tables);
             let taken = match scanned.filter(|scanned| scanned.after == end) {

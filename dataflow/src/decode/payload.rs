@@ -11,10 +11,11 @@ use super::messages::{MessagePart, RecordBuffer};
 use super::number::number;
 use super::reading::FormReading;
 use super::tables::TIME_NAMES;
+use super::tombstone;
 use super::unpack::unpacked;
 use indexmap::IndexMap;
 use rarog_lang::eval::text::write_json_string;
-use rarog_lang::plan::{CHANGE_MEMBER, MessageFormat, ROW_MEMBER, TABLE_MEMBER, TableCommand};
+use rarog_lang::plan::{MessageFormat, ROW_MEMBER, TABLE_MEMBER};
 use serde_json::value::RawValue;
 use std::fmt::Write;
 use std::sync::Arc;
@@ -61,9 +62,16 @@ fn take_special<'m>(
         return Err((Reason::TooLarge, format!("{} bytes; the limit is {MESSAGE_BYTES}", payload.len())));
     }
     let is_binary = reading.form.format == MessageFormat::Hex || reading.codec.is_some();
-    if reading.has_table && (payload.is_empty() || !is_binary && matches!(payload.trim_ascii(), b"" | b"null")) {
-        let deletion = format!("{{\"{TABLE_MEMBER}\":\"\",\"{CHANGE_MEMBER}\":\"{}\"}}", TableCommand::Delete.name());
-        buffer.push(place, reading, MessagePart::Whole, |bytes| bytes.extend_from_slice(deletion.as_bytes()));
+    let key = buffer.envelope.and_then(|envelope| envelope.key());
+    if buffer.envelope.is_some_and(|envelope| envelope.is_tombstone()) {
+        return tombstone::add(buffer, place, reading, key.unwrap_or_default());
+    }
+    // Where messages have keys, only a tombstone deletes.
+    if reading.has_table
+        && key.is_none()
+        && (payload.is_empty() || !is_binary && matches!(payload.trim_ascii(), b"" | b"null"))
+    {
+        tombstone::delete(buffer, place, reading, "");
         return Ok(());
     }
     if let Some(codec) = &reading.codec {

@@ -14,6 +14,9 @@ use crate::codec::{self, Codec, CodecState, PayloadDecoder};
 use rarog_lang::codec::{CodecUse, Framing};
 use rarog_lang::eval::text::write_json_string;
 use rarog_lang::plan::{Input, MessageForm, MessageFormat, Op, Plan, Subscription, TABLE_MEMBER, UntypedMessage};
+use rarog_lang::topic::TopicSyntax;
+use rarog_lang::value::Type;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 /// Index of an input of the plan; `None`: a type that is neither read nor declared.
@@ -66,6 +69,8 @@ pub(super) struct FormReading {
     pub fields: String,
     /// Does a table read them, for which an empty one removes a row?
     pub has_table: bool,
+    /// The key fields of those tables that have a single one.
+    pub table_keys: Vec<(Arc<str>, Type)>,
     /// Subscriptions that read them so.
     subscriptions: Vec<u32>,
     /// Event types that these stand on, or that the topic tells.
@@ -160,6 +165,8 @@ pub struct TopicReadings {
     columns: Vec<Vec<Arc<str>>>,
     declared_cells: Arc<DeclaredCells>,
     codecs: Vec<(CodecUse, ActiveCodec)>,
+    /// By table, its key field if it has a single one.
+    table_keys: HashMap<Arc<str>, (Arc<str>, Type)>,
 }
 
 /// A subscription with its number.
@@ -177,6 +184,7 @@ impl TopicReadings {
             is_read: plan.nodes.iter().any(|node| node.op == Op::Input(id)),
             subscribed_only: input.subscribed_only,
         });
+        let single_keys = plan.tables().filter(|(.., table)| table.key.len() == 1);
         let (subscriptions, known) = (plan.subscriptions.clone(), known.collect());
         TopicReadings {
             subscriptions,
@@ -185,6 +193,9 @@ impl TopicReadings {
             columns: wanted_columns(plan),
             declared_cells: Arc::new(DeclaredCells::of(plan)),
             codecs: active_codecs(plan),
+            table_keys: single_keys
+                .map(|(_, name, of)| (name.clone(), (of.key[0].name.clone(), of.key[0].ty.clone())))
+                .collect(),
         }
     }
 
@@ -292,12 +303,15 @@ impl TopicReadings {
                     forms.len() - 1
                 });
                 forms[place].add(number, subscription, topic);
+                let keys = &mut forms[place].table_keys;
+                let key = subscription.table.as_ref().and_then(|of| self.table_keys.get(&of.table));
+                keys.extend(key.filter(|key| !keys.contains(key)).cloned());
             }
         }
         if numbered.is_empty() {
             // No `.from` of the program is meant.
             let is_known = |event: &Arc<str>| !self.subscriptions.is_empty() || self.input(event).is_some();
-            let of_topic = topic.and_then(|topic| last_part(topic)).filter(is_known);
+            let of_topic = topic.and_then(|topic| last_part(topic, TopicSyntax::Mqtt)).filter(is_known);
             let event = of_topic.or_else(|| self.untyped.clone());
             forms.push(self.form(&MessageForm::default(), event, topic, retained));
         }
@@ -324,7 +338,7 @@ impl TopicReadings {
         topic: Option<&Arc<str>>,
     ) -> Vec<Option<Arc<str>>> {
         let Some(topic) = topic else { return vec![self.only_event(wanted)] };
-        let of_topic = last_part(topic);
+        let of_topic = last_part(topic, of.topic.as_ref().map(|pattern| pattern.syntax()).unwrap_or_default());
         match of.untyped {
             UntypedMessage::OnlyEvent => vec![self.only_event(wanted)],
             UntypedMessage::LastPart => vec![of_topic],
@@ -372,6 +386,7 @@ impl TopicReadings {
             declared_times: Vec::new(),
             fields: String::new(),
             has_table: false,
+            table_keys: Vec::new(),
             subscriptions: Vec::new(),
             events: event.iter().cloned().collect(),
             untyped_event: event,
@@ -466,6 +481,6 @@ fn wanted_columns(plan: &Plan) -> Vec<Vec<Arc<str>>> {
 }
 
 /// The event type that a topic tells: its last part, unless that is empty.
-fn last_part(topic: &str) -> Option<Arc<str>> {
-    topic.rsplit('/').next().filter(|part| !part.is_empty()).map(Arc::from)
+fn last_part(topic: &str, syntax: TopicSyntax) -> Option<Arc<str>> {
+    topic.rsplit(syntax.marks().0).next().filter(|part| !part.is_empty()).map(Arc::from)
 }

@@ -5,6 +5,7 @@
 //! {"@topic":"esphome/kitchen/state","@payload":"21.5"}                     anything else
 //! ```
 
+use super::envelope::{BrokerEnvelope, RecordedEnvelope};
 use super::messages::IncomingMessage;
 use super::reading::{TopicReading, TopicReadings};
 use indexmap::IndexMap;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 
 /// Keys of a line that say by which message it came; they are no fields.
 const KEYS: [&str; 4] = ["@topic", "@retained", "@payload", "@payload_hex"];
+const ENVELOPE: &str = "@envelope";
 
 /// Lines with the messages that they are.
 pub(super) struct RecordedLines<'t> {
@@ -23,19 +25,22 @@ pub(super) struct RecordedLines<'t> {
     lines: Vec<Option<(Cow<'t, [u8]>, usize)>>,
     /// Behind the reading of lines that say no topic.
     readings: Vec<TopicReading>,
+    /// By line.
+    envelopes: HashMap<usize, RecordedEnvelope>,
 }
 
 impl<'t> RecordedLines<'t> {
     /// These lines; `own` has lines that say nothing.
     pub fn new(lines: impl Iterator<Item = &'t [u8]>, readings: &TopicReadings) -> RecordedLines<'t> {
-        let mut recorded = RecordedLines { lines: Vec::new(), readings: Vec::new() };
+        let mut recorded = RecordedLines { lines: Vec::new(), readings: Vec::new(), envelopes: HashMap::new() };
         let mut known: HashMap<(Arc<str>, bool), usize> = HashMap::default();
         for line in lines {
             let line = match told(line) {
                 _ if line.trim_ascii().is_empty() => None,
                 None => Some((Cow::Borrowed(line), 0)),
                 Some(RecordedMessage { topic: None, payload, .. }) => Some((Cow::Owned(payload), 0)),
-                Some(RecordedMessage { topic: Some(topic), retained, payload }) => {
+                Some(RecordedMessage { topic: Some(topic), retained, payload, envelope }) => {
+                    recorded.envelopes.extend(envelope.map(|envelope| (recorded.lines.len(), envelope)));
                     let place = *known.entry((topic.clone(), retained)).or_insert_with(|| {
                         recorded.readings.push(readings.of_recorded(&topic, retained));
                         recorded.readings.len()
@@ -53,7 +58,8 @@ impl<'t> RecordedLines<'t> {
         self.lines.iter().enumerate().filter_map(move |(index, line)| {
             let (payload, place) = line.as_ref()?;
             let reading = place.checked_sub(1).map_or(own, |place| &self.readings[place]);
-            Some((index, IncomingMessage { payload, reading }))
+            let envelope = self.envelopes.get(&index).map(|envelope| envelope as &dyn BrokerEnvelope);
+            Some((index, IncomingMessage { payload, reading, envelope }))
         })
     }
 }
@@ -63,6 +69,7 @@ struct RecordedMessage {
     topic: Option<Arc<str>>,
     retained: bool,
     payload: Vec<u8>,
+    envelope: Option<RecordedEnvelope>,
 }
 
 fn told(line: &[u8]) -> Option<RecordedMessage> {
@@ -73,6 +80,8 @@ fn told(line: &[u8]) -> Option<RecordedMessage> {
     let mut take = |key: &str| members.shift_remove(key).map(RawValue::get);
     let text = |json: Option<&str>| json.and_then(|json| serde_json::from_str::<String>(json).ok());
     let [topic, retained, payload, hex] = KEYS.map(&mut take);
+    let envelope = members.get(ENVELOPE).and_then(|json| serde_json::from_str(json.get()).ok());
+    members.retain(|key, _| envelope.is_none() || key != ENVELOPE);
     let (topic, payload) = (text(topic), text(payload).map(String::into_bytes).or_else(|| bytes(&text(hex)?)));
     if topic.is_none() && payload.is_none() {
         return None;
@@ -88,7 +97,7 @@ fn told(line: &[u8]) -> Option<RecordedMessage> {
         object.push('}');
         object.into_bytes()
     });
-    Some(RecordedMessage { topic: topic.map(Arc::from), retained: retained == Some("true"), payload })
+    Some(RecordedMessage { topic: topic.map(Arc::from), retained: retained == Some("true"), payload, envelope })
 }
 
 /// Bytes in hexadecimal digits.

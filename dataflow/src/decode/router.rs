@@ -159,7 +159,7 @@ impl RecordRouter {
     fn owns_rejected(&self, raw: &[u8], reading: &TopicReading) -> bool {
         let mut buffer = RecordBuffer::default();
         if !reading.is_stateful() {
-            buffer.add((0, IncomingMessage { payload: raw, reading }, None));
+            buffer.add((0, IncomingMessage::new(raw, reading), None));
         }
         let of_topic: Vec<String> = reading.0.iter().map(|form| format!("{{{}}}", form.fields)).collect();
         let records = buffer.records.iter().map(|record| &buffer.bytes[record.span.0..record.span.1]);

@@ -3,6 +3,7 @@
 //! Invariant: a record that is refused leaves nothing behind, neither in a column nor in the clock.
 
 use super::column_builder::{ChunkTexts, ColumnBuilder, fits, push};
+use super::envelope::BrokerEnvelope;
 use super::error::{DecodeError, Reason};
 use super::event_time::Remark;
 use super::reading::{FormReading, RecordFate};
@@ -15,8 +16,9 @@ use super::{EARLY_BEFORE_NS, MAX_AHEAD_NS};
 use crate::batch::{EventTypes, Rows, phase};
 use crate::column::StrSpan;
 use crate::whole::{DeclaredInputs, IN_DATA, RawRow, Whole};
+use data_encoding::HEXLOWER;
 use rarog_lang::plan::MessageProperty;
-use rarog_lang::value::Type;
+use rarog_lang::value::{Type, Value};
 use std::sync::Arc;
 
 /// Characters of a value that does not fit its type, in the message about it.
@@ -57,6 +59,9 @@ pub(super) struct RowBuilder<'t> {
     pub(super) arrival: DefaultTime,
     /// How the message is read that the next record is of; `None`: it is of none.
     pub(super) reading: Option<&'t FormReading>,
+    envelope: Option<&'t dyn BrokerEnvelope>,
+    /// The arrival time of messages without a time of their broker.
+    chunk_arrival: DefaultTime,
     /// The topic that was put into the texts last, and where.
     topic: Option<(Arc<str>, StrSpan)>,
     /// Leading records whose time is that of the last record of the chunk before.
@@ -113,6 +118,8 @@ impl<'t> RowBuilder<'t> {
             clock: i64::MIN,
             arrival,
             reading: None,
+            envelope: None,
+            chunk_arrival: arrival,
             topic: None,
             untimed: 0,
             latest: now.map_or(i64::MAX, |now| now.saturating_add(MAX_AHEAD_NS)),
@@ -126,6 +133,17 @@ impl<'t> RowBuilder<'t> {
     /// The next records are of a message that is read like this.
     pub fn came_by(&mut self, reading: &'t FormReading) {
         self.reading = Some(reading);
+    }
+
+    /// The next records are of a message with this envelope.
+    #[inline(always)]
+    pub fn came_in(&mut self, envelope: Option<&'t dyn BrokerEnvelope>) {
+        if std::mem::replace(&mut self.envelope, envelope).or(envelope).is_some()
+            && let DefaultTime::At(arrival) = self.chunk_arrival
+        {
+            let of_broker = envelope.and_then(BrokerEnvelope::time).filter(|time| *time <= self.latest);
+            self.arrival = DefaultTime::At(of_broker.unwrap_or(arrival));
+        }
     }
 
     /// What it knows of the inputs.
@@ -346,6 +364,7 @@ impl<'t> RowBuilder<'t> {
                     _ = column.push_span(span);
                     self.topic = Some((topic, span));
                 }
+                (property, _) => push_of_envelope(column, &mut self.texts, property, self.envelope),
             }
         }
     }
@@ -410,6 +429,31 @@ impl<'t> RowBuilder<'t> {
         });
         let (no_reader, remarks) = (self.no_reader, self.remarks);
         ChunkRows { inputs, clocks: self.clocks, records, no_reader, unread, remarks }
+    }
+}
+
+/// Bytes that are not UTF-8 become hexadecimal digits.
+fn push_of_envelope(
+    column: &mut ColumnBuilder,
+    texts: &mut ChunkTexts<'_>,
+    property: &MessageProperty,
+    envelope: Option<&dyn BrokerEnvelope>,
+) {
+    let text =
+        |bytes: &[u8]| Value::Str(str::from_utf8(bytes).map_or_else(|_| HEXLOWER.encode(bytes).into(), Arc::from));
+    let value = envelope.and_then(|envelope| match property {
+        MessageProperty::Key => envelope.key().map(text),
+        MessageProperty::Header(name) => envelope.header(name).map(text),
+        MessageProperty::Partition => envelope.place().map(|(partition, _)| Value::Int(partition.into())),
+        MessageProperty::Offset => envelope.place().map(|(_, offset)| Value::Int(offset.cast_signed())),
+        MessageProperty::BrokerTime => envelope.time().map(Value::Time),
+        MessageProperty::Topic | MessageProperty::Retained | MessageProperty::Subscribed(_) => None,
+    });
+    match value {
+        Some(Value::Str(text)) => _ = column.push_span(texts.added(&text)),
+        Some(Value::Int(int)) => _ = column.push_int(int),
+        Some(Value::Time(ns)) => _ = column.push_time(ns),
+        _ => column.push_null(),
     }
 }
 

@@ -35,7 +35,7 @@ impl TableWarnings {
             let has_topic = context.plan().subscriptions_of_table(node).any(|(_, of)| of.topic.is_some());
             let advice = match has_topic {
                 true => {
-                    "check its topic, and that its rows are published as retained messages. Some brokers, such as \
+                    "check its topic. With MQTT, rows must be published as retained messages. Some brokers, such as \
                          RabbitMQ, send none for a topic with wildcards"
                 }
                 false => "check its source",

@@ -14,9 +14,12 @@ pub struct Payload {
     /// With `None`, records, maps and arrays are JSON, and other values are text.
     pub format: Option<PayloadFormat>,
     pub headers: Vec<(Arc<str>, Expr)>,
+    /// The key of a Kafka record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<Expr>,
     /// The fields that hold the stream's partition key. Only outputs with equal keys must arrive in order.
     pub order_key: Vec<Arc<str>>,
-    /// Set if the destination is a database table.
+    /// Set if the destination is a database table, or has a schema registry.
     pub row: Option<RowShape>,
 }
 

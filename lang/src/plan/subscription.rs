@@ -141,13 +141,39 @@ pub struct Input {
 }
 
 /// Metadata of the message that a record came from. Null for records that did not come from a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MessageProperty {
     Topic,
     /// Whether it was a retained message.
     Retained,
     /// Whether the message matches this subscription.
     Subscribed(u32),
+    Key,
+    Header(Arc<str>),
+    Partition,
+    Offset,
+    BrokerTime,
+}
+
+impl MessageProperty {
+    /// The functions without arguments that read a property.
+    pub const FUNCTIONS: [(&str, MessageProperty); 6] = [
+        ("topic", MessageProperty::Topic),
+        ("retained", MessageProperty::Retained),
+        ("key", MessageProperty::Key),
+        ("partition", MessageProperty::Partition),
+        ("offset", MessageProperty::Offset),
+        ("broker_time", MessageProperty::BrokerTime),
+    ];
+
+    pub fn of_function(name: &str) -> Option<MessageProperty> {
+        Self::FUNCTIONS.into_iter().find_map(|(known, property)| (known == name).then_some(property))
+    }
+
+    /// Returns whether a function of this name reads a property.
+    pub fn is_function(name: &str) -> bool {
+        name == "header" || Self::of_function(name).is_some()
+    }
 }
 
 impl Plan {

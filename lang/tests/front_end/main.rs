@@ -1,6 +1,6 @@
 //! Tests of the front end from the outside, in one binary: linking is most of what a test binary costs.
 
-use rarog_lang::connector_kind;
+use rarog_lang::{connector_kind, topic};
 
 mod any_text;
 mod cases;

@@ -8,7 +8,9 @@
 
 use crate::checkpoint::chain::{self, OpenedChain, SharedContent};
 use crate::checkpoint::error::CheckpointFormatError;
-use crate::checkpoint::manifest::{FORMAT, FORMAT_WITH_OUTPUTS, Manifest, OperatorManifest, StatePart};
+use crate::checkpoint::manifest::{
+    FORMAT, FORMAT_WITH_HEADERS, FORMAT_WITH_OUTPUTS, Manifest, OperatorManifest, StatePart,
+};
 use crate::checkpoint::sink_outputs::{self, SinkOutputs};
 use bytes::Bytes;
 use rarog_dataflow::snapshot::OperatorState;
@@ -56,18 +58,20 @@ impl Checkpoint {
         let sinks = std::mem::take(&mut self.manifest.sinks);
         let first = self.attachments.len().checked_sub(sinks.len()).ok_or(CheckpointFormatError::MissingOutputs)?;
         self.manifest.attachments.truncate(first);
-        self.manifest.format = FORMAT;
-        let outputs = |(sink, bytes): (_, Vec<u8>)| Some(SinkOutputs { sink, outputs: sink_outputs::read(&bytes)? });
+        let has_headers = std::mem::replace(&mut self.manifest.format, FORMAT) == FORMAT_WITH_HEADERS;
+        let outputs =
+            |(sink, bytes): (_, Vec<u8>)| Some(SinkOutputs { sink, outputs: sink_outputs::read(&bytes, has_headers)? });
         let outputs: Option<Vec<SinkOutputs>> =
             sinks.into_iter().zip(self.attachments.split_off(first)).map(outputs).collect();
         outputs.ok_or(CheckpointFormatError::DamagedOutputs)
     }
 
-    /// Adds outputs that a later run is to deliver.
+    /// Adds outputs that a later run is to deliver. It must have none so far.
     pub fn add_outputs(&mut self, outputs: Vec<SinkOutputs>) {
+        let has_headers = sink_outputs::have_headers(&outputs);
         for SinkOutputs { sink, outputs } in outputs {
-            let bytes = sink_outputs::bytes(&outputs);
-            self.manifest.format = FORMAT_WITH_OUTPUTS;
+            let bytes = sink_outputs::bytes(&outputs, has_headers);
+            self.manifest.format = if has_headers { FORMAT_WITH_HEADERS } else { FORMAT_WITH_OUTPUTS };
             self.manifest.sinks.push(sink);
             self.manifest.attachments.push(attachment(&bytes));
             self.attachments.push(bytes);
@@ -97,7 +101,7 @@ impl Checkpoint {
         }
         let manifest: Manifest = serde_json::from_slice(manifest)
             .map_err(|error| CheckpointFormatError::InvalidManifest(error.to_string()))?;
-        if !matches!(manifest.format, FORMAT | FORMAT_WITH_OUTPUTS) {
+        if !matches!(manifest.format, FORMAT | FORMAT_WITH_OUTPUTS | FORMAT_WITH_HEADERS) {
             return Err(CheckpointFormatError::UnknownFormat(manifest.format));
         }
         let states = manifest.operators.iter().map(|operator| state(operator, &mut rest)).collect::<Result<_, _>>()?;

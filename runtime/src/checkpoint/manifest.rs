@@ -1,5 +1,6 @@
 //! The manifest of a checkpoint: its pipeline, the input and output positions, and an index of the states that follow.
 
+use rarog_connectors::partitioned::PartitionPosition;
 use rarog_dataflow::codec::CodecState;
 use rarog_dataflow::text::TextForm;
 use rarog_lang::stable_id::StableId;
@@ -11,10 +12,13 @@ pub const FORMAT: u32 = 1;
 /// The version of a checkpoint that holds outputs, which a reader of [`FORMAT`] alone would lose.
 pub const FORMAT_WITH_OUTPUTS: u32 = 2;
 
+/// The version of a checkpoint whose outputs have keys or headers.
+pub const FORMAT_WITH_HEADERS: u32 = 3;
+
 /// Serialized as JSON, so that users can inspect it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// [`FORMAT`] or [`FORMAT_WITH_OUTPUTS`].
+    /// [`FORMAT`], [`FORMAT_WITH_OUTPUTS`] or [`FORMAT_WITH_HEADERS`].
     pub format: u32,
     /// The version of rarog that wrote it.
     pub build: String,
@@ -94,7 +98,8 @@ impl InputPosition {
     }
 }
 
-/// The positions of the sources of a live run. Messages have none, because brokers redeliver what is not acknowledged.
+/// The positions of the sources of a live run. Messages outside of partitions have none, because brokers
+/// redeliver what is not acknowledged.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct LivePosition {
     /// By source.
@@ -112,6 +117,9 @@ pub struct LivePosition {
     /// What decoders have learned from the input so far.
     #[serde(default, skip_serializing_if = "CodecState::is_empty")]
     pub codecs: CodecState,
+    /// The positions of partitions, by connector.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub partitions: BTreeMap<String, Vec<PartitionPosition>>,
 }
 
 /// The position of one source.

@@ -17,6 +17,7 @@ use crate::checkpoint::manifest::{FORMAT, InputPosition, LivePosition, Manifest,
 use crate::checkpoint::prepared::{InitialState, ReadState};
 use crate::checkpoint::resume::{StatefulProgram, what};
 use crate::checkpoint::sink_outputs::SinkOutputs;
+use rarog_connectors::partitioned::PartitionPosition;
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{ReplicaStates, join_watermarks};
 use rarog_dataflow::snapshot::{OperatorState, peer};
@@ -214,8 +215,11 @@ fn clocks(manifest: &Manifest) -> (Option<i64>, u64) {
 /// For each source of a new replica the one of an old one: client ids, which stand in front of filters, are other ones.
 fn places(before: &[SourcePosition], names: &[String]) -> Vec<Option<usize>> {
     let filter = |name: &str| name.split_once(' ').map(|(_, filter)| filter.to_owned());
-    let mut taken = BTreeSet::new();
+    let mut taken: BTreeSet<usize> = (0..before.len()).filter(|place| names.contains(&before[*place].name)).collect();
     let place = |name: &String| {
+        if let Some(same) = before.iter().position(|source| source.name == *name) {
+            return Some(same);
+        }
         let is_it =
             |(place, source): &(usize, &SourcePosition)| !taken.contains(place) && filter(&source.name) == filter(name);
         let found = before.iter().enumerate().find(is_it).map(|(place, _)| place);
@@ -233,8 +237,13 @@ fn positions(old: &OldReplicas, leader: usize, new: &NewReplica<'_>) -> Result<L
     };
     let fresh = |name: &String| SourcePosition { name: name.clone(), ..SourcePosition::default() };
     let mut sources: Vec<SourcePosition> = new.sources.iter().map(fresh).collect();
+    let mut partitions: BTreeMap<String, Vec<PartitionPosition>> = BTreeMap::new();
     for checkpoint in old.values() {
         let position = live(checkpoint)?;
+        position
+            .partitions
+            .iter()
+            .for_each(|(name, of)| partitions.entry(name.clone()).or_default().extend_from_slice(of));
         for (source, place) in sources.iter_mut().zip(places(&position.sources, new.sources)) {
             let Some(before) = place.map(|place| &position.sources[place]) else { continue };
             (source.clock, source.time) = (source.clock.max(before.clock), source.time.max(before.time));
@@ -244,9 +253,22 @@ fn positions(old: &OldReplicas, leader: usize, new: &NewReplica<'_>) -> Result<L
             source.silent_since = source.silent_since.max(before.silent_since);
         }
     }
+    // After a rescale they agree. The replicas of a backup may not, and then nothing must be skipped.
+    for positions in partitions.values_mut() {
+        positions.sort_unstable_by(|one, other| (&one.id, one.offset).cmp(&(&other.id, other.offset)));
+        positions.dedup_by(|later, first| later.id == first.id);
+    }
     // Replicas with a partition key all decode every message, so any of them has the whole state of the codecs.
     let (timers, codecs) = live(&old[&leader]).map(|position| (position.timers, position.codecs.clone()))?;
-    Ok(LivePosition { sources, clients: vec![], ended: false, timers, markers: new.markers.clone(), codecs })
+    Ok(LivePosition {
+        sources,
+        clients: vec![],
+        ended: false,
+        timers,
+        markers: new.markers.clone(),
+        codecs,
+        partitions,
+    })
 }
 
 #[cfg(test)]

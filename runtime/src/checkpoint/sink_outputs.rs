@@ -1,11 +1,12 @@
 //! Outputs in a checkpoint: those of a sink that a later run is to deliver.
 //!
 //! An attachment has for each output its number, and topic, id and payload with their lengths before them; then its
-//! send options.
+//! send options. In format 3, the number of its keys (0 or 1), that key, the number of its headers and their names and
+//! values follow.
 
 use crate::checkpoint::manifest::SinkManifest;
 use bytes::Bytes;
-use rarog_connectors::message::{Output, SendOptions};
+use rarog_connectors::message::{Output, OutputMetadata, SendOptions};
 
 /// The outputs of one sink.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -15,22 +16,40 @@ pub struct SinkOutputs {
     pub outputs: Vec<Output>,
 }
 
+/// Returns whether any output has a key or headers.
+pub fn have_headers(sinks: &[SinkOutputs]) -> bool {
+    let mut all = sinks.iter().flat_map(|sink| &sink.outputs).map(Output::metadata);
+    all.any(|metadata| metadata.key.is_some() || !metadata.headers.is_empty())
+}
+
 /// Serializes outputs as an attachment.
-pub fn bytes(outputs: &[Output]) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    for Output { topic, payload, rarog_id, options, tag, .. } in outputs {
-        bytes.extend_from_slice(&tag.to_le_bytes());
-        for part in [topic.as_bytes(), rarog_id.as_bytes(), payload] {
+pub fn bytes(outputs: &[Output], has_headers: bool) -> Vec<u8> {
+    fn add<'p>(bytes: &mut Vec<u8>, number: u64, parts: impl IntoIterator<Item = &'p [u8]>) {
+        bytes.extend_from_slice(&number.to_le_bytes());
+        for part in parts {
             bytes.extend_from_slice(&(part.len() as u64).to_le_bytes());
             bytes.extend_from_slice(part);
         }
-        bytes.extend(options.to_bytes());
+    }
+    let mut bytes = Vec::new();
+    for output in outputs {
+        add(&mut bytes, output.tag, [output.topic.as_bytes(), output.rarog_id.as_bytes(), &output.payload]);
+        bytes.extend(output.options.to_bytes());
+        if has_headers {
+            let OutputMetadata { key, headers, .. } = output.metadata();
+            add(&mut bytes, key.is_some().into(), key.as_deref());
+            add(
+                &mut bytes,
+                headers.len() as u64,
+                headers.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]),
+            );
+        }
     }
     bytes
 }
 
 /// Parses an attachment. Returns `None` if it is malformed.
-pub fn read(mut bytes: &[u8]) -> Option<Vec<Output>> {
+pub fn read(mut bytes: &[u8], has_headers: bool) -> Option<Vec<Output>> {
     let mut outputs: Vec<Output> = Vec::new();
     while !bytes.is_empty() {
         let tag = number(&mut bytes)?;
@@ -41,17 +60,20 @@ pub fn read(mut bytes: &[u8]) -> Option<Vec<Output>> {
         let rarog_id = str::from_utf8(part(&mut bytes)?).ok()?.into();
         let payload = Bytes::copy_from_slice(part(&mut bytes)?);
         let (options, after) = bytes.split_first_chunk::<2>()?;
-        outputs.push(Output {
-            topic,
-            payload,
-            rarog_id,
-            options: SendOptions::from_bytes(*options),
-            tag,
-            metadata: None,
-        });
         bytes = after;
+        let metadata = if has_headers { Some(metadata(&mut bytes)?) } else { None };
+        let metadata = metadata.filter(|of| *of != OutputMetadata::JSON).map(Box::new);
+        outputs.push(Output { topic, payload, rarog_id, options: SendOptions::from_bytes(*options), tag, metadata });
     }
     Some(outputs)
+}
+
+fn metadata(bytes: &mut &[u8]) -> Option<OutputMetadata> {
+    let key = if number(bytes)? > 0 { Some(Bytes::copy_from_slice(part(bytes)?)) } else { None };
+    let count = number(bytes)?;
+    let mut text = || str::from_utf8(part(bytes)?).ok();
+    let headers = (0..count).map(|_| Some((text()?.into(), text()?.into()))).collect::<Option<_>>()?;
+    Some(OutputMetadata { key, headers, ..OutputMetadata::JSON })
 }
 
 fn number(bytes: &mut &[u8]) -> Option<u64> {
@@ -81,12 +103,18 @@ mod tests {
             tag,
             metadata: None,
         };
-        let outputs = [output(1, "a", b"x"), output(2, "a", b""), output(u64::MAX, "b/\u{e9}", &[0xFF, 0])];
-        let written = bytes(&outputs);
-        assert_eq!(read(&written).as_deref(), Some(&outputs[..]));
-        let ends: Vec<usize> = (0..=outputs.len()).map(|count| bytes(&outputs[..count]).len()).collect();
-        for length in 0..written.len() {
-            assert_eq!(read(&written[..length]).is_some(), ends.contains(&length), "cut at {length}");
+        let mut outputs = [output(1, "a", b"x"), output(2, "a", b""), output(u64::MAX, "b/\u{e9}", &[0xFF, 0])];
+        for has_headers in [false, true] {
+            if has_headers {
+                let (key, headers) = (Some(Bytes::new()), [("name".into(), "value".into())].into());
+                outputs[1].metadata = Some(Box::new(OutputMetadata { key, headers, ..OutputMetadata::JSON }));
+            }
+            let written = bytes(&outputs, has_headers);
+            assert_eq!(read(&written, has_headers).as_deref(), Some(&outputs[..]));
+            let ends: Vec<_> = (0..=outputs.len()).map(|count| bytes(&outputs[..count], has_headers).len()).collect();
+            for length in 0..written.len() {
+                assert_eq!(read(&written[..length], has_headers).is_some(), ends.contains(&length), "cut at {length}");
+            }
         }
     }
 }

@@ -127,22 +127,21 @@ impl DeliveryProgress {
         self.lock().origins.front().map_or(ChunkOrigin::Time, |(_, _, origin)| origin.clone())
     }
 
-    /// The inlet of an unusable record, and its topic if it came from a message.
-    pub fn place(&self, dead: &DeadRecord) -> Option<(usize, Option<Arc<str>>)> {
+    /// The inlet of an unusable record, and its message if it came from one.
+    pub fn place(&self, dead: &DeadRecord) -> Option<(usize, Option<Message>)> {
         // What an operator met had become a record; else it is counted among the messages.
         let met = dead.stream.is_some();
         let message = if met { self.lock().hold.acks.message(dead.chunk, dead.index) } else { dead.index };
         self.place_of_message(dead.chunk, message)
     }
 
-    /// The inlet of a chunk, and the topic of one of its messages if it has any.
-    pub fn place_of_message(&self, chunk: u64, message: u64) -> Option<(usize, Option<Arc<str>>)> {
+    /// The inlet of a chunk, and one of its messages if it has any.
+    pub fn place_of_message(&self, chunk: u64, message: u64) -> Option<(usize, Option<Message>)> {
         let inner = self.lock();
         let (_, inlet, origin) = inner.origins.iter().find(|(seq, _, _)| *seq == chunk)?;
         match origin {
             ChunkOrigin::Messages(messages) => {
-                let topic = usize::try_from(message).ok().and_then(|index| messages.get(index));
-                Some((*inlet as usize, topic.map(|message| message.topic.clone())))
+                Some((*inlet as usize, usize::try_from(message).ok().and_then(|index| messages.get(index)).cloned()))
             }
             ChunkOrigin::Positions => Some((*inlet as usize, None)),
             ChunkOrigin::Time => None,

@@ -14,6 +14,7 @@
 use crate::checkpoint::{LivePosition, SourcePosition};
 use rarog_connectors::connector::Backlog;
 use rarog_dataflow::batch::IdleClock;
+use rarog_dataflow::clock::NEVER;
 use rarog_lang::plan::{Op, Plan};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -61,6 +62,8 @@ struct SourceClock {
     latest_chunk: u64,
     is_untimed: bool,
     resumed: Option<ResumedSilence>,
+    /// Whether it has a partition that is not idle.
+    has_active_partition: bool,
 }
 
 impl SourceClock {
@@ -159,6 +162,7 @@ impl SourceClocks {
             latest_chunk: 0,
             is_untimed: false,
             resumed: None,
+            has_active_partition: false,
         };
         let by_event_time = plan.nodes.iter().any(|node| node.op.goes_by_watermark());
         let timers = plan.nodes.iter().filter_map(|node| match &node.op {
@@ -180,6 +184,7 @@ impl SourceClocks {
     fn mark(&self, source: &SourceClock, now: Instant) -> IdleClock {
         match source.clock {
             _ if source.ended => IdleClock::Idle,
+            _ if source.has_active_partition => IdleClock::Active,
             _ if source.is_at_wall_clock(self.is_held) => IdleClock::AtWallClock(self.wall(now)),
             _ if now < source.idle_since() => IdleClock::Active,
             Some(clock) if source.is_silent(now, self.is_held) => {
@@ -290,6 +295,10 @@ impl SourceClocks {
         }
     }
 
+    pub fn set_has_active_partition(&mut self, source: u32, is_active: bool) {
+        self.sources.get_mut(source as usize).into_iter().for_each(|source| source.has_active_partition = is_active);
+    }
+
     /// Records that consumption of the sources is paused or resumed.
     pub fn hold(&mut self, is_held: bool) {
         if std::mem::replace(&mut self.is_held, is_held) && !is_held {
@@ -323,7 +332,7 @@ impl SourceClocks {
 
     /// Records the largest event time of a source's records and their wall-clock arrival time.
     pub fn reached(&mut self, source: u32, clock: i64, arrival: Option<i64>) {
-        let Some(source) = self.sources.get_mut(source as usize) else { return };
+        let Some(source) = self.sources.get_mut(source as usize).filter(|_| clock != NEVER) else { return };
         source.is_by_arrival = Some(source.is_by_arrival != Some(false) && arrival == Some(clock));
         if let Some(resumed) = &mut source.resumed {
             resumed.before = match source.clock {

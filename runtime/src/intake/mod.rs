@@ -10,6 +10,7 @@ mod backlog;
 pub mod clocks;
 pub mod loading;
 mod observers;
+mod partitions;
 mod reinjection;
 mod replies;
 mod routing;
@@ -23,7 +24,7 @@ use crate::checkpoint::{Checkpoints, InputPosition, LivePosition};
 use crate::delivery::progress::{ChunkOrigin, DeliveryProgress};
 use crate::intake::clocks::{ClockStatus, SourceClocks};
 use crate::pipeline::options::ChangeHook;
-use crate::source::{ChunkBody, OpenSource, TextRecords};
+use crate::source::{ChunkBody, MessageEnvelope, OpenSource, TextRecords};
 use backlog::Backlogs;
 use loading::TableLoad;
 use parking_lot::Mutex;
@@ -31,8 +32,8 @@ use rarog_connectors::connector::MessageSource;
 use rarog_connectors::message::{Message, Receipt};
 use rarog_dataflow::batch::{Chunk, phase};
 use rarog_dataflow::decode::{
-    DecodedMessages, Decoder, IncomingMessage, LastTime, RecordRouter, TimeCarry, TimeCarryChain, TopicReading,
-    TopicReadings, batch_offset_behind,
+    DecodedMessages, Decoder, LastTime, RecordRouter, TimeCarry, TimeCarryChain, TopicReading, TopicReadings,
+    batch_offset_behind,
 };
 use rarog_dataflow::rt::{DecodedChunk, EmissionPace, Intake, PullResult};
 use rarog_dataflow::text::TextSyntax;
@@ -354,6 +355,7 @@ impl LiveIntake {
         let checkpoints = self.parts.checkpoints.clone().filter(|of| due || last && of.is_wanted_at_end())?;
         chunk.barrier = checkpoints.begin(chunk.seq, last);
         state.dirty = false;
+        partitions::save(state);
         Some(BarrierPositions {
             checkpoints,
             position: LivePosition { ended: chunk.end, ..state.position.clone() },
@@ -418,6 +420,7 @@ impl LiveIntake {
             self.poll_backlog(state, index, now);
             let was_at_marker = state.sources[index].is_at_marker();
             let bodies = state.sources[index].take(self.parts.chunk_rows, self.parts.pace.records());
+            self.note_partitions(state, index);
             if state.load.is_under_way() {
                 self.note_load(state, index, &bodies, now);
             }
@@ -455,6 +458,7 @@ impl LiveIntake {
         state.dirty = true;
         let mut clocks = self.clocks.lock();
         match &body {
+            ChunkBody::Clock { .. } => {}
             ChunkBody::Messages { sources, .. } => sources.iter().for_each(|source| clocks.spoke(*source, now)),
             ChunkBody::Text(TextRecords { source, .. })
             | ChunkBody::Refresh(_, source)
@@ -483,13 +487,14 @@ impl LiveIntake {
 
     fn cut(&self, state: &mut IntakeState, inlet: u32, body: ChunkBody, now: Instant) -> PullResult {
         match body {
-            ChunkBody::Messages { messages, readings, sources } => {
+            ChunkBody::Clock { source, clock } => self.cut_partition_clock(state, (source, clock), now),
+            ChunkBody::Messages { messages, readings, sources, clock_limit } => {
                 let has_waited = state.backlogs.is_unread(inlet as usize) && messages.iter().any(|of| !of.is_snapshot);
-                self.cut_messages(state, inlet, (messages, readings), (&sources, true), has_waited, now)
+                self.cut_messages(state, inlet, (messages, readings), (&sources, true), (has_waited, clock_limit), now)
             }
             ChunkBody::Injected { messages, readings, source, is_routed, cut } => {
                 cut(state.seq);
-                self.cut_messages(state, inlet, (messages, readings), (&[source], is_routed), false, now)
+                self.cut_messages(state, inlet, (messages, readings), (&[source], is_routed), (false, i64::MAX), now)
             }
             ChunkBody::Refresh(part, source) => self.cut_refresh(state, inlet, (part, source), now),
             ChunkBody::Text(mut records) => {
@@ -507,7 +512,7 @@ impl LiveIntake {
         inlet: u32,
         (messages, readings): (Vec<Message>, Vec<Arc<TopicReading>>),
         (sources, is_routed): (&[u32], bool),
-        has_waited: bool,
+        (has_waited, clock_limit): (bool, i64),
         now: Instant,
     ) -> PullResult {
         let source = sources[0];
@@ -536,8 +541,10 @@ impl LiveIntake {
         let source_of_inlet = state.sources.get(inlet as usize).and_then(OpenSource::messages);
         if let Some(checkpoints) = &self.parts.checkpoints {
             checkpoints.count(messages.len());
-            // The end of a backlog is detected only after its messages are acknowledged.
-            let ends_backlog = state.backlogs.is_awaited && state.backlogs.is_unread(inlet as usize);
+            // Without offsets, the end of a backlog is detected only after its messages are acknowledged.
+            let ends_backlog = state.backlogs.is_awaited
+                && state.backlogs.is_unread(inlet as usize)
+                && source_of_inlet.as_ref().is_some_and(|source| source.partitioned().is_none());
             if ends_backlog || source_of_inlet.as_ref().is_some_and(|source| source.is_waited_for()) {
                 checkpoints.hurry();
             }
@@ -546,11 +553,16 @@ impl LiveIntake {
         let (progress, clocks) = (self.parts.progress.clone(), self.clocks.clone());
         let replies = self.replies.clone();
         PullResult::Chunk(Box::new(move || {
-            let incoming = messages.iter().zip(&readings);
-            let incoming: Vec<IncomingMessage> =
-                incoming.map(|(message, reading)| IncomingMessage { payload: &message.payload, reading }).collect();
             let seq = chunk.seq;
-            let DecodedMessages { chunk: mut decoded, messages: of_records } = decoding.decode(chunk, &incoming);
+            let DecodedMessages { chunk: mut decoded, messages: of_records } =
+                MessageEnvelope::decode(&messages, &readings, |incoming| decoding.decode(chunk, incoming));
+            decoded
+                .chunk
+                .clocks
+                .iter_mut()
+                .rev()
+                .take_while(|clock| **clock > clock_limit)
+                .for_each(|clock| *clock = clock_limit);
             replies.send(&mut decoded, source_of_inlet.as_deref());
             let one_each = of_records.len() == messages.len() && (0..).zip(&of_records).all(|(at, of)| at == *of);
             if !one_each {

@@ -4,7 +4,7 @@ use super::loading::LoadSign;
 use super::{IntakeState, LiveIntake, ObservedRecords, settle};
 use crate::delivery::progress::ChunkOrigin;
 use crate::source::{ChunkBody, OpenSource, PolledTable, RefreshPart};
-use rarog_connectors::connector::ConnectionState;
+use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_connectors::message::Message;
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::rt::PullResult;
@@ -27,6 +27,11 @@ impl LiveIntake {
         let sign = match (state.sources[inlet].polled(), state.sources[inlet].messages()) {
             (Some(table), _) if table.is_reading() || !bodies.is_empty() => LoadSign::Reading,
             (Some(table), _) if table.is_through() => LoadSign::Done,
+            (_, Some(of)) if of.partitioned().is_some() => match (of.backlog(), of.state()) {
+                (Backlog::Read, _) if bodies.is_empty() => LoadSign::Done,
+                (_, ConnectionState::Connected) => LoadSign::Reading,
+                _ => LoadSign::Waiting,
+            },
             (_, Some(of)) if of.is_subscribed() && !of.is_waited_for() && !bodies.iter().any(has_snapshot) => {
                 LoadSign::Quiet
             }

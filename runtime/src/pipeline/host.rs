@@ -286,15 +286,18 @@ impl Host for LiveHost {
         }
     }
 
-    fn dead(&self, record: DeadRecord) {
+    fn dead(&self, mut record: DeadRecord) {
         if let Some(observer) = self.observer.get() {
             observer.dead(&record);
         }
-        let place = self.parts.progress.place(&record);
-        let place = place.map_or_else(RecordOrigin::default, |(inlet, topic)| RecordOrigin {
-            connector: self.parts.source_names.get(inlet).map(|name| name.connector.clone()),
+        let (inlet, message) = self.parts.progress.place(&record).unzip();
+        let (topic, place) = message.flatten().map(|message| (message.topic, message.place)).unzip();
+        record.position = place.flatten().map(|place| place.offset).or(record.position);
+        let place = RecordOrigin {
+            connector: inlet.and_then(|inlet| self.parts.source_names.get(inlet)).map(|name| name.connector.clone()),
             topic,
-        });
+            partition: place.flatten().map(|place| place.partition),
+        };
         self.parts.report.dead(&record, &place);
         self.unwritten.store(true, Ordering::Release);
     }
@@ -303,7 +306,8 @@ impl Host for LiveHost {
         let place = self.parts.progress.place_of_message(remark.chunk, remark.index);
         let connector = place.as_ref().and_then(|(inlet, _)| self.parts.source_names.get(*inlet));
         let connector = connector.map(|name| format!(" from {}", name.connector)).unwrap_or_default();
-        let topic = place.and_then(|(_, topic)| topic).map(|topic| format!(", {topic}")).unwrap_or_default();
+        let topic =
+            place.and_then(|(_, message)| message).map(|message| format!(", {}", message.topic)).unwrap_or_default();
         let byte = remark.position.map(|byte| format!(", byte {byte}")).unwrap_or_default();
         self.parts.reporter.log("warn", &format!("a record{connector}{topic}{byte}: {}", remark.text));
     }

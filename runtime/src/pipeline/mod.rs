@@ -193,7 +193,7 @@ impl LivePipeline {
             pipeline.checkpoints.iter().for_each(|checkpoints| checkpoints.close());
             pipeline.stop.request();
         }
-        pipeline.connect(sources, places, watch, options.clone())?;
+        pipeline.connect(sources, (places, idle), watch, options.clone())?;
         Ok((pipeline, job))
     }
 
@@ -201,7 +201,7 @@ impl LivePipeline {
     fn connect(
         self: &Arc<Self>,
         sources: Vec<SourceEndpoint>,
-        places: Vec<SourcePosition>,
+        (places, idle): (Vec<SourcePosition>, Vec<Duration>),
         watch: ConnectionWatch,
         options: PipelineOptions,
     ) -> Result<(), PipelineError> {
@@ -217,7 +217,8 @@ impl LivePipeline {
                 return;
             }
             match this.open_sources(sources, &places, &watch, &options) {
-                Ok(sources) => {
+                Ok(mut sources) => {
+                    sources.iter_mut().for_each(|source| source.merge_partitions(&this.plan, &idle));
                     // Before anything can be read, so that nothing is acknowledged to nobody.
                     this.progress.connect(sources.iter().map(OpenSource::messages).collect());
                     this.intake.attach(sources);
@@ -621,6 +622,10 @@ impl LivePipeline {
         let sessions = sum(|counts| counts.sessions_lost);
         if sessions > 0 {
             say(format!("input sessions lost by the broker, with the messages that waited in them: {sessions}"));
+        }
+        let skipped: u64 = self.ends().iter().flat_map(|end| &end.partitions).map(|partition| partition.skipped).sum();
+        if skipped > 0 {
+            say(format!("{skipped} records lost: the server deleted them before they were read"));
         }
         if passed_over > 0 {
             say(format!("{passed_over} messages did not fit in the buffer and were fetched from the broker again"));

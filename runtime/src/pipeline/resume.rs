@@ -179,7 +179,8 @@ pub fn go_on_behind(state: &[u8], intake: &LiveIntake, outputs: Vec<SinkOutputs>
     if let InputPosition::Live(position) = &mut checkpoint.manifest.input {
         position.markers = intake.markers();
     }
-    checkpoint.add_outputs(outputs);
+    let own = checkpoint.take_outputs()?;
+    checkpoint.add_outputs([own, outputs].concat());
     Ok(checkpoint.bytes().into())
 }
 
@@ -225,8 +226,15 @@ fn take_over(
     start.sources = Some(Arc::new(numbers(&places)));
     let sources = places.iter().zip(position.sources);
     let sources = sources.map(|(place, fresh)| place.map_or(fresh, |place| saved.sources[place].clone())).collect();
+    let mut partitions = BTreeMap::new();
     let mut recognised = vec![SeenMessages::default(); position.clients.len()];
     for (end, recognised) in wiring.sources.iter_mut().zip(&mut recognised) {
+        if let Some((name, positions)) =
+            end.setup.partitions_name().and_then(|name| saved.partitions.get_key_value(name))
+        {
+            partitions.insert(name.clone(), positions.clone());
+            end.setup.resume_partitions(positions);
+        }
         let client_id = end.setup.session().map(|session| session.client_id);
         end.markers.begins_behind = client_id.as_ref().and_then(|client| saved.markers.get(client).cloned());
         end.markers.begins_behind.iter().for_each(|marker| end.setup.begin_behind(marker));
@@ -248,7 +256,7 @@ fn take_over(
         start,
         only_delivers: saved.ended,
         checkpointed_at: Some(written),
-        position: LivePosition { sources, clients: position.clients, ..saved },
+        position: LivePosition { sources, clients: position.clients, partitions, ..saved },
         standard,
         changes,
         outputs: sinks,

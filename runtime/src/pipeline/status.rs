@@ -4,6 +4,7 @@ use crate::secrets::Secrets;
 use crate::sink::OpenSink;
 use crate::wiring::EndpointName;
 use rarog_connectors::connector::{ConnectionState, MessageCounts, MessageSource};
+use rarog_connectors::partitioned::PartitionStatus;
 
 /// The current status of a source or sink.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,19 +19,22 @@ pub struct EndpointStatus {
     pub maybe_repeated: u64,
     /// How often the server has lost the session of a source.
     pub sessions_lost: u64,
+    pub partitions: Vec<PartitionStatus>,
 }
 
 impl EndpointStatus {
     pub fn of_sink(OpenSink { name, sink, .. }: &OpenSink) -> EndpointStatus {
         let (sent, maybe_repeated) = (sink.confirmed(), sink.maybe_repeated());
-        EndpointStatus { name: name.clone(), state: sink.state(), received: 0, sent, maybe_repeated, sessions_lost: 0 }
+        EndpointStatus { state: sink.state(), sent, maybe_repeated, ..EndpointStatus::waiting(name) }
     }
 
     /// Returns the status of an open source. `source` is `None` unless it is a message source.
     pub fn of_source(name: &EndpointName, source: Option<&dyn MessageSource>) -> EndpointStatus {
         let state = source.map_or(ConnectionState::Connected, |source| source.state());
         let MessageCounts { received, sessions_lost, .. } = source.map(|source| source.counts()).unwrap_or_default();
-        EndpointStatus { name: name.clone(), state, received, sent: 0, maybe_repeated: 0, sessions_lost }
+        let partitions =
+            source.and_then(MessageSource::partitioned).map(|source| source.statuses()).unwrap_or_default();
+        EndpointStatus { state, received, sessions_lost, partitions, ..EndpointStatus::waiting(name) }
     }
 
     /// Redacts secrets.
@@ -45,6 +49,14 @@ impl EndpointStatus {
     /// Returns the status of an endpoint that is not yet open.
     pub fn waiting(name: &EndpointName) -> EndpointStatus {
         let state = ConnectionState::Connecting;
-        EndpointStatus { name: name.clone(), state, received: 0, sent: 0, maybe_repeated: 0, sessions_lost: 0 }
+        EndpointStatus {
+            name: name.clone(),
+            state,
+            received: 0,
+            sent: 0,
+            maybe_repeated: 0,
+            sessions_lost: 0,
+            partitions: Vec::new(),
+        }
     }
 }

@@ -40,7 +40,7 @@ impl ReplayHost {
         output: Option<Arc<StandardOutput>>,
     ) -> ReplayHost {
         let report = RunReport::new(plan, label, context.clone(), checkpoints.clone());
-        let origin = RecordOrigin { connector: Some(origin.into()), topic: None };
+        let origin = RecordOrigin { connector: Some(origin.into()), ..RecordOrigin::default() };
         ReplayHost {
             report,
             context,

@@ -10,7 +10,7 @@ use rarog_dataflow::batch::Rows;
 use rarog_dataflow::encode::{EncodedPayload, Encoder, PayloadEncoder};
 use rarog_dataflow::kernel::Kernel;
 use rarog_dataflow::snapshot::hash_values;
-use rarog_lang::eval::text::to_text;
+use rarog_lang::eval::text::{to_text, write_json};
 use rarog_lang::plan::{NodeId, Op, Plan};
 use rarog_lang::value::Value;
 use std::sync::Arc;
@@ -29,6 +29,7 @@ pub struct OutputContent {
     topic: Option<RecordTopic>,
     /// Evaluated by one thread at a time: the one that completes chunks.
     headers: Mutex<Vec<(Arc<str>, Kernel)>>,
+    key: Option<Mutex<Kernel>>,
     /// The columns of the partition key. Empty if the records no longer have all of it.
     order_key: Vec<usize>,
 }
@@ -53,6 +54,10 @@ impl OutputContent {
             topic: (!sending.topic.is_empty())
                 .then(|| RecordTopic::new(plan, node, &sending.topic, sending.template_kind)),
             headers: Mutex::new(sending.headers.iter().map(header).collect()),
+            key: payload
+                .key
+                .as_ref()
+                .map(|key| Mutex::new(Kernel::compile(key, layout, plan.functions.clone().into()))),
             order_key: payload.order_key.iter().map(column).collect::<Option<_>>().unwrap_or_default(),
             sending,
         }
@@ -71,7 +76,8 @@ impl OutputContent {
         let mut topics = self.topic.as_ref().map(|topic| topic.topics(rows).into_iter());
         let mut payloads = self.payload.as_ref().map(|payload| payload.payloads(rows).into_iter());
         let headers: Vec<_> = self.headers.lock().iter_mut().map(|(name, of)| (name.clone(), of.eval(rows))).collect();
-        let has_metadata = payloads.is_some() || !headers.is_empty() || !self.order_key.is_empty();
+        let keys = self.key.as_ref().map(|key| key.lock().eval(rows));
+        let has_metadata = payloads.is_some() || keys.is_some() || !headers.is_empty() || !self.order_key.is_empty();
         let mut json = Vec::new();
         let output = |(row, tag): (usize, u64)| {
             json.clear();
@@ -96,8 +102,9 @@ impl OutputContent {
                 let payload = payload.transpose().map_err(|error| error.to_string())?;
                 if has_metadata {
                     let values = headers.iter().map(|(name, values)| (name, values.get(row)));
-                    output.metadata =
-                        Some(Box::new(self.metadata(payload.as_ref(), header_values(values)?, rows, row)));
+                    let key = keys.as_ref().map(|keys| keys.get(row)).filter(|key| *key != Value::Null);
+                    let metadata = self.metadata(payload.as_ref(), header_values(values)?, rows, row);
+                    output.metadata = Some(Box::new(OutputMetadata { key: key.map(key_bytes), ..metadata }));
                 }
                 Ok(payload.map(|payload| Bytes::from(payload.bytes)))
             };
@@ -127,10 +134,21 @@ impl OutputContent {
             is_binary: payload.is_some_and(EncodedPayload::is_binary),
             is_batchable: payload.is_some_and(|payload| payload.is_batchable),
             headers,
+            key: None,
             file_header: self.payload.as_ref().and_then(|payload| payload.file_header().cloned()),
             order_key: if key.is_empty() { 0 } else { hash_values(&key) },
         }
     }
+}
+
+/// Maps and arrays are JSON, and other values text.
+fn key_bytes(key: Value) -> Bytes {
+    if !matches!(key, Value::Map(_) | Value::Array(_)) {
+        return to_text(&key).into();
+    }
+    let mut json = String::new();
+    write_json(&mut json, &key);
+    json.into()
 }
 
 /// Omits null values. A value is never quoted in an error, because it may be a secret.

@@ -9,6 +9,8 @@ use crate::settings;
 use crate::wiring::wire;
 use rarog_connectors::client_identity::ClientIdentity;
 use rarog_connectors::connector::Warnings;
+use rarog_connectors::declaration::TopicSyntax;
+use rarog_connectors::settings::SettingValue;
 use rarog_lang::diagnostic::Diagnostic;
 use rarog_lang::plan::{Connector, Op, Plan};
 use rarog_lang::span::Span;
@@ -16,7 +18,7 @@ use rarog_lang::value::Value;
 
 /// The code of these problems.
 const CODE: &str = "E0600";
-/// The same where a program is only checked, for kinds of connectors that this build cannot open yet.
+/// The same where a program is only checked, for kinds of connectors that are checked leniently.
 const CODE_OF_CHECK: &str = "W0600";
 
 /// Checks that a worker can use a connector in at least one way.
@@ -26,7 +28,12 @@ pub fn check_connector(connector: &Connector) -> Result<(), PipelineError> {
 }
 
 fn check_filled_in(connector: &Connector) -> Result<(), WiringError> {
-    let (kind, settings) = settings::of_use(connector, &[])?;
+    let (kind, mut settings) = settings::of_use(connector, &[])?;
+    // Each `.from` and `.to` may name its own topic.
+    let has_topics = matches!(kind.declaration().topic_syntax, TopicSyntax::Kafka | TopicSyntax::Nats);
+    if has_topics && settings.get("topic").is_none() {
+        settings.of_use.push(("topic".into(), SettingValue::Text("any".into())));
+    }
     let (client, uses, mut warnings) = (ClientIdentity::of_run(""), [settings], Warnings::default());
     // A `.from` may say which rows.
     let (_, of_table) = settings::of_use(connector, &[("table".into(), Value::Str("any".into()))])?;
@@ -42,19 +49,19 @@ fn check_filled_in(connector: &Connector) -> Result<(), WiringError> {
     Ok(())
 }
 
-/// Returns the problems that prevent a run from opening a plan's endpoints. Unimplemented kinds are only warnings,
-/// because the program can run on files.
+/// Returns the problems that prevent a run from opening a plan's endpoints. For some kinds they are only
+/// warnings, because the program can run on files.
 pub fn problems(plan: &Plan) -> Vec<Diagnostic> {
     let mut problems = problems_of(&Secrets::of_check(false), plan);
-    let unopened = unopened(plan);
-    for problem in problems.iter_mut().filter(|problem| unopened.contains(problem)) {
+    let tolerated = tolerated(plan);
+    for problem in problems.iter_mut().filter(|problem| tolerated.contains(problem)) {
         *problem = Diagnostic::new(CODE_OF_CHECK, problem.span, std::mem::take(&mut problem.message));
     }
     problems
 }
 
-/// Returns a diagnostic for each endpoint of a kind that this build cannot open.
-pub fn unopened(plan: &Plan) -> Vec<Diagnostic> {
+/// Returns the problems of the endpoints whose kinds are checked leniently.
+pub fn tolerated(plan: &Plan) -> Vec<Diagnostic> {
     let connector = |end: &Plan| {
         let of_node = end.nodes.iter().find_map(|node| match node.op {
             Op::Send { connector, .. } => Some(connector),
@@ -62,14 +69,14 @@ pub fn unopened(plan: &Plan) -> Vec<Diagnostic> {
         });
         end.subscriptions.iter().map(|subscription| subscription.connector).next().or(of_node)
     };
-    let is_unopened = |end: &Plan| {
+    let is_lenient = |end: &Plan| {
         let kind =
             connector(end).and_then(|connector| rarog_connectors::kind(&end.connectors[connector as usize].kind));
-        kind.is_some_and(|kind| !kind.can_be_opened())
+        kind.is_some_and(|kind| kind.is_checked_leniently())
     };
     let secrets = Secrets::of_check(false);
     let problem = |(end, span): (Plan, Span)| Some(Diagnostic::new(CODE, span, refusal(&secrets, &end)?));
-    ends(plan).filter(|(end, _)| is_unopened(end)).filter_map(problem).collect()
+    ends(plan).filter(|(end, _)| is_lenient(end)).filter_map(problem).collect()
 }
 
 /// Returns the problems that prevent workers from opening a plan's endpoints.

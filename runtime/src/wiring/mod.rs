@@ -9,6 +9,7 @@ pub mod filled_in;
 pub mod tables;
 
 use crate::error::{PipelineError, WiringError};
+use crate::schemas;
 use crate::secrets::Secrets;
 use crate::settings::{self, Constants};
 use crate::source::SessionMarkers;
@@ -19,10 +20,10 @@ use rarog_connectors::connector::{
 };
 use rarog_connectors::http::webhook;
 use rarog_connectors::output_topic::TemplateKind;
-use rarog_connectors::settings::{CHANGES, FIELDS, FieldType, NamedSettings};
+use rarog_connectors::settings::{CHANGES, FIELDS, FieldType, NamedSettings, READS_HEADERS, READS_KEY};
 use rarog_connectors::settings::{ConnectorSettings, FOR_TABLE, PATH_PER_OUTPUT, SettingValue, WHOLE_MESSAGES};
 use rarog_lang::plan::RowShape;
-use rarog_lang::plan::{Expr, MessageFormat, Op, Plan, TopicPart};
+use rarog_lang::plan::{Expr, MessageFormat, MessageProperty, Op, Plan, TopicPart};
 use rarog_lang::value::Type;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -161,6 +162,9 @@ fn planned_sources(
     warnings: &mut Warnings,
 ) -> Result<Vec<PlannedConnection>, WiringError> {
     let uses = plan.subscriptions.iter().map(|subscription| (subscription.connector, &subscription.params[..]));
+    let reads = |is_it: fn(&MessageProperty) -> bool| {
+        plan.inputs.iter().flat_map(|input| &input.properties).any(|(_, of)| is_it(of))
+    };
     let mut planned = Vec::new();
     for (kind, uses) in by_kind(plan, uses)? {
         let (mut numbers, mut settings) = (Vec::new(), Vec::new());
@@ -175,10 +179,15 @@ fn planned_sources(
             if plan.subscriptions[number].form.format != MessageFormat::Json {
                 of_use.of_use.push((WHOLE_MESSAGES.into(), SettingValue::Flag(true)));
             }
+            of_use
+                .of_use
+                .push((READS_HEADERS.into(), SettingValue::Flag(reads(|of| matches!(of, MessageProperty::Header(_))))));
+            of_use.of_use.push((READS_KEY.into(), SettingValue::Flag(reads(|of| *of == MessageProperty::Key))));
             numbers.push(number);
             settings.push(of_use);
         }
         for mut source in kind.sources(&settings, client, warnings)? {
+            source.setup.set_schema_compiler(schemas::compile);
             let subscriptions = source.routes.iter_mut().flat_map(|route| &mut route.subscriptions);
             subscriptions.for_each(|number| *number = numbers[*number]);
             planned.push((kind.declaration().name, source));
@@ -223,13 +232,13 @@ fn numbered(client: &ClientIdentity, planned: Vec<PlannedConnection>, plan: &Pla
         Some(ReplicaShare::Group(_)) | None => None,
     };
     let mut end = |(kind, PlannedSource { connector, setup, routes }): PlannedConnection| {
-        let has_session = setup.session().is_some();
+        let has_snapshot = setup.session().is_some() || setup.partitions_name().is_some();
         let route = |route: rarog_connectors::connector::Route| {
             let source = order.binary_search(&first(&route.subscriptions)).unwrap_or_default() as u32;
             route.subscriptions.iter().for_each(|subscription| numbers[*subscription] = source);
             let position_name = route.position_name.unwrap_or_else(|| format!("{kind} {source}"));
             let subscriptions: Vec<u32> = route.subscriptions.iter().map(|number| *number as u32).collect();
-            let tables = subscriptions.iter().filter_map(|number| tables::route(plan, *number, has_session)).collect();
+            let tables = subscriptions.iter().filter_map(|number| tables::route(plan, *number, has_snapshot)).collect();
             SourceRoute { filter: route.filter, source, subscriptions, position_name, tables }
         };
         let routes = routes.into_iter().map(route).collect();
@@ -276,7 +285,8 @@ fn sinks(
             let row = plan.nodes[senders[*number]].op.payload().and_then(|payload| payload.row.as_ref());
             settings.of_use.extend(row.into_iter().flat_map(row_settings));
         }
-        for PlannedSink { connector, setup, destinations } in kind.sinks(&settings, client, warnings)? {
+        for PlannedSink { connector, mut setup, destinations } in kind.sinks(&settings, client, warnings)? {
+            setup.set_schema_compiler(schemas::compile);
             let name = EndpointName { connector, kind: kind.declaration().name, comes_in: false };
             let node = |(number, destination): (usize, Destination)| (senders[numbers[number]], destination);
             planned.push((SinkEndpoint { name, setup }, destinations.into_iter().map(node).collect()));

@@ -70,8 +70,8 @@ pub(super) fn polled(plan: &Plan, number: usize) -> Result<Option<PlannedConnect
     Ok(Some((kind.declaration().name, PlannedSource { connector: settings.connector, setup, routes })))
 }
 
-/// The table that a `.from` stands in. `has_session`: a broker may send a snapshot of rows for it.
-pub(super) fn route(plan: &Plan, subscription: u32, has_session: bool) -> Option<TableRoute> {
+/// The table that a `.from` stands in. `has_snapshot`: a broker may send a snapshot of rows for it.
+pub(super) fn route(plan: &Plan, subscription: u32, has_snapshot: bool) -> Option<TableRoute> {
     let of = &plan.subscriptions[subscription as usize];
     let given = of.table.as_ref()?;
     let (node, name, table) = plan.tables().find(|(_, name, _)| **name == given.table)?;
@@ -88,7 +88,7 @@ pub(super) fn route(plan: &Plan, subscription: u32, has_session: bool) -> Option
         node,
         event: of.event.clone(),
         subscription,
-        load: (has_session || polled.is_some()).then(|| duration(given.load)),
+        load: (has_snapshot || polled.is_some()).then(|| duration(given.load)),
         is_only_source: plan.subscriptions_of_table(node).count() == 1,
         has_ttl: table.ttl.is_some(),
         is_plain_file: given.refresh.is_none() && polled.is_some_and(|setup| setup.file().is_some()),

@@ -13,8 +13,8 @@ pub use letters::{DlqAction, DlqArgs, LettersTarget};
 pub use looks::{QueryArgs, RecordArgs, SortOrder, TapArgs, TopArgs, WhyStalledArgs};
 pub use moves::{CheckpointArgs, DrainArgs, MigrateArgs, RebalanceArgs, RescaleArgs, RestoreArgs};
 pub use parts::{
-    AddConnectorArgs, ConnectorsAction, ConnectorsArgs, HealthArgs, MembersAction, MembersArgs, WorkersAction,
-    WorkersArgs,
+    AddConnectorArgs, ConnectorsAction, ConnectorsArgs, HealthArgs, MembersAction, MembersArgs, TestConnectorArgs,
+    WorkersAction, WorkersArgs,
 };
 
 use clap::{Args, ValueEnum};

@@ -111,6 +111,8 @@ pub enum ConnectorsAction {
     },
     /// Register a connector; repeating the command has no effect
     Add(AddConnectorArgs),
+    /// Find the step that fails: name, connection, TLS, login, rights or topic
+    Test(TestConnectorArgs),
     /// Remove a connector that no group uses
     Rm {
         /// Name of the connector
@@ -118,6 +120,24 @@ pub enum ConnectorsAction {
         #[command(flatten)]
         cluster: Cluster,
     },
+}
+
+/// Arguments of `connectors test`.
+#[derive(Clone, Debug, Args)]
+#[command(
+    after_help = "Examples:\n  rarog connectors test plant                      a registered connector, from each worker\n  rarog connectors test kafka://localhost/orders   a URL, from this machine\n  rarog connectors test Db --program app.vpl       a declaration, from this machine\n\nNo data is read or written. The exit code is 1 if a step fails."
+)]
+pub struct TestConnectorArgs {
+    /// Name of the connector, or a URL
+    pub name: String,
+    /// Test the connector that this program declares
+    #[arg(long, value_name = "FILE")]
+    pub program: Option<std::path::PathBuf>,
+    /// Print one JSON object with a "schema" field
+    #[arg(long)]
+    pub json: bool,
+    #[command(flatten)]
+    pub cluster: Cluster,
 }
 
 /// Arguments of `connectors add`.

@@ -10,8 +10,9 @@ use super::style::Style;
 use super::table::table;
 use crate::args::{SortOrder, TopArgs};
 use crate::failure::Failure;
-use rarog_control::api::types::{CheckpointView, ClusterTopology, FlowCounters, FlowList, SilentWorker};
+use rarog_control::api::types::{CheckpointView, ClusterTopology, FlowCounters, FlowList, PartitionLag, SilentWorker};
 use rarog_control::units::{percent, short, size, span};
+use rarog_runtime::reporter::on_one_line;
 use serde::Serialize;
 use std::cell::RefCell;
 use view::View;
@@ -42,6 +43,8 @@ struct TopRow {
     checkpoint: Option<CheckpointView>,
     watermark_lag_ms: Option<i64>,
     dead_letters: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    partitions: Vec<PartitionLag>,
 }
 
 /// Shows them, or those that are asked for, once or until Ctrl-C.
@@ -97,6 +100,7 @@ fn line(before: &[FlowCounters], now: &FlowCounters, checkpoint: Option<Checkpoi
         checkpoint,
         watermark_lag_ms: now.lag_ms,
         dead_letters: now.dead_letters,
+        partitions: now.partitions.clone(),
     }
 }
 
@@ -113,6 +117,25 @@ impl TopRow {
 }
 
 impl Top {
+    /// Lists the partitions with the largest lag.
+    fn partitions(&self) -> String {
+        const SHOWN: usize = 16;
+        let mut all: Vec<_> =
+            self.pipelines.iter().flat_map(|row| row.partitions.iter().map(move |of| (row, of))).collect();
+        if all.is_empty() {
+            return String::new();
+        }
+        all.sort_by_key(|(_, partition)| std::cmp::Reverse(partition.lag));
+        let row = |(row, of): &(&TopRow, &PartitionLag)| {
+            let topic = on_one_line(&of.topic).into_owned();
+            [row.pipeline.clone(), topic, of.partition.to_string(), of.offset.to_string(), of.lag.to_string()]
+        };
+        let rows: Vec<_> = all.iter().take(SHOWN).map(row).collect();
+        let more =
+            (all.len() > SHOWN).then(|| format!("and {} more partitions; --json shows all\n", all.len() - SHOWN));
+        format!("\n{}{}", table(["PIPELINE", "TOPIC", "PARTITION", "OFFSET", "LAG"], &rows), more.unwrap_or_default())
+    }
+
     fn choose(&mut self, view: &View) {
         self.pipelines = self.all.iter().filter(|it| it.pipeline.contains(&view.only)).cloned().collect();
         let rank = |line: &TopRow| line.rank(view.order);
@@ -145,6 +168,7 @@ impl Document for Top {
                 ["PIPELINE", "WORKER", "IN/s", "OUT/s", "CPU", "STATE", "SAVED", "RESTORE", "BEHIND", "DEAD"],
                 &rows,
             )
+            + &self.partitions()
             + &silent.collect::<String>()
     }
 }

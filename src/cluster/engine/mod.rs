@@ -39,7 +39,9 @@ use rarog_control::agent::engine::{
     Refused, StopMode,
 };
 use rarog_control::agent::newest_epochs::NewestEpochs;
+use rarog_control::api::types::ConnectorTest;
 use rarog_control::model::ids::{EpochNumber, PipelineKey};
+use rarog_control::model::spec::ConnectorSpec;
 use rarog_control::model::state::{ClientSession, Phase, Tombstone};
 use rarog_control::seams::Pending;
 use rarog_control::wire::{InstallOrder, WorkerMetrics};
@@ -281,6 +283,17 @@ impl Engine for LiveEngine {
 
     fn remove_session(&self, session: &str, tombstone: &Tombstone) {
         session_remover::remove(&self.0, session, tombstone);
+    }
+
+    fn test_connector(&self, spec: ConnectorSpec) -> Pending<'static, Result<ConnectorTest, Refused>> {
+        let shared = self.0.clone();
+        let test = move || {
+            crate::connector_test::test(&order::connector(&spec)?, &shared.settings.secrets(), &shared.settings.policy)
+        };
+        Box::pin(async move {
+            let broken = |_| Err("internal error while testing it".into());
+            tokio::task::spawn_blocking(test).await.unwrap_or_else(broken).map_err(Refused::Cannot)
+        })
     }
 
     fn metrics(&self) -> WorkerMetrics {

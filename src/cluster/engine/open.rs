@@ -209,7 +209,7 @@ fn divisible(order: &InstallOrder, wiring: &Wiring) -> Result<(), String> {
     }
     match wiring.sources.iter().find(|end| !end.setup.is_divisible()) {
         Some(end) if order.replicas > 1 => Err(format!(
-            "connector {}: input from {} cannot be divided among replicas; use one replica, or read from mqtt",
+            "connector {}: input from {} cannot be divided among replicas; use one replica, or read from mqtt, kafka or nats",
             end.name.connector, end.name.kind
         )),
         _ => Ok(()),

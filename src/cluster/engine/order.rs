@@ -72,6 +72,8 @@ fn client_identity(order: &InstallOrder, secrets: &Secrets, permit: Option<Arc<d
     };
     let subscribed = order.clients.iter().map(|(client, of)| (client.clone(), filters(secrets, &of.filters))).collect();
     ClientIdentity {
+        name: format!("{}-{}", order.group_name, order.pipeline.name),
+        replica: (order.pipeline.replica, order.replicas),
         client_id: Box::new(client_id),
         session_expiry: SESSION_EXPIRY,
         permit,

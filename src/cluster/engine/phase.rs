@@ -58,6 +58,7 @@ mod tests {
             sent: 0,
             maybe_repeated: 0,
             sessions_lost: 0,
+            partitions: Vec::new(),
         };
         states.iter().map(end).collect()
     }

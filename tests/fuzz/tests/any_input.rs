@@ -105,6 +105,7 @@ targets! {
     msgpack 400,
     influx 400,
     protobuf 200,
+    avro 300,
     sparkplug 300,
     bytes 50,
     checkpoints 400,

@@ -1,11 +1,17 @@
-//! Rows per second into PostgreSQL, beside `COPY` of the same rows from a file. See docs/performance.md.
+//! Rows per second into PostgreSQL, beside `COPY` of the same rows from a file, and latency. See docs/performance.md.
 
 use rarog_mqtt_tests::Process;
 use rarog_mqtt_tests::broker::fresh_directory;
+use rarog_mqtt_tests::cluster::wait_until;
+use rarog_mqtt_tests::ports::free_port;
 use rarog_mqtt_tests::postgres::Postgres;
-use std::fs;
-use std::time::{Duration, Instant};
+use std::io::Write;
+use std::net::TcpStream;
+use std::path::Path;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::{fs, thread};
 
+const PATIENCE: Duration = Duration::from_secs(600);
 const ROWS: u64 = 1_000_000;
 const ROUNDS: usize = 3;
 const TABLE: &str = "DROP TABLE IF EXISTS r; CREATE TABLE r (at timestamptz, sensor text, celsius float8, seq bigint)";
@@ -17,10 +23,40 @@ fn rows(row: impl Fn(String, String, f64, u64) -> String) -> String {
         .collect()
 }
 
+/// Returns p50 and p99 in ms, from a line on a TCP connection to the commit of its row, at 1,000 lines per second.
+fn latency(server: &Postgres, directory: &Path, options: &[&str]) -> std::io::Result<String> {
+    const LINES: u64 = 5000;
+    let (port, program) = (free_port(), directory.join("latency.vpl"));
+    server.sql("DROP TABLE IF EXISTS l; CREATE TABLE l (sent float8)");
+    let connectors = format!("connector lines = tcp(port: {port})\nconnector db = postgres(url: \"{}\")", server.url());
+    fs::write(&program, format!("{connectors}\nstream S = L.from(lines).emit(sent).to(db, table: \"l\")"))?;
+    let words = ["run", &program.to_string_lossy(), "--output", "none"];
+    let mut process = Process::rarog(directory, "run", &[&words, options].concat());
+    process.wait_for_stderr("(out): connected", PATIENCE);
+    let (mut lines, _) = wait_until("it listens", PATIENCE, || TcpStream::connect(("127.0.0.1", port)).ok());
+    lines.set_nodelay(true)?;
+    let started = Instant::now();
+    for line in 0..LINES {
+        thread::sleep((started + Duration::from_millis(line)).saturating_duration_since(Instant::now()));
+        let sent = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
+        lines.write_all(format!("{{\"sent\":{sent}}}\n").as_bytes())?;
+    }
+    wait_until("all is written", PATIENCE, || {
+        (server.sql("SELECT count(*) FROM l") == LINES.to_string()).then_some(())
+    });
+    Ok(server
+        .sql(
+            "SELECT percentile_disc(ARRAY[0.5, 0.99]) WITHIN GROUP \
+         (ORDER BY round((extract(epoch FROM pg_xact_commit_timestamp(xmin)) - sent::text::numeric) * 1000, 1)) FROM l",
+        )
+        .replace(['{', '}'], ""))
+}
+
 fn main() -> std::io::Result<()> {
     let (mut server, directory) = (Postgres::start(), fresh_directory());
     server.sql("ALTER SYSTEM SET fsync = on");
     server.sql("ALTER SYSTEM SET shared_buffers = '128MB'");
+    server.sql("ALTER SYSTEM SET track_commit_timestamp = on");
     server.stop();
     server.start_again();
     let path = |name: &str| directory.join(name).display().to_string();
@@ -39,7 +75,7 @@ fn main() -> std::io::Result<()> {
         );
         fs::write(path("p.vpl"), program).expect("the directory is writable");
         let mut process = Process::rarog(&directory, "run", &[&["run", &path("p.vpl")], options].concat());
-        assert!(process.wait(Duration::from_secs(600)).success(), "{}", process.stderr());
+        assert!(process.wait(PATIENCE).success(), "{}", process.stderr());
     };
     let ways: [(&str, &str, &dyn Fn()); 4] = [
         ("COPY from a file", "", &|| drop(server.sql("COPY r FROM 'rows'"))),
@@ -64,5 +100,7 @@ fn main() -> std::io::Result<()> {
             least[0].div_duration_f64(took)
         );
     }
+    println!("p50, p99 in ms, at least once: {}", latency(&server, &directory, &[])?);
+    println!("p50, p99 in ms, exactly once:  {}", latency(&server, &directory, &["--checkpoint-dir", &path("live")])?);
     fs::remove_dir_all(&directory)
 }

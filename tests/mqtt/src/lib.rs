@@ -15,6 +15,7 @@ pub mod broker;
 pub mod browser;
 pub mod cluster;
 pub mod judge;
+pub mod log_servers;
 pub mod observer;
 pub mod other_broker;
 #[path = "../../support/ports.rs"]

@@ -1,6 +1,6 @@
 //! Connectors registered with the cluster. These types are not `Debug`, because requests contain secrets.
 
-use super::Pagination;
+use super::{Pagination, SilentWorker};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -39,4 +39,48 @@ pub struct ConnectorUpdate {
     #[serde(default)]
     pub params: BTreeMap<String, String>,
     pub description: Option<String>,
+}
+
+/// The results of testing a connector from each worker.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ConnectorTests {
+    pub tests: Vec<ConnectorTest>,
+    /// The workers that could not run the test.
+    pub untested: Vec<SilentWorker>,
+}
+
+/// The result of testing a connector. Steps that do not apply to it are left out.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ConnectorTest {
+    /// Coordinators only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub worker_id: Option<String>,
+    pub passed: Vec<ConnectorStep>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed: Option<FailedStep>,
+}
+
+/// The first step of a connector's test that has failed.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct FailedStep {
+    pub step: ConnectorStep,
+    pub reason: String,
+}
+
+/// A step on the way to a working connector.
+#[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ConnectorStep {
+    Name,
+    Connection,
+    Tls,
+    Login,
+    Rights,
+    Topic,
+}
+
+impl ConnectorStep {
+    pub fn name(self) -> &'static str {
+        ["name", "connection", "TLS", "login", "rights", "topic"][self as usize]
+    }
 }

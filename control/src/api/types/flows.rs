@@ -37,6 +37,22 @@ pub struct FlowCounters {
     pub state_bytes: Option<u64>,
     /// How far its slowest watermark is behind the wall clock.
     pub lag_ms: Option<i64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub partitions: Vec<PartitionLag>,
+}
+
+/// How far a Kafka partition, or a subject filter of JetStream, has been read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PartitionLag {
+    pub connector: String,
+    pub topic: String,
+    pub partition: u32,
+    /// The offset or stream sequence of the next record.
+    pub offset: u64,
+    /// The number of records that wait to be read.
+    pub lag: u64,
+    /// The number of records that the server deleted before they were read.
+    pub skipped: u64,
 }
 
 /// Query parameters that select the records of a tap.

@@ -1,5 +1,6 @@
 //! The operator graph of a pipeline. Counters start at zero with each placement.
 
+use super::PartitionLag;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,8 @@ pub struct PipelineGraph {
     /// Monotonic time of this sample; null while the pipeline is not running.
     #[schemars(extend("nullable" = true))]
     pub at_ns: Option<u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub partitions: Vec<PartitionLag>,
 }
 
 /// The sources, streams and sinks of a pipeline.

@@ -20,7 +20,9 @@ pub struct Letter {
     /// The connector that received the record.
     pub connector: Option<String>,
     pub topic: Option<String>,
-    /// Byte offset of its line in a file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partition: Option<u32>,
+    /// Byte offset of its line in a file, or its offset in the partition.
     pub position: Option<u64>,
     /// The stream that rejected it, if it reached one.
     pub stream: Option<String>,

@@ -3,21 +3,26 @@
 //! Storing the same again changes nothing; another one under the same name is refused, so that two scripts that disagree do not
 //! overwrite each other. Invariant: what is wrong is refused before anything is replicated, and secrets are never shown.
 
+use super::worker_call::{WorkerCall, parse_response};
 use super::{RestState, answer};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::limits::NAME_CHARS;
 use crate::api::page::Page;
-use crate::api::types::{ConnectorUpdate, ConnectorView, Deleted, RegisteredConnectors};
+use crate::api::types::{
+    ConnectorTest, ConnectorTests, ConnectorUpdate, ConnectorView, Deleted, RegisteredConnectors, SilentWorker,
+};
 use crate::compile::ProgramCompiler;
 use crate::coordinator::limits::{CONNECTOR_PARAMS, CONNECTORS, check_text};
 use crate::model::command::{Change, CommandOutcome};
 use crate::model::names::PLACE;
 use crate::model::spec::{ConnectorSpec, URL_PARAMS};
-use crate::model::state::{ClusterState, StoredConnector};
+use crate::model::state::{ClusterState, StoredConnector, WorkerStatus};
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
+use futures_util::future::join_all;
+use serde_json::json;
 
 impl ConnectorView {
     fn of(spec: &ConnectorSpec) -> ConnectorView {
@@ -37,6 +42,33 @@ pub(super) async fn show(State(rest): RestState, PathParams(name): PathParams<St
     let reading = rest.read().await;
     let connector = reading.state.connectors.get(&name).ok_or_else(|| ApiError::no_connector(&name))?;
     Ok(reading.answer(ConnectorView::of(&connector.spec)))
+}
+
+/// Asks all ready workers at once, because networks, secrets and access policies differ between them.
+pub(super) async fn test(
+    State(rest): RestState,
+    PathParams(name): PathParams<String>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let reading = rest.read().await;
+    let connector = reading.state.connectors.get(&name).ok_or_else(|| ApiError::no_connector(&name))?;
+    let ready = reading.state.workers.iter().filter(|(_, worker)| worker.status == WorkerStatus::Ready);
+    let workers: Vec<String> = ready.map(|(id, _)| id.to_string()).collect();
+    if workers.is_empty() {
+        return Err(ApiError::routing("no worker is ready to test the connector"));
+    }
+    let body = json!(connector.spec).to_string();
+    let ask = |worker| {
+        WorkerCall::post("/api/v1/connector-tests", &headers, body.clone()).order(&rest, &reading.state, worker)
+    };
+    let (answers, mut all) = (join_all(workers.iter().map(|worker| ask(worker))).await, ConnectorTests::default());
+    for (worker, answer) in workers.iter().zip(answers) {
+        match answer.and_then(|answer| parse_response(worker, answer)) {
+            Ok(test) => all.tests.push(ConnectorTest { worker_id: Some(worker.clone()), ..test }),
+            Err(error) => all.untested.push(SilentWorker { worker_id: worker.clone(), reason: error.to_string() }),
+        }
+    }
+    Ok(reading.answer(all))
 }
 
 pub(super) async fn create(

@@ -261,6 +261,10 @@ fn of_connectors() -> Routes {
             .takes::<types::ConnectorUpdate>()
             .gives::<types::ConnectorView>(200)
             .fails(&[404, 409, 503]),
+        post("/connectors/{name}/test", Operator, connectors::test)
+            .says("Test whether the workers can use a connector")
+            .gives::<types::ConnectorTests>(200)
+            .fails(&[404, 502]),
         delete("/connectors/{name}", Admin, connectors::remove)
             .says("Delete a connector that no group uses")
             .gives::<types::Deleted>(200)

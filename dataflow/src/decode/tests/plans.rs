@@ -88,7 +88,7 @@ pub fn messages(decoder: &Decoder, chunk: Chunk, list: &[(&[u8], Option<&str>)])
         None => decoder.readings().of_lines(None),
     };
     let readings: Vec<TopicReading> = list.iter().map(|(_, topic)| reading(*topic)).collect();
-    let incoming = list.iter().zip(&readings).map(|((payload, _), reading)| IncomingMessage { payload, reading });
+    let incoming = list.iter().zip(&readings).map(|((payload, _), reading)| IncomingMessage::new(payload, reading));
     decoder.messages(chunk, &incoming.collect::<Vec<_>>())
 }
 

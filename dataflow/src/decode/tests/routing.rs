@@ -26,7 +26,7 @@ fn router(plan: &Plan, replica: u16) -> RecordRouter {
 /// Returns what each replica keeps of a message for the plan's first subscription.
 fn routed(plan: &Plan, topic: &str, payload: &[u8]) -> Vec<DecodedChunk> {
     let reading = &TopicReadings::new(plan).of_messages(&[0], &topic.into(), false);
-    let route = |replica| router(plan, replica).route(Chunk::default(), &[IncomingMessage { payload, reading }]);
+    let route = |replica| router(plan, replica).route(Chunk::default(), &[IncomingMessage::new(payload, reading)]);
     (0..REPLICAS).map(|replica| route(replica).decoded.chunk).collect()
 }
 
@@ -118,7 +118,7 @@ fn observers_and_injections_agree_with_the_routing() {
     let plan = plan(&format!("stream S = R.from(c, topic: \"in\"){COUNT}"));
     let reading = &TopicReadings::new(&plan).of_messages(&[0], &"in".into(), false);
     let payloads: Vec<String> = (0..12).map(|k| format!(r#"{{"k":"{k}","v":1}}"#)).collect();
-    let messages: Vec<_> = payloads.iter().map(|it| IncomingMessage { payload: it.as_bytes(), reading }).collect();
+    let messages: Vec<_> = payloads.iter().map(|it| IncomingMessage::new(it.as_bytes(), reading)).collect();
     let key = RecordKey::of_event(&plan, "R", "k");
     let own = (0..12).filter(|at| replica_of_key(key.of_message(messages[*at].payload), REPLICAS) == 0);
     let (own, router): (Vec<usize>, _) = (own.collect(), router(&plan, 0));

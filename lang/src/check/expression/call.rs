@@ -8,6 +8,7 @@ use crate::check::declared::FnType;
 use crate::check::scope::{Resolution, Scope, TypedExpr};
 use crate::check::types;
 use crate::diagnostic::Diagnostic;
+use crate::plan::MessageProperty;
 use crate::plan::{AggregateFn, Expr};
 use crate::span::Span;
 use crate::value::Type;
@@ -72,7 +73,7 @@ impl Expressions<'_> {
             self.refused()
         } else if matches!(&*name.name, "event_time" | "event_type") {
             self.call_record_function(name, receiver, args, scope)
-        } else if matches!(&*name.name, "topic" | "retained") {
+        } else if MessageProperty::is_function(&name.name) {
             self.refuse_call(self.property_outside(name, args), args, scope)
         } else if let Some(signature) = builtin::find(&name.name) {
             let found = args.len() + usize::from(receiver.is_some());
@@ -101,7 +102,8 @@ impl Expressions<'_> {
     /// Is it a function that can be called outside of `.aggregate`, or one that is known and refused?
     pub fn knows_function(&self, name: &str) -> bool {
         self.is_user_function(name)
-            || matches!(name, "event_time" | "event_type" | "topic" | "retained")
+            || matches!(name, "event_time" | "event_type")
+            || MessageProperty::is_function(name)
             || builtin::find(name).is_some()
             || UNSUPPORTED.contains(&name)
     }
@@ -109,7 +111,12 @@ impl Expressions<'_> {
     /// `topic()` where no record is, or one that was made here.
     fn property_outside(&self, name: &Ident, args: &[Arg]) -> Diagnostic {
         let name = Ident { name: name.name.clone(), span: name.span };
-        if !args.is_empty() {
+        let is_header = &*name.name == "header";
+        if is_header && !matches!(args, [Arg { name: None, value: AstExpr { kind: ExprKind::Str(_), .. } }]) {
+            return Diagnostic::new("E0303", name.span, "header takes its name in quotes")
+                .help("write header(\"trace-id\")");
+        }
+        if !is_header && !args.is_empty() {
             let message = format!("{} takes 0 arguments, found {}", name.name, args.len());
             return Diagnostic::new("E0303", name.span, message).help(format!("write {}()", name.name));
         }
@@ -120,6 +127,7 @@ impl Expressions<'_> {
         );
         problem.help(match &*name.name {
             "topic" => "capture a topic level as a field: .from(C, topic: \"tele/{device}/SENSOR\")".into(),
+            "header" => "keep it as a field: .select(trace: header(\"trace-id\"), …)".into(),
             name => format!("keep it as a field: .select({name}: {name}(), …)"),
         })
     }
@@ -168,7 +176,7 @@ impl Expressions<'_> {
         }
     }
 
-    fn is_user_function(&self, name: &str) -> bool {
+    pub fn is_user_function(&self, name: &str) -> bool {
         self.declared.function(name).is_some() || matches!(self.globals.get(name), Some(Global::Lambda(..)))
     }
 

@@ -10,6 +10,7 @@ use crate::check::expression::Expressions;
 use crate::check::scope::{Object, Resolution, Scope, TypedExpr};
 use crate::check::types;
 use crate::diagnostic::Diagnostic;
+use crate::plan::MessageProperty;
 use crate::plan::{ComputedTime, Expr, Subscription};
 use crate::span::Span;
 use crate::value::{Type, Value};
@@ -114,7 +115,8 @@ impl Scope for FieldScope<'_> {
     }
 
     fn call(&mut self, name: &Ident, _: &[Arg], span: Span, expressions: &mut Expressions) -> Option<Resolution> {
-        matches!(&*name.name, "event_time" | "event_type" | "topic" | "retained").then(|| {
+        let is_property = MessageProperty::is_function(&name.name) && !expressions.is_user_function(&name.name);
+        (is_property || matches!(&*name.name, "event_time" | "event_type")).then(|| {
             let problem = Diagnostic::new("E0404", span, format!("{}() is not allowed in timestamp:", name.name));
             expressions.report(problem.help("use the fields of the event"));
             Resolution::Refused

@@ -10,7 +10,7 @@ use crate::plan::{AT_LEAST_ONCE, DELIVERY, EXACTLY_ONCE, Op, emit_before};
 use crate::value::Value;
 use std::sync::Arc;
 
-const TO: [&str; 18] = [
+const TO: [&str; 19] = [
     "topic",
     "qos",
     "delivery",
@@ -29,6 +29,7 @@ const TO: [&str; 18] = [
     "table",
     "key",
     "create",
+    "schema",
 ];
 /// Parameters that are not constants for the connector.
 const EXPRESSIONS: [&str; 6] = ["timestamp", "body", "headers", "measurement", "tags", "key"];
@@ -37,7 +38,7 @@ type ConnectorParams = Vec<(Arc<str>, Value)>;
 
 impl Chain<'_, '_> {
     pub(super) fn to(&mut self, word: &Ident, args: &[Arg]) {
-        let Some((connector, params)) = self.end_of(word, &TO, args) else {
+        let Some((connector, mut params)) = self.end_of(word, &TO, args) else {
             self.has_output = true;
             return;
         };
@@ -50,7 +51,12 @@ impl Chain<'_, '_> {
         let mut payload = Box::new(self.payload(word, args, (connector, &params)));
         if self.expressions.has_parameter(connector, "create") {
             payload.row = Some(self.row_shape(argument(args, "key"), payload.body.as_ref()));
+        } else {
+            payload.key = argument(args, "key").map(|key| self.check(key).expr);
+            let is_framed = self.has_registry(connector);
+            payload.row = is_framed.then(|| self.row_shape(None, payload.body.as_ref())).filter(|row| !row.is_changes);
         }
+        params.retain(|(name, _)| &**name != "schema");
         let emit = emit_before(&self.graph.nodes, self.record.node);
         let is_shown_by_emit = emit.is_some_and(|emit| self.graph.nodes[emit as usize].stream == self.stream);
         let output = !self.has_emit || payload.is_custom() && !is_shown_by_emit;
@@ -146,6 +152,12 @@ impl Chain<'_, '_> {
                 self.expressions.asked(flag, &arg.value, "true or false", "without quotes", |value| match value {
                     Value::Bool(_) => Some(value.clone()),
                     _ => None,
+                })
+            }
+            "start" => {
+                let (what, help) = ("\"latest\", \"earliest\" or a timestamp", "for example `@2026-01-31T08:00:00Z`");
+                self.expressions.asked("start", &arg.value, what, help, |value| {
+                    matches!(value, Value::Str(_) | Value::Time(_)).then(|| value.clone())
                 })
             }
             span @ ("load" | "refresh") => self.expressions.positive_duration(span, &arg.value).map(Value::Duration),

@@ -9,11 +9,11 @@ use crate::ast::{Arg, AstExpr, ChainKind, Ident, StreamDecl};
 use crate::check::suggestion::did_you_mean;
 use crate::diagnostic::Diagnostic;
 use crate::plan::{Connector, Expr, MessageProperty, Op, Subscription, TableSubscription, UntypedMessage};
-use crate::topic::TopicPattern;
+use crate::topic::{TopicPattern, TopicSyntax};
 use crate::value::Value;
 use std::sync::Arc;
 
-const FROM: [&str; 16] = [
+const FROM: [&str; 17] = [
     "topic",
     "qos",
     "client_id",
@@ -30,6 +30,7 @@ const FROM: [&str; 16] = [
     "rebirth",
     "each",
     "retained",
+    "start",
 ];
 /// What a `.from` takes beside these in a table.
 const OF_TABLES: [&str; 4] = ["load", "refresh", "query", "table"];
@@ -59,7 +60,7 @@ impl Chain<'_, '_> {
         if let Some(field) = &time_field {
             self.known_time_field(&event, field, args);
         }
-        self.known_to_connector(connector, &["follow"], args);
+        self.known_to_connector(connector, &["follow", "start"], args);
         let times = self.time_notation(&mut params, args);
         let (form, columns) = self.form(connector, &mut params, word, args);
         let without_retained = taken(&mut params, "retained") == Some(Value::Bool(false));
@@ -120,10 +121,9 @@ impl Chain<'_, '_> {
     ) -> (Option<TopicPattern>, bool) {
         let of = &self.expressions.connectors[connector as usize];
         let kind = self.expressions.known.kinds.iter().find(|kind| *kind.name == *of.kind);
-        let (parameter, has_wildcards) = match kind {
-            Some(kind) => (kind.topic, kind.has_wildcards),
-            None => (Some("topic"), true),
-        };
+        let (parameter, syntax) =
+            kind.map_or((Some("topic"), TopicSyntax::Mqtt), |kind| (kind.topic, kind.topic_syntax));
+        let (has_wildcards, syntax) = (syntax.has_levels(), parameter.map_or(TopicSyntax::Mqtt, |_| syntax));
         // A file has no topics of its own, but its lines may say which they had.
         let parameter = parameter.unwrap_or("topic");
         let text = match kind {
@@ -133,10 +133,7 @@ impl Chain<'_, '_> {
         if text.is_empty() {
             return (None, has_wildcards);
         }
-        if kind.is_some_and(|kind| kind.topic.is_some() && !has_wildcards) {
-            return (Some(TopicPattern::of_path(&text)), has_wildcards);
-        }
-        match TopicPattern::parse(&text) {
+        match TopicPattern::parse_as(&text, syntax) {
             Ok(pattern) if pattern.names().next().is_some() => {
                 params.retain(|(name, _)| **name != *parameter);
                 params.push((parameter.into(), Value::Str(pattern.filter().into())));

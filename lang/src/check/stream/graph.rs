@@ -58,22 +58,26 @@ pub(super) fn hidden(name: &str) -> String {
 }
 
 /// What a column is called that has a property of messages.
-fn name_of(property: MessageProperty) -> Arc<str> {
+fn name_of(property: &MessageProperty) -> Arc<str> {
     let name = match property {
-        MessageProperty::Topic => "topic()".into(),
-        MessageProperty::Retained => "retained()".into(),
         MessageProperty::Subscribed(subscription) => format!("from {subscription}"),
+        MessageProperty::Header(name) => format!("header(\"{name}\")"),
+        plain => {
+            let function = MessageProperty::FUNCTIONS.into_iter().find(|(_, known)| known == plain);
+            format!("{}()", function.expect("all other properties have a function").0)
+        }
     };
     hidden(&name).into()
 }
 
 /// The property of messages that a column of this name has.
 fn property_of(name: &str) -> Option<MessageProperty> {
-    match name.strip_suffix(' ')? {
-        "topic()" => Some(MessageProperty::Topic),
-        "retained()" => Some(MessageProperty::Retained),
-        name => name.strip_prefix("from ")?.parse().ok().map(MessageProperty::Subscribed),
+    let name = name.strip_suffix(' ')?;
+    if let Some(header) = name.strip_prefix("header(\"").and_then(|rest| rest.strip_suffix("\")")) {
+        return Some(MessageProperty::Header(header.into()));
     }
+    let subscribed = || name.strip_prefix("from ")?.parse().ok().map(MessageProperty::Subscribed);
+    name.strip_suffix("()").and_then(MessageProperty::of_function).or_else(subscribed)
 }
 
 /// A column that shows its nulls only where a literal `null` stands.
@@ -208,7 +212,7 @@ impl Graph {
         self.places[id].insert(name.clone(), place);
         if let Some(property) = property {
             let of_layout = self.inputs.iter_mut().filter(|input| input.layout as usize == id);
-            of_layout.for_each(|input| input.properties.push((place, property)));
+            of_layout.for_each(|input| input.properties.push((place, property.clone())));
         }
         Some(place)
     }
@@ -219,10 +223,12 @@ impl Graph {
             return None;
         }
         let ty = match property {
-            MessageProperty::Topic => Type::Str,
+            MessageProperty::Topic | MessageProperty::Key | MessageProperty::Header(_) => Type::Str,
+            MessageProperty::Partition | MessageProperty::Offset => Type::Int,
+            MessageProperty::BrokerTime => Type::Time,
             MessageProperty::Retained | MessageProperty::Subscribed(_) => Type::Bool,
         };
-        let column = self.column(node, &name_of(property), &ty)?;
+        let column = self.column(node, &name_of(&property), &ty)?;
         Some(TypedExpr { expr: Expr::Column(column), ty })
     }
 

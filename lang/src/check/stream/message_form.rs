@@ -17,6 +17,12 @@ const BUILT_IN: [&str; 4] = ["json", "text", "csv", "hex"];
 /// The parameters of `.from` that only codecs take.
 const OF_CODECS: [&str; 3] = ["schema", "message", "rebirth"];
 
+pub(super) fn schema_help(codec: &CodecInfo) -> String {
+    let has_messages = codec.parameters.contains(&"message");
+    let example = if has_messages { "schema: \"file.proto\", message: \"Name\"" } else { "schema: \"file.avsc\"" };
+    format!("add {example}, or give a Kafka connector a registry")
+}
+
 /// What a kind of connector delivers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Transport {
@@ -58,6 +64,8 @@ impl Chain<'_, '_> {
             ..CodecUse::default()
         };
         let format = match (given.as_deref(), codec) {
+            // The connector converts such payloads to JSON.
+            (Some(name), _) if self.is_of_registry(connector, name, args) => Some(MessageFormat::Json),
             (_, Some(codec)) => Some(self.decoded_by(codec, settings, transport, (span, args))),
             (Some("text"), _) => Some(MessageFormat::Text),
             (Some("hex"), _) => Some(MessageFormat::Hex),
@@ -84,6 +92,15 @@ impl Chain<'_, '_> {
             params.push(("format".into(), Value::Str("csv".into())));
         }
         (MessageForm { format: format.unwrap_or_default(), each }, columns)
+    }
+
+    pub(super) fn has_registry(&self, connector: u32) -> bool {
+        self.expressions.params_of(connector).iter().any(|(name, _)| &**name == "registry")
+    }
+
+    /// Returns whether the schemas for a format come from the connector's registry.
+    pub(super) fn is_of_registry(&self, connector: u32, format: &str, args: &[Arg]) -> bool {
+        matches!(format, "avro" | "protobuf") && self.has_registry(connector) && place(args, "schema").is_none()
     }
 
     /// Returns whether payloads in this form cannot name their event type.
@@ -129,8 +146,7 @@ impl Chain<'_, '_> {
     ) -> MessageFormat {
         let name = codec.name;
         if codec.parameters.contains(&"schema") && place(args, "schema").is_none() {
-            let help = "add schema: \"file.proto\", message: \"Name\"".into();
-            return self.parsed_as_json(span, format!("format {name} needs schema:"), help);
+            return self.parsed_as_json(span, format!("format {name} needs schema:"), schema_help(codec));
         }
         if transport == Transport::Lines && codec.framing != Framing::Lines {
             let help = "use a connector that delivers messages, such as mqtt or http".into();

@@ -2,6 +2,7 @@
 
 use super::chain::Chain;
 use super::from::{argument, place};
+use super::message_form::schema_help;
 use crate::ast::{Arg, AstExpr, AstOp, ExprKind, Ident};
 use crate::codec::{CodecInfo, CodecUse, Measurement};
 use crate::diagnostic::Diagnostic;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 /// The output formats that need no codec.
 const BUILT_IN: [&str; 3] = ["json", "text", "csv"];
 /// The parameters of `.to` that only codecs take.
-const OF_CODECS: [&str; 2] = ["measurement", "tags"];
+const OF_CODECS: [&str; 3] = ["measurement", "tags", "schema"];
 /// Headers that describe the connection or identify the output.
 const RESERVED_HEADERS: [&str; 5] = ["connection", "content-length", "host", "rarog-id", "transfer-encoding"];
 
@@ -36,6 +37,7 @@ impl Chain<'_, '_> {
         let has_body = payload.body.is_some();
         payload.format = match (name.as_deref(), codec) {
             (None, _) => None,
+            (Some(name), _) if self.is_of_registry(connector, name, args) => None,
             (Some("json" | "jsonl" | "ndjson"), _) => Some(PayloadFormat::Json),
             (Some("text"), _) => (has_body || self.has_text(span)).then_some(PayloadFormat::Text),
             (Some("csv"), _) => {
@@ -47,7 +49,9 @@ impl Chain<'_, '_> {
                 Some(PayloadFormat::Csv { file: file.map(|(_, path)| to_text(&path).into()) })
             }
             (_, Some(codec)) if codec.writes => {
-                Some(PayloadFormat::Codec(self.encoded_by(codec, has_body, span, args)))
+                let settings = self.encoded_by(codec, has_body, span, args);
+                self.with_schema(codec, settings, params, place(args, "schema").unwrap_or(span))
+                    .map(PayloadFormat::Codec)
             }
             (Some(other), _) => {
                 let cause = if codec.is_some() || other == "hex" { "is only for .from" } else { "is unknown" };
@@ -65,7 +69,7 @@ impl Chain<'_, '_> {
     pub(super) fn request_payload(&mut self, body: Option<&AstExpr>, headers: Option<&AstExpr>) -> Payload {
         let body = body.map(|body| self.check(body).expr);
         let headers = headers.map(|headers| self.headers(headers)).unwrap_or_default();
-        Payload { body, format: None, headers, order_key: self.order_key(), row: None }
+        Payload { body, format: None, headers, key: None, order_key: self.order_key(), row: None }
     }
 
     /// The names in the stream's last `.partition_by`. If a key is computed, all outputs stay in order.
@@ -158,6 +162,31 @@ impl Chain<'_, '_> {
             self.warn_of_untyped_fields(&settings, span);
         }
         settings
+    }
+
+    /// Adds the schema if the codec needs one. Returns `None` if it is missing, so that outputs are JSON.
+    fn with_schema(
+        &mut self,
+        codec: &CodecInfo,
+        settings: CodecUse,
+        params: &[(Arc<str>, Value)],
+        span: Span,
+    ) -> Option<CodecUse> {
+        if !codec.parameters.contains(&"schema") {
+            return Some(settings);
+        }
+        let Some((_, Value::Str(schema))) = params.iter().find(|(name, _)| &**name == "schema") else {
+            let problem =
+                Diagnostic::new("W0205", span, format!("format {} needs schema: outputs are sent as JSON", codec.name));
+            self.expressions.report(problem.help(schema_help(codec)));
+            return None;
+        };
+        let settings = CodecUse { schema: Some(schema.clone()), ..settings };
+        // An empty schema stands for a file that could not be read, which is already reported.
+        if let (false, Err(why)) = (schema.is_empty(), (codec.check)(&settings)) {
+            self.expressions.report(Diagnostic::new("E0305", span, why));
+        }
+        Some(settings)
     }
 
     fn tags(&mut self, list: &AstExpr, has_body: bool) -> Vec<Arc<str>> {

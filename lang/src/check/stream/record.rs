@@ -187,14 +187,16 @@ impl RecordScope<'_> {
         is_meant.then(|| Resolution::Value(TypedExpr { expr: Expr::EventTime, ty: Type::Time }))
     }
 
-    /// `topic()`, `retained()`
+    /// `topic()`, `key()`, `header("name")` and the like.
     fn property(&mut self, name: &Ident, args: &[Arg], expressions: &Expressions) -> Option<Resolution> {
-        let property = match &*name.name {
-            "topic" => MessageProperty::Topic,
-            "retained" => MessageProperty::Retained,
+        let property = match (&*name.name, args) {
+            ("header", [Arg { name: None, value: AstExpr { kind: ExprKind::Str(header), .. } }]) => {
+                MessageProperty::Header(header.clone())
+            }
+            (name, []) => MessageProperty::of_function(name)?,
             _ => return None,
         };
-        if !args.is_empty() || expressions.declared().global(&name.name).is_some() {
+        if expressions.declared().global(&name.name).is_some() || expressions.is_user_function(&name.name) {
             return None;
         }
         self.graph.property(self.record.node, property).map(Resolution::Value)

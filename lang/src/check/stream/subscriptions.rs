@@ -6,7 +6,7 @@ use super::time_notation::member_path;
 use crate::ast::{Arg, AstOp, ChainKind, ExprKind, StepTarget, StreamDecl, StreamSource};
 use crate::check::declared::NameKind;
 use crate::check::expression::{Constant, Expressions};
-use crate::topic::TopicPattern;
+use crate::topic::{TopicPattern, TopicSyntax};
 use crate::value::Value;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -126,7 +126,8 @@ fn selection(all_from: &[&[Arg]], expressions: &mut Expressions) -> Selection {
             _ => match expressions.constant(&arg.value) {
                 Constant::Value(value, _) => {
                     if let (Value::Str(text), "topic") = (&value, name)
-                        && let Ok(pattern) = TopicPattern::parse(text)
+                        && let Ok(pattern) =
+                            TopicPattern::parse(text).or_else(|_| TopicPattern::parse_as(text, TopicSyntax::Nats))
                     {
                         selection.topic_fields.extend(pattern.names().cloned());
                     }

@@ -1,6 +1,7 @@
 //! Kinds of connectors for tests: some of those that the product has.
 
 use crate::connector_kind::{ConnectorKindInfo, KindParameter, ParameterType};
+use crate::topic::TopicSyntax;
 
 /// A few kinds, with parameters of every type.
 pub fn kinds() -> Vec<ConnectorKindInfo> {
@@ -14,7 +15,7 @@ pub fn kinds() -> Vec<ConnectorKindInfo> {
         pair,
         shown: None,
         topic: [("mqtt", "topic"), ("http", "path")].iter().find(|(kind, _)| *kind == name).map(|(_, topic)| *topic),
-        has_wildcards: name == "mqtt",
+        topic_syntax: if name == "mqtt" { TopicSyntax::Mqtt } else { TopicSyntax::Path },
         source: Vec::new(),
         sink: Vec::new(),
     };

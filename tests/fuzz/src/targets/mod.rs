@@ -11,7 +11,7 @@ pub mod sockets;
 
 use crate::Target;
 
-pub static TARGETS: [&Target; 21] = [
+pub static TARGETS: [&Target; 22] = [
     &programs::PROGRAMS,
     &records::EVT,
     &records::JSON_LINES,
@@ -22,6 +22,7 @@ pub static TARGETS: [&Target; 21] = [
     &payloads::MSGPACK,
     &payloads::INFLUX,
     &payloads::PROTOBUF,
+    &payloads::AVRO,
     &payloads::SPARKPLUG,
     &payloads::BYTES,
     &checkpoints::CHECKPOINTS,

@@ -47,6 +47,14 @@ pub static PROTOBUF: Target = Target {
     run: |input| decode(&WITH_PROTOBUF, input, &["protobuf"]),
 };
 
+pub static AVRO: Target = Target {
+    name: "avro",
+    seeds: || vec![bytes(AVRO_SEED)],
+    words: &["|--|", "\0", "\u{1}", "\u{2}", "\u{4}", "\u{7f}"],
+    memory: MEMORY,
+    run: |input| decode(&WITH_AVRO, input, &["avro"]),
+};
+
 pub static SPARKPLUG: Target = Target {
     name: "sparkplug",
     seeds: || vec![[BIRTH, DATA, BIRTH, DATA, BIRTH].map(bytes).join(SEPARATOR)],
@@ -70,6 +78,8 @@ const CBOR_SEED: &str = "82a3616da10762c3a96176880139012bf93e00f6f54161c482200fc
 const MSGPACK_SEED: &str = "9283a26174d7ff00004e206955b900a1769701d1fed4cb3ff8000000000000c0c3c40161d40378a16d8107a2c3a982a474797065a152a17601";
 const PROTOBUF_SEED: &str = "0a060880edf6cb0610091dcdcca841210000000000000000280132030a01613a0b01fe\
     ffffffffffffffff0142060a026f6e10014a0200ff52030a016e";
+const AVRO_SEED: &str =
+    "809087b1826702026104ff8004027f0002026b02000002809087b1826704000000000000f83f04ff8004027f0002026b02000000";
 const BIRTH: &str = "0880c8c398c133120b0a05626453657120045801120e0a0161100120178201046162636412130a01\
     741002201392010912070a01722002500512140a016420108a010c12016e180122050a0308ff011800";
 const DATA: &str = "080212071001820102616212071003650000803f1801";
@@ -106,6 +116,12 @@ static WITH_PROTOBUF: LazyLock<Plan> = LazyLock::new(|| {
     plan(&format!(r#"{PROGRAM}stream Protobuf = R.{from}.to(broker, topic: "out")"#))
 });
 
+static WITH_AVRO: LazyLock<Plan> = LazyLock::new(|| {
+    let schema = codec::inline_schema(&root().join("tests/fuzz/reading.avsc")).expect("it is a schema");
+    let from = format!(r#"from(broker, topic: "avro", format: "avro", schema: "{schema}")"#);
+    plan(&format!(r#"{PROGRAM}stream Avro = R.{from}.to(broker, topic: "out")"#))
+});
+
 /// Decodes the messages, each on the next of the topics.
 fn decode(plan: &Plan, mut input: &[u8], topics: &[impl AsRef<str>]) {
     let decoder = Decoder::new(plan);
@@ -114,7 +130,7 @@ fn decode(plan: &Plan, mut input: &[u8], topics: &[impl AsRef<str>]) {
         let payload = &input[..end.unwrap_or(input.len())];
         let reading = decoder.readings().of_recorded(&Arc::from(topic.as_ref()), false);
         let chunk = Chunk { now: Some(1_767_254_400_000_000_000), ..Chunk::default() };
-        let decoded = decoder.messages(chunk, &[IncomingMessage { payload, reading: &reading }]);
+        let decoded = decoder.messages(chunk, &[IncomingMessage::new(payload, &reading)]);
         let is_replayed = payload.starts_with(b"{\"@decoded\"");
         assert!(
             is_replayed || decoded.chunk.dead.iter().all(|dead| dead.reason != "bad_json"),

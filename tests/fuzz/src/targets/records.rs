@@ -277,7 +277,7 @@ fn message(input: &[u8]) {
     let (decoder, topic) = (Decoder::new(&PLAN), Arc::from(&*topic));
     // Brokers say which subscriptions a message is for. Here it is for those whose topics fit.
     let reading = decoder.readings().of_recorded(&topic, false);
-    let messages = [IncomingMessage { payload, reading: &reading }; 2];
+    let messages = [IncomingMessage::new(payload, &reading); 2];
     let chunk = || Chunk { now: Some(1_767_254_400_000_000_000), ..Chunk::default() };
     let first = decoder.messages(chunk(), &messages);
     assert_eq!(first.chunk.records as usize, first.messages.len(), "every record is of a message");

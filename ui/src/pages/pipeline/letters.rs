@@ -164,6 +164,7 @@ fn letter(of: &PipelineVisit, letter: &Letter) -> Markup {
                     (time(&letter.timestamp))
                     @if let Some(connector) = &letter.connector { ", from " (connector) }
                     @if let Some(topic) = &letter.topic { " on " code { (shortened(topic, 200)) } }
+                    @if let Some((partition, offset)) = letter.partition.zip(letter.position) { ", partition " (partition) ", offset " (offset) }
                     @if let Some(stream) = &letter.stream { ", at stream " (stream) }
                     @if letter.raw_hex.is_some() { "; the payload is not valid UTF-8" }
                 }

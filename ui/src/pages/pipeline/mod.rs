@@ -3,6 +3,7 @@
 mod graph;
 pub mod letters;
 mod operators;
+mod partitions;
 pub mod program;
 pub mod resend;
 mod tap;
@@ -20,7 +21,7 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use maud::{Markup, html};
-use rarog_control::api::types::{ConnectorState, LatestResults, PipelineDetail};
+use rarog_control::api::types::{ConnectorState, LatestResults, PipelineDetail, PipelineGraph};
 use rarog_control::model::ids::Uuid;
 use rarog_control::units::size;
 use std::sync::Arc;
@@ -188,7 +189,10 @@ async fn results(of: PipelineVisit) -> RegionContent {
 
 async fn ends(of: PipelineVisit) -> RegionContent {
     let detail = of.now().await?;
+    // A pipeline that does not run has no partitions, and the head says why.
+    let graph: Option<PipelineGraph> = of.visit.rest.get(&of.path("/topology")).await.ok();
     Ok(html! {
+        @if let Some(graph) = graph.filter(|graph| !graph.partitions.is_empty()) { (partitions::section(graph.partitions)) }
         @if !detail.connectors.is_empty() {
             section.card aria-labelledby="connectors" { h2 #connectors { "Connectors" } (connectors::table(&detail.connectors, false)) }
         }

@@ -26,6 +26,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, Request};
 use http_body_util::BodyExt;
 use rarog_lang::connector_kind::{ConnectorKindInfo, KindParameter, ParameterType};
+use rarog_lang::topic::TopicSyntax;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -92,7 +93,7 @@ fn connector_rules() -> ConnectorRules {
             pair: None,
             shown: None,
             topic: (name == "mqtt").then_some("topic"),
-            has_wildcards: name == "mqtt",
+            topic_syntax: if name == "mqtt" { TopicSyntax::Mqtt } else { TopicSyntax::Path },
             source: Vec::new(),
             sink: Vec::new(),
         };

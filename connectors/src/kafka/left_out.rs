@@ -1,0 +1,47 @@
+//! The kind `kafka` in a build without it: programs that use it can be checked, and run on files.
+
+use super::declaration::KAFKA;
+use crate::client_identity::ClientIdentity;
+use crate::connector::{ConnectorKind, PlannedSink, PlannedSource, Warnings};
+use crate::declaration::KindDeclaration;
+use crate::error::ConfigError;
+use crate::settings::ConnectorSettings;
+
+pub struct LeftOutKafka;
+
+fn refuse<T>(uses: &[ConnectorSettings]) -> Result<Vec<T>, ConfigError> {
+    let why = "this build has no Kafka client; build with the feature kafka, or run on a file with --input FILE";
+    uses.first().map_or(Ok(Vec::new()), |settings| Err(settings.unsupported(why)))
+}
+
+impl ConnectorKind for LeftOutKafka {
+    fn declaration(&self) -> &'static KindDeclaration {
+        &KAFKA
+    }
+
+    fn is_checked_leniently(&self) -> bool {
+        true
+    }
+
+    fn url_schemes(&self) -> &'static [&'static str] {
+        &[]
+    }
+
+    fn sources(
+        &self,
+        uses: &[ConnectorSettings],
+        _: &ClientIdentity,
+        _: &mut Warnings,
+    ) -> Result<Vec<PlannedSource>, ConfigError> {
+        refuse(uses)
+    }
+
+    fn sinks(
+        &self,
+        uses: &[ConnectorSettings],
+        _: &ClientIdentity,
+        _: &mut Warnings,
+    ) -> Result<Vec<PlannedSink>, ConfigError> {
+        refuse(uses)
+    }
+}

@@ -1,0 +1,24 @@
+//! Kafka, on librdkafka (docs/adr/0024-kafka-and-nats.md). Without the feature `kafka`, only its declaration exists.
+
+#[cfg(feature = "kafka")]
+mod client;
+#[cfg(feature = "kafka")]
+mod config;
+mod declaration;
+#[cfg(feature = "kafka")]
+mod ffi;
+#[cfg(feature = "kafka")]
+mod kind;
+#[cfg(not(feature = "kafka"))]
+mod left_out;
+#[cfg(feature = "kafka")]
+mod sink;
+#[cfg(feature = "kafka")]
+mod source;
+#[cfg(feature = "kafka")]
+mod writer;
+
+#[cfg(feature = "kafka")]
+pub use kind::KafkaKind;
+#[cfg(not(feature = "kafka"))]
+pub use left_out::LeftOutKafka as KafkaKind;

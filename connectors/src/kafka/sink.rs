@@ -1,0 +1,172 @@
+//! The setup of a Kafka sink.
+
+use super::config::{ClientSettings, KafkaConfig, pairs};
+use super::writer::TopicWriter;
+use crate::access::Resource;
+use crate::client_id::ConnectionEnd;
+use crate::client_identity::ClientIdentity;
+use crate::connector::{Destination, Sink, SinkHooks, SinkSetup};
+use crate::error::{ConfigError, OpenError};
+use crate::message::{Output, SendOptions};
+use crate::mqtt::PermitCheck;
+use crate::once::WriterName;
+use crate::output_topic::{TemplateKind, check_kafka_topic};
+use crate::queued_sink::QueuedSink;
+use crate::registry::{OutputFraming, RegistryConfig, SchemaCompiler, SchemaFormat};
+use crate::settings::{ConnectorSettings, FIELDS, PATH_PER_OUTPUT, SettingValue};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The first byte of the [`SendOptions`] of an output whose payload is not JSON. The second one is the index of its `.to`.
+const VERBATIM: u8 = 0;
+const TRANSACTION_LIMIT_MS: i64 = 60_000;
+
+pub(super) struct KafkaSinkSetup {
+    pub config: KafkaConfig,
+    pub producer: ClientSettings,
+    /// The transactional id, and the name under which its position is stored.
+    pub transactions: Option<(String, WriterName)>,
+    pub permit: PermitCheck,
+    pub registry: Option<RegistryConfig>,
+    /// By `.to`: its topic unless that depends on the record, and its framing unless it has another format.
+    pub targets: Vec<(Option<Arc<str>>, Option<OutputFraming>)>,
+    pub taken_over: Vec<Output>,
+    connect_timeout: Option<Duration>,
+}
+
+/// Returns whether a `.to` writes in transactions.
+pub(super) fn is_transactional(settings: &ConnectorSettings) -> Result<bool, ConfigError> {
+    let is_implied = settings.flag("exactly_once")? || settings.get("transactional_id").is_some();
+    match (settings.text_of_use("delivery")?, settings.text("delivery")?.as_deref()) {
+        (None, Some("at_least_once")) if is_implied => {
+            Err(settings.invalid("delivery at_least_once contradicts exactly_once and transactional_id; remove one"))
+        }
+        (_, Some(delivery)) => Ok(delivery == "exactly_once"),
+        (_, None) => Ok(is_implied),
+    }
+}
+
+impl KafkaSinkSetup {
+    pub fn new(settings: &ConnectorSettings, client: &ClientIdentity) -> Result<KafkaSinkSetup, ConfigError> {
+        let is_once = is_transactional(settings)?;
+        let end = if is_once { ConnectionEnd::OnceSink } else { ConnectionEnd::Sink };
+        let client_id = (client.client_id)(&settings.text("client_id")?.unwrap_or_default(), &settings.connector, end);
+        let timeout = settings.integer("message_timeout_ms")?.filter(|ms| *ms > 0).unwrap_or(30_000);
+        let mut producer = pairs([
+            ("enable.idempotence", &true),
+            // Java's partitioner.
+            ("partitioner", &"murmur2_random"),
+            ("batch.size", &settings.integer("batch_size")?.unwrap_or(65_536).max(1)),
+            ("linger.ms", &settings.integer("linger_ms")?.unwrap_or(0)),
+            ("compression.type", &settings.text("compression_type")?.unwrap_or_else(|| "lz4".into())),
+            ("message.timeout.ms", &timeout),
+            ("topic.metadata.propagation.max.ms", &3000),
+        ]);
+        let id = match (settings.text("transactional_id")?, client.replica) {
+            (None, _) => client_id.clone(),
+            (Some(id), (0, _)) => id,
+            (Some(id), (replica, _)) => format!("{id}-{replica}"),
+        };
+        if is_once {
+            producer.extend(pairs([
+                ("transactional.id", &id),
+                ("transaction.timeout.ms", &timeout.max(TRANSACTION_LIMIT_MS)),
+            ]));
+        }
+        let config = KafkaConfig::new(settings, &client_id)?;
+        config.check(settings, &producer)?;
+        Ok(KafkaSinkSetup {
+            config,
+            producer,
+            transactions: is_once.then(|| (id.clone(), WriterName::new(&id))),
+            permit: PermitCheck::new(client.permit.clone()),
+            registry: RegistryConfig::of(settings)?,
+            targets: Vec::new(),
+            taken_over: Vec::new(),
+            connect_timeout: None,
+        })
+    }
+
+    /// Adds a `.to`.
+    pub fn add_target(&mut self, settings: &ConnectorSettings) -> Result<Destination, ConfigError> {
+        let topic = settings.text("topic")?.or_else(|| self.config.topic.clone());
+        let topic: Arc<str> = topic.ok_or_else(|| settings.invalid("specify the topic to write"))?.into();
+        let is_fixed = !settings.flag(PATH_PER_OUTPUT)?;
+        if is_fixed {
+            check_kafka_topic(&topic).map_err(|error| settings.invalid(format_args!("topic {topic}: {error}")))?;
+        }
+        let format = match settings.text("format")?.as_deref() {
+            None => Some(None),
+            Some("avro") => Some(Some(SchemaFormat::Avro)),
+            Some("protobuf") => Some(Some(SchemaFormat::Protobuf)),
+            Some("json") => Some(Some(SchemaFormat::Json)),
+            Some(_) => None,
+        };
+        let fields =
+            if let Some(SettingValue::Fields(fields)) = settings.get(FIELDS) { fields.clone() } else { Vec::new() };
+        let framing = format.filter(|_| self.registry.is_some()).map(|format| OutputFraming { format, fields });
+        let index = u8::try_from(self.targets.len()).unwrap_or(u8::MAX);
+        let options = SendOptions::from_bytes([if framing.is_some() { !VERBATIM } else { VERBATIM }, index]);
+        self.targets.push((is_fixed.then(|| topic.clone()), framing));
+        Ok(Destination { topic, options })
+    }
+
+    /// Returns how an output is framed. One of an earlier program may have no `.to` any more.
+    pub fn framing(&self, output: &Output) -> Option<&OutputFraming> {
+        static BY_SUBJECT: OutputFraming = OutputFraming { format: None, fields: Vec::new() };
+        let [kind, index] = output.options.to_bytes();
+        let target = self.targets.get(usize::from(index));
+        let own = target.filter(|(topic, _)| topic.as_ref().is_none_or(|topic| *topic == output.topic));
+        (kind != VERBATIM).then(|| own.and_then(|(_, framing)| framing.as_ref()).unwrap_or(&BY_SUBJECT))
+    }
+}
+
+impl fmt::Debug for KafkaSinkSetup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.config, f)
+    }
+}
+
+impl SinkSetup for KafkaSinkSetup {
+    fn describe(&self) -> String {
+        self.config.to_string()
+    }
+
+    fn resources(&mut self) -> Vec<Resource<'_>> {
+        let of_registry = self.registry.iter_mut().flat_map(RegistryConfig::resources);
+        self.config.resources().into_iter().chain(of_registry).collect()
+    }
+
+    fn set_connect_timeout(&mut self, timeout: Option<Duration>) {
+        self.connect_timeout = timeout;
+    }
+
+    fn set_schema_compiler(&mut self, compiler: SchemaCompiler) {
+        self.registry.iter_mut().for_each(|registry| registry.compiler = compiler);
+    }
+
+    fn sender_id(&self) -> String {
+        self.transactions.as_ref().map(|(_, writer)| writer.as_str().to_owned()).unwrap_or_default()
+    }
+
+    fn delivers_once(&self) -> bool {
+        self.transactions.is_some()
+    }
+
+    fn take_over(&mut self, outputs: Vec<Output>, sender: &str) -> Vec<Output> {
+        self.transactions.iter_mut().for_each(|(_, writer)| writer.inherit(sender));
+        self.taken_over.extend(outputs);
+        self.taken_over.sort_by_key(|output| output.tag);
+        Vec::new()
+    }
+
+    fn template_kind(&self) -> TemplateKind {
+        TemplateKind::KafkaTopic
+    }
+
+    fn open(mut self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
+        let (taken_over, connect_timeout) = (std::mem::take(&mut self.taken_over), self.connect_timeout);
+        Ok(Box::new(QueuedSink::start(TopicWriter::new(*self, &taken_over), &taken_over, connect_timeout, hooks)?))
+    }
+}

@@ -1,0 +1,398 @@
+//! Writes outputs to topics, a batch at a time.
+//!
+//! For exactly once, a batch is a transaction. It also commits the tag of its last output, as the offset of partition 0
+//! of that output's topic in the group named like the transactional id. A new producer fences the previous one, reads
+//! that offset and skips what it covers.
+
+use super::client::{KafkaClient, KafkaConsumer, KafkaContext, code};
+use super::ffi::EventQueue;
+use super::sink::KafkaSinkSetup;
+use super::source::{group_settings, partition_list};
+use crate::connector::ConnectionError;
+use crate::message::Output;
+use crate::mqtt::{ID_PROPERTY, Permission, WAITING_FOR_OWNER};
+use crate::once::{WrittenPosition, position};
+use crate::partitioned::PartitionId;
+use crate::queued_sink::{OutputWriter, SinkQueue};
+use crate::reconnect::Interruption;
+use crate::registry::SubjectSchemas;
+use rdkafka::consumer::Consumer;
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
+use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+use rdkafka::{Offset, TopicPartitionList};
+use std::collections::{BTreeSet, HashSet};
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+const BATCH_RECORDS: usize = 10_000;
+const BATCH_BYTES: usize = 8 << 20;
+/// How long a transaction's requests may take. Fencing waits until the predecessor's transaction is aborted.
+const TRANSACTION_LIMIT: Duration = Duration::from_secs(20);
+/// A sink that is idle or waits for confirmations checks its connection at this interval.
+const HEALTH_INTERVAL: Duration = Duration::from_secs(3);
+
+pub(super) struct TopicWriter {
+    setup: KafkaSinkSetup,
+    position: Option<WrittenPosition>,
+    /// The topics at which the position may be stored, since the last transaction that is known to be committed.
+    anchors: BTreeSet<Arc<str>>,
+    schemas: Option<SubjectSchemas>,
+    /// The maximum number of records in the next batch.
+    limit: usize,
+}
+
+pub(super) struct ProducerSession {
+    producer: Arc<KafkaClient<BaseProducer<KafkaContext>>>,
+    events: EventQueue,
+    has_events: Arc<Notify>,
+    /// A consumer of the group that holds the position.
+    group: Option<KafkaConsumer>,
+}
+
+/// The outputs of a batch that were not written, by index.
+type Undelivered = Vec<(usize, Code)>;
+
+impl fmt::Display for TopicWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.setup.config.fmt(f)
+    }
+}
+
+impl OutputWriter for TopicWriter {
+    type Connection = ProducerSession;
+
+    fn connect_limit(&self) -> Duration {
+        2 * TRANSACTION_LIMIT
+    }
+
+    async fn connect(&mut self) -> Result<ProducerSession, Interruption> {
+        let producer = KafkaClient::create(&self.setup.config, &self.setup.producer)?;
+        for (topic, framing) in &self.setup.targets {
+            let Some(topic) = topic else { continue };
+            producer.partition_count(topic).await?;
+            if let Some((schemas, framing)) = self.schemas.as_mut().zip(framing.as_ref()) {
+                schemas.version(topic, framing, Duration::ZERO).await?;
+            }
+        }
+        if self.fixed_topic().is_none() {
+            producer.metadata(None).await?;
+        }
+        let has_events = Arc::new(Notify::new());
+        let notify = has_events.clone();
+        let events = EventQueue::main(&producer, Arc::new(move || notify.notify_one()));
+        let mut session = ProducerSession { producer, events, has_events, group: None };
+        if let Some((id, _)) = self.setup.transactions.clone() {
+            self.check_ownership(&id).await?;
+            let action = format!("start transactions as {id}");
+            session.producer.call(&action, |producer| producer.init_transactions(TRANSACTION_LIMIT)).await?;
+            let group = KafkaClient::create(&self.setup.config, &group_settings(&id))?;
+            self.load_position(&group, &id).await?;
+            session.group = Some(group);
+        }
+        Ok(session)
+    }
+
+    async fn write(&mut self, session: ProducerSession, queue: &SinkQueue) -> Interruption {
+        loop {
+            let Ok(mut batch) = timeout(HEALTH_INTERVAL, queue.take(self.limit, BATCH_BYTES)).await else {
+                session.serve_events();
+                match session.producer.metadata(self.fixed_topic()).await {
+                    Ok(_) => continue,
+                    Err(failure) => return failure.into(),
+                }
+            };
+            let size = batch.len();
+            let result = self.write_batch(&session, &mut batch, queue).await;
+            // A broker rejects a record together with its batch, so batches shrink until that record is alone.
+            self.limit = if batch.is_empty() { (self.limit * 2).min(BATCH_RECORDS) } else { size.div_ceil(2) };
+            queue.put_back(batch);
+            if let Err(interruption) = result {
+                return interruption;
+            }
+        }
+    }
+}
+
+impl TopicWriter {
+    pub fn new(setup: KafkaSinkSetup, taken_over: &[Output]) -> TopicWriter {
+        TopicWriter {
+            position: setup.transactions.as_ref().map(|(_, writer)| WrittenPosition::new(writer.clone(), taken_over)),
+            anchors: taken_over.iter().map(|output| output.topic.clone()).collect(),
+            schemas: setup.registry.clone().map(SubjectSchemas::new),
+            limit: BATCH_RECORDS,
+            setup,
+        }
+    }
+
+    fn fixed_topic(&self) -> Option<&str> {
+        self.setup.targets.iter().find_map(|(topic, _)| topic.as_deref())
+    }
+
+    /// A former owner must not start a producer, which would fence its successor.
+    async fn check_ownership(&self, id: &str) -> Result<(), Interruption> {
+        match self.setup.permit.ask().await {
+            Permission::Granted => Ok(()),
+            Permission::Unknown => Err(Interruption::Retry(WAITING_FOR_OWNER.into())),
+            Permission::Denied => {
+                Err(Interruption::Permanent(ConnectionError::Superseded(format!("another worker writes as {id} now"))))
+            }
+        }
+    }
+
+    async fn load_position(&mut self, group: &KafkaConsumer, id: &str) -> Result<(), Interruption> {
+        let Some(position) = &mut self.position else { return Ok(()) };
+        let fixed = self.setup.targets.iter().filter_map(|(topic, _)| topic.as_ref());
+        let topics: BTreeSet<Arc<str>> = self.anchors.iter().chain(fixed).cloned().collect();
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let (writer, action) = (position.writer.clone(), format!("fetch the offsets of group {id}"));
+        let stored = group.call(&action, move |consumer| {
+            let wanted =
+                partition_list(topics.into_iter().map(|topic| (PartitionId { topic, partition: 0 }, Offset::Invalid)))?;
+            let (found, mut stored) = (consumer.committed_offsets(wanted, TRANSACTION_LIMIT)?, 0);
+            for element in found.elements() {
+                match (element.error(), element.offset()) {
+                    (Err(error), _) if code(&error) != Code::UnknownTopicOrPartition => return Err(error),
+                    (_, Offset::Offset(offset)) if element.metadata() == writer.as_str() => stored = stored.max(offset),
+                    _ => {}
+                }
+            }
+            Ok(stored)
+        });
+        position.stored = position.stored.max(stored.await?);
+        Ok(())
+    }
+
+    /// Writes a batch. What is left in it afterwards has to be written again.
+    async fn write_batch(
+        &mut self,
+        session: &ProducerSession,
+        batch: &mut Vec<Output>,
+        queue: &SinkQueue,
+    ) -> Result<(), Interruption> {
+        let written = self.position.as_ref().map_or(Ok(0), |position| position.written(batch))?;
+        queue.confirm(batch.drain(..written).as_slice());
+        let framed = self.frame(batch, queue).await?;
+        let Some(last) = batch.last().cloned() else { return Ok(()) };
+        let undelivered = match &session.group {
+            None => session.produce(batch, &framed, queue).await,
+            Some(group) => match self.transact((session, group), (batch, &last), &framed, queue).await {
+                Ok(undelivered) => undelivered,
+                Err(error) => return Err(self.interruption(session, "commit a transaction", &error).await),
+            },
+        };
+        if undelivered.is_empty() {
+            queue.confirm(&std::mem::take(batch));
+            return Ok(());
+        }
+        self.settle_failures(session, batch, undelivered, queue).await
+    }
+
+    /// Returns the framed payloads, if there is a registry. Outputs that do not fit their schema leave the batch.
+    async fn frame(
+        &mut self,
+        batch: &mut Vec<Output>,
+        queue: &SinkQueue,
+    ) -> Result<Vec<Option<Vec<u8>>>, Interruption> {
+        let Some(schemas) = &mut self.schemas else { return Ok(Vec::new()) };
+        let (mut results, mut framed) = (Vec::new(), Vec::new());
+        for output in &*batch {
+            results.push(match self.setup.framing(output) {
+                Some(framing) => schemas.frame((&output.topic, framing), &output.payload).await?,
+                None => Ok(None),
+            });
+        }
+        for (output, result) in std::mem::take(batch).into_iter().zip(results) {
+            match result {
+                Ok(payload) => {
+                    batch.push(output);
+                    framed.push(payload);
+                }
+                Err(why) => queue.refuse(output, why),
+            }
+        }
+        Ok(framed)
+    }
+
+    /// Commits all outputs, or aborts and returns those that have failed.
+    async fn transact(
+        &mut self,
+        (session, group): (&ProducerSession, &KafkaConsumer),
+        (batch, last): (&[Output], &Output),
+        framed: &[Option<Vec<u8>>],
+        queue: &SinkQueue,
+    ) -> Result<Undelivered, KafkaError> {
+        let written = self.position.as_mut().expect("a session has a group only with a position");
+        session.producer.role().begin_transaction()?;
+        let undelivered = session.produce(batch, framed, queue).await;
+        if !undelivered.is_empty() {
+            if undelivered.iter().all(|(_, code)| is_purge(*code)) {
+                // This fails with the error that has caused the purge.
+                session.producer.role().begin_transaction()?;
+            }
+            // The next producer aborts it otherwise, after a wait for brokers that may be gone.
+            if undelivered.iter().any(|(_, code)| is_of_record(*code) || is_of_topic(*code)) {
+                let abort = session.producer.call_raw(|producer| producer.abort_transaction(TRANSACTION_LIMIT));
+                session.end_transaction(abort, queue).await?;
+            }
+            return Ok(undelivered);
+        }
+        written.attempt(last);
+        self.anchors.insert(last.topic.clone());
+        let (group, writer, topic, offset) =
+            (group.clone(), written.writer.clone(), last.topic.clone(), position(last));
+        let commit = session.producer.call_raw(move |producer| {
+            let mut offsets = TopicPartitionList::new();
+            let mut element = offsets.add_partition(&topic, 0);
+            element.set_metadata(writer.as_str());
+            element.set_offset(Offset::Offset(offset))?;
+            let group = group.role().group_metadata().ok_or(KafkaError::Global(Code::UnknownGroup))?;
+            producer.send_offsets_to_transaction(&offsets, &group, TRANSACTION_LIMIT)?;
+            producer.commit_transaction(TRANSACTION_LIMIT)
+        });
+        session.end_transaction(commit, queue).await?;
+        written.committed(last);
+        self.anchors.retain(|_| written.is_behind_attempts());
+        Ok(Vec::new())
+    }
+
+    /// Confirms what was written, and refuses what can never be.
+    async fn settle_failures(
+        &self,
+        session: &ProducerSession,
+        batch: &mut Vec<Output>,
+        undelivered: Undelivered,
+        queue: &SinkQueue,
+    ) -> Result<(), Interruption> {
+        let (mut codes, is_alone) = (vec![None; batch.len()], batch.len() == 1);
+        undelivered.iter().for_each(|(index, code)| codes[*index] = Some(*code));
+        let fixed: HashSet<&str> = self.setup.targets.iter().filter_map(|(topic, _)| topic.as_deref()).collect();
+        let (mut confirmed, mut trouble, mut is_explained) = (Vec::new(), None, false);
+        for (output, code) in std::mem::take(batch).into_iter().zip(codes) {
+            let is_of_own_topic = code.is_some_and(is_of_topic) && !fixed.contains(&*output.topic);
+            is_explained |= is_of_own_topic || code.is_some_and(is_of_record);
+            match code {
+                None if session.group.is_none() => confirmed.push(output),
+                Some(code) if is_of_own_topic || is_alone && is_of_record(code) => {
+                    queue.refuse(output, code.to_string())
+                }
+                Some(code) if !is_of_record(code) => {
+                    // The others are purged from a transaction once one has failed.
+                    if trouble.as_ref().is_none_or(|(_, first)| is_purge(*first)) {
+                        trouble = Some((output.topic.clone(), code));
+                    }
+                    batch.push(output);
+                }
+                _ => batch.push(output),
+            }
+        }
+        queue.confirm(&confirmed);
+        match trouble.filter(|(_, code)| !(is_explained && is_purge(*code))) {
+            Some((topic, code)) => Err(self
+                .interruption(session, &format!("write to {topic}"), &KafkaError::MessageProduction(code))
+                .await),
+            None => Ok(()),
+        }
+    }
+
+    async fn interruption(&self, session: &ProducerSession, action: &str, error: &KafkaError) -> Interruption {
+        let fatal = session.producer.base().fatal_error().map(|(code, _)| code);
+        let is_fenced = [Some(code(error)), fatal]
+            .iter()
+            .any(|code| matches!(code, Some(Code::Fenced | Code::ProducerFenced | Code::InvalidProducerEpoch)));
+        match &self.setup.transactions {
+            // On a cluster, the coordinators decide at the next connection who goes on.
+            Some((id, _)) if is_fenced && !self.setup.permit.has_permit() => {
+                Interruption::Permanent(ConnectionError::TakenOver(format!(
+                    "another producer has taken over the transactional id {id}; give each pipeline its own name or transactional_id"
+                )))
+            }
+            _ => session.producer.context().explain(action, error).into(),
+        }
+    }
+}
+
+/// Returns whether an error is caused by a record of the batch that was sent.
+fn is_of_record(code: Code) -> bool {
+    matches!(
+        code,
+        Code::MessageSizeTooLarge
+            | Code::InvalidRecord
+            | Code::InvalidMessage
+            | Code::MessageBatchTooLarge
+            | Code::InvalidTimestamp
+            | Code::PolicyViolation
+    )
+}
+
+fn is_of_topic(code: Code) -> bool {
+    matches!(
+        code,
+        Code::UnknownTopic | Code::UnknownTopicOrPartition | Code::InvalidTopic | Code::TopicAuthorizationFailed
+    )
+}
+
+fn is_purge(code: Code) -> bool {
+    matches!(code, Code::PurgeQueue | Code::PurgeInflight | Code::State)
+}
+
+impl ProducerSession {
+    fn serve_events(&self) {
+        while !self.events.is_empty() {
+            self.producer.role().poll(Duration::ZERO);
+        }
+    }
+
+    /// Waits for an answer of the brokers, and reports a stall while it is overdue.
+    async fn watch<T>(&self, answer: impl Future<Output = T>, queue: &SinkQueue) -> T {
+        let mut answer = std::pin::pin!(answer);
+        loop {
+            if let Ok(answer) = timeout(HEALTH_INTERVAL, &mut answer).await {
+                return answer;
+            }
+            let late = || format!("the brokers have not confirmed outputs for {} s", HEALTH_INTERVAL.as_secs());
+            queue.stall(self.producer.context().failure().map_or_else(late, |(failure, _)| failure.reason));
+        }
+    }
+
+    /// librdkafka can overrun its own timeout without end after a broker has restarted.
+    async fn end_transaction(&self, end: impl Future<Output = KafkaResult<()>>, queue: &SinkQueue) -> KafkaResult<()> {
+        let ended = timeout(TRANSACTION_LIMIT, self.watch(end, queue)).await;
+        ended.unwrap_or(Err(KafkaError::Global(Code::OperationTimedOut)))
+    }
+
+    /// Sends outputs and waits for all delivery reports.
+    async fn produce(&self, batch: &[Output], framed: &[Option<Vec<u8>>], queue: &SinkQueue) -> Undelivered {
+        let (context, mut undelivered) = (self.producer.context(), Vec::new());
+        for (index, output) in batch.iter().enumerate() {
+            let payload = framed.get(index).and_then(Option::as_deref).unwrap_or(&output.payload);
+            let metadata = output.metadata();
+            let id = Some((ID_PROPERTY, &*output.rarog_id)).filter(|(_, id)| !id.is_empty());
+            let headers = metadata.headers.iter().map(|(name, value)| (&**name, &**value)).chain(id);
+            let headers = headers.fold(OwnedHeaders::new_with_capacity(1), |all, (key, value)| {
+                all.insert(Header { key, value: Some(value) })
+            });
+            let mut record = BaseRecord::with_opaque_to(&output.topic, index).payload(payload).headers(headers);
+            record.key = metadata.key.as_deref();
+            if let Err((error, _)) = self.producer.role().send::<[u8], [u8]>(record) {
+                undelivered.push((index, code(&error)));
+            }
+        }
+        loop {
+            self.serve_events();
+            if context.reports.load(Ordering::Acquire) + undelivered.len() >= batch.len() {
+                break;
+            }
+            self.watch(self.has_events.notified(), queue).await;
+        }
+        context.reports.store(0, Ordering::Release);
+        undelivered.append(&mut context.undelivered.lock());
+        undelivered
+    }
+}

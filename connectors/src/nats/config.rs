@@ -1,0 +1,263 @@
+//! The servers and login of a connector, and connections to them.
+//!
+//! The library is given addresses that the access policy has allowed, and a connection ends with its first failure:
+//! sources and sinks reconnect by themselves.
+
+use crate::access::{AccessPolicy, AddressLimit, Resource};
+use crate::error::{ConfigError, TransportError};
+use crate::host_port::UrlHost;
+use crate::name_lookup::addresses;
+use crate::probe::{ProbeStep, StepFailure};
+use crate::server_login::TLS_NAMES;
+use crate::server_url::ServerUrl;
+use crate::settings::ConnectorSettings;
+use crate::tls::{self, TlsFiles};
+use async_nats::{Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ServerError};
+use parking_lot::Mutex;
+use std::error::Error;
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::sync::watch;
+
+const DEFAULT_PORT: u16 = 4222;
+pub(super) const REQUEST_LIMIT: Duration = Duration::from_secs(5);
+/// How long one server is tried.
+const SERVER_LIMIT: Duration = Duration::from_secs(3);
+/// The messages that may wait for a task. It takes them at once, so they are only those of one read.
+const SUBSCRIPTION_CAPACITY: usize = 65_536;
+
+#[derive(Clone)]
+enum NatsLogin {
+    None,
+    Token(String),
+    Password(String, String),
+    Credentials(PathBuf),
+}
+
+#[derive(Clone)]
+pub(super) struct NatsConfig {
+    servers: Vec<(String, u16, AddressLimit)>,
+    /// The other servers of the cluster, as the last one has advertised them.
+    advertised: Arc<Mutex<Vec<String>>>,
+    policy: AccessPolicy,
+    login: NatsLogin,
+    tls: TlsFiles,
+    pub requires_tls: bool,
+    name: String,
+    /// The subject in the URL.
+    pub subject: Option<String>,
+}
+
+pub(super) struct NatsConnection {
+    pub client: Client,
+    /// Why it is of no more use.
+    ended: watch::Receiver<Option<StepFailure>>,
+    /// The messages that the library has dropped.
+    pub dropped: Arc<AtomicU64>,
+}
+
+impl NatsConfig {
+    pub fn new(settings: &ConnectorSettings, name: String) -> Result<NatsConfig, ConfigError> {
+        let texts =
+            [settings.list("servers")?, settings.text("url")?].into_iter().flatten().collect::<Vec<_>>().join(",");
+        let parse = |text: &str| ServerUrl::parse(text.trim()).map_err(|error| settings.invalid(error));
+        let urls = texts.split(',').map(parse).collect::<Result<Vec<_>, _>>()?;
+        if urls.iter().any(|url| !matches!(&*url.scheme, "" | "nats" | "tls" | "jetstream") || !url.options.is_empty())
+        {
+            return Err(settings.invalid("write servers as nats://host:port, or tls://host:port to require TLS"));
+        }
+        let of_url = |part: fn(&ServerUrl) -> Option<String>| urls.iter().find_map(part);
+        let username = settings.text("username")?.or_else(|| of_url(|url| url.username.clone()));
+        let password = settings.text("password")?.or_else(|| of_url(|url| url.password.clone()));
+        let login = match (username, password, settings.text("token")?, settings.text("credentials_file")?) {
+            (None, None, None, None) => NatsLogin::None,
+            (Some(user), Some(password), None, None) => NatsLogin::Password(user, password),
+            // In a URL, a user without a password is a token.
+            (Some(token), None, None, None) if settings.get("username").is_none() => NatsLogin::Token(token),
+            (None, None, Some(token), None) => NatsLogin::Token(token),
+            (None, None, None, Some(path)) => NatsLogin::Credentials(path.into()),
+            _ => return Err(settings.invalid("use one login: username with password, token, or credentials_file")),
+        };
+        let tls = TlsFiles::of_settings(settings)?;
+        Ok(NatsConfig {
+            servers: urls
+                .iter()
+                .map(|url| (url.host.clone(), url.port.unwrap_or(DEFAULT_PORT), AddressLimit::default()))
+                .collect(),
+            advertised: Arc::default(),
+            policy: AccessPolicy::default(),
+            login,
+            requires_tls: settings.flag("tls")?
+                || tls != TlsFiles::default()
+                || urls.iter().any(|url| url.scheme == "tls"),
+            tls,
+            name,
+            subject: of_url(|url| Some(url.path.clone()).filter(|path| !path.is_empty())),
+        })
+    }
+
+    pub fn has_login(&self) -> bool {
+        !matches!(self.login, NatsLogin::None)
+    }
+
+    pub fn resources(&mut self) -> Vec<Resource<'_>> {
+        let servers = self.servers.iter_mut().map(|(host, port, limit)| Resource::Server { host, port: *port, limit });
+        let credentials =
+            if let NatsLogin::Credentials(path) = &self.login { Some(Resource::File(path)) } else { None };
+        servers
+            .chain(self.tls.resources())
+            .chain(credentials)
+            .chain([Resource::AdvertisedServers(&mut self.policy)])
+            .collect()
+    }
+
+    /// Connects to the first server that accepts. The error is that of the configured server that has come furthest.
+    pub async fn connect(&self) -> Result<NatsConnection, StepFailure> {
+        let mut failures = Vec::new();
+        for (host, port, limit) in &self.servers {
+            let attempt = async {
+                let found = addresses(host, *port)
+                    .await
+                    .map_err(|error| ProbeStep::Name.fails(format_args!("{error}; check the host name")))?;
+                self.connect_to(host, limit.among(host, found).map_err(TransportError::from)?).await
+            };
+            match attempt.await {
+                Ok(connection) => return Ok(connection),
+                Err(StepFailure { step, reason }) => {
+                    failures.push(step.fails(format_args!("{}:{port}: {reason}", UrlHost(host))))
+                }
+            }
+        }
+        let advertised = self.advertised.lock().clone();
+        for address in advertised.iter().filter_map(|address| address.parse::<SocketAddr>().ok()) {
+            // They are advertised by address, and their certificates are expected to have the cluster's name.
+            if self.policy.check_address(&address.ip().to_string(), address).is_ok()
+                && let Ok(connection) = self.connect_to(&self.servers[0].0, vec![address]).await
+            {
+                return Ok(connection);
+            }
+        }
+        Err(failures.into_iter().max_by_key(|failure| failure.step).expect("there is at least one server"))
+    }
+
+    async fn connect_to(&self, host: &str, addresses: Vec<SocketAddr>) -> Result<NatsConnection, StepFailure> {
+        let ((end, ended), dropped) = (watch::channel(None), Arc::new(AtomicU64::new(0)));
+        let count = dropped.clone();
+        let on_event = move |event| {
+            count.fetch_add(matches!(event, Event::SlowConsumer(_)).into(), Ordering::Relaxed);
+            if let Some(failure) = failure_of(event) {
+                end.send_modify(|first| _ = first.get_or_insert(failure));
+            }
+            std::future::ready(())
+        };
+        let mut options = self.login_options().await?.name(&self.name).event_callback(on_event);
+        options = options.ignore_discovered_servers().retain_servers_order().max_reconnects(addresses.len());
+        options =
+            options.connection_timeout(SERVER_LIMIT).request_timeout(Some(REQUEST_LIMIT)).ping_interval(REQUEST_LIMIT);
+        options = options.subscription_capacity(SUBSCRIPTION_CAPACITY).tls_server_name(host);
+        options = if self.requires_tls { options.require_tls(true) } else { options.tls_optional() };
+        match self.tls.pinning_client(true) {
+            Ok(config) => options = options.tls_client_config(config),
+            Err(error) if self.requires_tls => return Err(TransportError::from(error).into()),
+            // A machine without trusted certificates can still connect without TLS.
+            Err(_) => {}
+        }
+        let urls: Vec<String> = addresses.iter().map(|address| format!("nats://{address}")).collect();
+        let client = options.connect(urls).await.map_err(|error| self.explain(&error))?;
+        *self.advertised.lock() = client.server_info().connect_urls;
+        Ok(NatsConnection { client, ended, dropped })
+    }
+
+    async fn login_options(&self) -> Result<ConnectOptions, StepFailure> {
+        Ok(match &self.login {
+            NatsLogin::None => ConnectOptions::new(),
+            NatsLogin::Token(token) => ConnectOptions::with_token(token.clone()),
+            NatsLogin::Password(user, password) => {
+                ConnectOptions::with_user_and_password(user.clone(), password.clone())
+            }
+            NatsLogin::Credentials(path) => ConnectOptions::with_credentials_file(path).await.map_err(|error| {
+                ProbeStep::Login.fails(format_args!("cannot use credentials_file {}: {error}", path.display()))
+            })?,
+        })
+    }
+
+    fn explain(&self, error: &ConnectError) -> StepFailure {
+        if let Some(why) = tls::failure(error, TLS_NAMES) {
+            return ProbeStep::Tls.fails(why);
+        }
+        let cause = error.source().map_or_else(|| error.to_string(), ToString::to_string);
+        match (error.kind(), &self.login) {
+            (ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation, login) => ProbeStep::Login
+                .fails(match login {
+                    NatsLogin::None => "it requires a login; set username and password, token, or credentials_file",
+                    NatsLogin::Token(_) => "it has rejected the login; check token",
+                    NatsLogin::Password(..) => "it has rejected the login; check username and password",
+                    NatsLogin::Credentials(_) => "it has rejected the login; check credentials_file",
+                }),
+            (ConnectErrorKind::Tls, _) if cause.contains("does not offer") => ProbeStep::Tls
+                .fails("it does not offer TLS; remove tls://, tls and the certificates to connect without it"),
+            (ConnectErrorKind::Tls, _) => ProbeStep::Tls.fails(format_args!("TLS: {cause}")),
+            (ConnectErrorKind::TimedOut, _) => {
+                ProbeStep::Connection.fails("no NATS server answers; check the host and port")
+            }
+            _ => ProbeStep::Connection.fails(format_args!("{cause}; check the host and port")),
+        }
+    }
+}
+
+fn failure_of(event: Event) -> Option<StepFailure> {
+    Some(match event {
+        Event::Disconnected | Event::Closed => TransportError::Closed.into(),
+        Event::ServerError(ServerError::AuthorizationViolation) => {
+            ProbeStep::Login.fails("the login is no longer valid")
+        }
+        Event::ServerError(ServerError::Other(why)) if why.to_ascii_lowercase().contains("permissions violation") => {
+            ProbeStep::Rights.fails(format_args!("{why}; grant it to the user"))
+        }
+        Event::ServerError(ServerError::Other(why)) => ProbeStep::Connection.fails(why),
+        _ => return None,
+    })
+}
+
+impl NatsConnection {
+    /// Waits until the connection has broken, or the server has denied something. Cancel safe.
+    pub async fn ended(&self) -> StepFailure {
+        let mut ended = self.ended.clone();
+        let failure = ended.wait_for(Option::is_some).await.ok().and_then(|failure| failure.clone());
+        failure.unwrap_or_else(|| TransportError::Closed.into())
+    }
+
+    /// Runs a request until the connection ends. The server does not answer requests that it denies.
+    pub async fn guard<T>(&self, request: impl Future<Output = Result<T, StepFailure>>) -> Result<T, StepFailure> {
+        tokio::select! {
+            biased;
+            failure = self.ended() => Err(failure),
+            result = request => result,
+        }
+    }
+
+    /// Waits until the server has processed all that was sent, and reports what it has denied.
+    pub async fn settle(&self) -> Result<(), StepFailure> {
+        // The library has no round trip that needs no permission; a denial arrives at once.
+        const DENIAL_WAIT: Duration = Duration::from_millis(100);
+        self.guard(async { self.client.flush().await.map_err(|error| ProbeStep::Connection.fails(error)) }).await?;
+        tokio::time::timeout(DENIAL_WAIT, self.ended()).await.map_or(Ok(()), Err)
+    }
+}
+
+impl fmt::Display for NatsConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let servers = self.servers.iter().map(|(host, port, _)| format!("{}:{port}", UrlHost(host)));
+        f.write_str(&servers.collect::<Vec<_>>().join(","))
+    }
+}
+
+impl fmt::Debug for NatsConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}

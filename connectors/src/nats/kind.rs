@@ -1,0 +1,308 @@
+//! The kind `nats`.
+
+use super::config::NatsConfig;
+use super::jetstream::{JetStreamServer, stream_of};
+use super::sink::NatsSinkSetup;
+use super::subject::check_filter;
+use super::subscriber::SubscriberSetup;
+use crate::client_id::ConnectionEnd;
+use crate::client_identity::{ClientIdentity, ReplicaShare};
+use crate::connector::{ConnectorKind, Destination, PlannedSink, PlannedSource, Route, Warnings};
+use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType, TopicSyntax};
+use crate::error::{ConfigError, ConnectorUrlError};
+use crate::partitioned::{GROUP_ID, OUT_OF_RANGE, START, plan_sources};
+use crate::probe::{ConnectProbe, Probe, ProbeStep};
+use crate::server_login::{CA_FILE, CERT_FILE, KEY_FILE, PASSWORD, PASSWORD_FILE};
+use crate::server_url::{ServerUrl, parameters_of_url};
+use crate::settings::{ConnectorSettings, FOR_TABLE, NamedSettings, PATH_PER_OUTPUT, READS_HEADERS, SettingValue};
+use std::sync::Arc;
+
+pub struct NatsKind;
+
+static NATS: KindDeclaration = KindDeclaration {
+    name: "nats",
+    summary: "Subscribes and publishes to NATS subjects, with or without JetStream. Supports TLS.",
+    parameters: &[
+        Parameter {
+            name: "servers",
+            takes: SettingType::Texts,
+            default: "",
+            description: "Servers as `nats://host:port`, in a list or separated by commas.",
+        },
+        Parameter::text(
+            "url",
+            "",
+            "`nats://user:password@host:4222/subject`, or `tls://` to require TLS; only the host is needed.",
+        ),
+        Parameter::text(
+            "topic",
+            "",
+            "`.from`: a subject, with `*`, `>` and `{name}`. `.to`: a subject, with `{field}` for values.",
+        ),
+        Parameter::text(
+            "queue_group",
+            "",
+            "`.from` without JetStream: the queue group whose subscribers share the messages.",
+        ),
+        Parameter {
+            name: "jetstream",
+            takes: SettingType::Flag,
+            default: "false",
+            description: "Read from and write to the streams that store the subjects.",
+        },
+        GROUP_ID,
+        START,
+        OUT_OF_RANGE,
+        Parameter {
+            name: "headers",
+            takes: SettingType::Any,
+            default: "",
+            description: "Only in `.to`: a map of message headers to expressions.",
+        },
+        Parameter {
+            name: "delivery",
+            takes: SettingType::OneOf(&["at_least_once", "exactly_once"]),
+            default: "at_least_once",
+            description: "`.to` with JetStream: `exactly_once` publishes outputs after their checkpoint.",
+        },
+        Parameter::text("username", "", "User name. Overrides the one in the URL."),
+        PASSWORD,
+        PASSWORD_FILE,
+        Parameter::text("token", "", "Token, instead of a user."),
+        Parameter::text("token_file", "", "File that contains the token, instead of `token`."),
+        Parameter::text("credentials_file", "", "File with a user's JWT and seed, as `nsc` writes it."),
+        Parameter {
+            name: "tls",
+            takes: SettingType::Flag,
+            default: "false",
+            description: "Require TLS. Implied by the certificate parameters, and used anyway if the server asks for it.",
+        },
+        CA_FILE,
+        CERT_FILE,
+        KEY_FILE,
+    ],
+    one_of: &["servers", "url"],
+    pair: Some(["cert_file", "key_file"]),
+    shown: Some("topic"),
+    topic: Some("topic"),
+    topic_syntax: TopicSyntax::Nats,
+    source: &[
+        Guarantee {
+            when: &[("jetstream", "true")],
+            text: "with checkpoints, each message enters the state exactly once, as they hold the sequence; otherwise at least once from the last acknowledgement",
+        },
+        Guarantee {
+            when: &[],
+            text: "at most once: messages are lost while rarog is not connected; jetstream: true keeps them",
+        },
+    ],
+    sink: &[
+        Guarantee {
+            when: &[("jetstream", "true"), ("delivery", "exactly_once")],
+            text: "exactly once if a restart takes less than the stream's duplicate window; otherwise at least once",
+        },
+        Guarantee {
+            when: &[("jetstream", "true")],
+            text: "at least once; within its duplicate window, the stream drops an output that is repeated identically",
+        },
+        Guarantee { when: &[], text: "at most once: an output is confirmed once it is written to the socket" },
+    ],
+};
+
+/// The parameters of `.from` and `.to` that only other kinds have.
+const OF_OTHER_KINDS: [&str; 4] = ["qos", "retain", "path", "method"];
+
+fn config(
+    settings: &ConnectorSettings,
+    client: &ClientIdentity,
+    end: ConnectionEnd,
+) -> Result<NatsConfig, ConfigError> {
+    if settings.of_connector.iter().any(|(name, _)| &**name == "headers") {
+        return Err(settings.invalid("headers depends on the record; set it in .to"));
+    }
+    let (is_jetstream, is_given) = (settings.flag("jetstream")?, |name: &&str| settings.get(name).is_some());
+    if let Some(name) =
+        ["group_id", "start", "out_of_range", "delivery"].into_iter().filter(|_| !is_jetstream).find(is_given)
+    {
+        return Err(settings.invalid(format_args!("{name} needs jetstream: true")));
+    }
+    if is_jetstream && is_given(&"queue_group") {
+        return Err(settings.invalid("queue_group does not apply to JetStream; remove it"));
+    }
+    NatsConfig::new(
+        settings,
+        (client.client_id)(&settings.text("client_id")?.unwrap_or_default(), &settings.connector, end),
+    )
+}
+
+fn subject(settings: &ConnectorSettings, verb: &str) -> Result<String, ConfigError> {
+    let subject = settings.text("topic")?.or(NatsConfig::new(settings, String::new())?.subject);
+    let subject = subject.ok_or_else(|| settings.invalid(format_args!("specify the subject to {verb} as topic")))?;
+    if !settings.flag(PATH_PER_OUTPUT)? {
+        check_filter(&subject).map_err(|why| settings.invalid(format_args!("subject {subject}: {why}")))?;
+    }
+    Ok(subject)
+}
+
+fn subscriber(settings: &ConnectorSettings, client: &ClientIdentity) -> Result<SubscriberSetup, ConfigError> {
+    let (replica, replicas) = client.replica;
+    let queue_group = match (settings.text("queue_group")?, &client.share) {
+        // Every replica needs all rows, and an observer must not take messages from others.
+        _ if settings.flag(FOR_TABLE)? || client.is_observer => None,
+        (own, Some(ReplicaShare::Group(group))) => Some(own.unwrap_or_else(|| group.replace(char::is_whitespace, "-"))),
+        (Some(own), _) if replicas > 1 => Some(format!("{own}-{replica}")),
+        (own, _) => own,
+    };
+    if queue_group.as_ref().is_some_and(|group| group.is_empty() || group.contains(char::is_whitespace)) {
+        return Err(settings.invalid("queue_group must not be empty or contain whitespace"));
+    }
+    Ok(SubscriberSetup {
+        config: config(settings, client, ConnectionEnd::Source)?,
+        filters: Vec::new(),
+        queue_group,
+        reads_headers: settings.flag(READS_HEADERS)?,
+        stands_by: client.markers.stands_by,
+        connect_timeout: None,
+    })
+}
+
+/// Plans one source for the streams of each connector, and one for its tables.
+fn subscribers(
+    uses: Vec<(usize, &ConnectorSettings, String)>,
+    client: &ClientIdentity,
+) -> Result<Vec<PlannedSource>, ConfigError> {
+    let mut planned: Vec<(_, SubscriberSetup, Vec<Route>)> = Vec::new();
+    for (number, settings, filter) in uses {
+        let key = (settings.connector.clone(), settings.flag(FOR_TABLE)?);
+        let place = planned.iter().position(|(known, ..)| *known == key).unwrap_or(planned.len());
+        if place == planned.len() {
+            planned.push((key, subscriber(settings, client)?, Vec::new()));
+        }
+        let ((connector, is_for_table), setup, routes) = &mut planned[place];
+        let route = setup.filters.iter().position(|known| *known == filter).unwrap_or(routes.len());
+        if route == routes.len() {
+            let position_name = Some(format!("{connector}{} {filter}", if *is_for_table { " tables" } else { "" }));
+            setup.filters.push(filter.clone());
+            routes.push(Route { filter, position_name, subscriptions: Vec::new() });
+        }
+        routes[route].subscriptions.push(number);
+    }
+    Ok(planned
+        .into_iter()
+        .map(|((connector, _), setup, routes)| PlannedSource { connector, setup: Box::new(setup), routes })
+        .collect())
+}
+
+impl ConnectorKind for NatsKind {
+    fn declaration(&self) -> &'static KindDeclaration {
+        &NATS
+    }
+
+    fn is_checked_leniently(&self) -> bool {
+        true
+    }
+
+    fn url_schemes(&self) -> &'static [&'static str] {
+        &["nats", "jetstream"]
+    }
+
+    fn parameters_of_url(&self, scheme: &str, rest: &str) -> Result<NamedSettings, ConnectorUrlError> {
+        let mut parameters = parameters_of_url("nats", rest)?;
+        if let [_, (name, _)] = &mut parameters[..]
+            && &**name == "username"
+        {
+            *name = "token".into();
+        }
+        let subject = ServerUrl::parse(rest.rsplit([',', '@']).next().unwrap_or(rest).trim_start_matches('/'))?.path;
+        parameters.extend((!subject.is_empty()).then(|| ("topic".into(), SettingValue::Text(subject))));
+        parameters.extend((scheme == "jetstream").then(|| ("jetstream".into(), SettingValue::Flag(true))));
+        Ok(parameters)
+    }
+
+    fn address_parameters(&self) -> &'static [&'static str] {
+        &["servers", "url"]
+    }
+
+    fn sources(
+        &self,
+        uses: &[ConnectorSettings],
+        client: &ClientIdentity,
+        warnings: &mut Warnings,
+    ) -> Result<Vec<PlannedSource>, ConfigError> {
+        let (mut core, mut stored) = (Vec::new(), Vec::new());
+        for (number, settings) in uses.iter().enumerate() {
+            settings.warn_of_unused(&OF_OTHER_KINDS, warnings);
+            let list = if settings.flag("jetstream")? { &mut stored } else { &mut core };
+            list.push((number, settings, subject(settings, "read")?));
+        }
+        let mut planned = plan_sources(stored, client, |settings, reader| match reader.share {
+            (_, 1) => Ok(JetStreamServer(config(settings, client, ConnectionEnd::Source)?)),
+            _ => Err(settings
+                .invalid("a stream has no partitions for replicas to divide; set a partition_key, or use one replica")),
+        })?;
+        planned.extend(subscribers(core, client)?);
+        Ok(planned)
+    }
+
+    fn sinks(
+        &self,
+        uses: &[ConnectorSettings],
+        client: &ClientIdentity,
+        warnings: &mut Warnings,
+    ) -> Result<Vec<PlannedSink>, ConfigError> {
+        let mut sinks: Vec<(Arc<str>, NatsSinkSetup, Vec<_>)> = Vec::new();
+        for (number, settings) in uses.iter().enumerate() {
+            settings.warn_of_unused(&OF_OTHER_KINDS, warnings);
+            let (is_once, config) = (
+                settings.text("delivery")?.as_deref() == Some("exactly_once"),
+                config(settings, client, ConnectionEnd::Sink)?,
+            );
+            let place = sinks
+                .iter()
+                .position(|(name, setup, _)| *name == settings.connector && setup.is_once == is_once)
+                .unwrap_or(sinks.len());
+            if place == sinks.len() {
+                let (is_jetstream, subjects, taken_over) = (settings.flag("jetstream")?, Vec::new(), Vec::new());
+                let setup =
+                    NatsSinkSetup { config, is_jetstream, is_once, subjects, taken_over, connect_timeout: None };
+                sinks.push((settings.connector.clone(), setup, Vec::new()));
+            }
+            let subject: Arc<str> = subject(settings, "write")?.into();
+            if subject.split('.').any(|token| matches!(token, "*" | ">")) {
+                return Err(settings
+                    .invalid(format_args!("cannot publish to {subject}, which has a wildcard; set topic in .to")));
+            }
+            let (_, setup, destinations) = &mut sinks[place];
+            setup.subjects.extend((!settings.flag(PATH_PER_OUTPUT)?).then(|| subject.clone()));
+            destinations.push((number, Destination::new(subject)));
+        }
+        Ok(sinks
+            .into_iter()
+            .map(|(connector, setup, destinations)| PlannedSink { connector, setup: Box::new(setup), destinations })
+            .collect())
+    }
+
+    fn probe(&self, settings: &ConnectorSettings) -> Result<Box<dyn Probe>, ConfigError> {
+        let mut setup = subscriber(settings, &ClientIdentity::of_observer())?;
+        setup.filters.extend(subject(settings, "read").ok());
+        let (is_jetstream, has_subject) = (settings.flag("jetstream")?, !setup.filters.is_empty());
+        Ok(Box::new(ConnectProbe {
+            steps: ProbeStep::those([
+                setup.config.requires_tls,
+                setup.config.has_login(),
+                has_subject,
+                has_subject && is_jetstream,
+            ]),
+            target: (setup, is_jetstream),
+            resources: |(setup, _)| setup.config.resources(),
+            attempt: |(setup, is_jetstream)| {
+                Box::pin(async move {
+                    match setup.filters.first().filter(|_| *is_jetstream) {
+                        Some(subject) => stream_of(&setup.config.connect().await?, subject).await.map(drop),
+                        None => setup.subscribe().await.map(drop),
+                    }
+                })
+            },
+        }))
+    }
+}

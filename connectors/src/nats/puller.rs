@@ -1,0 +1,242 @@
+//! Pulls the messages of one JetStream consumer into a bounded buffer.
+//!
+//! Invariant: the position passes a sequence only if its message was buffered, or the consumer has no message there.
+
+use super::jetstream::only_expires;
+use super::subject::Converter;
+use crate::message::{Message, RecordPlace};
+use crate::partitioned::{PartitionReader, ReadProgress, Wake};
+use crate::probe::{ProbeStep, StepFailure};
+use async_nats::Subject;
+use async_nats::jetstream::consumer::{Info, PullConsumer};
+use async_nats::jetstream::stream::Stream;
+use futures_util::StreamExt;
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+use tokio::sync::Notify;
+use tokio::task::AbortHandle;
+
+const BUFFER_LIMIT: usize = 16_384;
+const BUFFER_LIMIT_BYTES: usize = 8 << 20;
+const PULL_MESSAGES: usize = 4096;
+/// More than the largest payload that a server should be configured for.
+const PULL_BYTES: usize = 16 << 20;
+/// A pull that a new leader does not know is repeated after this time.
+const PULL_EXPIRY: Duration = Duration::from_secs(2);
+/// How long messages may be pending without arriving.
+const STALL_LIMIT: Duration = Duration::from_secs(10);
+/// How often a jump in the sequence is checked for expired messages. A filter causes jumps, too.
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
+
+struct PullState {
+    messages: VecDeque<Message>,
+    bytes: usize,
+    /// The sequence after the buffered messages.
+    next: u64,
+    /// The number of deliveries so far.
+    delivered: u64,
+    /// The number of messages that the server has yet to deliver.
+    pending: u64,
+    /// The sequences and reply subjects of the messages that are not acknowledged.
+    unacknowledged: VecDeque<(u64, Subject)>,
+    /// When it last had nothing to wait for.
+    progressed: Instant,
+    fault: Option<String>,
+}
+
+pub(super) struct Puller {
+    state: Mutex<PullState>,
+    room: Notify,
+    wake: Wake,
+}
+
+/// What the reply subject of a message says: `$JS.ACK.[domain.account.]stream.consumer.count.sequence.delivery.time.pending`.
+struct DeliveryInfo {
+    sequence: u64,
+    delivery: u64,
+    time_ns: u64,
+    pending: u64,
+}
+
+impl DeliveryInfo {
+    fn of(message: &async_nats::Message) -> Option<(DeliveryInfo, Subject)> {
+        let reply = message.reply.clone()?;
+        let count = reply.bytes().filter(|byte| *byte == b'.').count() + 1;
+        let mut numbers = reply.split('.').skip(if count == 9 { 5 } else { 7 }).map(|token| token.parse().ok());
+        let [sequence, delivery, time_ns, pending] = std::array::from_fn(|_| numbers.next().flatten());
+        Some((DeliveryInfo { sequence: sequence?, delivery: delivery?, time_ns: time_ns?, pending: pending? }, reply))
+    }
+}
+
+impl PullState {
+    fn is_full(&self) -> bool {
+        self.messages.len() >= BUFFER_LIMIT || self.bytes >= BUFFER_LIMIT_BYTES
+    }
+}
+
+impl Puller {
+    /// Returns the subject at which all messages before `offset` are acknowledged, unless they are already.
+    pub fn acknowledgement(&self, offset: u64) -> Option<Subject> {
+        let unacknowledged = &mut self.state.lock().unacknowledged;
+        let count = unacknowledged.partition_point(|(sequence, _)| *sequence < offset);
+        unacknowledged.drain(..count).next_back().map(|(_, reply)| reply)
+    }
+
+    /// Takes note of the server's view of the consumer.
+    pub fn refresh(&self, info: &Info) -> Result<(), StepFailure> {
+        let mut state = self.state.lock();
+        if let Some(in_transit) = info.delivered.consumer_sequence.checked_sub(state.delivered) {
+            if in_transit == 0 && info.num_pending == 0 && state.pending == 0 {
+                // The server has moved on over messages of other subjects.
+                state.next = state.next.max(info.delivered.stream_sequence + 1);
+            } else if in_transit == 0 && info.num_pending == 0 && !state.is_full() {
+                return Err(ProbeStep::Connection.fails("pending messages have been deleted"));
+            }
+            state.pending = in_transit + info.num_pending;
+        }
+        if state.pending == 0 || state.is_full() {
+            state.progressed = Instant::now();
+        }
+        match state.progressed.elapsed() > STALL_LIMIT {
+            true => Err(ProbeStep::Connection.fails("the server does not deliver its pending messages")),
+            false => Ok(()),
+        }
+    }
+
+    async fn pull(&self, (consumer, stream): (PullConsumer, Stream), mut converter: Converter) -> Result<(), String> {
+        let pulls = consumer
+            .stream()
+            .max_messages_per_batch(PULL_MESSAGES)
+            .max_bytes_per_batch(PULL_BYTES)
+            .expires(PULL_EXPIRY);
+        let mut batches = pulls.messages().await.map_err(|error| error.to_string())?.ready_chunks(PULL_MESSAGES / 4);
+        let mut checked: Option<Instant> = None;
+        while let Some(batch) = batches.next().await {
+            let mut deliveries = Vec::with_capacity(batch.len());
+            for message in batch {
+                let message = message.map_err(|error| error.to_string())?.message;
+                deliveries.push((DeliveryInfo::of(&message).ok_or("a message has no sequence")?, message));
+            }
+            let infos = deliveries.iter().map(|((info, _), _)| info);
+            let jump = self.first_jump(infos, checked.is_none_or(|at| at.elapsed() >= EXPIRY_INTERVAL));
+            if let Some(from) = jump.filter(|_| only_expires(&stream)) {
+                checked = Some(Instant::now());
+                if stream.get_info().await.map_err(|error| error.to_string())?.state.first_sequence > from {
+                    return Err("messages have expired before they were read".into());
+                }
+            }
+            self.push(deliveries, &mut converter)?;
+            while self.state.lock().is_full() {
+                self.room.notified().await;
+            }
+        }
+        Err("the consumer has ended".into())
+    }
+
+    /// Returns the first sequence that is passed over while messages were pending, if fewer are pending afterwards than
+    /// expected, or if `is_due`.
+    fn first_jump<'i>(&self, mut infos: impl Iterator<Item = &'i DeliveryInfo>, is_due: bool) -> Option<u64> {
+        let state = self.state.lock();
+        let (mut next, mut pending) = (state.next, state.pending);
+        infos.find_map(|info| {
+            let is_suspect = info.sequence > next && pending > 0 && (is_due || info.pending + 1 < pending);
+            let from = next;
+            (next, pending) = (next.max(info.sequence + 1), info.pending);
+            is_suspect.then_some(from)
+        })
+    }
+
+    fn push(
+        &self,
+        deliveries: Vec<((DeliveryInfo, Subject), async_nats::Message)>,
+        converter: &mut Converter,
+    ) -> Result<(), String> {
+        let mut state = self.state.lock();
+        let was_empty = state.messages.is_empty();
+        for ((info, reply), message) in deliveries {
+            if info.delivery != state.delivered + 1 {
+                return Err("a delivery is missing".into());
+            }
+            (state.delivered, state.pending) = (info.delivery, info.pending);
+            if state.unacknowledged.back().is_none_or(|(last, _)| *last < info.sequence) {
+                state.unacknowledged.push_back((info.sequence, reply));
+            }
+            // A new consumer starts at the committed offset, and so repeats messages that are being processed.
+            if info.sequence < state.next {
+                continue;
+            }
+            state.next = info.sequence + 1;
+            let Some(message) = converter.convert(message) else { continue };
+            let place = RecordPlace { partition: 0, offset: info.sequence };
+            state.bytes += message.payload.len();
+            state.messages.push_back(Message {
+                timestamp: Some(UNIX_EPOCH + Duration::from_nanos(info.time_ns)),
+                headers: message.headers,
+                ..Message::of_partition(message.topic, message.payload, place)
+            });
+        }
+        state.progressed = Instant::now();
+        drop(state);
+        if was_empty {
+            (self.wake)();
+        }
+        Ok(())
+    }
+}
+
+pub(super) struct PullReader {
+    pub puller: Arc<Puller>,
+    task: AbortHandle,
+}
+
+impl PullReader {
+    /// Must be called on the runtime of the connections.
+    pub fn start(source: (PullConsumer, Stream), converter: Converter, next: u64, wake: Wake) -> PullReader {
+        let state = PullState {
+            messages: VecDeque::new(),
+            bytes: 0,
+            next,
+            delivered: 0,
+            pending: source.0.cached_info().num_pending,
+            unacknowledged: VecDeque::new(),
+            progressed: Instant::now(),
+            fault: None,
+        };
+        let puller = Arc::new(Puller { state: Mutex::new(state), room: Notify::new(), wake });
+        let of_task = puller.clone();
+        let task = tokio::spawn(async move {
+            let fault = of_task.pull(source, converter).await.err();
+            of_task.state.lock().fault = fault;
+            (of_task.wake)();
+        });
+        PullReader { puller, task: task.abort_handle() }
+    }
+}
+
+impl Drop for PullReader {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl PartitionReader for PullReader {
+    fn read(&mut self, out: &mut VecDeque<Message>) -> Result<(), String> {
+        let mut state = self.puller.state.lock();
+        if state.is_full() {
+            state.progressed = Instant::now();
+            self.puller.room.notify_one();
+        }
+        out.append(&mut state.messages);
+        state.bytes = 0;
+        state.fault.take().map_or(Ok(()), Err)
+    }
+
+    fn progress(&self) -> ReadProgress {
+        let state = self.puller.state.lock();
+        let next = state.messages.front().and_then(|message| message.place).map_or(state.next, |place| place.offset);
+        let lag = state.pending + state.messages.len() as u64;
+        ReadProgress { next, lag, is_behind: lag > 0 }
+    }
+}

@@ -1,0 +1,217 @@
+//! Publishes outputs to core subjects, or to streams with a `Nats-Msg-Id` by which the server drops repetitions.
+
+use super::config::{NatsConfig, NatsConnection};
+use super::jetstream::{context, stream_of};
+use crate::access::Resource;
+use crate::client_id::fingerprint_of_bytes;
+use crate::connector::{Sink, SinkHooks, SinkSetup};
+use crate::error::OpenError;
+use crate::message::Output;
+use crate::output_topic::TemplateKind;
+use crate::probe::{ProbeStep, StepFailure};
+use crate::queued_sink::{OutputWriter, QueuedSink, SinkQueue};
+use crate::reconnect::Interruption;
+use async_nats::client::PublishErrorKind as CoreErrorKind;
+use async_nats::header::NATS_MESSAGE_ID;
+use async_nats::jetstream::context::{PublishError, PublishErrorKind};
+use async_nats::jetstream::{Context, ErrorCode};
+use async_nats::{HeaderMap, Subject};
+use std::error::Error;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Fewer than the acknowledgements that the library lets be outstanding.
+const BATCH_MESSAGES: usize = 4000;
+const BATCH_BYTES: usize = 4 << 20;
+
+#[derive(Debug)]
+pub(super) struct NatsSinkSetup {
+    pub config: NatsConfig,
+    pub is_jetstream: bool,
+    pub is_once: bool,
+    /// The subjects that do not depend on records.
+    pub subjects: Vec<Arc<str>>,
+    pub taken_over: Vec<Output>,
+    pub connect_timeout: Option<Duration>,
+}
+
+impl SinkSetup for NatsSinkSetup {
+    fn describe(&self) -> String {
+        self.config.to_string()
+    }
+
+    fn resources(&mut self) -> Vec<Resource<'_>> {
+        self.config.resources()
+    }
+
+    fn set_connect_timeout(&mut self, timeout: Option<Duration>) {
+        self.connect_timeout = timeout;
+    }
+
+    fn delivers_once(&self) -> bool {
+        self.is_once
+    }
+
+    fn take_over(&mut self, outputs: Vec<Output>, _sender: &str) -> Vec<Output> {
+        self.taken_over.extend(outputs);
+        self.taken_over.sort_by_key(|output| output.tag);
+        Vec::new()
+    }
+
+    fn template_kind(&self) -> TemplateKind {
+        TemplateKind::Subject
+    }
+
+    fn open(mut self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
+        let (taken_over, connect_timeout) = (std::mem::take(&mut self.taken_over), self.connect_timeout);
+        Ok(Box::new(QueuedSink::start(*self, &taken_over, connect_timeout, hooks)?))
+    }
+}
+
+impl fmt::Display for NatsSinkSetup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.config.fmt(f)
+    }
+}
+
+/// What has become of an output.
+enum Published {
+    Confirmed,
+    Refused(String),
+    Failed(StepFailure),
+}
+
+impl OutputWriter for NatsSinkSetup {
+    type Connection = NatsConnection;
+
+    async fn connect(&mut self) -> Result<NatsConnection, Interruption> {
+        let connection = self.config.connect().await?;
+        for subject in self.subjects.iter().filter(|_| self.is_jetstream) {
+            stream_of(&connection, subject).await?;
+        }
+        Ok(connection)
+    }
+
+    async fn write(&mut self, connection: NatsConnection, queue: &SinkQueue) -> Interruption {
+        let context = self.is_jetstream.then(|| context(&connection));
+        loop {
+            let batch = tokio::select! {
+                biased;
+                failure = connection.ended() => return failure.into(),
+                batch = queue.take(BATCH_MESSAGES, BATCH_BYTES) => batch,
+            };
+            let mut results = Vec::with_capacity(batch.len());
+            let publish = async {
+                match &context {
+                    Some(context) => self.store(context, &batch, &mut results).await,
+                    None => results = self.publish(&connection, &batch).await?,
+                }
+                Ok(())
+            };
+            let mut failure = connection.guard(publish).await.err();
+            let (mut results, mut confirmed, mut again) =
+                (results.into_iter(), Vec::with_capacity(batch.len()), Vec::new());
+            for output in batch {
+                match results.next() {
+                    Some(Published::Confirmed) => confirmed.push(output),
+                    Some(Published::Refused(why)) => queue.refuse(output, why),
+                    Some(Published::Failed(why)) => {
+                        failure.get_or_insert(why);
+                        again.push(output);
+                    }
+                    None => again.push(output),
+                }
+            }
+            queue.confirm(&confirmed);
+            queue.put_back(again);
+            if let Some(failure) = failure {
+                return failure.into();
+            }
+        }
+    }
+}
+
+/// Returns the subject of an output without copying it.
+fn subject(output: &Output, last: &mut Option<(Arc<str>, Subject)>) -> Subject {
+    last.take_if(|(topic, _)| *topic != output.topic);
+    last.get_or_insert_with(|| (output.topic.clone(), Subject::from(&*output.topic))).1.clone()
+}
+
+fn headers(output: &Output) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    output.metadata().headers.iter().for_each(|(name, value)| headers.append(&**name, &**value));
+    headers
+}
+
+impl NatsSinkSetup {
+    async fn publish(&self, connection: &NatsConnection, batch: &[Output]) -> Result<Vec<Published>, StepFailure> {
+        let (client, mut last, mut results) = (&connection.client, None, Vec::with_capacity(batch.len()));
+        for output in batch {
+            let (subject, payload) = (subject(output, &mut last), output.payload.clone());
+            let result = match output.metadata().headers.is_empty() {
+                true => client.publish(subject, payload).await,
+                false => client.publish_with_headers(subject, headers(output), payload).await,
+            };
+            results.push(match result {
+                Ok(()) => Published::Confirmed,
+                Err(error) if error.kind() == CoreErrorKind::Send => return Err(ProbeStep::Connection.fails(error)),
+                Err(error) => Published::Refused(error.to_string()),
+            });
+        }
+        client.flush().await.map_err(|error| ProbeStep::Connection.fails(error))?;
+        Ok(results)
+    }
+
+    /// Publishes to streams, and appends the results as they arrive, up to the first failure.
+    async fn store(&self, context: &Context, batch: &[Output], results: &mut Vec<Published>) {
+        let (mut last, mut acknowledgements) = (None, Vec::with_capacity(batch.len()));
+        for output in batch {
+            let mut headers = headers(output);
+            // Different outputs can share an id, such as those of a file that was edited, and must not be dropped.
+            let suffix = if self.is_once { output.tag } else { fingerprint_of_bytes(&output.payload) };
+            if headers.get(NATS_MESSAGE_ID).is_none() {
+                headers.insert(NATS_MESSAGE_ID, format!("{}-{suffix:x}", output.rarog_id));
+            }
+            acknowledgements
+                .push(context.publish_with_headers(subject(output, &mut last), headers, output.payload.clone()).await);
+        }
+        for (output, acknowledgement) in batch.iter().zip(acknowledgements) {
+            let result = async { acknowledgement?.await }.await;
+            let result = match result {
+                Ok(_) => Published::Confirmed,
+                Err(error) => self.judge(context, output, &error).await,
+            };
+            let has_failed = matches!(result, Published::Failed(_));
+            results.push(result);
+            if has_failed {
+                return;
+            }
+        }
+    }
+
+    async fn judge(&self, context: &Context, output: &Output, error: &PublishError) -> Published {
+        const OF_MESSAGE: [ErrorCode; 2] =
+            [ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM, ErrorCode::STREAM_HEADER_EXCEEDS_MAXIMUM];
+        let refusal = error.source().and_then(|source| source.downcast_ref::<async_nats::jetstream::Error>());
+        let is_refused = match error.kind() {
+            PublishErrorKind::MaxPayloadExceeded
+            | PublishErrorKind::WrongLastMessageId
+            | PublishErrorKind::WrongLastSequence => true,
+            // A stream without a leader does not answer either, but it is listed.
+            PublishErrorKind::StreamNotFound if !self.subjects.contains(&output.topic) => {
+                let listed = context.stream_by_subject(&*output.topic).await;
+                listed.is_err_and(|error| {
+                    error.kind() == async_nats::jetstream::context::GetStreamByNameErrorKind::NotFound
+                })
+            }
+            _ => refusal.is_some_and(|refusal| OF_MESSAGE.contains(&refusal.error_code())),
+        };
+        match is_refused {
+            true => Published::Refused(error.to_string()),
+            false => Published::Failed(
+                ProbeStep::Connection.fails(format_args!("cannot publish to {}: {error}", output.topic)),
+            ),
+        }
+    }
+}

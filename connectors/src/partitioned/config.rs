@@ -1,0 +1,249 @@
+//! The settings that all partitioned sources share, and their setup.
+
+use super::{LogServer, PartitionId, PartitionPosition, PartitionedSource};
+use crate::access::Resource;
+use crate::client_id::fingerprint;
+use crate::client_identity::{ClientIdentity, ReplicaShare};
+use crate::connector::{ConnectionError, OpenConnectorSource, PlannedSource, Route, SourceHooks, SourceSetup};
+use crate::declaration::{Parameter, SettingType};
+use crate::error::{ConfigError, OpenError};
+use crate::registry::{RegistryConfig, SchemaCompiler};
+use crate::settings::{ConnectorSettings, FOR_TABLE, READS_HEADERS, READS_KEY, SettingValue, WHOLE_MESSAGES};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// An observer sees something even if a topic is quiet.
+const OBSERVED_TAIL: u64 = 100;
+
+pub(crate) const GROUP_ID: Parameter = Parameter::text(
+    "group_id",
+    "rarog-PIPELINE-CONNECTOR",
+    "`.from`: the name under which the server stores how far the pipeline has read.",
+);
+pub(crate) const START: Parameter = Parameter {
+    name: "start",
+    takes: SettingType::Any,
+    default: "latest",
+    description: "`.from`: where to start without a stored position: `\"latest\"`, `\"earliest\"` or a timestamp.",
+};
+pub(crate) const OUT_OF_RANGE: Parameter = Parameter {
+    name: "out_of_range",
+    takes: SettingType::OneOf(&["fail", "earliest"]),
+    default: "fail",
+    description: "`.from`: what to do if the server no longer has the stored position.",
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StartPosition {
+    Earliest,
+    Latest,
+    Time(SystemTime),
+}
+
+impl StartPosition {
+    fn of(settings: &ConnectorSettings) -> Result<StartPosition, ConfigError> {
+        let time = |text: &str| text.parse::<jiff::Timestamp>().ok().filter(|time| time.as_second() >= 0);
+        let start = match settings.get("start") {
+            None if settings.flag(FOR_TABLE)? => Some(StartPosition::Earliest),
+            None => Some(StartPosition::Latest),
+            Some(SettingValue::Text(text)) => match &**text {
+                "latest" => Some(StartPosition::Latest),
+                "earliest" => Some(StartPosition::Earliest),
+                text => time(text).map(|time| StartPosition::Time(UNIX_EPOCH + time.as_duration().unsigned_abs())),
+            },
+            Some(_) => None,
+        };
+        start.ok_or_else(|| {
+            settings.invalid("start must be \"latest\", \"earliest\" or a timestamp such as \"2026-01-31T08:00:00Z\"")
+        })
+    }
+}
+
+/// A topic filter of a source.
+#[derive(Debug, Clone)]
+pub(crate) struct TopicFilter {
+    pub text: String,
+    pub start: StartPosition,
+    /// Whether all its `.from` have a format that a schema registry does not provide.
+    pub is_verbatim: bool,
+    /// Whether positions from a checkpoint apply. They do not for a table that has to be loaded again.
+    pub resumes: bool,
+}
+
+impl TopicFilter {
+    pub fn new(text: String, start: StartPosition) -> TopicFilter {
+        TopicFilter { text, start, is_verbatim: true, resumes: true }
+    }
+}
+
+/// The replicas that stop at common offsets, so that others can continue with their states.
+#[derive(Debug, Clone)]
+pub(crate) struct Handover {
+    /// By replica, the group in which it publishes its position.
+    pub groups: Vec<String>,
+    pub replica: usize,
+}
+
+#[derive(Debug)]
+pub(crate) struct ReaderConfig {
+    pub filters: Vec<TopicFilter>,
+    pub group: String,
+    /// Whether offsets are committed to the group and resumed from it. Tables and observers have none.
+    pub commits: bool,
+    /// Whether committed offsets are disregarded at the start.
+    pub forgets: AtomicBool,
+    pub skips_gaps: bool,
+    /// How many records before the end of each partition `latest` starts.
+    pub tail: u64,
+    pub reads_headers: bool,
+    pub reads_key: bool,
+    /// The index of this replica, and the number of replicas that divide the partitions.
+    pub share: (u32, u32),
+    pub stands_by: bool,
+    pub handover: Option<Handover>,
+    /// How often new partitions are looked for.
+    pub discovery: Duration,
+    pub stored: Vec<PartitionPosition>,
+    pub connect_timeout: Option<Duration>,
+}
+
+impl ReaderConfig {
+    pub fn new(settings: &ConnectorSettings, client: &ClientIdentity) -> Result<ReaderConfig, ConfigError> {
+        let is_for_table = settings.flag(FOR_TABLE)?;
+        let base =
+            settings.text("group_id")?.unwrap_or_else(|| format!("rarog-{}-{}", client.name, settings.connector));
+        if base.is_empty() || base.contains(char::is_control) {
+            return Err(settings.invalid("group_id must not be empty or contain control characters"));
+        }
+        let (replica, replicas) = client.replica;
+        let divides = matches!(client.share, Some(ReplicaShare::Group(_))) && !is_for_table;
+        let base = if is_for_table { format!("{base}-tables") } else { base };
+        let handover = client.markers.ends_at.as_ref().map(|marker| Handover {
+            groups: (0..replicas).map(|of| format!("{base}-{}-{of}", fingerprint(marker))).collect(),
+            replica: replica.into(),
+        });
+        Ok(ReaderConfig {
+            filters: Vec::new(),
+            group: if divides || replicas == 1 { base } else { format!("{base}-{replica}") },
+            commits: !is_for_table && !client.is_observer,
+            forgets: AtomicBool::new(false),
+            skips_gaps: settings.text("out_of_range")?.as_deref() == Some("earliest") || client.is_observer,
+            tail: if client.is_observer { OBSERVED_TAIL } else { 0 },
+            reads_headers: settings.flag(READS_HEADERS)?,
+            reads_key: is_for_table || settings.flag(READS_KEY)?,
+            share: if divides { (replica.into(), replicas.into()) } else { (0, 1) },
+            stands_by: client.markers.stands_by,
+            handover,
+            discovery: Duration::from_secs(10),
+            stored: Vec::new(),
+            connect_timeout: None,
+        })
+    }
+
+    pub(super) fn owns(&self, id: &PartitionId) -> bool {
+        id.partition % self.share.1 == self.share.0
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct PartitionedSetup<S> {
+    pub config: ReaderConfig,
+    server: S,
+    /// The key of its positions in checkpoints.
+    name: String,
+    registry: Option<RegistryConfig>,
+}
+
+/// Plans one source for the streams of each connector, and one for its tables. Each use comes with its index and
+/// filter. `server` may adjust the configuration.
+pub(crate) fn plan_sources<S: LogServer>(
+    uses: Vec<(usize, &ConnectorSettings, String)>,
+    client: &ClientIdentity,
+    server: impl Fn(&ConnectorSettings, &mut ReaderConfig) -> Result<S, ConfigError>,
+) -> Result<Vec<PlannedSource>, ConfigError> {
+    let mut planned: Vec<(&ConnectorSettings, PartitionedSetup<S>, Vec<Route>)> = Vec::new();
+    for (number, settings, text) in uses {
+        let is_for_table = settings.flag(FOR_TABLE)?;
+        let name = format!("{}{}", settings.connector, if is_for_table { " tables" } else { "" });
+        let place = planned.iter().position(|(_, setup, _)| setup.name == name).unwrap_or(planned.len());
+        if place == planned.len() {
+            let mut config = ReaderConfig::new(settings, client)?;
+            let (server, registry) = (server(settings, &mut config)?, RegistryConfig::of(settings)?);
+            planned.push((settings, PartitionedSetup { config, server, name, registry }, Vec::new()));
+        }
+        let (_, setup, routes) = &mut planned[place];
+        // The start of the connector is meant for its streams.
+        let own = ConnectorSettings { of_connector: Vec::new(), ..settings.clone() };
+        let start = StartPosition::of(if is_for_table { &own } else { settings })?;
+        let filters = &mut setup.config.filters;
+        if let Some(other) = filters.iter().find(|other| other.start != start && S::overlaps(&other.text, &text)) {
+            let why = format!("{} is read with different values of start; use one, or two connectors", other.text);
+            return Err(settings.invalid(why));
+        }
+        let route = filters.iter().position(|other| other.text == text).unwrap_or(filters.len());
+        if route == filters.len() {
+            let position_name = Some(format!("{} {text}", setup.name));
+            routes.push(Route { filter: text.clone(), position_name, subscriptions: Vec::new() });
+            filters.push(TopicFilter { resumes: !is_for_table, ..TopicFilter::new(text, start) });
+        }
+        filters[route].is_verbatim &= settings.flag(WHOLE_MESSAGES)?;
+        routes[route].subscriptions.push(number);
+    }
+    let source = |(settings, setup, routes): (&ConnectorSettings, _, _)| PlannedSource {
+        connector: settings.connector.clone(),
+        setup: Box::new(setup),
+        routes,
+    };
+    Ok(planned.into_iter().map(source).collect())
+}
+
+impl<S: LogServer> SourceSetup for PartitionedSetup<S> {
+    fn describe(&self) -> String {
+        self.server.to_string()
+    }
+
+    fn resources(&mut self) -> Vec<Resource<'_>> {
+        let of_registry = self.registry.iter_mut().flat_map(RegistryConfig::resources);
+        self.server.resources().into_iter().chain(of_registry).collect()
+    }
+
+    fn set_connect_timeout(&mut self, timeout: Option<Duration>) {
+        self.config.connect_timeout = timeout;
+    }
+
+    fn set_schema_compiler(&mut self, compiler: SchemaCompiler) {
+        self.registry.iter_mut().for_each(|registry| registry.compiler = compiler);
+    }
+
+    fn forget(&self, _timeout: Duration) -> Result<(), ConnectionError> {
+        self.config.forgets.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn partitions_name(&self) -> Option<&str> {
+        Some(&self.name)
+    }
+
+    fn resume_partitions(&mut self, positions: &[PartitionPosition]) {
+        self.config.stored = positions.to_vec();
+    }
+
+    fn skip_snapshot(&mut self, filter: &str) {
+        self.config.filters.iter_mut().for_each(|of| of.resumes |= of.text == filter);
+    }
+
+    fn overlaps(&self, _filter: &str, _other: &str) -> bool {
+        // Tables and streams never share a source.
+        false
+    }
+
+    fn is_divisible(&self) -> bool {
+        true
+    }
+
+    fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
+        let PartitionedSetup { config, server, name, registry } = *self;
+        Ok(OpenConnectorSource::Messages(Arc::new(PartitionedSource::start(name, server, config, registry, hooks)?)))
+    }
+}

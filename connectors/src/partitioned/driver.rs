@@ -1,0 +1,298 @@
+//! The task of a partitioned source: it connects, finds and assigns partitions, watches their ends and commits offsets.
+//!
+//! A partition starts at the first of: its position in the checkpoint, its committed offset, its beginning if it is
+//! new in a topic that was read before, and `start`.
+
+use super::config::Handover;
+use super::source::SharedPartitions;
+use super::{Assignment, Listing, LogServer, NO_TIME, PartitionId, PartitionLog, StartPosition};
+use crate::connector::{ConnectionError, ConnectionState};
+use crate::io_threads::may_block;
+use crate::reconnect::{Attempts, CONNECT_LIMIT, Interruption};
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// The interval of commits and of the requests for end offsets.
+const ROUND: Duration = Duration::from_millis(500);
+/// How long a round may take. The first one assigns all partitions.
+const ROUND_LIMIT: Duration = Duration::from_secs(60);
+
+pub(super) struct Driver<S: LogServer> {
+    server: S,
+    shared: Arc<SharedPartitions>,
+    /// Whether the partitions that existed at the start are known. All others are read from their beginning.
+    has_started: bool,
+    /// By partition, the offset that the group is known to have.
+    committed: Vec<Option<u64>>,
+    listed_at: Option<Instant>,
+}
+
+impl<S: LogServer> Driver<S> {
+    pub fn new(server: S, shared: Arc<SharedPartitions>) -> Driver<S> {
+        Driver { server, shared, has_started: false, committed: Vec::new(), listed_at: None }
+    }
+
+    pub async fn run(mut self) {
+        let shared = self.shared.clone();
+        let mut attempts = Attempts::new(&self.server, shared.config.connect_timeout);
+        loop {
+            let connect = async { Ok(self.server.connect(&shared.config, shared.wake.clone()).await?) };
+            let interruption = match attempts.within(CONNECT_LIMIT, connect).await {
+                Ok(mut log) => match self.serve(&mut log, &mut attempts).await {
+                    Ok(()) => return,
+                    Err(interruption) => interruption,
+                },
+                Err(interruption) => interruption,
+            };
+            {
+                let mut merge = shared.merge.lock();
+                merge.partitions.iter_mut().for_each(|partition| partition.reader = None);
+                merge.confirmed = None;
+            }
+            if !shared.state.retry(&mut attempts, interruption).await {
+                return;
+            }
+        }
+    }
+
+    /// Uses a connection until it has to be replaced, or the source is closed.
+    async fn serve(&mut self, log: &mut S::Log, attempts: &mut Attempts) -> Result<(), Interruption> {
+        let (shared, mut readers) = (self.shared.clone(), 0);
+        self.listed_at = None;
+        loop {
+            if shared.is_closing.load(Ordering::Acquire) {
+                return self.commit(log).await;
+            }
+            let result = attempts.within(ROUND_LIMIT, self.round(log, &mut readers)).await;
+            (shared.wake)();
+            let (fault, has_lost_reader) = {
+                let partitions = &shared.merge.lock().partitions;
+                let fault = partitions.iter().filter(|of| !of.is_gone).find_map(|of| of.fault.clone());
+                (fault, partitions.iter().filter(|of| of.reader.is_some()).count() < readers)
+            };
+            match (result, fault) {
+                (Ok(()), fault) if has_lost_reader => {
+                    return Err(Interruption::Retry(fault.unwrap_or_else(|| "a topic was deleted".into())));
+                }
+                (Ok(()), Some(fault)) => shared.state.set(ConnectionState::Disconnected(fault)),
+                (Ok(()), None) => {
+                    attempts.connected();
+                    shared.state.set(ConnectionState::Connected);
+                }
+                (Err(Interruption::Retry(reason)), _) if S::Log::RECOVERS && readers > 0 && !has_lost_reader => {
+                    let (reason, _) = attempts.failed(Interruption::Retry(reason)).map_err(Interruption::Permanent)?;
+                    shared.state.set(ConnectionState::Disconnected(reason));
+                    self.listed_at = None;
+                }
+                (Err(interruption), _) => return Err(interruption),
+            }
+            _ = tokio::time::timeout(ROUND, shared.urgent.notified()).await;
+        }
+    }
+
+    /// `readers` counts the readers that this connection has made.
+    async fn round(&mut self, log: &mut S::Log, readers: &mut usize) -> Result<(), Interruption> {
+        let shared = self.shared.clone();
+        if shared.config.stands_by {
+            return log.list().await?.missing.map_or(Ok(()), |missing| Err(missing.into()));
+        }
+        let asked = Instant::now();
+        let refreshed = self.refresh(log, readers).await;
+        shared.merge.lock().confirmed = refreshed.is_ok().then_some(asked);
+        let missing = refreshed?;
+        self.commit(log).await?;
+        if let Some(schemas) = &shared.schemas {
+            schemas.fetch_wanted().await?;
+        }
+        if let Some(handover) = shared.config.handover.as_ref().filter(|_| !shared.has_limits.load(Ordering::Acquire)) {
+            self.agree_on_limits(log, handover).await?;
+        }
+        missing.map_or(Ok(()), Err)
+    }
+
+    /// Updates the partitions and their ends. Returns the complaint about a missing topic, if any.
+    async fn refresh(&mut self, log: &mut S::Log, readers: &mut usize) -> Result<Option<Interruption>, Interruption> {
+        let mut complaint = None;
+        if self.listed_at.is_none_or(|at| at.elapsed() >= self.shared.config.discovery) {
+            let Listing { mut partitions, missing } = log.list().await?;
+            partitions.sort_unstable();
+            self.discover(log, &partitions).await?;
+            let attached = self.shared.merge.lock().partitions.iter().filter(|of| of.reader.is_some()).count();
+            if attached < *readers {
+                return Err(Interruption::Retry("a topic was deleted, or cannot be read".into()));
+            }
+            self.assign(log, readers).await?;
+            (self.listed_at, complaint) = (Some(Instant::now()), missing.map(Interruption::from));
+        }
+        log.refresh().await?;
+        Ok(complaint)
+    }
+
+    /// Adds the listed partitions that are new and belong to this replica.
+    async fn discover(&mut self, log: &mut S::Log, listed: &[PartitionId]) -> Result<(), Interruption> {
+        let (shared, mut known) = (self.shared.clone(), HashSet::new());
+        let config = &shared.config;
+        for partition in &mut shared.merge.lock().partitions {
+            partition.is_gone = listed.binary_search(&partition.id).is_err();
+            partition.reader.take_if(|_| partition.is_gone);
+            known.insert(partition.id.clone());
+        }
+        let new: Vec<PartitionId> = listed.iter().filter(|id| !known.contains(id)).cloned().collect();
+        if new.iter().any(|id| config.owns(id)) {
+            let mut offsets = vec![None; new.len()];
+            if config.commits && !config.forgets.load(Ordering::Relaxed) {
+                offsets = log.committed(&config.group, &new).await?;
+            }
+            if known.is_empty() && offsets.iter().any(Option::is_some) {
+                self.say(format!("continuing at the offsets of {}, so start has no effect", config.group));
+            }
+            known.extend(new.iter().zip(&offsets).filter(|(_, offset)| offset.is_some()).map(|(id, _)| id.clone()));
+            let unplaced = new.iter().zip(&offsets).filter(|(_, offset)| offset.is_none()).map(|(id, _)| id.clone());
+            let starts = self.starts(log, unplaced.collect(), &known).await?;
+            // For all replicas at once: one that found only some partitions committed would take its own for new.
+            if config.commits && !starts.is_empty() {
+                log.commit(&config.group, &starts).await?;
+            }
+            let starts: HashMap<PartitionId, u64> = starts.into_iter().collect();
+            for (id, offset) in new.into_iter().zip(offsets).filter(|(id, _)| config.owns(id)) {
+                let offset = offset.unwrap_or_else(|| starts[&id]);
+                shared.add(id, (offset, NO_TIME));
+            }
+            shared.merge.lock().has_advanced = true;
+        }
+        if !std::mem::replace(&mut self.has_started, true) {
+            let is_unmatched = |filter: &&str| !listed.iter().any(|id| S::overlaps(filter, &id.topic));
+            let patterns = config.filters.iter().map(|filter| &*filter.text).filter(|filter| filter.contains('*'));
+            patterns.filter(is_unmatched).for_each(|of| self.say(format!("warning: no topic matches {of} yet")));
+        }
+        Ok(())
+    }
+
+    /// Resolves the start of partitions without a stored position. `known` are those that have one.
+    async fn starts(
+        &self,
+        log: &S::Log,
+        mut unplaced: Vec<PartitionId>,
+        known: &HashSet<PartitionId>,
+    ) -> Result<Vec<(PartitionId, u64)>, Interruption> {
+        let mut starts = Vec::new();
+        for filter in &self.shared.config.filters {
+            let matches = |id: &PartitionId| S::overlaps(&filter.text, &id.topic);
+            let own: Vec<PartitionId> = unplaced.extract_if(.., |id| matches(id)).collect();
+            let has_grown = self.has_started || S::Log::GROWS && known.iter().any(matches);
+            if !own.is_empty() {
+                let mut offsets =
+                    log.offsets(&own, if has_grown { StartPosition::Earliest } else { filter.start }).await?;
+                if let tail @ 1.. = self.shared.config.tail {
+                    let firsts = log.offsets(&own, StartPosition::Earliest).await?;
+                    offsets
+                        .iter_mut()
+                        .zip(firsts)
+                        .for_each(|(offset, first)| *offset = offset.saturating_sub(tail).max(first));
+                }
+                starts.extend(own.into_iter().zip(offsets));
+            }
+        }
+        Ok(starts)
+    }
+
+    /// Gives readers to the partitions that have none, after checking that their positions still exist.
+    async fn assign(&self, log: &mut S::Log, readers: &mut usize) -> Result<(), Interruption> {
+        let (indices, ids): (Vec<usize>, Vec<PartitionId>) = {
+            let partitions = &self.shared.merge.lock().partitions;
+            let unread = partitions.iter().enumerate().filter(|(_, of)| of.reader.is_none() && !of.is_gone);
+            unread.map(|(index, partition)| (index, partition.id.clone())).unzip()
+        };
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let (firsts, ends) = (log.retained_from(&ids).await?, log.offsets(&ids, StartPosition::Latest).await?);
+        for ((index, id), (first, end)) in indices.into_iter().zip(ids).zip(firsts.into_iter().zip(ends)) {
+            let next = self.shared.merge.lock().partitions[index].progress.next;
+            if !(first..=end).contains(&next) {
+                self.skip_gap(index, next, (first, end))?;
+            }
+            let next = self.shared.merge.lock().partitions[index].progress.next;
+            let committed = self.shared.ledger.lock().acknowledged[index].0.min(next);
+            let reader = log.assign(Assignment { id, committed, next, end }).await?;
+            self.shared.merge.lock().partitions[index].attach(reader, end, Instant::now());
+            *readers += 1;
+        }
+        Ok(())
+    }
+
+    /// Applies `out_of_range` to a partition whose position `next` is not between `first` and `end`.
+    fn skip_gap(&self, index: usize, next: u64, (first, end): (u64, u64)) -> Result<(), Interruption> {
+        let mut merge = self.shared.merge.lock();
+        let partition = &mut merge.partitions[index];
+        let cause = match first.checked_sub(next) {
+            Some(count) => format!("{count} records were deleted before they were read"),
+            None => "the topic was truncated or created again".into(),
+        };
+        let gap = format!("{}: offset {next} is out of range, which is {first} to {end}: {cause}", partition.id);
+        if !self.shared.config.skips_gaps {
+            let why = format!("{gap}; set out_of_range: \"earliest\" to continue at offset {first}");
+            return Err(Interruption::Permanent(ConnectionError::Failed(why)));
+        }
+        partition.skipped += first.saturating_sub(next);
+        partition.progress.next = first;
+        drop(merge);
+        self.say(format!("warning: {gap}; continuing at offset {first}"));
+        Ok(())
+    }
+
+    async fn commit(&mut self, log: &mut S::Log) -> Result<(), Interruption> {
+        let config = &self.shared.config;
+        let marks = self.shared.ledger.lock().acknowledged.clone();
+        self.committed.resize(marks.len(), None);
+        let changed: Vec<(PartitionId, u64)> = {
+            let partitions = &self.shared.merge.lock().partitions;
+            let all = partitions.iter().zip(&marks).zip(&self.committed);
+            let changed = all.filter(|((of, mark), committed)| of.reader.is_some() && **committed != Some(mark.0));
+            changed.map(|((partition, mark), _)| (partition.id.clone(), mark.0)).collect()
+        };
+        if config.commits && !changed.is_empty() {
+            log.commit(&config.group, &changed).await?;
+            self.committed = marks.into_iter().map(|mark| Some(mark.0)).collect();
+        }
+        Ok(())
+    }
+
+    /// Publishes where this replica has paused. Once all have, each reads up to the furthest of them.
+    async fn agree_on_limits(&mut self, log: &mut S::Log, handover: &Handover) -> Result<(), Interruption> {
+        let paused = |shared: &SharedPartitions| -> Vec<(PartitionId, u64)> {
+            let partitions = &shared.merge.lock().partitions;
+            partitions.iter().filter(|of| !of.is_gone).map(|of| (of.id.clone(), of.limit)).collect()
+        };
+        let (own, mut limits) = (&handover.groups[handover.replica], paused(&self.shared));
+        let ids: Vec<PartitionId> = limits.iter().map(|(id, _)| id.clone()).collect();
+        // After a restart, the others may have acted on what this replica published before.
+        if !ids.is_empty() && log.committed(own, &ids).await?.iter().all(Option::is_none) {
+            log.commit(own, &limits).await?;
+        }
+        for group in handover.groups.iter().filter(|_| !ids.is_empty()) {
+            let offsets = log.committed(group, &ids).await?;
+            if offsets.iter().all(Option::is_none) {
+                return Ok(());
+            }
+            limits.iter_mut().zip(offsets).for_each(|((_, limit), offset)| *limit = offset.unwrap_or(0).max(*limit));
+        }
+        // Another replica may have read a partition that this one does not know yet.
+        if log.list().await?.partitions.iter().any(|id| !ids.contains(id)) {
+            self.listed_at = None;
+            return Ok(());
+        }
+        let limits: HashMap<PartitionId, u64> = limits.into_iter().collect();
+        for partition in &mut self.shared.merge.lock().partitions {
+            partition.limit = limits.get(&partition.id).copied().unwrap_or(partition.limit);
+        }
+        self.shared.has_limits.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    fn say(&self, line: String) {
+        may_block(|| (self.shared.notice)(&line));
+    }
+}

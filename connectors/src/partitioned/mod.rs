@@ -1,0 +1,149 @@
+//! Sources whose input is a set of partitions that can be read from any offset: Kafka and JetStream.
+//!
+//! ```text
+//!   server ──> PartitionReader … ──> PartitionMerge ──> pipeline
+//!     ^               ^ assigns            │ offsets       │ receipts
+//!     └─ commits ── driver <───────── OffsetLedger <───────┘
+//! ```
+//! A protocol implements [`LogServer`], [`PartitionLog`] and [`PartitionReader`]; the rest is shared
+//! (docs/adr/0023-partitioned-sources.md).
+
+mod config;
+mod driver;
+mod ledger;
+mod merge;
+mod source;
+
+#[cfg(feature = "kafka")]
+pub(crate) use config::TopicFilter;
+pub(crate) use config::{GROUP_ID, OUT_OF_RANGE, ReaderConfig, START, StartPosition, plan_sources};
+pub use merge::{MessageTimer, PartitionClock};
+pub use source::PartitionedSource;
+
+use crate::access::Resource;
+use crate::message::Message;
+use crate::probe::StepFailure;
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+use std::fmt::{self, Debug, Display};
+use std::sync::Arc;
+
+/// The event time of a partition that has had no record.
+pub const NO_TIME: i64 = i64::MIN;
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PartitionId {
+    /// The topic, or the subject filter of a JetStream consumer.
+    pub topic: Arc<str>,
+    pub partition: u32,
+}
+
+impl Display for PartitionId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}[{}]", self.topic, self.partition)
+    }
+}
+
+/// How far a partition has been read. Checkpoints store it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionPosition {
+    #[serde(flatten)]
+    pub id: PartitionId,
+    /// The offset of the next record.
+    pub offset: u64,
+    /// The largest event time so far, in ns.
+    pub clock: Option<i64>,
+}
+
+/// The progress of a partition, for monitoring.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PartitionStatus {
+    pub id: PartitionId,
+    /// The offset of the next record.
+    pub offset: u64,
+    /// The number of offsets that wait to be read.
+    pub lag: u64,
+    /// The number of offsets that the server deleted before they were read.
+    pub skipped: u64,
+}
+
+pub(crate) type Wake = Arc<dyn Fn() + Send + Sync>;
+
+/// The address and login of a server with partitions. It is displayed as its address.
+pub(crate) trait LogServer: Display + Debug + Send + Sync + 'static {
+    type Log: PartitionLog;
+
+    /// Returns whether some topic matches both filters. A topic is a filter, too.
+    fn overlaps(filter: &str, other: &str) -> bool;
+
+    fn resources(&mut self) -> Vec<Resource<'_>>;
+
+    /// Connects. Readers call `wake` when they have new records.
+    fn connect(&self, config: &ReaderConfig, wake: Wake) -> impl LogReply<Self::Log>;
+}
+
+/// The partitions that match the filters of a source.
+pub(crate) struct Listing {
+    pub partitions: Vec<PartitionId>,
+    /// Set if a topic that has to exist does not.
+    pub missing: Option<StepFailure>,
+}
+
+/// The result of a request to a [`PartitionLog`].
+pub(crate) trait LogReply<T>: Future<Output = Result<T, StepFailure>> + Send {}
+
+impl<T, F: Future<Output = Result<T, StepFailure>> + Send> LogReply<T> for F {}
+
+/// A connection to a server with partitions. Results are in the order of the arguments.
+pub(crate) trait PartitionLog: Send + Sync + 'static {
+    /// Whether its readers keep working after a request has failed.
+    const RECOVERS: bool;
+    /// Whether a filter can gain partitions.
+    const GROWS: bool;
+
+    fn list(&self) -> impl LogReply<Listing>;
+
+    fn offsets(&self, partitions: &[PartitionId], at: StartPosition) -> impl LogReply<Vec<u64>>;
+
+    /// Returns the offsets from which no record has expired, which are usually the earliest ones.
+    fn retained_from(&self, partitions: &[PartitionId]) -> impl LogReply<Vec<u64>> {
+        self.offsets(partitions, StartPosition::Earliest)
+    }
+
+    fn committed(&self, group: &str, partitions: &[PartitionId]) -> impl LogReply<Vec<Option<u64>>>;
+
+    fn commit(&mut self, group: &str, offsets: &[(PartitionId, u64)]) -> impl LogReply<()>;
+
+    fn assign(&mut self, assignment: Assignment) -> impl LogReply<Box<dyn PartitionReader>>;
+
+    /// Asks the server where the assigned partitions end, and tells their readers.
+    fn refresh(&mut self) -> impl LogReply<()>;
+}
+
+pub(crate) struct Assignment {
+    pub id: PartitionId,
+    /// The first offset that is not acknowledged.
+    pub committed: u64,
+    /// The first offset to read.
+    pub next: u64,
+    /// The end of the partition.
+    pub end: u64,
+}
+
+/// Reads one partition. It never blocks, and stops fetching while its bounded buffer is full.
+pub(crate) trait PartitionReader: Send {
+    /// Appends some of the buffered records. After an error it is replaced with a reader on a new connection.
+    fn read(&mut self, out: &mut VecDeque<Message>) -> Result<(), String>;
+
+    fn progress(&self) -> ReadProgress;
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ReadProgress {
+    /// The offset from which [`PartitionReader::read`] continues.
+    pub next: u64,
+    /// The number of offsets from there to the end, including those of open transactions.
+    pub lag: u64,
+    /// Whether more records are known to be on their way.
+    pub is_behind: bool,
+}

@@ -1,0 +1,95 @@
+//! The schemas that a source's payloads name. Each payload is decoded with the schema that it was written with.
+
+use super::{CompiledSchema, RegisteredSchema, RegistryConfig};
+use crate::message::Message;
+use crate::probe::StepFailure;
+use parking_lot::Mutex;
+use serde_json::Value;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use tokio::sync::Notify;
+
+const CACHE_LIMIT: usize = 1000;
+
+pub(crate) struct SchemaCache {
+    registry: RegistryConfig,
+    known: Mutex<HashMap<u32, CompiledSchema>>,
+    wanted: Mutex<BTreeSet<u32>>,
+    /// Notified when a schema is wanted.
+    demand: Arc<Notify>,
+}
+
+/// Splits a framed payload into its schema id and its body. Ids start at 1.
+fn unframe(payload: &[u8]) -> Option<(u32, &[u8])> {
+    let (id, body) = payload.strip_prefix(&[0])?.split_first_chunk()?;
+    Some((u32::from_be_bytes(*id), body)).filter(|(id, _)| *id > 0)
+}
+
+/// Unwraps a key that is not a record: it is a JSON value, alone or as the only member `value`.
+fn plain_key(json: Vec<u8>) -> Vec<u8> {
+    let value = serde_json::from_slice::<Value>(&json).unwrap_or_default();
+    match value
+        .as_object()
+        .filter(|members| members.len() == 1)
+        .and_then(|members| members.get("value"))
+        .unwrap_or(&value)
+    {
+        Value::String(text) => text.clone().into_bytes(),
+        Value::Number(number) => number.to_string().into_bytes(),
+        _ => json,
+    }
+}
+
+impl SchemaCache {
+    pub fn new(registry: RegistryConfig, demand: Arc<Notify>) -> SchemaCache {
+        SchemaCache { registry, known: Mutex::default(), wanted: Mutex::default(), demand }
+    }
+
+    /// Converts a framed payload to JSON, and with `reads_key` a framed key. Returns `false`, and changes nothing, while
+    /// a schema has yet to be fetched.
+    pub fn transcode(&self, message: &mut Message, reads_key: bool) -> bool {
+        let key = message.key.as_deref().filter(|_| reads_key);
+        let converted = [Some(&*message.payload), key].map(|bytes| bytes.and_then(unframe).map(|of| self.convert(of)));
+        if converted.iter().any(|of| matches!(of, Some(None))) {
+            return false;
+        }
+        let [payload, key] = converted.map(Option::flatten);
+        match payload {
+            Some(Ok(json)) => message.payload = json.into(),
+            Some(Err(why)) => message.rejection = Some(why.into()),
+            None => {}
+        }
+        // Binary keys can start with a zero byte by chance, so one that cannot be decoded stays as it is.
+        if let Some(Ok(json)) = key {
+            message.key = Some(plain_key(json).into());
+        }
+        true
+    }
+
+    fn convert(&self, (id, body): (u32, &[u8])) -> Option<Result<Vec<u8>, String>> {
+        let Some(schema) = self.known.lock().get(&id).cloned() else {
+            if self.wanted.lock().insert(id) {
+                self.demand.notify_one();
+            }
+            return None;
+        };
+        let json = schema.map_err(|why| why.to_string()).and_then(|schema| schema.to_json(body));
+        Some(json.map_err(|why| format!("schema {id}: {why}")))
+    }
+
+    pub async fn fetch_wanted(&self) -> Result<(), StepFailure> {
+        let wanted = self.wanted.lock().clone();
+        if self.known.lock().len() + wanted.len() > CACHE_LIMIT {
+            self.known.lock().clear();
+        }
+        for id in wanted {
+            let schema = match self.registry.request::<RegisteredSchema>(&format!("schemas/ids/{id}"), None).await? {
+                Some(registered) => self.registry.compile(registered).await?,
+                None => Err("the registry does not have it".into()),
+            };
+            self.known.lock().insert(id, schema);
+            self.wanted.lock().remove(&id);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,185 @@
+//! The Confluent schema registry: payloads that start with a zero byte and the four-byte id of their schema.
+//!
+//! Sources convert such payloads to JSON before the pipeline sees them, and sinks convert JSON outputs last. Recordings
+//! and checkpoints therefore need no registry. The formats themselves come from a [`SchemaCompiler`].
+
+mod cache;
+#[cfg(feature = "kafka")]
+mod subjects;
+
+pub(crate) use cache::SchemaCache;
+#[cfg(feature = "kafka")]
+pub(crate) use subjects::{OutputFraming, SubjectSchemas};
+
+use crate::access::Resource;
+use crate::error::{ConfigError, TransportError};
+use crate::http::{HttpTarget, Url, exchange};
+use crate::probe::{ProbeStep, StepFailure};
+use crate::settings::ConnectorSettings;
+use crate::tls::TlsFiles;
+use bytes::Bytes;
+use hyper::StatusCode;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use std::sync::Arc;
+
+/// The maximum number of schemas that one schema may refer to, directly or not.
+const REFERENCE_LIMIT: usize = 100;
+/// The registry's error codes for an unknown subject, version or schema.
+const NOT_FOUND: std::ops::RangeInclusive<u32> = 40401..=40403;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum SchemaFormat {
+    #[default]
+    Avro,
+    Protobuf,
+    Json,
+}
+
+/// A registered schema.
+#[derive(Debug)]
+pub struct SchemaText {
+    pub format: SchemaFormat,
+    pub text: String,
+    /// The names and texts of the schemas that it depends on.
+    pub references: Vec<(String, String)>,
+}
+
+/// Converts what follows the schema id in a payload.
+pub trait PayloadSchema: Send + Sync {
+    fn to_json(&self, body: &[u8]) -> Result<Vec<u8>, String>;
+
+    fn write_body(&self, json: &[u8], out: &mut Vec<u8>) -> Result<(), String>;
+}
+
+pub type SchemaCompiler = fn(&SchemaText) -> Result<Arc<dyn PayloadSchema>, String>;
+
+/// A schema, or the reason why payloads that need it are dead letters.
+type CompiledSchema = Result<Arc<dyn PayloadSchema>, Arc<str>>;
+
+#[derive(Debug, Clone)]
+pub(crate) struct RegistryConfig {
+    target: HttpTarget,
+    tls: TlsFiles,
+    pub compiler: SchemaCompiler,
+}
+
+#[derive(Deserialize)]
+struct RegisteredSchema {
+    #[cfg(feature = "kafka")]
+    #[serde(default)]
+    id: u32,
+    #[serde(default, rename = "schemaType")]
+    format: SchemaFormat,
+    #[serde(default)]
+    schema: String,
+    #[serde(default)]
+    references: Vec<SchemaReference>,
+}
+
+#[derive(Deserialize)]
+struct SchemaReference {
+    name: String,
+    subject: String,
+    version: i32,
+}
+
+fn subject_path(subject: &str) -> String {
+    format!("subjects/{}/versions", utf8_percent_encode(subject, NON_ALPHANUMERIC))
+}
+
+impl RegistryConfig {
+    pub fn of(settings: &ConnectorSettings) -> Result<Option<RegistryConfig>, ConfigError> {
+        let Some(url) = settings.text("registry")? else {
+            let given =
+                ["registry_username", "registry_password", "registry_ca_file"].map(|of| settings.get(of).map(|_| of));
+            return given
+                .into_iter()
+                .flatten()
+                .next()
+                .map_or(Ok(None), |of| Err(settings.invalid(format_args!("{of} needs registry"))));
+        };
+        if url.contains(['@', '?']) {
+            let why = "registry must be a plain URL; give the login as registry_username and registry_password";
+            return Err(settings.invalid(why));
+        }
+        let url = Url::parse(&url).map_err(|error| settings.invalid(format_args!("registry: {error}")))?;
+        let mut target = HttpTarget::new(url);
+        match (settings.text("registry_username")?, settings.text("registry_password")?) {
+            (Some(user), Some(password)) => {
+                let login = format!("Basic {}", data_encoding::BASE64.encode(format!("{user}:{password}").as_bytes()));
+                target.add_header("authorization", &login).map_err(|error| settings.invalid(error))?;
+            }
+            (None, None) => {}
+            _ => return Err(settings.invalid("registry_username and registry_password must be set together")),
+        }
+        let tls = TlsFiles { ca: settings.text("registry_ca_file")?.map(Into::into), identity: None };
+        Ok(Some(RegistryConfig { target, tls, compiler: |_| Err("no schema formats are available".into()) }))
+    }
+
+    pub fn resources(&mut self) -> Vec<Resource<'_>> {
+        self.target.resources().into_iter().chain(self.tls.resources()).collect()
+    }
+
+    /// Gets a path, or posts to it. Returns `None` if the registry does not have the subject or schema.
+    async fn request<T: for<'de> Deserialize<'de>>(
+        &self,
+        path: &str,
+        body: Option<Bytes>,
+    ) -> Result<Option<T>, StepFailure> {
+        #[derive(Deserialize)]
+        struct Refusal {
+            error_code: u32,
+            message: String,
+        }
+        let server = self.target.url.server();
+        let failed = |step: ProbeStep, why: &str| step.fails(format_args!("schema registry {server}: {why}"));
+        let uri = format!("{}/{path}", self.target.url.target().trim_end_matches('/'));
+        let limit = self.target.timeout;
+        let answer =
+            tokio::time::timeout(limit, exchange(&self.target, (&self.tls, "registry_ca_file"), &uri, body)).await;
+        let answer = answer.unwrap_or(Err(TransportError::Timeout { awaited: "answer", limit }));
+        let (status, body) = answer.map_err(StepFailure::from).map_err(|of| failed(of.step, &of.reason))?;
+        let not_a_registry = || {
+            failed(ProbeStep::Connection, &format!("it answered {status} and is not a schema registry; check registry"))
+        };
+        match (status, serde_json::from_slice::<Refusal>(&body)) {
+            _ if status.is_success() => serde_json::from_slice(&body).map(Some).map_err(|_| not_a_registry()),
+            (StatusCode::UNAUTHORIZED, _) => {
+                Err(failed(ProbeStep::Login, "the login was rejected; check registry_username and registry_password"))
+            }
+            (StatusCode::FORBIDDEN, _) => Err(failed(ProbeStep::Rights, &format!("the user may not access {path}"))),
+            (_, Ok(refusal)) if NOT_FOUND.contains(&refusal.error_code) => Ok(None),
+            (_, Ok(refusal)) => Err(failed(ProbeStep::Connection, &refusal.message)),
+            _ if status.is_server_error() => Err(failed(ProbeStep::Connection, &format!("it answered {status}"))),
+            _ => Err(not_a_registry()),
+        }
+    }
+
+    /// Checks that the registry answers.
+    #[cfg(feature = "kafka")]
+    pub async fn probe(&self) -> Result<(), StepFailure> {
+        self.request::<Vec<String>>("subjects", None).await.map(drop)
+    }
+
+    /// Fetches the references of a schema, and compiles it.
+    async fn compile(&self, root: RegisteredSchema) -> Result<CompiledSchema, StepFailure> {
+        let (mut references, mut wanted): (Vec<(String, String)>, _) = (Vec::new(), root.references);
+        while let Some(SchemaReference { name, subject, version }) = wanted.pop() {
+            if references.iter().any(|(known, _)| *known == name) {
+                continue;
+            }
+            if references.len() == REFERENCE_LIMIT {
+                return Ok(Err(format!("it has more than {REFERENCE_LIMIT} references").into()));
+            }
+            let path = format!("{}/{version}?deleted=true", subject_path(&subject));
+            let Some(found) = self.request::<RegisteredSchema>(&path, None).await? else {
+                return Ok(Err(format!("the registry does not have its reference {name}").into()));
+            };
+            wanted.extend(found.references);
+            references.push((name, found.schema));
+        }
+        Ok((self.compiler)(&SchemaText { format: root.format, text: root.schema, references }).map_err(Arc::from))
+    }
+}

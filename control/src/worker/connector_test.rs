@@ -1,0 +1,18 @@
+//! Tests a connector from this worker, with its secrets and within its access policy.
+
+use super::WorkerApi;
+use crate::api::error::ApiError;
+use crate::api::extract::JsonBody;
+use crate::api::types::{ConnectorTest, ConnectorView};
+use crate::model::spec::ConnectorSpec;
+use axum::Json;
+use axum::extract::State;
+use std::sync::Arc;
+
+pub(super) async fn test(
+    State(worker): State<Arc<WorkerApi>>,
+    JsonBody(ConnectorView { name, connector_type, params, description }): JsonBody<ConnectorView>,
+) -> Result<Json<ConnectorTest>, ApiError> {
+    let result = worker.engine.test_connector(ConnectorSpec { name, connector_type, params, description }).await;
+    result.map(Json).map_err(|refused| ApiError::bad_request(refused.to_string()))
+}

@@ -1,0 +1,173 @@
+//! JSON to Avro. A union takes the first variant that holds the value exactly.
+
+use super::AvroSchema;
+use super::read::timestamp_unit;
+use crate::codec::is_envelope;
+use apache_avro::Schema;
+use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, RecordSchema, UuidSchema};
+use rarog_lang::eval::time::parse_rfc3339;
+use serde_json::{Map, Value};
+
+/// Bounds the work for unions of recursive records, whose variants are tried in turn.
+const STEPS_PER_BYTE: usize = 64;
+
+struct AvroWriter<'s> {
+    schema: &'s AvroSchema,
+    out: &'s mut Vec<u8>,
+    steps_left: usize,
+    depth: u32,
+}
+
+impl AvroSchema {
+    /// Appends the value in `json`. A field that the schema lacks is an error, except for the envelope of a record.
+    pub fn write(&self, json: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+        let value: Value = serde_json::from_slice(json).map_err(|_| "the output is not JSON")?;
+        AvroWriter { schema: self, out, steps_left: (json.len() + 1024) * STEPS_PER_BYTE, depth: 0 }
+            .value(&self.root, &value)
+    }
+}
+
+impl AvroWriter<'_> {
+    fn long(&mut self, long: i64) {
+        let mut zigzag = (long << 1 ^ long >> 63).cast_unsigned();
+        while zigzag >= 0x80 {
+            self.out.push(zigzag as u8 | 0x80);
+            zigzag >>= 7;
+        }
+        self.out.push(zigzag as u8);
+    }
+
+    fn bytes(&mut self, bytes: &[u8]) {
+        self.long(bytes.len() as i64);
+        self.out.extend_from_slice(bytes);
+    }
+
+    fn value(&mut self, schema: &Schema, value: &Value) -> Result<(), String> {
+        self.steps_left = self.steps_left.checked_sub(1).ok_or("the schema is too ambiguous for this record")?;
+        match (self.schema.resolve(schema)?, value) {
+            (Schema::Record(record), Value::Object(members)) => self.record(record, members),
+            (Schema::Map(map), Value::Object(members)) => {
+                self.block(members.len(), members, |writer, (name, value)| {
+                    writer.bytes(name.as_bytes());
+                    writer.value(&map.types, value)
+                })
+            }
+            (Schema::Array(array), Value::Array(items)) => {
+                self.block(items.len(), items, |writer, item| writer.value(&array.items, item))
+            }
+            (Schema::Union(union), _) => self.variant(union.variants(), value),
+            (other, _) => self.scalar(other, value).ok_or_else(|| {
+                let shown: String = value.to_string().chars().take(40).collect();
+                format!(
+                    "{shown} is not {}",
+                    format!("{:?}", apache_avro::schema::SchemaKind::from(other)).to_lowercase()
+                )
+            }),
+        }
+    }
+
+    fn record(&mut self, record: &RecordSchema, members: &Map<String, Value>) -> Result<(), String> {
+        let is_unknown = |name: &&String| !(record.lookup.contains_key(*name) || self.depth == 0 && is_envelope(name));
+        if let Some(name) = members.keys().find(is_unknown) {
+            return Err(format!("the schema has no field {name}"));
+        }
+        self.depth += 1;
+        let written = record.fields.iter().try_for_each(|field| {
+            let value = members.get(&field.name).or(field.default.as_ref()).unwrap_or(&Value::Null);
+            let written = if self.depth > crate::decode::JSON_DEPTH {
+                Err("its default is recursive".into())
+            } else {
+                self.value(&field.schema, value)
+            };
+            written.map_err(|why| format!("{}: {why}", field.name))
+        });
+        self.depth -= 1;
+        written
+    }
+
+    fn block<T>(
+        &mut self,
+        count: usize,
+        items: impl IntoIterator<Item = T>,
+        item: impl Fn(&mut Self, T) -> Result<(), String>,
+    ) -> Result<(), String> {
+        if count > 0 {
+            self.long(count as i64);
+            items.into_iter().try_for_each(|next| item(self, next))?;
+        }
+        self.long(0);
+        Ok(())
+    }
+
+    fn variant(&mut self, variants: &[Schema], value: &Value) -> Result<(), String> {
+        let (start, mut why) = (self.out.len(), String::from("the union is empty"));
+        // A float would round, so the other variants come first.
+        let (floats, others): (Vec<_>, Vec<_>) = (0..).zip(variants).partition(|(_, of)| matches!(of, Schema::Float));
+        for (index, variant) in
+            others.into_iter().chain(floats).filter(|(_, of)| value.is_null() || **of != Schema::Null)
+        {
+            self.long(index);
+            match self.value(variant, value) {
+                Ok(()) => return Ok(()),
+                Err(error) => why = error,
+            }
+            self.out.truncate(start);
+        }
+        Err(why)
+    }
+
+    /// Returns `None` if the value does not have the type.
+    fn scalar(&mut self, schema: &Schema, value: &Value) -> Option<()> {
+        let bytes =
+            || value.as_array()?.iter().map(|byte| u8::try_from(byte.as_u64()?).ok()).collect::<Option<Vec<u8>>>();
+        match schema {
+            Schema::Null => value.as_null()?,
+            Schema::Boolean => self.out.push(value.as_bool()?.into()),
+            Schema::Int | Schema::TimeMillis => self.long(i32::try_from(value.as_i64()?).ok()?.into()),
+            Schema::Long | Schema::TimeMicros => self.long(value.as_i64()?),
+            Schema::Float => {
+                self.out.extend(Some(value.as_f64()? as f32).filter(|float| float.is_finite())?.to_le_bytes())
+            }
+            Schema::Double => self.out.extend(value.as_f64()?.to_le_bytes()),
+            Schema::String | Schema::Uuid(UuidSchema::String) => self.bytes(value.as_str()?.as_bytes()),
+            Schema::Uuid(UuidSchema::Fixed(_)) => {
+                let decoded = data_encoding::HEXLOWER_PERMISSIVE.decode(value.as_str()?.replace('-', "").as_bytes());
+                self.out.extend(decoded.ok().filter(|bytes| bytes.len() == 16)?);
+            }
+            Schema::Enum(symbols) => self.long(symbols.symbols.iter().position(|symbol| value == symbol)? as i64),
+            Schema::Bytes | Schema::BigDecimal | Schema::Uuid(UuidSchema::Bytes) => {
+                self.bytes(&bytes().or_else(|| value.as_str().map(Into::into))?);
+            }
+            Schema::Fixed(fixed) | Schema::Duration(fixed) => {
+                self.out.extend(bytes().filter(|of| of.len() == fixed.size)?)
+            }
+            Schema::Decimal(decimal) => self.decimal(decimal, value)?,
+            other => {
+                let unit = timestamp_unit(other)?;
+                let of_text = || Some(i128::from(parse_rfc3339(value.as_str()?.as_bytes())?).div_euclid(unit) as i64);
+                self.long(value.as_i64().or_else(of_text)?);
+            }
+        }
+        Some(())
+    }
+
+    /// Rounds to the scale.
+    fn decimal(&mut self, decimal: &DecimalSchema, value: &Value) -> Option<()> {
+        let scale = u32::try_from(decimal.scale).ok().filter(|scale| *scale <= 38)?;
+        let unscaled: i128 = match value.as_i64() {
+            Some(int) => i128::from(int).checked_mul(10_i128.pow(scale))?,
+            None => format!("{:.*}", decimal.scale, value.as_f64()?).replace('.', "").parse().ok()?,
+        };
+        let digits = unscaled.unsigned_abs().checked_ilog10().map_or(0, |log| log as usize + 1);
+        let needed = 17 - (unscaled ^ unscaled >> 127).leading_zeros().div_ceil(8) as usize;
+        let size = if let InnerDecimalSchema::Fixed(fixed) = &decimal.inner { fixed.size } else { needed };
+        if digits > decimal.precision.get() || needed > size || size > 1024 {
+            return None;
+        }
+        if matches!(decimal.inner, InnerDecimalSchema::Bytes) {
+            self.long(size as i64);
+        }
+        self.out.extend((0..size).rev().map(|byte| (unscaled >> (8 * byte).min(127)) as u8));
+        Some(())
+    }
+}

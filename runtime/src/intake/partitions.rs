@@ -1,0 +1,45 @@
+//! What the intake does for sources with partitions: it stores their positions, and passes on their clocks.
+
+use super::{IntakeState, LiveIntake, settle};
+use crate::delivery::progress::ChunkOrigin;
+use rarog_dataflow::batch::Chunk;
+use rarog_dataflow::rt::{DecodedChunk, PullResult};
+use std::time::Instant;
+
+/// Updates the positions to those after the last chunk that was cut.
+pub(super) fn save(state: &mut IntakeState) {
+    for (source, until) in state.sources.iter().zip(&state.taken) {
+        if let Some(source) = source.messages().as_deref().and_then(|source| source.partitioned()) {
+            state.position.partitions.insert(source.name().into(), source.positions(*until));
+        }
+    }
+}
+
+impl LiveIntake {
+    /// Called after an endpoint has been polled.
+    pub(super) fn note_partitions(&self, state: &mut IntakeState, inlet: usize) {
+        let source = &state.sources[inlet];
+        // A position that stays behind would be out of range one day, although nothing was lost.
+        state.dirty |= source.messages().is_some_and(|source| source.partitioned().is_some_and(|of| of.has_advanced()));
+        for (source, is_active) in source.partition_activity() {
+            self.clocks.lock().set_has_active_partition(source, is_active);
+        }
+    }
+
+    pub(super) fn cut_partition_clock(
+        &self,
+        state: &mut IntakeState,
+        (source, clock): (u32, i64),
+        now: Instant,
+    ) -> PullResult {
+        self.clocks.lock().reached(source, clock, None);
+        let mut chunk = Chunk { clocks: vec![clock], ..self.frame(state, source, now) };
+        let stand = self.seal(state, &mut chunk, false);
+        self.parts.progress.open(chunk.seq, 0, ChunkOrigin::Time);
+        let inputs = self.inputs;
+        PullResult::Chunk(Box::new(move || {
+            settle(stand, chunk.seq);
+            DecodedChunk::empty(chunk, inputs)
+        }))
+    }
+}

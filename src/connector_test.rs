@@ -1,0 +1,39 @@
+//! Tests a connector from this process.
+
+use rarog_connectors::access::AccessPolicy;
+use rarog_connectors::probe::{self, ProbeStep};
+use rarog_control::api::types::{ConnectorStep, ConnectorTest, FailedStep};
+use rarog_control::model::redaction::without_url_secrets;
+use rarog_lang::plan::Connector;
+use rarog_runtime::secrets::Secrets;
+use rarog_runtime::settings;
+use rarog_runtime::wiring::filled_in;
+use std::error::Error;
+
+/// Blocks until the test is over. The error says why it cannot be run.
+pub fn test(connector: &Connector, secrets: &Secrets, policy: &AccessPolicy) -> Result<ConnectorTest, String> {
+    let run = || -> Result<_, Box<dyn Error>> {
+        let (kind, settings) = settings::of_use(&filled_in::connector(secrets, connector)?, &[])?;
+        let mut probe = kind.probe(&settings)?;
+        probe.resources().into_iter().try_for_each(|resource| policy.check(resource))?;
+        Ok(probe::run(&*probe))
+    };
+    let (passed, failure) = run().map_err(|error| secrets.hidden(&error.to_string()))?;
+    Ok(ConnectorTest {
+        worker_id: None,
+        passed: passed.into_iter().map(step).collect(),
+        failed: failure
+            .map(|of| FailedStep { step: step(of.step), reason: without_url_secrets(&secrets.hidden(&of.reason)) }),
+    })
+}
+
+fn step(step: ProbeStep) -> ConnectorStep {
+    match step {
+        ProbeStep::Name => ConnectorStep::Name,
+        ProbeStep::Connection => ConnectorStep::Connection,
+        ProbeStep::Tls => ConnectorStep::Tls,
+        ProbeStep::Login => ConnectorStep::Login,
+        ProbeStep::Rights => ConnectorStep::Rights,
+        ProbeStep::Topic => ConnectorStep::Topic,
+    }
+}

@@ -1,0 +1,93 @@
+//! Several brokers, leader changes and injected errors, on librdkafka's mock cluster.
+
+use super::super::directory::{Directory, PATIENCE, data, stop};
+use super::wait_for;
+use rarog_mqtt_tests::Process;
+use rdkafka::mocking::MockCluster;
+use rdkafka::producer::DefaultProducerContext;
+use rdkafka::types::RDKafkaApiKey as Api;
+use rdkafka::types::RDKafkaRespErr::{self as Error};
+use std::io::Write;
+
+struct Loop {
+    cluster: MockCluster<'static, DefaultProducerContext>,
+    directory: Directory,
+    process: Process,
+}
+
+impl Loop {
+    /// Starts a pipeline that writes a followed file to a topic, and prints what it reads there.
+    fn start(parameters: &str, options: &str) -> Loop {
+        let (cluster, directory) = (MockCluster::new(3).expect("it starts"), Directory::new());
+        cluster.create_topic("t", 3, 3).expect("it is created");
+        directory.write("in.jsonl", "");
+        let program = format!(
+            "connector k = kafka(brokers: \"{}\", topic: \"t\", message_timeout_ms: 2000{parameters})\n\
+             connector f = file(path: \"DIR/in.jsonl\", follow: true)\n\
+             stream Out = In.from(f).select(event_type: \"Back\", v).to(k, key: v)\nstream S = Back.from(k).emit(back: v)",
+            cluster.bootstrap_servers()
+        );
+        Loop { process: directory.connect(&program, options), cluster, directory }
+    }
+
+    fn write(&self, numbers: std::ops::Range<u64>) {
+        let mut file =
+            std::fs::File::options().append(true).open(self.directory.path("in.jsonl")).expect("it is there");
+        numbers.for_each(|v| writeln!(file, "{{\"v\":{v}}}").expect("it is written"));
+    }
+
+    fn wait_for_all(&self, count: usize) -> usize {
+        let back = || data(&self.process).iter().filter_map(|result| result["back"].as_u64()).collect::<Vec<_>>();
+        wait_for(count, || std::collections::BTreeSet::from_iter(back()).len());
+        back().len()
+    }
+}
+
+#[test]
+fn leader_changes_and_broker_failures_lose_nothing() {
+    let mut test = Loop::start("", "");
+    test.write(0..100);
+    test.cluster.request_errors(Api::Produce, &[Error::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS; 3]);
+    test.cluster.request_errors(Api::Fetch, &[Error::RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION; 3]);
+    (0..3).for_each(|partition| test.cluster.partition_leader("t", partition, Some(1)).expect("it exists"));
+    test.write(100..200);
+    assert_eq!(test.wait_for_all(200), 200);
+    test.cluster.broker_down(1).expect("it exists");
+    test.write(200..300);
+    test.process.wait_for_stderr("(in): not connected", PATIENCE);
+    test.process.wait_for_stderr("(out): not connected", PATIENCE);
+    (0..3).for_each(|partition| test.cluster.partition_leader("t", partition, Some(2)).expect("it exists"));
+    test.cluster.broker_up(1).expect("it exists");
+    test.wait_for_all(300);
+    stop(test.process);
+    test.directory.assert_dead(&[]);
+}
+
+#[test]
+fn fetch_that_cannot_be_used_is_reported_and_repeated() {
+    let mut test = Loop::start("", "");
+    test.cluster.request_errors(Api::Fetch, &[Error::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED]);
+    test.write(0..50);
+    test.process.wait_for_stderr("authorization failed", PATIENCE);
+    assert_eq!(test.wait_for_all(50), 50);
+    test.cluster.request_errors(Api::OffsetCommit, &[Error::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED]);
+    test.write(50..60);
+    test.process.wait_for_stderr("grant the user Read on the group", PATIENCE);
+    assert_eq!(test.wait_for_all(60), 60);
+}
+
+#[test]
+fn transactions_continue_after_errors_and_an_outage() {
+    let mut test = Loop::start(", exactly_once: true", "--checkpoint-dir DIR/state --checkpoint-interval 50ms");
+    test.cluster.request_errors(Api::AddPartitionsToTxn, &[Error::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED]);
+    test.write(0..50);
+    test.process.wait_for_stderr("(out): not connected", PATIENCE);
+    assert_eq!(test.wait_for_all(50), 50);
+    (1..=3).for_each(|broker| test.cluster.broker_down(broker).expect("it exists"));
+    test.write(50..100);
+    test.process.wait_for_stderr("(in): not connected", PATIENCE);
+    (1..=3).for_each(|broker| test.cluster.broker_up(broker).expect("it exists"));
+    // The mock does not hide aborted records, so it cannot show that none is repeated.
+    test.wait_for_all(100);
+    test.directory.assert_dead(&[]);
+}

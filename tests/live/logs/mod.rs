@@ -1,0 +1,55 @@
+//! Kafka and NATS, judged by clients that share no code with the product's.
+
+#[cfg(feature = "kafka")]
+mod kafka;
+#[cfg(feature = "kafka")]
+mod kafka_faults;
+#[cfg(feature = "kafka")]
+mod kafka_setup;
+mod nats;
+#[cfg(feature = "kafka")]
+mod registry;
+mod sums;
+
+use super::directory::{Directory, PATIENCE};
+use rarog_mqtt_tests::Process;
+use rarog_mqtt_tests::cluster::wait_until_or_tell;
+use serde_json::Value;
+use std::fmt::Debug;
+
+/// 2026-01-31T08:00:00Z in ms.
+const T0: u64 = 1_769_846_400_000;
+
+#[track_caller]
+fn wait_for<T: PartialEq + Debug>(expected: T, actual: impl Fn() -> T) {
+    wait_until_or_tell(
+        PATIENCE,
+        || (actual() == expected).then_some(()),
+        || format!("{:?} is not {expected:?}", actual()),
+    );
+}
+
+fn column(records: &[Value], name: &str) -> Value {
+    records.iter().map(|record| record[name].clone()).collect()
+}
+
+/// Runs a command to its end. Returns its exit code and all that it has written.
+fn command(directory: &Directory, words: &[&str]) -> (Option<i32>, String) {
+    let mut process = Process::rarog(&directory.0, "command", words);
+    (process.wait(PATIENCE).code(), process.stdout() + &process.stderr())
+}
+
+/// Asserts that testing a connector fails at `step`, and that a run names the same cause.
+#[track_caller]
+fn assert_fails_at(connector: &str, step: &str, cause: &str) {
+    let directory = Directory::new();
+    let mut process = directory.start(&format!("connector c = {connector}\nstream S = E.from(c).emit(v)"), "");
+    let (code, said) = command(
+        &directory,
+        &["connectors", "test", "c", "--program", &directory.path("program.vpl").to_string_lossy()],
+    );
+    let last = said.lines().last().unwrap_or_default();
+    assert!(code == Some(1) && last.starts_with(step) && last.contains(cause), "{connector}:\n{said}");
+    process.wait_for_stderr(cause, PATIENCE);
+    assert!(!process.stderr().contains("(in): connected") && !(said + &process.stderr()).contains("wrong-password"));
+}
