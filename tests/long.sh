@@ -29,6 +29,7 @@ mosquitto-forky the same for Debian forky
 rabbitmq-conda  cuts, kills and replicas against RabbitMQ 4 from conda-forge; needs micromamba
 rabbitmq-debian the same over MQTT 3.1.1 against Debian's RabbitMQ
 nats            the same against Debian's NATS
+nats-forky      the tests of the NATS connector against the server of Debian testing
 containers-raft all phases in containers, with Raft
 containers-scaling the same with independent coordinators
 END
@@ -54,7 +55,7 @@ run_part() {
             tests/fuzz/run.sh 600 "${targets[@]}"
             ;;
         mosquitto-*) tests/mqtt/brokers.sh "${1#*-}" ;;
-        rabbitmq-* | nats) tests/mqtt/other-brokers.sh "$1" ;;
+        rabbitmq-* | nats*) tests/mqtt/other-brokers.sh "$1" ;;
         containers-*) "tests/e2e-${1#*-}/run.sh" ;;
     esac
 }

@@ -298,15 +298,12 @@ impl RoutedMessages {
                     break;
                 }
             }
-            let known = match &last {
-                Some((topic, is_snapshot, known))
-                    if Arc::ptr_eq(topic, &message.topic) && *is_snapshot == message.is_snapshot =>
-                {
-                    known.clone()
-                }
-                _ => self.known(&message.topic, message.is_snapshot),
-            };
-            last = Some((message.topic.clone(), message.is_snapshot, known.clone()));
+            last.take_if(|(topic, is_snapshot, _)| {
+                !Arc::ptr_eq(topic, &message.topic) || *is_snapshot != message.is_snapshot
+            });
+            let (.., known) = &*last.get_or_insert_with(|| {
+                (message.topic.clone(), message.is_snapshot, self.known(&message.topic, message.is_snapshot))
+            });
             if known.sources.is_empty() {
                 self.leftovers += 1;
                 self.source.acknowledge(&mut std::iter::once(message.receipt));
@@ -321,11 +318,11 @@ impl RoutedMessages {
             // The order of arrival holds over all sources: a chunk ends where the next message is another's.
             match gathered.last_mut() {
                 Some(open) if open.sources == known.sources && open.bytes + bytes <= CHUNK_PAYLOAD_BYTES => {
-                    open.push(message, known.reading);
+                    open.push(message, known.reading.clone());
                 }
                 _ => {
-                    let mut open = MessageChunk { sources: known.sources, ..MessageChunk::default() };
-                    open.push(message, known.reading);
+                    let mut open = MessageChunk { sources: known.sources.clone(), ..MessageChunk::default() };
+                    open.push(message, known.reading.clone());
                     gathered.push(open);
                 }
             }

@@ -271,3 +271,19 @@ fn explain_tells_promises_and_losses() {
         assert!(explained.contains(word), "it should say {word}:\n{explained}");
     }
 }
+
+#[test]
+fn explain_states_the_guarantees_of_kafka_and_nats() {
+    for (connector, expected) in [
+        ("kafka(brokers: \"k\")", "at least once; a repeated output has the same rarog-id header"),
+        ("kafka(brokers: \"k\", transactional_id: \"t\")", "exactly once for consumers with read_committed"),
+        ("nats(url: \"n\")", "at most once"),
+        ("nats(url: \"n\", jetstream: true, delivery: \"exactly_once\")", "exactly once if a restart takes less"),
+    ] {
+        let directory = crate::live::directory::Directory::new();
+        let stream = "stream S = E.from(c, topic: \"in\").to(c, topic: \"out\")";
+        directory.write("p.vpl", format!("connector c = {connector}\n{stream}"));
+        let explained = rarog(&["explain", &directory.path("p.vpl").to_string_lossy()]).exits(0).stdout;
+        assert!(explained.split_whitespace().collect::<Vec<_>>().join(" ").contains(expected), "{explained}");
+    }
+}

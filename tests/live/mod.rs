@@ -2,9 +2,10 @@
 
 mod checkpoints;
 mod cluster;
+mod connector_tests;
 mod connectors;
 mod devices;
-mod directory;
+pub mod directory;
 mod engine;
 mod exactly_once;
 mod faults;

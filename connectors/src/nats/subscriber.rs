@@ -127,9 +127,9 @@ impl SubscriberSetup {
             // A queue group gets a message once, whichever of its subscriptions match.
             let earlier = if self.queue_group.is_some() { &[] } else { &self.filters[..index] };
             let mut converter = Converter::new(earlier, self.reads_headers);
-            subscription.map(move |message| converter.convert(message))
+            subscription.map(move |message| converter.convert(message)).ready_chunks(READ_MESSAGES)
         });
-        let (mut batches, mut reported) = (select_all(converted).ready_chunks(READ_MESSAGES), None);
+        let (mut batches, mut reported) = (select_all(converted), None);
         loop {
             let batch = tokio::select! {
                 biased;

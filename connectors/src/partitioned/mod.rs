@@ -127,6 +127,7 @@ pub(crate) struct Assignment {
     /// The first offset to read.
     pub next: u64,
     /// The end of the partition.
+    #[cfg_attr(not(feature = "kafka"), expect(dead_code))]
     pub end: u64,
 }
 

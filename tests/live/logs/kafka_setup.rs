@@ -61,6 +61,8 @@ fn each_mistake_names_its_step_and_remedy() {
     ] {
         assert_fails_at(&format!("kafka(brokers: \"127.0.0.1:{port}\", topic: \"in\", {parameters})"), step, &cause);
     }
+    // A name with an empty label fails without a query.
+    assert_fails_at("kafka(brokers: \"no..such\", topic: \"in\")", "name", "check the host name");
     assert_fails_at(&format!("kafka(url: \"127.0.0.1:{plain}\", topic: \"inn\")"), "topic", "topic inn does not exist");
     let (code, said) = command(&kafka.directory, &["connectors", "test", &format!("kafka://127.0.0.1:{plain}/in")]);
     assert_eq!((code, &*said), (Some(0), "name        ok\nconnection  ok\nrights      ok\ntopic       ok\n"));

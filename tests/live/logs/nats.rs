@@ -175,6 +175,7 @@ fn logins_and_tls_work_and_mistakes_are_named() {
     ] {
         assert_fails_at(&connector(port, &parameters), step, cause);
     }
+    assert_fails_at("nats(url: \"no..such\", topic: \"a\")", "name", "check the host name");
 }
 
 #[test]

@@ -1,23 +1,29 @@
-//! CPU per record and latency of a filter between two topics of Kafka, core NATS and JetStream, beside a relay that uses
+//! CPU per record and latency of a filter between two topics of Kafka, core NATS and JetStream, beside two relays that use
 //! only the client library. The arguments select among `kafka`, `nats` and `jetstream`. See docs/performance.md.
 
-use async_nats::jetstream::{self, consumer::AckPolicy, consumer::pull};
+use async_nats::jetstream::{self, consumer::AckPolicy, consumer::pull, message::PublishMessage};
 use futures_util::StreamExt;
 use rarog_mqtt_tests::Process;
 use rarog_mqtt_tests::broker::{fresh_directory, signal};
 use rarog_mqtt_tests::log_servers::LogServer;
 use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, ThreadedProducer};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::borrow::Cow;
 use std::error::Error;
 use std::process::Command;
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 use std::{fs, thread};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
-type Publish = Box<dyn FnMut(&[u8]) -> Result<()>>;
+/// Takes a payload and an optional id.
+type Publish = Box<dyn FnMut(&[u8], Option<&str>) -> Result<()>>;
+/// Returns the output for a payload, if it passes, and its id.
+type Filter = fn(&[u8]) -> Option<(Cow<'_, [u8]>, Option<String>)>;
 
 const RECORDS: u64 = 500_000;
 const IN_FLIGHT: u64 = 20_000;
@@ -37,22 +43,40 @@ fn system(name: &str) -> Result<System> {
     Ok(all.find(|of| format!("{of:?}").eq_ignore_ascii_case(name)).ok_or("name kafka, nats or jetstream")?)
 }
 
-/// The bare relay reads the digit of `level` at a fixed position.
 fn record(seq: u64, passes: bool) -> String {
     let (level, sensor, celsius) = (u8::from(passes), seq % 1000, (seq * 7919 % 10_000) as f64 / 100.0);
     format!(r#"{{"sensor":"s{sensor:04}","celsius":{celsius},"seq":{seq},"level":{level}}}"#)
 }
 
-fn passes(payload: &[u8]) -> bool {
-    payload.ends_with(b"1}")
-}
+/// The least that a relay can do: it looks at two bytes, and forwards the payload.
+const BARE: Filter = |payload| payload.ends_with(b"1}").then_some((payload.into(), None));
+
+/// The job of the pipeline: it parses each record, and serializes those that pass with a type, a time and an id.
+const PARSING: Filter = |payload| {
+    #[derive(Deserialize, Serialize)]
+    struct Reading<'p> {
+        event_type: Option<&'p str>,
+        timestamp: Option<u128>,
+        sensor: &'p str,
+        celsius: f64,
+        seq: u64,
+        level: u8,
+    }
+    let reading = serde_json::from_slice::<Reading<'_>>(payload).ok().filter(|reading| reading.level > 0)?;
+    let (timestamp, id) = (Some(UNIX_EPOCH.elapsed().ok()?.as_nanos()), format!("{:032x}", reading.seq));
+    Some((serde_json::to_vec(&Reading { event_type: Some("S"), timestamp, ..reading }).ok()?.into(), Some(id)))
+};
 
 fn kafka_publisher(address: &str, topic: &'static str) -> Result<Publish> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", address).set("enable.idempotence", "true").set("compression.type", "lz4");
     config.set("linger.ms", "0").set("batch.size", "65536").set("queue.buffering.max.messages", RECORDS.to_string());
     let producer: ThreadedProducer<DefaultProducerContext> = config.create()?;
-    Ok(Box::new(move |payload| Ok(producer.send(BaseRecord::<(), _>::to(topic).payload(payload)).map_err(|e| e.0)?)))
+    Ok(Box::new(move |payload, id| {
+        let mut record = BaseRecord::<(), _>::to(topic).payload(payload);
+        record.headers = id.map(|_| OwnedHeaders::new_with_capacity(1).insert(Header { key: "id", value: id }));
+        Ok(producer.send(record).map_err(|(error, _)| error)?)
+    }))
 }
 
 fn kafka_consume(address: &str, topic: &str, mut receive: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
@@ -69,25 +93,27 @@ fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(future)
 }
 
-async fn nats_relay(client: async_nats::Client) -> Result<()> {
+async fn nats_relay(client: async_nats::Client, filter: Filter) -> Result<()> {
     let mut messages = client.subscribe("in").await?;
     while let Some(message) = messages.next().await {
-        if passes(&message.payload) {
-            client.publish("out", message.payload).await?;
+        if let Some((payload, _)) = filter(&message.payload) {
+            client.publish("out", payload.into_owned().into()).await?;
         }
     }
     Ok(())
 }
 
 /// Awaits the confirmations of each batch, and then acknowledges its last message.
-async fn jetstream_relay(context: jetstream::Context) -> Result<()> {
+async fn jetstream_relay(context: jetstream::Context, filter: Filter) -> Result<()> {
     let config = pull::Config { ack_policy: AckPolicy::All, max_ack_pending: -1, ..Default::default() };
     let consumer = context.create_consumer_on_stream(config, "in").await?;
     let mut batches = consumer.stream().max_messages_per_batch(4000).messages().await?.ready_chunks(1000);
     while let Some(batch) = batches.next().await {
         let (batch, mut confirmations) = (batch.into_iter().collect::<std::result::Result<Vec<_>, _>>()?, Vec::new());
-        for message in batch.iter().filter(|message| passes(&message.payload)) {
-            confirmations.push(context.publish("out", message.payload.clone()).await?);
+        for (payload, id) in batch.iter().filter_map(|message| filter(&message.payload)) {
+            let message = PublishMessage::build().payload(payload.into_owned().into());
+            let message = id.into_iter().fold(message, PublishMessage::message_id);
+            confirmations.push(context.send_publish("out", message).await?);
         }
         for confirmation in confirmations {
             confirmation.await?;
@@ -97,15 +123,17 @@ async fn jetstream_relay(context: jetstream::Context) -> Result<()> {
     Ok(())
 }
 
-fn relay(system: System, address: &str) -> Result<()> {
+fn relay(system: System, address: &str, filter: Filter) -> Result<()> {
     match system {
         System::Kafka => {
             let mut publish = kafka_publisher(address, "out")?;
-            kafka_consume(address, "in", |payload| if passes(payload) { publish(payload) } else { Ok(()) })
+            kafka_consume(address, "in", |input| {
+                filter(input).map_or(Ok(()), |(output, id)| publish(&output, id.as_deref()))
+            })
         }
-        System::Nats => block_on(async { nats_relay(async_nats::connect(address).await?).await }),
+        System::Nats => block_on(async { nats_relay(async_nats::connect(address).await?, filter).await }),
         System::JetStream => {
-            block_on(async { jetstream_relay(jetstream::new(async_nats::connect(address).await?)).await })
+            block_on(async { jetstream_relay(jetstream::new(async_nats::connect(address).await?), filter).await })
         }
     }
 }
@@ -131,14 +159,15 @@ impl Load {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let client = runtime.block_on(async_nats::connect(address))?;
         let outputs = runtime.block_on(client.subscribe("out"))?;
-        runtime.spawn(outputs.for_each(move |message| std::future::ready(drop(receive(&message.payload)))));
-        let publish = move |payload: &[u8]| Ok(runtime.block_on(client.publish("in", payload.to_vec().into()))?);
+        runtime.spawn(outputs.map(move |message| receive(&message.payload)).all(async |result| result.is_ok()));
+        let publish =
+            move |payload: &[u8], _: Option<&str>| Ok(runtime.block_on(client.publish("in", payload.to_vec().into()))?);
         Ok(Load { publish: Box::new(publish), arrivals })
     }
 
     fn warm_up(&mut self) -> Result<()> {
         for _ in 0..600 {
-            (self.publish)(record(0, true).as_bytes())?;
+            (self.publish)(record(0, true).as_bytes(), None)?;
             if self.arrivals.recv_timeout(Duration::from_millis(100)).is_ok() {
                 while self.arrivals.recv_timeout(Duration::from_secs(1)).is_ok() {}
                 return Ok(());
@@ -153,7 +182,7 @@ impl Load {
         let mut answered = 0;
         paused.inspect(|pid| signal(*pid, "STOP"));
         for seq in 1..=RECORDS {
-            (self.publish)(record(seq, seq % step == 0).as_bytes())?;
+            (self.publish)(record(seq, seq % step == 0).as_bytes(), None)?;
             paused.filter(|_| seq == RECORDS).inspect(|pid| signal(*pid, "CONT"));
             let allowed = if seq == RECORDS { 0 } else { paused.map_or(IN_FLIGHT, |_| RECORDS) };
             while answered + allowed < seq {
@@ -169,7 +198,7 @@ impl Load {
         for seq in 0..5000 {
             thread::sleep((started + Duration::from_millis(seq)).saturating_duration_since(Instant::now()));
             sent.push(Instant::now());
-            (self.publish)(record(seq, true).as_bytes())?;
+            (self.publish)(record(seq, true).as_bytes(), None)?;
         }
         let latency = |_| self.arrivals.recv_timeout(PATIENCE).map(|(seq, at)| at - sent[seq as usize]);
         let mut latencies = sent.iter().map(latency).collect::<std::result::Result<Vec<_>, _>>()?;
@@ -198,7 +227,7 @@ fn measure(system: System, address: &str, pid: u32) -> Result<[f64; 4]> {
     Ok([cpu(10)?, cpu(1)?, p50, p99])
 }
 
-fn round(system: System, is_bare: bool) -> Result<[f64; 4]> {
+fn round(system: System, relay: Option<&str>) -> Result<[f64; 4]> {
     let server = if system == System::Kafka { LogServer::own_kafka() } else { LogServer::nats("") };
     let address = &server.address;
     for topic in ["in", "out"] {
@@ -208,9 +237,9 @@ fn round(system: System, is_bare: bool) -> Result<[f64; 4]> {
             System::Nats => continue,
         };
     }
-    if is_bare {
+    if let Some(relay) = relay {
         let mut child =
-            Command::new(std::env::current_exe()?).args(["relay", &format!("{system:?}"), address]).spawn()?;
+            Command::new(std::env::current_exe()?).args([relay, &format!("{system:?}"), address]).spawn()?;
         let figures = measure(system, address, child.id());
         child.kill().and_then(|()| child.wait())?;
         return figures;
@@ -232,21 +261,23 @@ fn round(system: System, is_bare: bool) -> Result<[f64; 4]> {
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let relays = [("bare", BARE), ("parsing", PARSING)];
     if let [role, name, address] = &arguments[..]
-        && role == "relay"
+        && let Some((_, filter)) = relays.iter().find(|(known, _)| known == role)
     {
-        return relay(system(name)?, address);
+        return relay(system(name)?, address, *filter);
     }
     for name in &arguments {
-        let mut least = [[f64::MAX; 4]; 2];
-        for index in (0..2).cycle().take(2 * ROUNDS) {
-            let figures = round(system(name)?, index == 0)?;
+        let mut least = [[f64::MAX; 4]; 3];
+        for index in (0..3).cycle().take(3 * ROUNDS) {
+            let figures = round(system(name)?, relays.get(index).map(|(role, _)| *role))?;
             least[index] = std::array::from_fn(|at| least[index][at].min(figures[at]));
         }
         let columns = ["µs of CPU, a tenth passes", "µs of CPU, all pass", "p50 in ms", "p99 in ms"];
         for (at, column) in columns.iter().enumerate() {
-            let (bare, own) = (least[0][at], least[1][at]);
-            println!("{name:10} {column:26} bare {bare:6.2}  rarog {own:6.2}  ratio {:.2}", own / bare);
+            let [bare, parsing, own] = least.map(|figures| figures[at]);
+            let ratios = format!("{:.2} of bare, {:.2} of parsing", own / bare, own / parsing);
+            println!("{name:10} {column:26} bare {bare:6.2}  parsing {parsing:6.2}  rarog {own:6.2}: {ratios}");
         }
     }
     Ok(())
