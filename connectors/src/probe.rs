@@ -50,7 +50,10 @@ impl From<TransportError> for StepFailure {
                 _ => ProbeStep::Connection,
             }
         }
-        step(&error).fails(error)
+        match step(&error) {
+            ProbeStep::Name => ProbeStep::Name.fails(format_args!("{error}; check the host name")),
+            step => step.fails(error),
+        }
     }
 }
 

@@ -41,6 +41,6 @@ fn wrong_hosts_and_ports_are_told_apart() {
     for kind in ["mqtt", "postgres", "redis", "http"] {
         assert_ends_at(&format!("{kind}(url: \"{kind}://127.0.0.1:{closed}\")"), "connection", "refused");
         // A name with an empty label fails without a query.
-        assert_ends_at(&format!("{kind}(url: \"{kind}://no..such\")"), "name", "no..such");
+        assert_ends_at(&format!("{kind}(url: \"{kind}://no..such\")"), "name", "failed to lookup");
     }
 }

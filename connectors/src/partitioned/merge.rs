@@ -284,7 +284,8 @@ mod tests {
         merge.timer = Some(Box::new(running));
         for (partition, log) in (0..).zip(&logs) {
             let mut added = Partition::new(PartitionId { topic: "t".into(), partition }, (0, NO_TIME), now);
-            added.attach(Box::new(FakeReader(log.clone(), partition, 0)), log.lock().0.len() as u64, now);
+            let end = log.lock().0.len() as u64;
+            added.attach(Box::new(FakeReader(log.clone(), partition, 0)), end, now);
             merge.partitions.push(added);
             ledger.acknowledged.push((0, NO_TIME));
         }
