@@ -307,7 +307,7 @@ impl TopicWriter {
             .iter()
             .any(|code| matches!(code, Some(Code::Fenced | Code::ProducerFenced | Code::InvalidProducerEpoch)));
         match &self.setup.transactions {
-            // On a cluster, the coordinators decide at the next connection who goes on.
+            // On a cluster, the ownership check of the next connection decides which worker continues.
             Some((id, _)) if is_fenced && !self.setup.permit.has_permit() => {
                 Interruption::Permanent(ConnectionError::TakenOver(format!(
                     "another producer has taken over the transactional id {id}; give each pipeline its own name or transactional_id"

@@ -25,7 +25,7 @@ pub(super) struct RecordedLines<'t> {
     lines: Vec<Option<(Cow<'t, [u8]>, usize)>>,
     /// Behind the reading of lines that say no topic.
     readings: Vec<TopicReading>,
-    /// By line.
+    /// Keyed by line index.
     envelopes: HashMap<usize, RecordedEnvelope>,
 }
 

@@ -105,7 +105,7 @@ impl Sums {
         rarog(&cluster, &["deploy", &file.to_string_lossy(), "--wait"]);
         self.publish(0..700);
         self.wait_for_row(699, || cluster.logs());
-        // A worker that hangs, unlike one that dies, keeps its connections and goes on later.
+        // A worker that hangs, unlike one that dies, keeps its connections and resumes later.
         let index = cluster.worker(&cluster.wait_placed(0, "sums", "", PATIENCE).0);
         self.publish(700..1200);
         cluster.workers[index].pause();
