@@ -33,6 +33,7 @@ pub fn read(
             .map(|it| without_url_secrets(&it).chars().take(EXAMPLE_CHARS).collect()),
         connectors: health(&pipeline.ends(), silence),
         requests: health(&pipeline.asked_servers(), &|_, _| 0),
+        spread: None,
         checkpoint_bytes: pipeline.checkpoint_bytes(),
         // That is known to who has fetched it.
         restored: None,

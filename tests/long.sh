@@ -16,6 +16,7 @@ faults-3        seeds 5,001 to 7,500
 faults-4        seeds 7,501 to 10,000
 defects         defects planted in the simulation, and 1,000 seeds with an object store
 kills           60 faults in a row on a cluster of real processes
+workers         100 faults in a row on a pipeline with 3 workers, and 6 each with 8 and 16
 autonomy        ten minutes without coordinators
 measurements    the ignored tests that print figures
 fuzz-1          libFuzzer, ten minutes per target: every sixth target, from the first
@@ -48,6 +49,11 @@ run_part() {
         faults-*) RAROG_FIRST_SEED=$(((${1#*-} - 1) * 2500 + 1)) RAROG_FAULT_SEEDS=2500 optimized whatever_fails ;;
         defects) RAROG_DEFECTS=100 RAROG_FAULT_SEEDS=1000 optimized simulation::planted with_an_object_store ;;
         kills) RAROG_KILLS=60 optimized live::cluster::kinds:: ;;
+        workers)
+            RAROG_KILLS=100 optimized parallel::faults::results &&
+                RAROG_PIPELINE_WORKERS=8 optimized parallel::faults::results &&
+                RAROG_PIPELINE_WORKERS=16 optimized parallel::faults::results
+            ;;
         autonomy) RAROG_AWAY=600 run_tests --test integration -- without_any_coordinator ;;
         measurements) run_tests --lib --test control -- --ignored --nocapture ;;
         fuzz-*)

@@ -101,6 +101,8 @@ pub struct ClientIdentity {
     /// This replica's share of the input, if there are several replicas.
     pub share: Option<ReplicaShare>,
     pub markers: MarkerTopics,
+    /// Whether unrelated topic filters get connections of their own, so that different workers can read them.
+    pub splits_input: bool,
     /// Whether sessions end with their connections, in every protocol version.
     pub is_observer: bool,
 }
@@ -119,6 +121,7 @@ impl ClientIdentity {
             subscribed: BTreeMap::new(),
             share: None,
             markers: MarkerTopics::default(),
+            splits_input: false,
             is_observer: false,
         }
     }

@@ -16,13 +16,14 @@ use crate::failure_log::TroubleHook;
 use crate::file::{FileRecovery, FileSet};
 use crate::message::{Message, Outcome, Output, Receipt, ResumeState, SendOptions};
 use crate::output_topic::TemplateKind;
-use crate::partitioned::{PartitionPosition, PartitionedSource};
+use crate::partitioned::{PartitionId, PartitionPosition, PartitionedSource};
 use crate::poll::{PollSetup, PolledSource};
 use crate::probe::Probe;
 use crate::registry::SchemaCompiler;
 use crate::request::RequestSetup;
 use crate::settings::{ConnectorSettings, NamedSettings};
 use crate::text::TextSource;
+use serde::{Deserialize, Serialize};
 use std::fmt::{self, Debug};
 use std::io;
 use std::path::Path;
@@ -226,8 +227,33 @@ pub trait SourceSetup: Debug + Send {
         false
     }
 
+    /// Returns how the workers of one pipeline can share the source.
+    fn units(&self) -> SourceUnits<'_> {
+        SourceUnits::Fixed
+    }
+
+    /// Restricts a source with [partitions](SourceUnits::Partitions) to those of one worker among several.
+    fn set_worker(&mut self, _worker: u32, _workers: u32) {}
+
+    /// Returns whether the source reads a partition.
+    fn owns(&self, _partition: &PartitionId) -> bool {
+        true
+    }
+
     /// Opens the source. A text source starts reading at `position`.
     fn open(self: Box<Self>, position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError>;
+}
+
+/// The units into which a source divides. Each is read by one worker.
+#[derive(Debug, Clone, Copy)]
+pub enum SourceUnits<'s> {
+    /// It needs the ports or files of the worker on which the pipeline is placed.
+    Fixed,
+    /// It is one unit, which any worker can read.
+    Whole,
+    Partitions,
+    /// The files of a glob.
+    Files(&'s FileSet),
 }
 
 /// A persistent session at a broker.
@@ -439,6 +465,11 @@ pub trait SinkSetup: Debug + Send {
         false
     }
 
+    /// Returns whether its outputs are messages with ids, which several workers can send side by side.
+    fn sends_messages(&self) -> bool {
+        false
+    }
+
     /// Queues the pending outputs of an earlier run before all others, and returns those that the sink cannot accept.
     /// `sender` is the [`SinkSetup::sender_id`] of that run, or empty if it has not sent them.
     fn take_over(&mut self, outputs: Vec<Output>, _sender: &str) -> Vec<Output> {
@@ -535,7 +566,7 @@ pub trait Sink: Send + Sync {
 }
 
 /// The state of a source's or sink's connection.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConnectionState {
     /// The first connection is not yet established.
     Connecting,
@@ -556,7 +587,7 @@ impl ConnectionState {
 }
 
 /// A permanent connection failure, with a message for the user. It is not retried.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ConnectionError {
     /// Another client has connected with the same client id.

@@ -33,6 +33,7 @@ pub mod file;
 pub mod generator;
 mod host_port;
 pub mod http;
+mod input_units;
 mod io_threads;
 pub mod kafka;
 pub mod message;

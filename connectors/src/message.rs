@@ -98,7 +98,7 @@ impl MessagePosition {
 }
 
 /// The state that a source needs to resume from a checkpoint, serialized by its connector and stored verbatim.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ResumeState(Vec<u8>);
 
 impl ResumeState {

@@ -20,6 +20,9 @@ pub const WHOLE_MESSAGES: &str = "whole messages";
 pub const READS_HEADERS: &str = "reads headers";
 /// The internal flag of a `.from` in a program that reads the keys of messages.
 pub const READS_KEY: &str = "reads the key";
+/// The internal number that is equal for the `.from` that must stay in order, such as those of a table and of the streams
+/// that look it up.
+pub const ORDERED_WITH: &str = "ordered with";
 /// The internal flag of a `.to` whose outputs carry their path as their topic.
 pub const PATH_PER_OUTPUT: &str = "a path per output";
 

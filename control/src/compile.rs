@@ -188,6 +188,7 @@ impl ProgramCompiler {
             is_in_memory: settings.is_in_memory(),
             checkpoint_interval: settings.checkpoint_interval,
             max_state: settings.max_state,
+            parallelism: settings.parallelism,
         })
     }
 

@@ -206,6 +206,22 @@ impl HttpClient {
         self.net.connect(&target.authority).await.map_err(|error| error.to_string())
     }
 
+    /// Opens a connection and switches it to the protocol that the headers name. There is no time limit.
+    pub async fn upgrade(&self, base_url: &str, path: &str, headers: &[(&str, &str)]) -> Result<BoxStream, String> {
+        let target = ServerUrl::parse(base_url)?;
+        let request = build(&target, Method::GET, path, headers, Bytes::new())?;
+        let stream = target.connect(&*self.net).await.map_err(|error| error.to_string())?;
+        let (mut requests, connection) = handshake(TokioIo::new(stream)).await.map_err(|error| with_causes(&error))?;
+        // It ends with the upgrade, or with its sender.
+        tokio::spawn(connection.with_upgrades());
+        let response = requests.send_request(request).await.map_err(|error| with_causes(&error))?;
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            return Err(format!("it answered {}", response.status()));
+        }
+        let stream = hyper::upgrade::on(response).await.map_err(|error| with_causes(&error))?;
+        Ok(Box::new(TokioIo::new(stream)))
+    }
+
     async fn connect(&self, target: &ServerUrl) -> Result<HttpConnection, String> {
         if !target.secure {
             return self.begin(target).await;

@@ -17,9 +17,11 @@
 //! next socket, one that comes twice changes nothing. Invariant: an agent acts on an order only if its epoch is not older
 //! than one that it has seen for that pipeline.
 
+use crate::api::types::PipelineSpread;
 use crate::model::command::NewCheckpoint;
 use crate::model::ids::{CoordinatorId, EpochNumber, PipelineKey, Uuid, WorkerId};
 use crate::model::secret::Secret;
+use crate::model::settings::Parallelism;
 use crate::model::spec::ConnectorSpec;
 use crate::model::state::{Capacity, CheckpointId, ClientSession, Phase, Tombstone};
 use rarog_lang::plan::Plan;
@@ -41,6 +43,9 @@ pub const RESCALING_PROTOCOL: u16 = 4;
 
 /// The same for a worker that supports [`InstallOrder::routes_records`].
 pub const RECORD_ROUTING_PROTOCOL: u16 = 5;
+
+/// The same for a worker that supports [`InstallOrder::parallelism`].
+pub const PARALLELISM_PROTOCOL: u16 = 6;
 
 /// Where agents call.
 pub const AGENT_PATH: &str = "/api/v1/cluster/agent";
@@ -142,6 +147,9 @@ pub struct Hello {
     /// Whether it supports [`InstallOrder::routes_records`].
     #[serde(default)]
     pub routes_records: bool,
+    /// Whether it supports [`InstallOrder::parallelism`].
+    #[serde(default)]
+    pub runs_in_parallel: bool,
     /// The newest checkpoint of each pipeline on its disk, so that coordinators notice if their state is older.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checkpoints: Vec<(PipelineKey, CheckpointId)>,
@@ -225,6 +233,8 @@ pub struct PipelineMetrics {
     /// Earlier versions do not say.
     #[serde(default)]
     pub load: PipelineLoad,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spread: Option<Box<PipelineSpread>>,
 }
 
 impl PipelineMetrics {
@@ -459,6 +469,8 @@ pub struct InstallOrder {
     /// What its state may take as it is stored, in bytes; `None`: what the worker has.
     #[serde(default)]
     pub max_state: Option<u64>,
+    #[serde(default)]
+    pub parallelism: Parallelism,
 }
 
 /// How a replica goes on with the state of those before it; see [`crate::model::rescaling`].

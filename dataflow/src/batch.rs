@@ -25,7 +25,7 @@ pub mod phase {
 }
 
 /// The metadata of a chunk, shared by all batches derived from it.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Chunk {
     /// Sequence number: 0, 1, … in arrival order, without gaps across all sources of the pipeline.
     pub seq: u64,
@@ -60,9 +60,38 @@ pub struct Chunk {
     /// The wall-clock time in ns at which each source's last backlog was read; `i64::MAX` while it is unread (live runs
     /// of plans that detect absences only).
     pub backlog_ends: Option<Arc<Vec<i64>>>,
+    pub sender: ChunkSender,
 }
 
+/// Where a chunk entered a computation of several processes. With one process, it has the default value.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ChunkSender {
+    /// The process that read and decoded the records.
+    pub process: u16,
+    /// The rank of their input unit, which orders records with equal times.
+    pub unit: u16,
+    /// An upper bound on the clocks that decide before this chunk whether its records are late. [`Chunk::records`] is
+    /// sent to other processes only for records that may be late; `None`: for all.
+    pub clock_bound: Option<i64>,
+    /// For each record, the hash from which the ids of its outputs are derived, if other processes need it.
+    pub causes: Option<Arc<Vec<RecordCause>>>,
+    /// Whether its records are numbered within their source, as those of a file are.
+    pub has_positions: bool,
+    /// Whether a caller waits for the outputs.
+    pub is_injected: bool,
+}
+
+/// See [`ChunkSender::causes`].
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct RecordCause(#[serde(with = "postcard::fixint::le")] pub u128);
+
 impl Chunk {
+    /// Returns the key by which event-time operators order records that have equal times and different chunks.
+    #[inline]
+    pub fn order(&self) -> u64 {
+        u64::from(self.sender.unit) << 48 | self.seq
+    }
+
     /// Returns the time of the records that waited at a broker and have no timestamp, if there can be any.
     pub fn waited_arrival(&self) -> Option<i64> {
         self.now.filter(|_| self.has_waited)
@@ -113,6 +142,19 @@ pub enum IdleClock {
     /// The source's latest record had no timestamp, so its clock is this wall-clock time, in ns. It contributes to the
     /// watermark.
     AtWallClock(i64),
+}
+
+impl IdleClock {
+    /// A chunk without input belongs to the source with the highest rank: an active one, whose clock it does not move,
+    /// or else the most advanced one.
+    pub fn rank(self) -> (u8, i64) {
+        match self {
+            IdleClock::Active => (3, 0),
+            IdleClock::AtWallClock(_) => (2, 0),
+            IdleClock::RunsOn(clock) => (1, clock),
+            IdleClock::Idle => (0, 0),
+        }
+    }
 }
 
 /// Event type of the rows of a batch.
@@ -199,7 +241,7 @@ impl Rows {
 }
 
 /// What one peer sends along one edge for one chunk.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 pub struct Batch {
     pub chunk: Arc<Chunk>,
     /// `None` if the chunk produced no rows on this edge.

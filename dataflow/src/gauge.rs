@@ -4,8 +4,11 @@
 //! (measuring state, observing records) happens only on request and never waits for the requester.
 
 use crate::batch::{Chunk, Rows};
+use crate::hot_keys::HotKeys;
 use parking_lot::RwLock;
 use rarog_lang::plan::{NodeId, Op, Plan};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock};
@@ -18,7 +21,7 @@ static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
 const WEIGHING_SHARE: u32 = 100;
 
 /// Cumulative metrics of one operator.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperatorCounts {
     pub chunks: u64,
     /// Input rows.
@@ -49,6 +52,10 @@ struct Gauge {
 pub trait RecordObserver: Debug + Send + Sync {
     /// Receives the output rows of a node. The pipeline blocks until this returns.
     fn see(&self, node: NodeId, rows: &Rows);
+    /// Returns the nodes whose rows it wants.
+    fn nodes(&self) -> &[NodeId];
+    /// Counts rows of a node that another process has not sent.
+    fn miss(&self, _node: NodeId, _rows: u64) {}
     /// Returns whether the observer can be removed.
     fn is_done(&self) -> bool;
 }
@@ -81,15 +88,14 @@ impl ViewLimits {
 #[derive(Debug, Default)]
 pub struct Gauges {
     pub view_limits: ViewLimits,
+    pub hot_keys: HotKeys,
     nodes: Vec<Gauge>,
     /// By input of the plan.
     inputs: Vec<Option<NodeId>>,
     /// How often somebody has asked for the size of states.
     asked: AtomicU64,
-    /// When the operator that was at work last took a part of the input, in ns since [`FIRST`]; 0: it is done.
-    turn_began: AtomicU64,
-    /// The node of that operator.
-    turn_node: AtomicU32,
+    /// One for each thread.
+    turns: RwLock<Vec<Arc<ThreadTurn>>>,
     is_watched: AtomicBool,
     observers: RwLock<Vec<Arc<dyn RecordObserver>>>,
 }
@@ -134,13 +140,39 @@ impl Gauges {
         self.is_watched.store(true, Relaxed);
     }
 
+    /// Returns the nodes whose rows are observed.
+    pub fn watched_nodes(&self) -> BTreeSet<NodeId> {
+        let observers = self.observers.read();
+        observers.iter().filter(|observer| !observer.is_done()).flat_map(|observer| observer.nodes()).copied().collect()
+    }
+
+    /// Tells the observers of rows that they will not see.
+    pub fn miss(&self, node: NodeId, rows: u64) {
+        self.observers.read().iter().for_each(|observer| observer.miss(node, rows));
+    }
+
+    /// Adds what a node has counted in another process between two readings.
+    pub(crate) fn add(&self, node: NodeId, before: &OperatorCounts, now: &OperatorCounts) {
+        let Some(gauge) = self.nodes.get(node as usize) else { return };
+        let add = |total: &AtomicU64, field: fn(&OperatorCounts) -> u64| {
+            total.fetch_add(field(now).wrapping_sub(field(before)), Relaxed);
+        };
+        add(&gauge.chunks, |of| of.chunks);
+        add(&gauge.taken, |of| of.taken);
+        add(&gauge.given, |of| of.given);
+        add(&gauge.busy_ns, |of| of.busy_ns);
+        add(&gauge.waited_ns, |of| of.waited_ns);
+        add(&gauge.state_bytes, |of| of.state_bytes.unwrap_or(0));
+        gauge.is_weighed.fetch_or(now.state_bytes.is_some(), Relaxed);
+    }
+
     /// Does somebody look?
     pub(crate) fn is_watched(&self) -> bool {
         self.is_watched.load(Relaxed)
     }
 
-    /// A node has given rows.
-    pub(crate) fn show(&self, node: NodeId, rows: Option<&Rows>) {
+    /// Passes the output rows of a node to the observers.
+    pub fn show(&self, node: NodeId, rows: Option<&Rows>) {
         let (true, Some(rows)) = (self.is_watched(), rows) else { return };
         let observers = self.observers.read();
         observers.iter().for_each(|observer| observer.see(node, rows));
@@ -168,22 +200,20 @@ impl Gauges {
         }
     }
 
-    /// An operator takes a part of the input.
-    pub(crate) fn begin_turn(&self, node: NodeId, at: Instant) {
-        self.turn_node.store(node, Relaxed);
-        self.turn_began.store(nanos(at - *FIRST).max(1), Relaxed);
+    /// Returns the record of what a thread is processing.
+    pub(crate) fn turn_of_thread(&self, thread: usize) -> Arc<ThreadTurn> {
+        let mut turns = self.turns.write();
+        let count = turns.len().max(thread + 1);
+        turns.resize_with(count, Arc::default);
+        turns[thread].clone()
     }
 
-    /// It is done with that.
-    pub(crate) fn end_turn(&self) {
-        self.turn_began.store(0, Relaxed);
-    }
-
-    /// Returns the operator that is currently processing input, and for how long it has been doing so.
+    /// Returns the operator that has been processing its current input for the longest, and for how long.
     pub fn turn(&self) -> Option<(NodeId, Duration)> {
-        let began = self.turn_began.load(Relaxed);
-        let age = FIRST.elapsed().saturating_sub(Duration::from_nanos(began));
-        (began > 0).then(|| (self.turn_node.load(Relaxed), age))
+        let turns = self.turns.read();
+        let turns = turns.iter().map(|turn| (turn.began.load(Relaxed), turn.node.load(Relaxed)));
+        let (began, node) = turns.filter(|(began, _)| *began > 0).min()?;
+        Some((node, FIRST.elapsed().saturating_sub(Duration::from_nanos(began))))
     }
 
     /// A node has taken so many rows and given these.
@@ -195,6 +225,25 @@ impl Gauges {
         gauge.busy_ns.fetch_add(lap.busy_ns, Relaxed);
         gauge.waited_ns.fetch_add(lap.waited_ns, Relaxed);
         self.show(node, given);
+    }
+}
+
+/// The operator that a thread is running.
+#[derive(Debug, Default)]
+pub(crate) struct ThreadTurn {
+    /// When it received its input, in ns since [`FIRST`]; 0: it is done.
+    began: AtomicU64,
+    node: AtomicU32,
+}
+
+impl ThreadTurn {
+    pub fn begin(&self, node: NodeId, at: Instant) {
+        self.node.store(node, Relaxed);
+        self.began.store(nanos(at - *FIRST).max(1), Relaxed);
+    }
+
+    pub fn end(&self) {
+        self.began.store(0, Relaxed);
     }
 }
 

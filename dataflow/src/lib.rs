@@ -10,6 +10,7 @@ pub mod decode;
 mod emission_pace;
 pub mod encode;
 mod gauge;
+mod hot_keys;
 pub mod kernel;
 mod key_hash;
 pub mod operators;

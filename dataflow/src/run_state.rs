@@ -3,14 +3,16 @@
 use crate::arrival_order::ArrivalOrders;
 use crate::batch::{Chunk, Rows};
 use crate::emission_pace::EmissionPace;
-use crate::gauge::Gauges;
+use crate::gauge::{Gauges, OperatorCounts};
 use crate::operators::EnrichRequest;
-use crate::rt::{PreparedOperators, RunError};
+use crate::rt::route::is_replicated;
+use crate::rt::{PeerLayout, PreparedOperators, RunError};
 use crate::snapshot::{OperatorState, OperatorStates, SnapshotWriter};
 use crate::table::Tables;
 use crate::thread_owner::ThreadOwner;
 use parking_lot::Mutex;
 use rarog_lang::plan::{NodeId, Plan};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -69,9 +71,25 @@ pub struct CompletedChunk {
     pub pause: SnapshotPause,
 }
 
+impl CompletedChunk {
+    /// Adds the outputs that another process has computed.
+    pub fn add_outputs(&mut self, outputs: Vec<OutputRows>) {
+        for OutputRows { node, rows } in outputs {
+            match self.outputs.binary_search_by_key(&node, |known| known.node) {
+                Ok(index) => {
+                    let known = &mut self.outputs[index].rows;
+                    *known = Rows::in_order(vec![known.clone(), rows]).expect("there are two parts");
+                }
+                Err(index) => self.outputs.insert(index, OutputRows { node, rows }),
+            }
+        }
+    }
+}
+
 /// Callbacks that the embedding application provides to the engine.
 pub trait Host: Send + Sync {
-    /// Receives a fully processed chunk. Called in chunk order, from one thread.
+    /// Receives a fully processed chunk. Called in chunk order, from one thread. With several processes, each gets every
+    /// chunk, with its own part of the outputs and states.
     fn completed(&self, completed: CompletedChunk);
     /// Receives a rejected record. Called from any thread, before `completed` for its chunk.
     fn dead(&self, record: DeadRecord);
@@ -130,15 +148,59 @@ pub struct Counters {
     pub tables: Arc<Tables>,
 }
 
-/// State shared by all peers of a run.
+impl Counters {
+    /// The totals that the processes of a computation add up.
+    fn totals(&self) -> impl Iterator<Item = &AtomicU64> {
+        let of_input = [&self.records, &self.no_reader, &self.missing_cells, &self.sequence_gaps];
+        let of_operators = [&self.no_row, &self.no_answer, &self.late, &self.discarded, &self.run_dropped];
+        of_input.into_iter().chain(of_operators).chain(self.streams.iter().flat_map(|of| [&of.out, &of.alerts]))
+    }
+
+    /// Returns the current values of a process other than the first.
+    pub fn sample(&self, plan: &Plan) -> CounterSample {
+        let mut operators = self.gauges.counts();
+        for (counts, _) in operators.iter_mut().zip(&plan.nodes).filter(|(_, node)| is_replicated(&node.op)) {
+            *counts = OperatorCounts { busy_ns: counts.busy_ns, ..OperatorCounts::default() };
+        }
+        CounterSample { totals: self.totals().map(|total| total.load(Ordering::Relaxed)).collect(), operators }
+    }
+
+    /// Adds what another process has counted between two samples.
+    pub fn add(&self, before: &CounterSample, now: &CounterSample) {
+        for (index, (total, value)) in self.totals().zip(&now.totals).enumerate() {
+            total.fetch_add(value.wrapping_sub(before.totals.get(index).copied().unwrap_or(0)), Ordering::Relaxed);
+        }
+        for (node, counts) in (0..).zip(&now.operators) {
+            self.gauges.add(node, &before.operators.get(node as usize).copied().unwrap_or_default(), counts);
+        }
+    }
+}
+
+/// The [`Counters`] of one process at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CounterSample {
+    totals: Vec<u64>,
+    /// By node.
+    pub operators: Vec<OperatorCounts>,
+}
+
+impl CounterSample {
+    /// The value of [`Counters::records`].
+    pub fn records(&self) -> u64 {
+        self.totals.first().copied().unwrap_or(0)
+    }
+}
+
+/// State shared by the peers of a run within one process.
 pub struct RunState {
     pub plan: Arc<Plan>,
     pub host: Arc<dyn Host>,
     pub counters: Arc<Counters>,
+    pub(crate) layout: PeerLayout,
     /// In which order rows arrive where several nodes are read.
     pub(crate) arrivals: OnceLock<ArrivalOrders>,
     /// First failure of an operator; the run ends with it.
-    failure: Mutex<Option<String>>,
+    failure: Mutex<Option<RunError>>,
     /// It has failed, or nobody wants it to go on: evaluations end.
     failed: Arc<AtomicBool>,
     through: AtomicBool,
@@ -160,12 +222,19 @@ struct AbandonedStep;
 type SourceWaker = Box<dyn Fn() + Send + Sync>;
 
 /// How long a pipeline was paused while its operators serialized their states.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotPause {
     /// The pause of the slowest peer.
     pub lasted: Duration,
     /// Whether the snapshot covered most of the state. If so, a snapshot after more records takes hardly longer.
     pub was_of_most: bool,
+}
+
+impl SnapshotPause {
+    /// Combines the pauses of two processes.
+    pub fn with(self, other: SnapshotPause) -> SnapshotPause {
+        if other.lasted > self.lasted { other } else { self }
+    }
 }
 
 /// What operators have written behind one barrier.
@@ -215,6 +284,7 @@ impl RunState {
             plan,
             host,
             counters,
+            layout: PeerLayout::of_threads(1),
             arrivals: OnceLock::new(),
             start,
             snapshots: Mutex::default(),
@@ -225,6 +295,10 @@ impl RunState {
             under_way: AtomicU64::new(0),
             wakers: Mutex::new(Vec::new()),
         }
+    }
+
+    pub(crate) fn with_layout(self, layout: PeerLayout) -> RunState {
+        RunState { layout, ..self }
     }
 
     /// An operator has written down its state behind a chunk, at one of its peers.
@@ -339,8 +413,12 @@ impl RunState {
 
     /// Marks the pipeline as failed; the first reason is kept.
     pub fn fail(&self, reason: String) {
+        self.end_with(RunError::Failed(reason));
+    }
+
+    pub(crate) fn end_with(&self, error: RunError) {
         let mut failure = self.failure.lock();
-        failure.get_or_insert(reason);
+        failure.get_or_insert(error);
         self.failed.store(true, Ordering::Release);
         self.changes.fetch_add(1, Ordering::AcqRel);
         self.wake_sources();
@@ -349,7 +427,7 @@ impl RunState {
     /// How a run ended of which nothing goes on.
     pub(crate) fn ended(&self) -> Result<(), RunError> {
         match self.failure.lock().clone() {
-            Some(reason) => Err(RunError::Failed(reason)),
+            Some(error) => Err(error),
             None if self.failed() => Err(RunError::Dropped),
             None => Ok(()),
         }

@@ -39,7 +39,7 @@ pub enum Whole {
 }
 
 /// The location of a record in its chunk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RawRow {
     /// First byte of the object.
     pub start: u32,
@@ -83,6 +83,14 @@ impl Whole {
 
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Returns whether the record of a row is present. A chunk from another process has only those that may be late.
+    pub fn has(&self, row: usize) -> bool {
+        match self {
+            Whole::Raw { rows, .. } => rows.get(row).is_some_and(|row| row.len > 0),
+            Whole::Values(values) => row < values.len(),
+        }
     }
 
     /// Returns the record of a row as an ordered map.

@@ -181,7 +181,7 @@ fn ends_within_a_line(path: &Path) -> io::Result<bool> {
 }
 
 /// Where a record came in.
-#[derive(Default)]
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct RecordOrigin {
     /// The connector, or the file that replaces all of them.
     pub connector: Option<Arc<str>>,

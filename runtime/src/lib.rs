@@ -14,6 +14,7 @@ pub mod checkpoint;
 pub mod chunks;
 pub mod dead_letters;
 pub mod delivery;
+pub mod distributed;
 pub mod enrichment;
 pub mod error;
 pub mod files;

@@ -16,7 +16,7 @@ pub use markers::SessionMarkers;
 pub use open_text::{OpenText, TextRecords, TextStart};
 pub use polled_table::{PolledTable, RefreshPart};
 
-use crate::intake::wall_clock;
+use crate::intake::{LINE_BYTES, wall_clock};
 use crate::wiring::{SourceEndpoint, SourceRoute};
 use markers::MessageUse;
 use partition_clocks::PartitionClocks;
@@ -66,6 +66,30 @@ pub enum ChunkBody {
     Refresh(RefreshPart, u32),
 }
 
+impl ChunkBody {
+    /// Returns the plan's sources that see it.
+    pub fn sources(&self) -> Vec<u32> {
+        match self {
+            ChunkBody::Messages { sources, .. } => sources.to_vec(),
+            ChunkBody::Clock { source, .. }
+            | ChunkBody::Injected { source, .. }
+            | ChunkBody::Text(TextRecords { source, .. })
+            | ChunkBody::Refresh(_, source) => vec![*source],
+        }
+    }
+
+    /// Estimates the number of its records.
+    pub fn records(&self) -> usize {
+        match self {
+            ChunkBody::Messages { messages, .. } | ChunkBody::Injected { messages, .. } => messages.len(),
+            ChunkBody::Text(TextRecords { part, .. }) | ChunkBody::Refresh(RefreshPart::Rows(part), _) => {
+                part.text.len() / LINE_BYTES
+            }
+            ChunkBody::Clock { .. } | ChunkBody::Refresh(..) => 0,
+        }
+    }
+}
+
 /// An open source of a pipeline.
 pub enum OpenSource {
     /// Messages that are acknowledged individually.
@@ -83,7 +107,7 @@ impl OpenSource {
         decoder: &Arc<Decoder>,
     ) -> Result<OpenSource, OpenError> {
         let readings = decoder.readings();
-        let SourceEndpoint { setup, routes, payloads, markers, .. } = end;
+        let SourceEndpoint { setup, routes, payloads, markers, files, .. } = end;
         let what = setup.describe();
         let source = setup.open(start.position.offset, hooks)?;
         let subscriptions: Vec<u32> = routes.iter().flat_map(|route| route.subscriptions.clone()).collect();
@@ -109,7 +133,7 @@ impl OpenSource {
                 OpenSource::Text(Box::new(OpenText::new(text, what, start, readers, decoder)))
             }
             OpenConnectorSource::Files(set, hooks) => {
-                let text = OpenText::of_files((set, hooks.wake), start, readers, decoder);
+                let text = OpenText::of_files((set, files, hooks.wake), start, readers, decoder);
                 OpenSource::Text(Box::new(text.map_err(OpenError::Spawn)?))
             }
         })

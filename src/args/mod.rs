@@ -153,7 +153,7 @@ pub enum Command {
     Delete(DeleteArgs),
     /// Move a pipeline to another worker
     Migrate(MigrateArgs),
-    /// Change the number of replicas of a pipeline
+    /// Change the number of workers, threads or replicas of a pipeline
     Rescale(RescaleArgs),
     /// Save the operator state of a running pipeline to a file
     Checkpoint(CheckpointArgs),

@@ -75,7 +75,7 @@ Examples:
   rarog run hot.vpl --input readings.csv --table Devices=devices.csv
   rarog run hot.vpl --input january.csv --input february.csv --sort --time-zone Europe/Berlin
   cat events.evt | rarog run hot.vpl --input - --input-format evt
-  rarog run totals.vpl --input big.jsonl --output none --workers 2
+  rarog run totals.vpl --input big.jsonl --output none --threads 2
   rarog run hot.vpl --connector broker=mqtt://localhost:1883 --name hot
   rarog run hot.vpl cold.vpl                 two pipelines side by side, live
   rarog run hot.vpl --ui                     with a web UI at http://127.0.0.1:9180/
@@ -122,8 +122,12 @@ pub struct RunArgs {
     #[arg(long, value_name = "FILE")]
     pub dead_letters: Option<PathBuf>,
     /// Number of threads per pipeline
-    #[arg(short, long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
-    pub workers: u16,
+    #[arg(short = 'w', long, visible_alias = "workers", value_name = "N", default_value_t = 1)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub threads: u16,
+    /// For tests: run as this many timely processes, which are connected by sockets
+    #[arg(long, hide = true, requires = "input", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=16))]
+    pub processes: u8,
     #[command(flatten)]
     pub connectors: ConnectorArgs,
     /// Name that identifies the run to brokers [default: the program's file name without extension]
@@ -221,7 +225,8 @@ impl From<SimulateArgs> for RunArgs {
             event: None,
             output: args.quiet.then_some(OutputFormat::None),
             dead_letters: None,
-            workers: args.workers,
+            threads: args.workers,
+            processes: 1,
             connectors: ConnectorArgs::default(),
             name: None,
             forget: false,

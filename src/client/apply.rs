@@ -15,7 +15,7 @@ use crate::stdout;
 use axum::http::Method;
 use rarog_control::api::types::{ConnectorView, DeployRequest, GroupView, ProgramText};
 use rarog_control::model::group_request::{GroupRequest, PipelineRequest};
-use rarog_control::model::settings::StateSetting;
+use rarog_control::model::settings::{PipelineSettings, StateSetting};
 use rarog_control::model::spec::ConnectorSpec;
 use rarog_control::state_changes::{StateChange, StatefulOperator};
 use serde_json::{Value, json};
@@ -83,15 +83,15 @@ fn after_connectors(Failure { code, mut message }: Failure, connectors: &[Connec
 }
 
 /// Has the cluster taken the settings? Earlier versions leave out what they do not know.
-fn check_settings(request: &GroupRequest, group: &GroupView) -> Result<(), Failure> {
+pub(super) fn check_settings(request: &GroupRequest, group: &GroupView) -> Result<(), Failure> {
     for PipelineRequest { spec, settings } in &request.pipelines {
         let Some(now) = group.pipelines.iter().find(|it| *it.name == *spec.name) else { continue };
         let (asked, now) = (settings.settings(), now.settings());
         let is_taken = (settings.state.is_none() || asked.state == now.state)
-            && (asked.checkpoint_interval, asked.max_state) == (now.checkpoint_interval, now.max_state);
+            && PipelineSettings { state: now.state, ..asked } == now;
         if !is_taken {
             let message = format!(
-                "{}/{} runs without its settings (state, checkpoint_interval, max_state): coordinators of an \
+                "{}/{} runs without its settings (workers, threads, state, checkpoint_interval, max_state): coordinators of an \
                  earlier version do not support them; upgrade all coordinators, then apply again",
                 request.name, spec.name
             );
@@ -156,6 +156,11 @@ fn on_worker(client: &ClusterClient, projects: &[DeployGroup], keep_state: bool)
         if settings.checkpoint_interval.is_some() || settings.max_state.is_some() {
             say_line!(
                 "{name}: a standalone worker does not support checkpoint_interval or max_state; --max-memory limits the whole worker"
+            );
+        }
+        if settings.settings().parallelism.is_parallel() {
+            say_line!(
+                "{name}: a standalone worker does not support workers or threads; it runs the pipeline on one thread"
             );
         }
         let done = match own(name) {

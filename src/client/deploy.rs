@@ -24,6 +24,16 @@ pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
     let group = args.group.clone().unwrap_or_else(|| names[0].clone());
     let before: Option<GroupView> = client.find(&format!("{GROUPS}/{}", segment(&group)))?;
     let running = before.map(|group| group.pipelines).unwrap_or_default();
+    // The settings that are not given stay.
+    let settings = |name: &str| {
+        let known = running.iter().find(|it| it.name == name).map(|it| RequestedSettings::of(&it.settings()));
+        let (known, given) = (known.unwrap_or_default(), args.parallelism);
+        RequestedSettings {
+            workers: given.workers.or(known.workers),
+            threads: given.threads.or(known.threads),
+            ..known
+        }
+    };
     let pipeline = |(name, source): (&String, String)| PipelineRequest {
         spec: PipelineSpec {
             name: name.as_str().into(),
@@ -32,16 +42,13 @@ pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
             replicas: args.replicas,
             partition_key: args.partition_key.clone(),
         },
-        // These cannot be given here, so they stay.
-        settings: running
-            .iter()
-            .find(|it| it.name == *name)
-            .map_or_else(RequestedSettings::default, |it| RequestedSettings::of(&it.settings())),
+        settings: settings(name),
     };
     let pipelines = names.iter().zip(sources).map(pipeline).collect();
     let request = GroupRequest { name: group, pipelines, routes: Vec::new() };
     let path = if args.replace { format!("{GROUPS}?replace=true") } else { GROUPS.to_owned() };
     let mut group: GroupView = client.change(Method::POST, &path, Some(&json!(request)))?;
+    super::apply::check_settings(&request, &group)?;
     if args.replicas > 1 {
         let plans = partitioning::plans(&client, request.pipelines.iter().map(|pipeline| &pipeline.spec))?;
         partitioning::warn(&partitioning::key_warnings_of_group(&request, &plans));
@@ -87,6 +94,11 @@ pub fn delete(args: &DeleteArgs) -> Result<(), Failure> {
 }
 
 fn on_worker(args: &DeployArgs, client: &ClusterClient, names: &[String], sources: Vec<String>) -> Result<(), Failure> {
+    if args.parallelism.workers.max(args.parallelism.threads) > Some(1) {
+        return Err(Failure::usage(
+            "--workers and --threads need a cluster: deploy to a coordinator instead of --server",
+        ));
+    }
     for (name, source) in names.iter().zip(sources) {
         let name = args.name.as_ref().unwrap_or(name);
         let body = json!(DeployRequest { name: name.clone(), source });

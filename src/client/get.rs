@@ -1,11 +1,11 @@
 //! `rarog get`: everything about one thing.
 
 use super::call::{CONNECTORS, ClusterClient, segment};
-use super::names;
 use super::show::{Document, show};
 use super::style::Style;
 use super::table::table;
 use super::wording::{because, shown};
+use super::{names, spread};
 use crate::args::{GetArgs, ResourceKind};
 use crate::failure::Failure;
 use rarog_control::api::types::{
@@ -116,11 +116,22 @@ impl Document for PipelineRow {
     const SCHEMA: &'static str = "rarog.pipeline/1";
 
     fn text(&self, style: Style) -> String {
-        let PipelineSpecView { name, replicas: count, partition_key, worker_affinity, connectors, .. } = &self.wanted;
+        let PipelineSpecView { name, replicas: count, partition_key, worker_affinity, connectors, parallelism, .. } =
+            &self.wanted;
         let key = partition_key.as_ref().map(|key| format!(", partitioned by {key}")).unwrap_or_default();
         let head = facts([
             ("pipeline", style.strong(&format!("{}/{name}", self.group))),
             ("replicas", format!("{count}{key}")),
+            ("runs on", if parallelism.is_parallel() { parallelism.to_string() } else { String::new() }),
+            (
+                "load",
+                self.placements
+                    .iter()
+                    .filter_map(|it| it.spread.as_ref())
+                    .map(spread::summary)
+                    .collect::<Vec<_>>()
+                    .join(", "),
+            ),
             ("affinity", worker_affinity.clone().unwrap_or_default()),
             ("keeps state", state(&self.wanted)),
             ("restore", restore(&self.placements)),

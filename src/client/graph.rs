@@ -4,6 +4,7 @@ use super::call::ClusterClient;
 use super::names::{self, PipelineUrl};
 use super::rates::{RateSampler, growth};
 use super::show::{Document, print, watch};
+use super::spread::{self, SpreadRates};
 use super::style::Style;
 use super::table::table;
 use super::wording::shown;
@@ -25,6 +26,8 @@ struct LiveGraph {
     status: PipelineStatus,
     operators: Vec<LiveOperator>,
     event_times: Option<Vec<StreamClock>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    spread: Option<SpreadRates>,
 }
 
 #[derive(Serialize)]
@@ -72,7 +75,8 @@ fn read(client: &ClusterClient, name: &str, looks: &RateSampler<PipelineGraph>) 
     let earlier = |index: usize| before.operators.get(index).and_then(|it| it.metrics).unwrap_or_default();
     let operators =
         now.operators.iter().enumerate().map(|(index, of)| operator(earlier(index), of, &now, passed_ns)).collect();
-    Ok(LiveGraph { pipeline, worker, status, operators, event_times: now.event_times })
+    let spread = now.spread.map(|now| SpreadRates::between(before.spread.as_ref(), &now, passed_ns));
+    Ok(LiveGraph { pipeline, worker, status, operators, event_times: now.event_times, spread })
 }
 
 fn operator(before: OperatorFlow, now: &GraphOperator, graph: &PipelineGraph, passed_ns: f64) -> LiveOperator {
@@ -161,6 +165,7 @@ impl Document for LiveGraph {
         let worker = self.worker.as_deref().map(|worker| format!(" on {}", shown(worker))).unwrap_or_default();
         let head = format!("{}{worker}  {}", style.strong(&self.pipeline), style.status(self.status));
         let columns = ["OPERATOR", "IN/s", "OUT/s", "PASSES", "QUEUE", "BUSY", "STATE", "BEHIND"];
-        format!("{head}\n\n{}", table(columns, &rows))
+        let workers = spread::text(self.spread.as_ref().map(|spread| (&*self.pipeline, spread)));
+        format!("{head}\n\n{}{workers}", table(columns, &rows))
     }
 }

@@ -31,6 +31,7 @@ mod rates;
 mod record;
 mod screen;
 mod show;
+mod spread;
 mod stalled;
 mod states;
 mod status;

@@ -55,15 +55,22 @@ fn until_moved(client: &ClusterClient, cluster: &Cluster, migration: Uuid) -> Re
     })
 }
 
-/// Changes a number of replicas.
 pub fn rescale(args: &RescaleArgs) -> Result<(), Failure> {
     let cluster = &args.changing.cluster;
     let client = ClusterClient::of(cluster)?;
     let named = names::pipeline(&client, &args.pipeline)?;
     let path = format!("/api/v1/cluster/pipelines/{}/{}/replicas", named.group.id, segment(&named.name));
-    let body = json!(RescaleRequest { replicas: args.replicas, partition_key: args.partition_key.clone() });
+    let (workers, threads) = (args.parallelism.workers, args.parallelism.threads);
+    let body =
+        json!(RescaleRequest { workers, threads, replicas: args.replicas, partition_key: args.partition_key.clone() });
     let warnings = partitioning::check_rescale(&client, &named, args)?;
     let mut group: GroupView = client.ensure(Method::PUT, &path, Some(&body))?;
+    let now = group.pipelines.iter().find(|it| it.name == named.name).map(|it| it.parallelism).unwrap_or_default();
+    if workers.is_some_and(|count| count != now.workers) || threads.is_some_and(|count| count != now.threads) {
+        return Err(Failure::failed(
+            "coordinators of an earlier version do not support --workers or --threads; upgrade them",
+        ));
+    }
     partitioning::warn(&warnings);
     if args.changing.wait {
         group = until_running(&client, cluster, group.id)?;

@@ -53,7 +53,7 @@ pub fn check_rescale(client: &ClusterClient, named: &PipelineName, args: &Rescal
         partition_key: view.partition_key.clone(),
     };
     let partition_key = args.partition_key.clone().or_else(|| old.partition_key.clone());
-    let new = PipelineSpec { replicas: args.replicas, partition_key, ..old.clone() };
+    let new = PipelineSpec { replicas: args.replicas.unwrap_or(old.replicas), partition_key, ..old.clone() };
     let pipeline = format!("{}/{name}", group.name);
     let Some((_, plan)) = plans(client, [&old])?.pop_first() else {
         let why =

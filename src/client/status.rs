@@ -8,6 +8,7 @@ use super::wait::{PollResult, until};
 use super::wording::because;
 use crate::args::StatusArgs;
 use crate::failure::Failure;
+use rarog_control::api::types::PipelineSpread;
 use rarog_control::api::types::{
     CoordinatorHealth, GroupView, LocalPipeline, PipelineStatus, RaftView, RegistrationPolicy, WorkerHealthReport,
     WorkerView,
@@ -16,6 +17,7 @@ use rarog_control::model::state::WorkerStatus;
 use rarog_control::overview::{Moment, Problem};
 use rarog_control::units::{counted, size};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Shows it, or waits until all is well.
 pub fn status(args: &StatusArgs) -> Result<bool, Failure> {
@@ -49,6 +51,9 @@ struct ClusterStatus {
     under_way: Vec<String>,
     /// Servers that ask nobody for a key.
     without_key: Vec<String>,
+    /// The pipelines with several workers or threads, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    spread: BTreeMap<String, PipelineSpread>,
 }
 
 #[derive(Default, Serialize)]
@@ -136,6 +141,7 @@ fn judge_alone(is_open: bool, of_disk: Option<Problem>, pipelines: &[LocalPipeli
         problems,
         under_way: under_way.map(|it| format!("pipeline {} is {}", it.name, it.status)).collect(),
         without_key: is_open.then(|| "this worker".into()).into_iter().collect(),
+        spread: BTreeMap::new(),
     }
 }
 
@@ -145,7 +151,7 @@ fn judge(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups: &[Group
     if !workers.iter().any(|worker| worker.status == WorkerStatus::Ready) {
         problems.push(Problem::no_worker());
     }
-    let mut under_way = Vec::new();
+    let (mut under_way, mut spread) = (Vec::new(), BTreeMap::new());
     let draining =
         workers.iter().filter(|worker| matches!(worker.status, WorkerStatus::Draining | WorkerStatus::Registering));
     under_way.extend(draining.map(|worker| format!("worker {} is {}", worker.id, worker.status)));
@@ -153,6 +159,7 @@ fn judge(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups: &[Group
         problems.extend(group.problems.iter().cloned());
         for placement in &group.placements {
             let name = format!("{}/{}", group.name, placement.pipeline_name);
+            spread.extend(placement.spread.clone().map(|of| (name.clone(), of)));
             match placement.status {
                 PipelineStatus::Running => {}
                 PipelineStatus::Moving | PipelineStatus::Deploying => {
@@ -173,6 +180,7 @@ fn judge(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups: &[Group
         stored_state: StoredState::of(groups),
         problems,
         under_way,
+        spread,
     }
 }
 
@@ -215,6 +223,7 @@ impl Document for ClusterStatus {
             count => format!("{}: {there_is}\n", style.bad(&counted(count, "problem"))),
         };
         text += &self.stored_state.text();
+        text.extend(self.spread.iter().map(|(name, of)| format!("{name} runs on {}\n", super::spread::summary(of))));
         for Problem { what, since, to_do, .. } in &self.problems {
             let since = since.as_ref().map(|since| format!("  since {since}\n")).unwrap_or_default();
             text += &format!("\n{}\n{since}  {to_do}\n", style.strong(what));

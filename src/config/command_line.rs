@@ -108,7 +108,8 @@ fn chosen<'c>(called: &'c CalledCommand<'c>, settings: &'c ConfigFiles) -> Vec<(
     let is_client = called.is_client();
     let elsewhere = is_client && near.iter().any(|arg| CLUSTER.contains(&name(arg)));
     for (option, setting) in settings.of(&called.name) {
-        let Some(arg) = called.command.get_arguments().find(|arg| arg.get_long() == Some(option)) else { continue };
+        let has_name = |arg: &&Arg| arg.get_long_and_visible_aliases().is_some_and(|names| names.contains(&option));
+        let Some(arg) = called.command.get_arguments().find(has_name) else { continue };
         let is_known = near.iter().any(|other| other.get_id() == arg.get_id());
         if is_known
             || !near.iter().all(|other| called.go_together(arg, other))

@@ -67,7 +67,11 @@ impl File {
 
 /// The options of a command, or of all below it.
 fn options(command: &Command, below: bool) -> BTreeSet<&str> {
-    let own = command.get_arguments().filter_map(Arg::get_long).filter(|name| !NEVER.contains(name));
+    let own = command
+        .get_arguments()
+        .filter_map(Arg::get_long_and_visible_aliases)
+        .flatten()
+        .filter(|name| !NEVER.contains(name));
     let below = command.get_subcommands().filter(|_| below).flat_map(|command| options(command, true));
     own.chain(below).collect()
 }

@@ -48,9 +48,18 @@ impl ConfigFiles {
         // Contexts keep what they are told, so that is to be said for them alone.
         let for_all = Some(file::ALL).filter(|_| !command.starts_with("context "));
         let tables = move |file: &'s File| {
-            [Some(command), for_all].into_iter().flatten().filter_map(|name| file.tables.get(name))
+            [Some(command), for_all].into_iter().flatten().filter_map(|name| file.tables.get_key_value(name))
         };
-        self.files.iter().flat_map(tables).flatten().map(|(option, setting)| (option.as_str(), setting))
+        // Under `[all]`, `workers` has always meant the threads of a local run.
+        let is_meant = move |table: &str, option: &str| {
+            (table, option) != (file::ALL, "workers") || matches!(command, "run" | "simulate")
+        };
+        self.files.iter().flat_map(tables).flat_map(move |(table, options)| {
+            options
+                .iter()
+                .map(|(option, setting)| (option.as_str(), setting))
+                .filter(move |(option, _)| is_meant(table, option))
+        })
     }
 }
 

@@ -28,6 +28,7 @@ pub fn read(live: &LivePipeline, counts: fn(&Gauges) -> Vec<OperatorCounts>) -> 
     let [missing_cells, sequence_gaps] = live.input_gaps();
     PipelineFlow {
         partitions: live.ends().iter().flat_map(partitions).collect(),
+        spread: None,
         missing_cells,
         sequence_gaps,
         lookup_misses,
@@ -94,6 +95,12 @@ pub fn rows(live: &LivePipeline, request: &RowRequest) -> Option<Result<FoundRow
 
 /// Begins to show records as they pass.
 pub fn look(live: &LivePipeline, glance: &RecordFilter) -> Result<Box<dyn OutputWatch>, String> {
+    if glance.raw && live.member().is_some() {
+        return Err(
+            "the input of a pipeline on several workers cannot be recorded; use tap, or rescale it to one worker"
+                .into(),
+        );
+    }
     if glance.raw { Ok(recording::record(&live.intake())) } else { probe::look(live.plan(), live.gauges(), glance) }
 }
 

@@ -72,6 +72,16 @@ impl RecordObserver for Probe {
         }
     }
 
+    fn nodes(&self) -> &[NodeId] {
+        &self.nodes
+    }
+
+    fn miss(&self, node: NodeId, rows: u64) {
+        if self.nodes.contains(&node) {
+            self.unseen.add(rows as usize);
+        }
+    }
+
     fn is_done(&self) -> bool {
         self.batches.is_closed()
     }

@@ -115,6 +115,10 @@ impl OutputObserver for Tap {
         }
     }
 
+    fn is_followed(&self) -> bool {
+        self.log.is_watched()
+    }
+
     fn dead(&self, record: &DeadRecord) {
         if let Some((_, dead)) = self.expected().get_mut(&record.chunk) {
             *dead += 1;

@@ -68,9 +68,10 @@ pub fn run(
         checkpoints: checkpoints(args, CHECKPOINT_INTERVAL),
         identity: None,
         notice: None,
+        member: None,
         successor: Some(successor),
     };
-    run_in(&context, options, args.workers, pipelines, RunPorts { metrics, ui })
+    run_in(&context, options, args.threads, pipelines, RunPorts { metrics, ui })
 }
 
 /// Refuses the options for files that end where they would have no effect.

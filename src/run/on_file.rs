@@ -76,7 +76,7 @@ pub fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
     signals::stop_by(&context.stop, &context.reporter)?;
     let began = Instant::now();
     let following = follow(&bar, runs.clone());
-    let ended = start_and_wait(args.workers, &runs, &context);
+    let ended = start_and_wait(args, &runs, &context);
     let stored = checkpoints.iter().try_for_each(|checkpoints| checkpoints.finish(None)).map_err(Failure::from);
     drop(following);
     let elapsed = began.elapsed();
@@ -260,10 +260,16 @@ fn format(args: &RunArgs, input: &Path) -> Option<TextFormat> {
 }
 
 /// All start before the first is waited for.
-fn start_and_wait(width: u16, runs: &[Arc<FileRun>], context: &RunContext) -> Result<(), Failure> {
+fn start_and_wait(args: &RunArgs, runs: &[Arc<FileRun>], context: &RunContext) -> Result<(), Failure> {
     let workers = WorkerPool::new();
     let start = |run: &Arc<FileRun>| {
-        let started = workers.start(opened(run, &context.stop), width);
+        let (opened, threads) = (opened(run, &context.stop), args.threads);
+        let started = match usize::from(args.processes) {
+            1 => workers.start(opened, threads),
+            count => threads::PipelineRun::spawn(opened, move |job, end| {
+                rarog_dataflow::rt::run_on_loopback(job, count, threads.into(), end)
+            }),
+        };
         started.map_err(|error| Failure::failed(format!("{}: {error}", run.name)))
     };
     let started = runs.iter().map(start).collect::<Result<Vec<_>, _>>()?;

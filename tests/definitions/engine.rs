@@ -6,8 +6,8 @@ use rarog_dataflow::decode::{Decoder, TimeCarryChain, batch_offset_behind};
 use rarog_dataflow::encode::Encoder;
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{
-    CompletedChunk, Counters, DeadRecord, Host, Intake, OutputRows, PipelineJob, PullResult, StartPoint,
-    outputs_in_order, run,
+    CompletedChunk, Counters, DeadRecord, Host, Intake, OutputRows, PipelineJob, PullResult, RunOutcome, StartPoint,
+    outputs_in_order, run, run_on_loopback,
 };
 use rarog_dataflow::snapshot::{OperatorState as Kept, OperatorStates, newest_states};
 use rarog_lang::compile::{CompileOptions, compile};
@@ -20,8 +20,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub struct Setting {
     /// Lines per chunk.
     pub rows: usize,
+    /// Threads in each process.
     pub workers: usize,
-    /// So many chunks are run by one engine; the next one goes on from its checkpoint, on one worker more or less.
+    pub processes: usize,
+    /// So many chunks are run by one engine; the next one goes on from its checkpoint, on one thread and process more or less.
     pub cut: Option<usize>,
 }
 
@@ -154,7 +156,7 @@ impl Compiled {
         let (answer, states) = (Mutex::default(), Mutex::default());
         let host = Arc::new(Gathered { plan: plan.clone(), encoders: encoders.collect(), answer, states });
         let mut chunks: VecDeque<(Chunk, Vec<u8>)> = chunks(lines, setting.rows).into();
-        let mut workers = setting.workers;
+        let mut peers = [setting.processes, setting.workers];
         while !chunks.is_empty() {
             let count = setting.cut.unwrap_or(chunks.len()).min(chunks.len());
             let mut leg: VecDeque<(Chunk, Vec<u8>)> = chunks.drain(..count).collect();
@@ -164,8 +166,9 @@ impl Compiled {
                 behind.for_each(|(chunk, _)| chunk.barrier = Barrier::Changes);
                 leg.iter_mut().rev().take(1).for_each(|(chunk, _)| chunk.barrier = Barrier::AllChanges);
             }
-            self.leg(&host, format, leg, workers)?;
-            workers = if workers == 1 { 2 } else { workers - 1 };
+            self.leg(&host, format, leg, peers)?;
+            peers = peers.map(|count| if count == 1 { 2 } else { count - 1 });
+            peers[0] = peers[0].min(setting.processes);
         }
         let (outputs, dead) = std::mem::take(&mut *lock(&host.answer));
         Ok(Answer { outputs: String::from_utf8(outputs).map_err(|error| error.to_string())?, dead })
@@ -177,7 +180,7 @@ impl Compiled {
         host: &Arc<Gathered>,
         format: Format,
         chunks: VecDeque<(Chunk, Vec<u8>)>,
-        workers: usize,
+        [processes, threads]: [usize; 2],
     ) -> Result<(), String> {
         let plan = &self.0;
         let chunk = chunks.front().map_or(0, |(chunk, _)| chunk.seq);
@@ -192,7 +195,12 @@ impl Compiled {
             clock_mode: ClockMode { sources: 1, replay: true },
             start: StartPoint { chunk, states, ..StartPoint::default() },
         };
-        run(job, workers).map_err(|error| error.to_string())
+        let ended = if processes == 1 {
+            run(job, threads)
+        } else {
+            run_on_loopback(job, processes, threads, &RunOutcome::default())
+        };
+        ended.map_err(|error| error.to_string())
     }
 }
 

@@ -77,7 +77,7 @@ pub fn all(programs: u64) {
                 &format!("stream S{index} = A .from(b, topic: \"{topic}/{{device}}\", each: readings) {chain}\n");
             of_lines += &format!("event A{index}:\n{FIELDS}stream S{index} = A{index} {chain}\n");
         }
-        let expected = run(&of_lines, &plain, Setting { rows: 4096, workers: 1, cut: None });
+        let expected = run(&of_lines, &plain, Setting { rows: 4096, workers: 1, processes: 1, cut: None });
         for setting in generate::settings(seed) {
             let found = run(&of_messages, &packed, setting);
             assert_eq!(found, expected, "{SEED}={seed}, {setting:?}\n{of_messages}{packed}");

@@ -94,7 +94,7 @@ pub fn seeds(programs: u64) -> std::ops::Range<u64> {
 
 /// With `per:` a program gives what it gives for each key alone.
 pub fn alone(programs: u64) {
-    let whole = Setting { rows: 4096, workers: 1, cut: None };
+    let whole = Setting { rows: 4096, workers: 1, processes: 1, cut: None };
     for seed in seeds(programs) {
         let mut random = Random::new(seed);
         let (program, mut readings) = (random.pick(&PROGRAMS_BY_KEY), readings(&mut random));

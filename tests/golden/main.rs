@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! golden/NAME    the case as its README says: outputs, dead letters, errors, exit code
-//! sizes/NAME     the same answers with batches of 1, 7 and 4096 rows on 1, 2 and 4 workers
+//! sizes/NAME     the same answers with batches of 1, 7 and 4096 rows on 1, 2 and 4 threads, and 2 and 3 processes
 //! cuts/NAME      the same answers when the run is ended hard behind every k-th record and gone on with by a new process
 //! waiting/NAME   a case of tests/waiting.txt ends in E0900; one that starts to run fails here
 //! compare/…      the comparison itself tells apart what it has to
@@ -31,8 +31,8 @@ use std::sync::Arc;
 
 /// Rows per batch that must not change an answer.
 const BATCH_ROWS: [u32; 3] = [1, 7, 4096];
-/// Numbers of workers that must not change an answer.
-const WORKERS: [u32; 3] = [1, 2, 4];
+/// Numbers of processes, and of threads in each, that must not change an answer.
+const PEERS: [(u32, u32); 5] = [(1, 1), (1, 2), (1, 4), (2, 2), (3, 1)];
 
 fn main() -> ExitCode {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
@@ -70,8 +70,9 @@ fn waiting(path: &PathBuf) -> BTreeSet<String> {
 fn every_size(case: &Case) -> Result<(), String> {
     let mut wrong = Vec::new();
     for rows in BATCH_ROWS {
-        for workers in WORKERS {
-            let size = [format!("--batch-rows={rows}"), format!("--workers={workers}")];
+        for (processes, threads) in PEERS {
+            let size =
+                [format!("--batch-rows={rows}"), format!("--processes={processes}"), format!("--threads={threads}")];
             if let Err(message) = case.run_and_compare(&size) {
                 wrong.push(format!("with {}: {message}", size.join(" ")));
             }

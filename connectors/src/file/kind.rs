@@ -9,7 +9,7 @@ use crate::access::Resource;
 use crate::client_identity::ClientIdentity;
 use crate::connector::{
     ConnectorKind, Destination, OpenConnectorSource, OutcomeHook, PlannedSink, PlannedSource, Route, Sink, SinkHooks,
-    SinkSetup, SourceHooks, SourceSetup, Warnings,
+    SinkSetup, SourceHooks, SourceSetup, SourceUnits, Warnings,
 };
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType, TopicSyntax};
 use crate::error::{ConfigError, ConnectorUrlError, OpenError, ReadError};
@@ -268,6 +268,10 @@ impl SourceSetup for ReadFile {
     fn sort(&mut self) -> bool {
         self.0.sorts = !self.0.follows;
         self.0.sorts
+    }
+
+    fn units(&self) -> SourceUnits<'_> {
+        if self.0.is_glob() && !self.0.sorts { SourceUnits::Files(&self.0) } else { SourceUnits::Fixed }
     }
 
     fn open(self: Box<Self>, position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {

@@ -385,6 +385,10 @@ impl MessageSource for HttpSource {
 struct HttpRequests(HttpSinkConfig);
 
 impl SinkSetup for HttpRequests {
+    fn sends_messages(&self) -> bool {
+        true
+    }
+
     fn describe(&self) -> String {
         self.0.target.url.to_string()
     }

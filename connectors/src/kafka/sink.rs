@@ -129,6 +129,10 @@ impl fmt::Debug for KafkaSinkSetup {
 }
 
 impl SinkSetup for KafkaSinkSetup {
+    fn sends_messages(&self) -> bool {
+        true
+    }
+
     fn describe(&self) -> String {
         self.config.to_string()
     }

@@ -12,6 +12,7 @@ use super::encoding::{PublishOptions, Qos};
 use super::filter_tree::FilterTree;
 use super::marking::Marking;
 use super::session::{MqttSinkEnd, MqttSourceEnd};
+use super::split::{self, SessionUse};
 use super::{Address, EchoConfig, MqttConfig, Protocol, SinkConfig, SourceConfig, is_filter, tables, topic};
 use crate::client_id::ConnectionEnd;
 use crate::client_identity::{ClientIdentity, MarkerTopics, ReplicaShare};
@@ -288,11 +289,14 @@ fn subscribed_connections<'s>(
     let mut connections: Vec<SubscribedConnection<'s>> = Vec::new();
     // By client id, and in each connection by filter.
     let (mut known, mut known_routes) = (HashMap::new(), HashMap::new());
-    for (number, settings) in subscriptions.iter().enumerate() {
-        let filter = filter(client, settings)?;
+    let session_use =
+        |settings| Ok(SessionUse { settings, filter: filter(client, settings)?, prefix: prefix(settings)? });
+    let uses = subscriptions.iter().map(session_use).collect::<Result<Vec<_>, ConfigError>>()?;
+    let client_ids = split::client_ids(&uses, client, warnings);
+    for (number, (SessionUse { settings, filter, .. }, client_id)) in uses.into_iter().zip(client_ids).enumerate() {
         let cost = "in-flight messages are lost when a connection breaks";
         let qos = qos(settings, warnings, cost)?;
-        let mqtt = connection(client, settings, ConnectionEnd::Source)?;
+        let mqtt = MqttConfig { client_id, ..connection(client, settings, ConnectionEnd::Source)? };
         let expiry = settings.duration("session_expiry")?;
         if expiry.is_some() && mqtt.protocol == Protocol::V311 {
             let text =
@@ -502,8 +506,7 @@ fn connection(
     end: ConnectionEnd,
 ) -> Result<MqttConfig, ConfigError> {
     let addresses = addresses(settings)?;
-    let prefix = settings.text("client_id")?.unwrap_or_default();
-    let prefix = if prefix.is_empty() { prefix } else { format!("{prefix}-") };
+    let prefix = prefix(settings)?;
     let first = addresses.first().cloned().ok_or_else(|| settings.invalid("no address"))?;
     let mut config = MqttConfig::new(first, (client.client_id)(&prefix, &settings.connector, end));
     config.addresses = addresses;
@@ -515,6 +518,11 @@ fn connection(
     config.permit = client.permit.clone();
     config.successor = client.successor.clone();
     Ok(config)
+}
+
+fn prefix(settings: &ConnectorSettings) -> Result<String, ConfigError> {
+    let prefix = settings.text("client_id")?.unwrap_or_default();
+    Ok(if prefix.is_empty() { prefix } else { format!("{prefix}-") })
 }
 
 /// The brokers. One that is given as `mqtts://` speaks TLS, and so do all if the connector says so or names certificates.

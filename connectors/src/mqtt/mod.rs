@@ -39,6 +39,7 @@ mod session;
 mod sharing;
 mod sink;
 mod source;
+mod split;
 mod status;
 mod subscriptions;
 mod tables;

@@ -9,7 +9,7 @@ use super::{
 use crate::access::Resource;
 use crate::connector::{
     Backlog, BrokerSession, ConnectionError, ConnectionState, LeftSession, LostMessages, MessageCounts, MessageSource,
-    OpenConnectorSource, OutcomeHook, Sink, SinkHooks, SinkSetup, SourceHooks, SourceSetup, StateHook,
+    OpenConnectorSource, OutcomeHook, Sink, SinkHooks, SinkSetup, SourceHooks, SourceSetup, SourceUnits, StateHook,
 };
 use crate::error::OpenError;
 use crate::message::{Message, Outcome, Output, Receipt, RefusedOutput, ResumeState, Ticket};
@@ -126,6 +126,10 @@ impl SourceSetup for MqttSourceEnd {
         true
     }
 
+    fn units(&self) -> SourceUnits<'_> {
+        SourceUnits::Whole
+    }
+
     fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
         let SourceHooks { wake, state, lost, notice, .. } = hooks;
         let mut config = self.0;
@@ -205,6 +209,10 @@ impl MessageSource for MqttSource {
 }
 
 impl SinkSetup for MqttSinkEnd {
+    fn sends_messages(&self) -> bool {
+        true
+    }
+
     fn describe(&self) -> String {
         addresses(&self.0.mqtt)
     }

@@ -3,13 +3,14 @@
 use super::config::NatsConfig;
 use super::jetstream::{JetStreamServer, stream_of};
 use super::sink::NatsSinkSetup;
-use super::subject::check_filter;
+use super::subject::{check_filter, overlaps};
 use super::subscriber::SubscriberSetup;
 use crate::client_id::ConnectionEnd;
 use crate::client_identity::{ClientIdentity, ReplicaShare};
 use crate::connector::{ConnectorKind, Destination, PlannedSink, PlannedSource, Route, Warnings};
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType, TopicSyntax};
 use crate::error::{ConfigError, ConnectorUrlError};
+use crate::input_units::input_units;
 use crate::partitioned::{GROUP_ID, OUT_OF_RANGE, START, plan_sources};
 use crate::probe::{ConnectProbe, Probe, ProbeStep};
 use crate::server_login::{CA_FILE, CERT_FILE, KEY_FILE, PASSWORD, PASSWORD_FILE};
@@ -166,19 +167,21 @@ fn subscriber(settings: &ConnectorSettings, client: &ClientIdentity) -> Result<S
     })
 }
 
-/// Plans one source for the streams of each connector, and one for its tables.
+/// Plans one source for the streams of each connector, or of each input unit, and one for its tables.
 fn subscribers(
     uses: Vec<(usize, &ConnectorSettings, String)>,
     client: &ClientIdentity,
 ) -> Result<Vec<PlannedSource>, ConfigError> {
     let mut planned: Vec<(_, SubscriberSetup, Vec<Route>)> = Vec::new();
-    for (number, settings, filter) in uses {
-        let key = (settings.connector.clone(), settings.flag(FOR_TABLE)?);
+    let filters: Vec<_> = uses.iter().map(|(_, settings, filter)| (*settings, &**filter)).collect();
+    let units = if client.splits_input { input_units(&filters, overlaps) } else { vec![0; uses.len()] };
+    for ((number, settings, filter), unit) in uses.into_iter().zip(units) {
+        let key = (settings.connector.clone(), settings.flag(FOR_TABLE)?, unit);
         let place = planned.iter().position(|(known, ..)| *known == key).unwrap_or(planned.len());
         if place == planned.len() {
             planned.push((key, subscriber(settings, client)?, Vec::new()));
         }
-        let ((connector, is_for_table), setup, routes) = &mut planned[place];
+        let ((connector, is_for_table, _), setup, routes) = &mut planned[place];
         let route = setup.filters.iter().position(|known| *known == filter).unwrap_or(routes.len());
         if route == routes.len() {
             let position_name = Some(format!("{connector}{} {filter}", if *is_for_table { " tables" } else { "" }));
@@ -189,7 +192,7 @@ fn subscribers(
     }
     Ok(planned
         .into_iter()
-        .map(|((connector, _), setup, routes)| PlannedSource { connector, setup: Box::new(setup), routes })
+        .map(|((connector, ..), setup, routes)| PlannedSource { connector, setup: Box::new(setup), routes })
         .collect())
 }
 

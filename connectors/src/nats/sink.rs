@@ -37,6 +37,10 @@ pub(super) struct NatsSinkSetup {
 }
 
 impl SinkSetup for NatsSinkSetup {
+    fn sends_messages(&self) -> bool {
+        true
+    }
+
     fn describe(&self) -> String {
         self.config.to_string()
     }

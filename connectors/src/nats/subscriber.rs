@@ -5,6 +5,7 @@ use super::subject::{Converter, overlaps};
 use crate::access::Resource;
 use crate::connector::{
     ConnectionState, LostMessages, MessageCounts, MessageSource, OpenConnectorSource, SourceHooks, SourceSetup,
+    SourceUnits,
 };
 use crate::error::OpenError;
 use crate::io_threads::{ConnectionTask, may_block};
@@ -70,13 +71,16 @@ impl SourceSetup for SubscriberSetup {
         self.connect_timeout = timeout;
     }
 
-    fn overlaps(&self, _filter: &str, _other: &str) -> bool {
-        // Tables and streams never share a source.
-        false
+    fn overlaps(&self, filter: &str, other: &str) -> bool {
+        overlaps(filter, other)
     }
 
     fn is_divisible(&self) -> bool {
         true
+    }
+
+    fn units(&self) -> SourceUnits<'_> {
+        SourceUnits::Whole
     }
 
     fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {

@@ -2,9 +2,11 @@
 
 use super::{LogServer, PartitionId, PartitionPosition, PartitionedSource};
 use crate::access::Resource;
-use crate::client_id::fingerprint;
+use crate::client_id::{fingerprint, fingerprint_of_bytes};
 use crate::client_identity::{ClientIdentity, ReplicaShare};
-use crate::connector::{ConnectionError, OpenConnectorSource, PlannedSource, Route, SourceHooks, SourceSetup};
+use crate::connector::{
+    ConnectionError, OpenConnectorSource, PlannedSource, Route, SourceHooks, SourceSetup, SourceUnits,
+};
 use crate::declaration::{Parameter, SettingType};
 use crate::error::{ConfigError, OpenError};
 use crate::registry::{RegistryConfig, SchemaCompiler};
@@ -100,6 +102,8 @@ pub(crate) struct ReaderConfig {
     pub reads_key: bool,
     /// The index of this replica, and the number of replicas that divide the partitions.
     pub share: (u32, u32),
+    /// The same for the workers of one replica.
+    worker: (u32, u32),
     pub stands_by: bool,
     pub handover: Option<Handover>,
     /// How often new partitions are looked for.
@@ -133,6 +137,7 @@ impl ReaderConfig {
             reads_headers: settings.flag(READS_HEADERS)?,
             reads_key: is_for_table || settings.flag(READS_KEY)?,
             share: if divides { (replica.into(), replicas.into()) } else { (0, 1) },
+            worker: (0, 1),
             stands_by: client.markers.stands_by,
             handover,
             discovery: Duration::from_secs(10),
@@ -142,7 +147,10 @@ impl ReaderConfig {
     }
 
     pub(super) fn owns(&self, id: &PartitionId) -> bool {
-        id.partition % self.share.1 == self.share.0
+        // Topics with few partitions start at different workers.
+        let index = self.filters.iter().position(|filter| *filter.text == *id.topic);
+        let first = index.map_or_else(|| fingerprint_of_bytes(id.topic.as_bytes()) as u32, |index| index as u32);
+        id.partition % self.share.1 == self.share.0 && first.wrapping_add(id.partition) % self.worker.1 == self.worker.0
     }
 }
 
@@ -233,13 +241,25 @@ impl<S: LogServer> SourceSetup for PartitionedSetup<S> {
         self.config.filters.iter_mut().for_each(|of| of.resumes |= of.text == filter);
     }
 
-    fn overlaps(&self, _filter: &str, _other: &str) -> bool {
-        // Tables and streams never share a source.
-        false
+    fn overlaps(&self, filter: &str, other: &str) -> bool {
+        S::overlaps(filter, other)
     }
 
     fn is_divisible(&self) -> bool {
         true
+    }
+
+    fn units(&self) -> SourceUnits<'_> {
+        // One worker decides when a table is loaded.
+        if self.config.commits { SourceUnits::Partitions } else { SourceUnits::Whole }
+    }
+
+    fn set_worker(&mut self, worker: u32, workers: u32) {
+        self.config.worker = (worker, workers);
+    }
+
+    fn owns(&self, partition: &PartitionId) -> bool {
+        self.config.owns(partition)
     }
 
     fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {

@@ -56,7 +56,7 @@ pub struct PartitionPosition {
 }
 
 /// The progress of a partition, for monitoring.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionStatus {
     pub id: PartitionId,
     /// The offset of the next record.

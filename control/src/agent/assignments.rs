@@ -217,10 +217,9 @@ impl Assignments {
 
     /// Pipelines that run here, or whose state is kept until they run elsewhere.
     pub fn count(&self) -> usize {
-        self.assignments
-            .values()
-            .filter(|assignment| matches!(assignment.stage, AssignmentStage::Installed | AssignmentStage::HandingOver))
-            .count()
+        let is_here =
+            |it: &&TrackedAssignment| matches!(it.stage, AssignmentStage::Installed | AssignmentStage::HandingOver);
+        self.assignments.values().filter(is_here).count() + self.engine.secondaries()
     }
 
     /// Has everything ended that was to?

@@ -9,11 +9,12 @@
 //!   this placement is the owner.
 
 use super::copies::{CopyStore, Segment, SegmentId};
+use super::peer_links::PeerLinks;
 use crate::api::types::ConnectorTest;
 use crate::model::ids::{EpochNumber, PipelineKey, WorkerId};
 use crate::model::spec::ConnectorSpec;
 use crate::model::state::{CheckpointId, ClientSession, Phase, Tombstone};
-use crate::seams::Pending;
+use crate::seams::{BoxStream, Pending};
 use crate::wire::{InstallOrder, OwnershipVerdict, WorkerMetrics};
 use bytes::Bytes;
 use serde_json::{Map, Value};
@@ -242,6 +243,17 @@ impl std::error::Error for Refused {}
 pub trait Engine: Send + Sync {
     /// Where events go from now on. Called once, before anything else.
     fn listen(&self, hook: Box<dyn Fn(EngineEvent) + Send + Sync>);
+
+    /// Tells it how to reach other workers. Called once, before any order.
+    fn join_cluster(&self, _peers: PeerLinks) {}
+
+    /// Takes a connection that another worker has opened with [`PeerLinks::connect`].
+    fn accept_link(&self, _stream: BoxStream) {}
+
+    /// Returns the number of pipelines that are placed on other workers and computed here as well.
+    fn secondaries(&self) -> usize {
+        0
+    }
 
     /// The sessions that a pipeline makes at brokers, by client id. Fails on what could not be started either.
     fn clients(&self, order: &InstallOrder) -> Result<BTreeMap<String, ClientSession>, Refused>;

@@ -190,6 +190,7 @@ impl Engine for FakeEngine {
             restored: None,
             dead_letter_example: None,
             requests: Vec::new(),
+            spread: None,
             load: Default::default(),
         };
         WorkerMetrics {

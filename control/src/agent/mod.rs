@@ -20,6 +20,7 @@ pub mod engine;
 pub mod fake_engine;
 mod handover;
 pub mod newest_epochs;
+pub mod peer_links;
 mod preparations;
 mod releases;
 mod rest_heartbeats;
@@ -43,11 +44,13 @@ use copies::{CheckpointReplicator, CopyStore, ObjectStores, ReplicatorParts, Res
 use engine::Engine;
 use handover::StateReceiver;
 use parking_lot::Mutex;
+use peer_links::PeerLinks;
 use preparations::PreparedPlacements;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -117,6 +120,7 @@ pub struct Agent {
     arrivals: Arc<StateReceiver>,
     prepared: Arc<PreparedPlacements>,
     copies: CopyStore,
+    engine: Arc<dyn Engine>,
     api_key: Option<Secret>,
     stop: watch::Sender<bool>,
     ended: watch::Receiver<Option<AgentEnd>>,
@@ -157,6 +161,13 @@ impl Agent {
         let arrivals = Arc::new(StateReceiver::new(to_loop.clone(), config.api_key.clone()));
         let questions = CoordinatorQuestions::default();
         let (peers, of_peers) = watch::channel(Vec::new());
+        engine.join_cluster(PeerLinks {
+            worker: config.worker.clone(),
+            peers: of_peers.clone(),
+            ownership: Arc::new(questions.clone()),
+            runtime: Handle::current(),
+            http: http.clone(),
+        });
         let of_others = copies.clone();
         stored.cluster.into_iter().for_each(|cluster| objects.join(cluster));
         let (worker, http_of_copies) = (config.worker.clone(), http.clone());
@@ -200,7 +211,7 @@ impl Agent {
             stop: stopping,
             end: end.subscribe(),
         };
-        let agent_loop = agent_loop::AgentLoop::new(parts, engine, stored);
+        let agent_loop = agent_loop::AgentLoop::new(parts, engine.clone(), stored);
         let tasks = Mutex::new(vec![tokio::spawn(agent_loop.run()), tokio::spawn(link.run())]);
         Ok(Agent {
             status,
@@ -208,6 +219,7 @@ impl Agent {
             arrivals,
             prepared,
             copies: of_others,
+            engine,
             api_key: config.api_key,
             stop,
             ended,
@@ -215,10 +227,14 @@ impl Agent {
         })
     }
 
-    /// Where other workers bring the states of pipelines that move here, and copies of checkpoints.
+    /// Where other workers bring the states of pipelines that move here and copies of checkpoints, and open links.
     pub fn routes(&self) -> RouteTable {
         let of_copies = copies::routes(self.copies.clone(), self.api_key.clone());
-        handover::routes(self.arrivals.clone()).and(of_copies).and(preparations::routes(self.prepared.clone()))
+        let of_links = peer_links::routes(self.engine.clone(), self.api_key.clone());
+        handover::routes(self.arrivals.clone())
+            .and(of_copies)
+            .and(of_links)
+            .and(preparations::routes(self.prepared.clone()))
     }
 
     /// What the cluster has placed here.
@@ -282,6 +298,7 @@ impl AgentConfig {
             stores_checkpoints: true,
             rescales: true,
             routes_records: true,
+            runs_in_parallel: true,
             checkpoints,
         }
     }

@@ -34,5 +34,6 @@ pub fn order(name: &str, epoch: EpochNumber) -> InstallOrder {
         is_in_memory: false,
         checkpoint_interval: None,
         max_state: None,
+        parallelism: Default::default(),
     }
 }

@@ -1,6 +1,8 @@
 //! A group as it is asked for over the REST interface: its spec, with the settings of each pipeline among the fields of that.
 
-use super::settings::{ByteSize, CheckpointInterval, GroupSettings, PipelineSettings, StateSetting};
+use super::settings::{
+    ByteSize, CheckpointInterval, GroupSettings, MAX_THREADS, MAX_WORKERS, Parallelism, PipelineSettings, StateSetting,
+};
 use super::spec::{GroupSpec, PipelineSpec, RouteSpec};
 use crate::api::limits::NAME_PATTERN;
 use schemars::JsonSchema;
@@ -44,6 +46,14 @@ pub struct RequestedSettings {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub max_state: Option<ByteSize>,
+    /// The number of workers that compute it together; 1 by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = MAX_WORKERS))]
+    pub workers: Option<u16>,
+    /// The number of threads on each of them; 1 by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = MAX_THREADS))]
+    pub threads: Option<u16>,
 }
 
 impl RequestedSettings {
@@ -53,6 +63,8 @@ impl RequestedSettings {
             state: Some(settings.state).filter(|state| *state != StateSetting::default()),
             checkpoint_interval: settings.checkpoint_interval.map(CheckpointInterval),
             max_state: settings.max_state.map(ByteSize),
+            workers: Some(settings.parallelism.workers).filter(|workers| *workers > 1),
+            threads: Some(settings.parallelism.threads).filter(|threads| *threads > 1),
         }
     }
 
@@ -62,6 +74,7 @@ impl RequestedSettings {
             state: self.state.unwrap_or_default(),
             checkpoint_interval: self.checkpoint_interval.map(|CheckpointInterval(interval)| interval),
             max_state: self.max_state.map(|ByteSize(size)| size),
+            parallelism: Parallelism { workers: self.workers.unwrap_or(1), threads: self.threads.unwrap_or(1) },
         }
     }
 }

@@ -5,24 +5,29 @@
 
 use super::ids::{PipelineKey, WorkerId};
 use super::state::{ClusterState, WorkerRecord};
-use crate::wire::RECORD_ROUTING_PROTOCOL;
+use crate::wire::{PARALLELISM_PROTOCOL, RECORD_ROUTING_PROTOCOL};
 
 impl ClusterState {
     pub fn routes_records(&self, key: &PipelineKey) -> bool {
         self.record_routing.contains(key)
     }
 
-    /// Returns whether a worker would route the input of a replica as the other replicas do.
+    /// Returns whether a worker would route the input of a replica as the other replicas do, and among its workers and threads.
     pub fn supports_routing(&self, worker: &WorkerId, key: &PipelineKey) -> bool {
-        let is_current = || self.workers.get(worker).is_some_and(|it| it.protocol >= RECORD_ROUTING_PROTOCOL);
-        !self.routes_records(key) || is_current()
+        let speaks = |protocol| self.workers.get(worker).is_some_and(|it| it.protocol >= protocol);
+        (!self.routes_records(key) || speaks(RECORD_ROUTING_PROTOCOL))
+            && (!self.settings_of(key.group, &key.name).parallelism.is_parallel() || speaks(PARALLELISM_PROTOCOL))
     }
 
-    /// Returns a worker of an earlier version that new replicas may need. Workers that are not ready count only if none is.
     pub fn worker_without_record_routing(&self) -> Option<&WorkerId> {
+        self.worker_before(RECORD_ROUTING_PROTOCOL)
+    }
+
+    /// Returns a worker with an earlier protocol that new pipelines may need. Workers that are not ready count only if none is.
+    pub fn worker_before(&self, protocol: u16) -> Option<&WorkerId> {
         let is_any_ready = self.workers.values().any(WorkerRecord::takes_pipelines);
         let mut needed = self.workers.iter().filter(|(_, worker)| worker.takes_pipelines() || !is_any_ready);
-        needed.find(|(_, worker)| (1..RECORD_ROUTING_PROTOCOL).contains(&worker.protocol)).map(|(id, _)| id)
+        needed.find(|(_, worker)| (1..protocol).contains(&worker.protocol)).map(|(id, _)| id)
     }
 }
 

@@ -8,6 +8,7 @@ use rarog_lang::eval::time::parse_duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +31,62 @@ pub enum StateSetting {
     Required,
 }
 
+/// The most workers of one pipeline.
+pub const MAX_WORKERS: u16 = 64;
+
+/// The most threads of one pipeline on all its workers together. Its keys are divided into that many bins.
+pub const MAX_THREADS: u16 = 256;
+
+/// On how many workers a pipeline runs, and on how many threads of each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Parallelism {
+    /// The number of workers that compute it together.
+    pub workers: u16,
+    /// The number of threads on each of them.
+    pub threads: u16,
+}
+
+impl Default for Parallelism {
+    fn default() -> Parallelism {
+        Parallelism { workers: 1, threads: 1 }
+    }
+}
+
+impl Parallelism {
+    pub fn is_parallel(self) -> bool {
+        self != Parallelism::default()
+    }
+
+    pub fn is_distributed(self) -> bool {
+        self.workers > 1
+    }
+
+    /// Checks it against the limits, for a pipeline with so many replicas.
+    pub fn check(self, replicas: u16) -> Result<(), String> {
+        let Parallelism { workers, threads } = self;
+        if !(1..=MAX_WORKERS).contains(&workers) {
+            return Err(format!("workers is {workers}; it must be between 1 and {MAX_WORKERS}"));
+        }
+        if !(1..=MAX_THREADS / workers).contains(&threads) {
+            let most = MAX_THREADS / workers;
+            return Err(format!("threads is {threads}; with workers = {workers} it must be between 1 and {most}"));
+        }
+        if workers > 1 && replicas > 1 {
+            return Err("workers and replicas cannot be combined; set replicas to 1".into());
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Parallelism {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let plural = |count: u16| if count == 1 { "" } else { "s" };
+        let Parallelism { workers, threads } = *self;
+        write!(f, "{workers} worker{} × {threads} thread{}", plural(workers), plural(threads))
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PipelineSettings {
     /// What becomes of its state.
@@ -38,6 +95,7 @@ pub struct PipelineSettings {
     pub checkpoint_interval: Option<Duration>,
     /// What the state of each replica may take as it is stored, in bytes; `None`: what the worker has.
     pub max_state: Option<u64>,
+    pub parallelism: Parallelism,
 }
 
 /// By name, the settings of the pipelines of a group that have some.
@@ -52,6 +110,7 @@ pub enum StoredSetting {
     CheckpointInterval(Duration),
     /// See [`PipelineSettings::max_state`].
     MaxState(u64),
+    Parallelism(Parallelism),
 }
 
 impl PipelineSettings {
@@ -63,6 +122,7 @@ impl PipelineSettings {
                 StoredSetting::State(state) => settings.state = *state,
                 StoredSetting::CheckpointInterval(interval) => settings.checkpoint_interval = Some(*interval),
                 StoredSetting::MaxState(bytes) => settings.max_state = Some(*bytes),
+                StoredSetting::Parallelism(parallelism) => settings.parallelism = *parallelism,
             }
         }
         settings
@@ -72,7 +132,8 @@ impl PipelineSettings {
     pub fn stored(&self) -> Vec<StoredSetting> {
         let state = (self.state != StateSetting::default()).then_some(StoredSetting::State(self.state));
         let interval = self.checkpoint_interval.map(StoredSetting::CheckpointInterval);
-        [state, interval, self.max_state.map(StoredSetting::MaxState)].into_iter().flatten().collect()
+        let parallelism = self.parallelism.is_parallel().then_some(StoredSetting::Parallelism(self.parallelism));
+        [state, interval, self.max_state.map(StoredSetting::MaxState), parallelism].into_iter().flatten().collect()
     }
 
     /// Is its state in memory alone?
@@ -82,7 +143,8 @@ impl PipelineSettings {
 
     /// Does a worker do the same with both?
     pub fn runs_like(&self, other: &PipelineSettings) -> bool {
-        let of_worker = |it: &PipelineSettings| (it.is_in_memory(), it.checkpoint_interval, it.max_state);
+        let of_worker =
+            |it: &PipelineSettings| (it.is_in_memory(), it.checkpoint_interval, it.max_state, it.parallelism);
         of_worker(self) == of_worker(other)
     }
 }
@@ -175,11 +237,27 @@ mod tests {
         assert_eq!(PipelineSettings::default().stored(), []);
         for state in [StateSetting::Checkpointed, StateSetting::Memory, StateSetting::Required] {
             for checkpoint_interval in [None, Some(Duration::from_secs(5))] {
-                for max_state in [None, Some(5 << 30)] {
-                    let settings = PipelineSettings { state, checkpoint_interval, max_state };
+                for (max_state, workers) in [(None, 1), (Some(5 << 30), 3)] {
+                    let parallelism = Parallelism { workers, threads: 1 };
+                    let settings = PipelineSettings { state, checkpoint_interval, max_state, parallelism };
                     assert_eq!(PipelineSettings::of(&settings.stored()), settings);
                 }
             }
+        }
+    }
+
+    #[test]
+    fn parallelism_has_limits() {
+        let check = |workers, threads, replicas| Parallelism { workers, threads }.check(replicas);
+        assert_eq!([check(64, 4, 1), check(1, 256, 3)], [Ok(()), Ok(())]);
+        for (refused, cause) in [
+            (check(0, 1, 1), "between 1 and 64"),
+            (check(65, 1, 1), "between 1 and 64"),
+            (check(1, 0, 1), "between 1 and 256"),
+            (check(3, 86, 1), "between 1 and 85"),
+            (check(2, 1, 2), "cannot be combined"),
+        ] {
+            assert!(refused.as_ref().is_err_and(|why| why.contains(cause)), "{refused:?}");
         }
     }
 

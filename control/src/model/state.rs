@@ -253,6 +253,9 @@ pub enum Phase {
     Failed { reason: String },
     /// It has its sessions at brokers, and takes no records before the replicas have ended whose state it goes on with.
     Standby,
+    /// The set of its workers has to change. A worker that reports this is to run it again, under a higher epoch: no
+    /// placement stays in this phase.
+    Restarting { reason: String },
 }
 
 /// What a pipeline has made at a broker under one client id.

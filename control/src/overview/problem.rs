@@ -61,6 +61,15 @@ impl Problem {
         Problem::new(format!("no record of pipeline {pipeline} has its partition key {key}"), &because, to_do)
     }
 
+    /// A pipeline runs on fewer workers than it is set to.
+    pub fn missing_workers(pipeline: &str, why: &str) -> Problem {
+        let to_do = format!(
+            "it takes up further workers as soon as they are ready and reachable; to settle for fewer, run `rarog rescale \
+             {pipeline} --workers N`"
+        );
+        Problem::new(format!("pipeline {pipeline} lacks workers"), &format!(": {why}"), to_do)
+    }
+
     /// A worker reaches no coordinator.
     pub fn no_coordinator() -> Problem {
         let to_do = "pipelines keep running, but cannot be changed: check that the coordinators are running and that this worker \

@@ -62,6 +62,7 @@ fn pipeline(number: u128) -> ObservedPipeline {
         restored: None,
         dead_letter_example: None,
         requests: Vec::new(),
+        spread: None,
         load: PipelineLoad { at_ms: 1, epoch: 1, ..PipelineLoad::default() },
     };
     ObservedPipeline {

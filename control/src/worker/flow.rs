@@ -6,8 +6,8 @@ use super::inspection::LocalState;
 use super::{CallDurations, FoundRows, OutputWatch, RowRequest, WorkerApi, logs};
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
-use crate::api::types::PartitionLag;
 use crate::api::types::{FlowCounters, FlowList, OperatorFlow, RecordFilter, StreamClock};
+use crate::api::types::{PartitionLag, PipelineSpread};
 use crate::model::ids::PipelineKey;
 use axum::Json;
 use axum::extract::State;
@@ -56,6 +56,7 @@ pub struct PipelineFlow {
     /// Gaps in the sequence numbers of Sparkplug nodes.
     pub sequence_gaps: u64,
     pub partitions: Vec<PartitionLag>,
+    pub spread: Option<PipelineSpread>,
 }
 
 /// Looks into pipelines that run.
@@ -121,6 +122,7 @@ pub(super) async fn flows(State(worker): State<Arc<WorkerApi>>) -> Json<FlowList
             state_bytes: flow.state_bytes(),
             lag_ms: flow.lag_ms(),
             partitions: flow.partitions,
+            spread: flow.spread,
             group_name: None,
             worker_id: None,
         })

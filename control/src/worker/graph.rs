@@ -62,6 +62,7 @@ pub fn graph(plan: &Plan, flow: Option<&PipelineFlow>) -> PipelineGraph {
         events_in: flow.map(|flow| flow.events_in),
         at_ns: flow.map(|flow| flow.at_ns),
         partitions: flow.map(|flow| flow.partitions.clone()).unwrap_or_default(),
+        spread: flow.and_then(|flow| flow.spread.clone()),
     }
 }
 

@@ -104,6 +104,7 @@ mod tests {
             restored: None,
             dead_letter_example: None,
             requests: Vec::new(),
+            spread: None,
             load: Default::default(),
         }
     }

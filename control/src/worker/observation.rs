@@ -14,7 +14,7 @@ pub(super) fn status(phase: Option<&Phase>) -> (PipelineStatus, Option<String>) 
         Some(Phase::Deploying | Phase::Standby) => (PipelineStatus::Deploying, None),
         Some(Phase::Running) => (PipelineStatus::Running, None),
         Some(Phase::Degraded { reason }) => (PipelineStatus::Degraded, Some(reason.clone())),
-        Some(Phase::Released | Phase::Stranded { .. }) => (PipelineStatus::Moving, None),
+        Some(Phase::Released | Phase::Stranded { .. } | Phase::Restarting { .. }) => (PipelineStatus::Moving, None),
         Some(Phase::Failed { reason }) => (PipelineStatus::Failed, Some(reason.clone())),
         None => (PipelineStatus::Failed, Some("the pipeline has stopped; see the log for the reason".into())),
     }

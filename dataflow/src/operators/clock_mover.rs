@@ -20,7 +20,8 @@ impl ClockMover {
     fn in_chunk(chunk: &Chunk, before: usize) -> Option<ClockMover> {
         let clocks = &chunk.clocks[..before.min(chunk.clocks.len())];
         let (time, records) = (*clocks.last()?, chunk.records.clone()?);
-        Some(ClockMover { time, records, record: clocks.partition_point(|clock| *clock < time) })
+        let record = clocks.partition_point(|clock| *clock < time);
+        records.has(record).then_some(ClockMover { time, records, record })
     }
 
     fn text(&self, plan: &Plan) -> String {

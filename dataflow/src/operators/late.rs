@@ -109,9 +109,12 @@ impl OperatorContext {
 
     /// Records that have more fields than their columns get them back from the chunk that they came in.
     fn whole(&self, chunk: &Chunk, port: usize, rows: Rows) -> Rows {
-        let direct = |pos: &u64| pos & ((1 << phase::BITS) - 1) == phase::DIRECT;
+        let has_all = |records: &Whole| {
+            let is_direct = |pos: &u64| pos & ((1 << phase::BITS) - 1) == phase::DIRECT;
+            rows.pos.iter().all(|pos| is_direct(pos) && records.has((pos >> phase::BITS) as usize))
+        };
         match &chunk.records {
-            Some(records) if rows.whole.is_none() && self.input_layout(port).open && rows.pos.iter().all(direct) => {
+            Some(records) if rows.whole.is_none() && self.input_layout(port).open && has_all(records) => {
                 let index: Vec<u32> = rows.pos.iter().map(|pos| (pos >> phase::BITS) as u32).collect();
                 Rows { whole: Some(records.take(&index)), ..rows }
             }

@@ -63,7 +63,13 @@ impl Lookup {
                 };
                 let (waiting, late): (Vec<u32>, Vec<u32>) = (0..rows.len() as u32).partition(waits);
                 let keys = KeyColumns::new(self.key.iter_mut().map(|part| part.eval(&rows)).collect(), rows.len());
-                waiting.into_iter().for_each(|row| self.waiting.hold(&rows, row as usize, keys.hashes[row as usize]));
+                let layout = context.shared.layout;
+                for row in waiting {
+                    // Numbers identify entries of the state, so those of different processes must not collide.
+                    let number = chunk.seq << 30 | u64::from(row) << 6 | layout.process as u64;
+                    let number = (layout.processes > 1).then_some(number);
+                    self.waiting.hold(&rows, row as usize, keys.hashes[row as usize], number);
+                }
                 rows.select(&late)
             }
             rows => rows,

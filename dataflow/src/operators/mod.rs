@@ -62,7 +62,7 @@ mod window_input;
 mod window_rows;
 
 pub use enrich::{AnswerStatus, EnrichAnswer, EnrichRequest};
-pub use key::{KeyColumns, KeyEvaluator};
+pub use key::{KeyColumns, KeyEvaluator, partition_text};
 pub use per_key::key_times;
 pub(crate) use view::View;
 
@@ -203,7 +203,7 @@ impl OperatorContext {
 
     /// Reports a result whose computation exceeded a limit. `index` identifies the record that caused it.
     pub fn result_limit(&self, chunk: &Chunk, index: u64) {
-        self.shared.dead(DeadRecord {
+        self.report_dead(DeadRecord {
             reason: "eval_limit",
             chunk: chunk.seq,
             index,
@@ -227,7 +227,7 @@ impl OperatorContext {
         (rows, layout): (&Rows, &Layout),
         row: usize,
     ) {
-        self.shared.dead(DeadRecord {
+        self.report_dead(DeadRecord {
             reason,
             chunk: chunk.seq,
             index: rows.pos[row] >> crate::batch::phase::BITS,
@@ -236,6 +236,13 @@ impl OperatorContext {
             detail,
             raw: crate::encode::record_json(rows, layout, row),
         });
+    }
+
+    /// An operator that every process runs on the same input reports only in the first.
+    fn report_dead(&self, record: DeadRecord) {
+        if self.shared.layout.process == 0 || !crate::rt::route::is_replicated(&self.node().op) {
+            self.shared.dead(record);
+        }
     }
 
     /// Reports records of a layout whose evaluation ran into a limit.

@@ -267,7 +267,7 @@ impl SessionWindow {
     fn add(&mut self, input: &SessionInput, row: usize, context: &OperatorContext) {
         let rows = input.rows;
         let (time, pos) = (rows.time[row], rows.pos[row]);
-        let rank: Rank = (time, input.chunk.seq, pos);
+        let rank: Rank = (time, input.chunk.order(), pos);
         let w = input.progress.before((pos >> phase::BITS) as usize);
         let Some((slot, index)) = self.session(input, row, time, w) else {
             context.late(0, rows, row);

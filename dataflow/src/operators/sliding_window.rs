@@ -257,7 +257,7 @@ impl SlidingWindow {
             let part = self.panes.pane((key, start, w), &pane_record(input, row), (&input.columns, row), new);
             self.slots.push(part.slot as u32);
         }
-        let (rows, seq) = (input.rows, input.chunk.seq);
+        let (rows, seq) = (input.rows, input.chunk.order());
         let rank = |row: usize| (input.instants[row], seq, rows.pos[row]);
         self.parts.groups_mut().add_rows(&self.slots, run, &input.arguments, &rank);
     }
@@ -305,7 +305,7 @@ impl SlidingWindow {
 
     /// Keeps what was made ready right when a row has come into a pane that is in it.
     fn amend(&mut self, input: &WindowInput, (key, row): (usize, usize), start: i128) {
-        let (rows, seq) = (input.rows, input.chunk.seq);
+        let (rows, seq) = (input.rows, input.chunk.order());
         if let Some(prefix) = self.prefixes.get(key).and_then(Option::as_ref)
             && prefix.block <= start
             && start < prefix.until

@@ -99,7 +99,7 @@ impl TimeRelease {
             self.panes.times_fired(slot, *end, held)
         };
         let times: Vec<u64> = corrected.iter().map(times).collect();
-        let held = WindowRecord::placed(rows, row, time, chunk.seq);
+        let held = WindowRecord::placed(rows, row, time, chunk.order());
         let arrived = PaneRecord { time, began: Arrival::of(chunk.seq, rows, row) };
         let only = (!corrected.is_empty() && !self.again).then(|| held.clone());
         self.panes.pane((slot, start, w), &arrived, (columns, row), Vec::new).push(held);

@@ -41,9 +41,9 @@ impl WaitingRecords {
         self.order.len()
     }
 
-    /// Holds a row whose key has this hash.
-    pub fn hold(&mut self, rows: &Rows, row: usize, hash: u64) {
-        let record = WindowRecord::of(rows, row, (rows.time[row], self.next, hash));
+    /// Holds a row whose key has this hash. Its number is the next one, unless one is given.
+    pub fn hold(&mut self, rows: &Rows, row: usize, hash: u64, number: Option<u64>) {
+        let record = WindowRecord::of(rows, row, (rows.time[row], number.unwrap_or(self.next), hash));
         self.insert(UnansweredRecord { record, released: rows.released.as_ref().map(|all| all[row]) });
     }
 

@@ -2,7 +2,8 @@
 //!
 //! Every edge carries exactly one envelope per chunk and sending peer, so a consumer knows when it has all of a chunk.
 
-use super::envelope::Envelope;
+use super::envelope::{Envelope, EnvelopeContent, SentRows};
+use super::wire::{self, WireError};
 use crate::arrival::ArrivalPlace;
 use crate::batch::{Chunk, Rows};
 use std::collections::BTreeMap;
@@ -19,13 +20,18 @@ pub struct CompleteChunk {
 
 struct IncompleteChunk {
     arrived: usize,
-    aligned: CompleteChunk,
+    /// Envelopes from other processes do not have it.
+    chunk: Option<Arc<Chunk>>,
+    ports: Vec<Vec<Rows>>,
+    places: Vec<ArrivalPlace>,
 }
 
 /// Collects envelopes until a chunk is complete.
 pub struct ChunkAligner {
     ports: usize,
     expected: usize,
+    /// A process, and the additional envelopes of the chunks that it has read.
+    expected_of_own: (usize, usize),
     /// Chunks must leave in the order of their numbers, without gaps.
     in_order: bool,
     next: u64,
@@ -35,24 +41,37 @@ pub struct ChunkAligner {
 impl ChunkAligner {
     /// `expected` envelopes per chunk over all `ports`; chunks are numbered from `first`.
     pub fn new(ports: usize, expected: usize, in_order: bool, first: u64) -> ChunkAligner {
-        ChunkAligner { ports, expected, in_order, next: first, pending: BTreeMap::new() }
+        ChunkAligner { ports, expected, expected_of_own: (0, 0), in_order, next: first, pending: BTreeMap::new() }
     }
 
-    /// Takes an envelope.
-    pub fn push(&mut self, envelope: Envelope) {
+    /// Expects more envelopes of the chunks that `process` has read.
+    pub fn with_own(self, process: usize, envelopes: usize) -> ChunkAligner {
+        ChunkAligner { expected_of_own: (process, envelopes), ..self }
+    }
+
+    pub fn push(&mut self, Envelope { port, seq, content, .. }: Envelope) -> Result<(), WireError> {
         let ports = self.ports;
-        let chunk = envelope.batch.chunk;
-        let entry = self.pending.entry(chunk.seq).or_insert_with(|| IncompleteChunk {
+        let entry = self.pending.entry(seq).or_insert_with(|| IncompleteChunk {
             arrived: 0,
-            aligned: CompleteChunk { chunk, ports: (0..ports).map(|_| Vec::new()).collect(), places: Vec::new() },
+            chunk: None,
+            ports: (0..ports).map(|_| Vec::new()).collect(),
+            places: Vec::new(),
         });
+        let SentRows { rows, places } = match content {
+            EnvelopeContent::Packed(bytes) => wire::unpack_rows(&bytes)?,
+            EnvelopeContent::Local(chunk, sent) => {
+                entry.chunk.get_or_insert(chunk);
+                sent
+            }
+        };
         entry.arrived += 1;
-        if let Some(places) = envelope.places {
-            entry.aligned.places.extend_from_slice(&places);
+        if let Some(places) = places {
+            entry.places.extend_from_slice(&places);
         }
-        if let Some(rows) = envelope.batch.rows {
-            entry.aligned.ports[envelope.port as usize].push(rows);
+        if let Some(rows) = rows {
+            entry.ports[port as usize].push(rows);
         }
+        Ok(())
     }
 
     /// Is nothing waiting?
@@ -60,40 +79,42 @@ impl ChunkAligner {
         self.pending.is_empty()
     }
 
+    fn is_complete(&self, pending: &IncompleteChunk) -> bool {
+        let (process, more) = self.expected_of_own;
+        let expected =
+            |chunk: &Chunk| self.expected + if usize::from(chunk.sender.process) == process { more } else { 0 };
+        pending.chunk.as_deref().is_some_and(|chunk| pending.arrived == expected(chunk))
+    }
+
     /// The next complete chunk.
     pub fn pop(&mut self) -> Option<CompleteChunk> {
         let seq = if self.in_order {
-            self.pending.get(&self.next).filter(|p| p.arrived == self.expected).map(|_| self.next)?
+            self.pending.get(&self.next).filter(|pending| self.is_complete(pending)).map(|_| self.next)?
         } else {
-            *self.pending.iter().find(|(_, p)| p.arrived == self.expected)?.0
+            *self.pending.iter().find(|(_, pending)| self.is_complete(pending))?.0
         };
         self.next = seq + 1;
-        self.pending.remove(&seq).map(|p| p.aligned)
+        let IncompleteChunk { chunk, ports, places, .. } = self.pending.remove(&seq)?;
+        Some(CompleteChunk { chunk: chunk?, ports, places })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::Batch;
 
     fn envelope(seq: u64) -> Envelope {
-        Envelope {
-            port: 0,
-            to: 0,
-            batch: Batch { chunk: Arc::new(Chunk { seq, ..Chunk::default() }), rows: None, late: None },
-            places: None,
-        }
+        Envelope::local(0, 0, Arc::new(Chunk { seq, ..Chunk::default() }), SentRows::default())
     }
 
     #[test]
     fn chunks_leave_in_order_and_only_when_complete() {
         let mut align = ChunkAligner::new(1, 2, true, 0);
         for seq in [1, 1, 0] {
-            align.push(envelope(seq));
+            align.push(envelope(seq)).unwrap();
         }
         assert!(align.pop().is_none());
-        align.push(envelope(0));
+        align.push(envelope(0)).unwrap();
         assert_eq!(align.pop().map(|a| a.chunk.seq), Some(0));
         assert_eq!(align.pop().map(|a| a.chunk.seq), Some(1));
         assert!(align.pop().is_none());
@@ -102,7 +123,7 @@ mod tests {
     #[test]
     fn without_order_a_complete_chunk_leaves_at_once() {
         let mut align = ChunkAligner::new(1, 1, false, 0);
-        align.push(envelope(7));
+        align.push(envelope(7)).unwrap();
         assert_eq!(align.pop().map(|a| a.chunk.seq), Some(7));
     }
 }

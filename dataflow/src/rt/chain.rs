@@ -2,13 +2,14 @@
 //!
 //! Invariant: a panic fails the pipeline of the operator alone, and after a failure nothing is applied any more.
 
+use super::route::is_replicated;
 use crate::arrival;
 use crate::arrival_order::ArrivalOrder;
 use crate::batch::{Barrier, Batch, Chunk, Rows};
-use crate::gauge::{StateSizeMeter, Stopwatch};
+use crate::gauge::{StateSizeMeter, Stopwatch, ThreadTurn};
 use crate::operators::{Operator, OperatorContext};
 use crate::snapshot::SnapshotWriter;
-use rarog_lang::plan::Op;
+use rarog_lang::plan::{NodeId, Op};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -16,7 +17,7 @@ use std::time::Instant;
 pub struct OperatorRunner {
     operator: Box<dyn Operator>,
     /// What it may use.
-    pub context: OperatorContext,
+    context: OperatorContext,
     size_meter: StateSizeMeter,
     /// By which its rows are numbered, if that is not done where those of several peers come together.
     numbering: Option<Arc<ArrivalOrder>>,
@@ -49,7 +50,8 @@ impl OperatorRunner {
             let rows = operator.apply(&chunk, ports, context);
             let late = context.late_rows(&chunk);
             let gauges = &context.shared.counters.gauges;
-            let Some(version) = operator.state_version() else { return (rows, late) };
+            let is_copy = context.shared.layout.process > 0 && is_replicated(&context.node().op);
+            let Some(version) = operator.state_version().filter(|_| !is_copy) else { return (rows, late) };
             // A barrier tells the size for nothing.
             if chunk.barrier == Barrier::None && size_meter.is_due(gauges) {
                 let began = Instant::now();
@@ -84,17 +86,33 @@ impl OperatorRunner {
 }
 
 /// Nodes, each of which takes what the one before it gives.
-pub struct OperatorChain(pub Vec<OperatorRunner>);
+pub struct OperatorChain {
+    runners: Vec<OperatorRunner>,
+    turn: Arc<ThreadTurn>,
+}
 
 impl OperatorChain {
+    pub fn new(runners: Vec<OperatorRunner>, turn: Arc<ThreadTurn>) -> OperatorChain {
+        OperatorChain { runners, turn }
+    }
+
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.runners.iter().map(|runner| runner.context.node)
+    }
+
+    /// The context of the first node.
+    pub fn context(&self) -> &OperatorContext {
+        &self.runners[0].context
+    }
+
     /// It will get chunks.
     pub fn begin(&mut self) {
-        self.0.iter_mut().for_each(|of| of.operator.begin(&of.context));
+        self.runners.iter_mut().for_each(|of| of.operator.begin(&of.context));
     }
 
     /// A chunk is complete: lets the first node ask for what it needs.
     pub fn request(&mut self, chunk: &Chunk, ports: &[Option<Rows>]) {
-        let OperatorRunner { operator, context, .. } = &mut self.0[0];
+        let OperatorRunner { operator, context, .. } = &mut self.runners[0];
         if !context.shared.failed() {
             context.shared.guard(|| format!("stream {}", context.stream()), || operator.request(chunk, ports, context));
         }
@@ -102,23 +120,23 @@ impl OperatorChain {
 
     /// Can the next chunk be applied?
     pub fn is_ready(&self) -> bool {
-        self.0[0].operator.is_ready() || self.0[0].context.shared.failed()
+        self.runners[0].operator.is_ready() || self.runners[0].context.shared.failed()
     }
 
     /// Applies one chunk: its rows by port of the first node.
     pub fn turn(&mut self, chunk: Arc<Chunk>, mut ports: Vec<Option<Rows>>) -> Batch {
         let mut stopwatch = Stopwatch::start(&chunk);
         let mut batch = Batch { chunk, rows: None, late: None };
-        for turns in &mut self.0 {
+        for turns in &mut self.runners {
             // What has changed in the table of a lookup does not pass it.
             let counted = if matches!(turns.context.node().op, Op::Lookup(_)) { 1 } else { ports.len() };
             let taken = ports[..counted].iter().map(count).sum();
             let node = turns.context.node;
-            turns.context.shared.counters.gauges.begin_turn(node, stopwatch.last());
+            self.turn.begin(node, stopwatch.last());
             batch = turns.turn(batch.chunk, ports);
             let gauges = &turns.context.shared.counters.gauges;
             gauges.passed(node, taken, batch.rows.as_ref(), stopwatch.lap());
-            gauges.end_turn();
+            self.turn.end();
             ports = vec![batch.rows.take()];
         }
         Batch { rows: ports.pop().flatten(), ..batch }
@@ -126,7 +144,7 @@ impl OperatorChain {
 
     /// Nothing follows.
     pub fn end(&self) {
-        self.0.iter().for_each(OperatorRunner::end);
+        self.runners.iter().for_each(OperatorRunner::end);
     }
 }
 

@@ -1,31 +1,94 @@
-//! The foot of a graph: at peer 0, takes what every leaf and output has of a chunk, in the order of chunks, hands it to the
-//! host and gives the chunk's credit back.
+//! The foot of a graph: at the first peer of each process, takes what every leaf and output has of a chunk, in the order of
+//! chunks, hands it to the host and gives the chunk's credit back.
 
 use super::align::{ChunkAligner, CompleteChunk};
 use super::envelope::Envelope;
-
+use super::exchange::{BatchStream, Batches, EnvelopeStream, enclose};
+use super::route::Spread;
+use super::tick::Tick;
 use crate::batch::{Barrier, Rows};
 use crate::run_state::{CompletedChunk, OutputRows, RunState};
 use rarog_lang::plan::NodeId;
 use std::sync::Arc;
+use timely::dataflow::Scope;
+use timely::dataflow::channels::pact::{Exchange, ParallelizationContract, Pipeline};
+use timely::dataflow::operators::Concatenate;
+use timely::dataflow::operators::generic::Operator as _;
 
-/// The collector of peer 0.
-pub struct Collector {
+/// The edges that lead to the collector.
+pub struct CollectorInputs<'scope> {
+    shared: Arc<RunState>,
+    edges: Vec<EnvelopeStream<'scope>>,
+    /// The node behind each port; ports without a node only say that they are done.
+    nodes: Vec<Option<NodeId>>,
+    /// Envelopes of every chunk.
+    expected: usize,
+    /// Further envelopes of the chunks that this process has read.
+    expected_of_own: usize,
+}
+
+impl<'scope> CollectorInputs<'scope> {
+    pub fn new(shared: Arc<RunState>) -> CollectorInputs<'scope> {
+        CollectorInputs { shared, edges: Vec::new(), nodes: Vec::new(), expected: 0, expected_of_own: 0 }
+    }
+
+    fn connect(&mut self, edge: BatchStream<'scope>, to: usize, output: Option<NodeId>) {
+        self.edges.push(enclose(edge, (self.nodes.len() as u32, to), output.is_some(), self.shared.layout));
+        self.nodes.push(output);
+    }
+
+    /// Leads an edge to the collector of the same process.
+    pub fn add(&mut self, edge: BatchStream<'scope>, spread: Spread, output: Option<NodeId>) {
+        self.connect(edge, self.shared.layout.first_peer(), output);
+        self.expected += spread.local_senders(self.shared.layout);
+        self.expected_of_own += usize::from(spread == Spread::Local);
+    }
+
+    /// Leads an output to the collector of the first process.
+    pub fn gather(&mut self, edge: BatchStream<'scope>, spread: Spread, output: NodeId) {
+        self.connect(edge, 0, Some(output));
+        if self.shared.layout.process == 0 {
+            self.expected += spread.senders(self.shared.layout);
+        }
+    }
+
+    pub fn render(self, scope: Scope<'scope, Tick>) {
+        let CollectorInputs { shared, edges, nodes, expected, expected_of_own } = self;
+        let align = ChunkAligner::new(nodes.len(), expected, true, shared.start.chunk);
+        let (layout, mail) = (shared.layout, scope.concatenate(edges));
+        let collector = Collector { align: align.with_own(layout.process, expected_of_own), nodes, shared };
+        match layout.peers() {
+            1 => collector.render(mail, Pipeline),
+            _ => collector.render(mail, Exchange::new(|envelope: &Envelope| envelope.to)),
+        }
+    }
+}
+
+struct Collector {
     align: ChunkAligner,
-    /// The node behind each port; the first port is the source itself.
     nodes: Vec<Option<NodeId>>,
     shared: Arc<RunState>,
 }
 
 impl Collector {
-    /// `expected` envelopes per chunk; ports without a node only say that they are done.
-    pub fn new(nodes: Vec<Option<NodeId>>, expected: usize, shared: Arc<RunState>) -> Collector {
-        Collector { align: ChunkAligner::new(nodes.len(), expected, true, shared.start.chunk), nodes, shared }
+    fn render(mut self, mail: EnvelopeStream<'_>, pact: impl ParallelizationContract<Tick, Vec<Envelope>>) {
+        let (mut open, shared) = (true, self.shared.clone());
+        mail.unary_frontier::<Batches, _, _, _>(pact, "collect", move |_, _| {
+            move |(from, frontier), _| {
+                from.for_each(|_, data| {
+                    shared.guard(|| "an output".into(), || data.drain(..).for_each(|envelope| self.push(envelope)));
+                });
+                if open && frontier.is_empty() {
+                    open = false;
+                    shared.come_through();
+                }
+            }
+        });
     }
 
     /// Takes an envelope; chunks that it completes go to the host.
-    pub fn push(&mut self, envelope: Envelope) {
-        self.align.push(envelope);
+    fn push(&mut self, envelope: Envelope) {
+        self.align.push(envelope).unwrap_or_else(|error| self.shared.fail(error.to_string()));
         while let Some(CompleteChunk { chunk, ports, .. }) = self.align.pop() {
             let outputs = self
                 .nodes
@@ -39,8 +102,11 @@ impl Collector {
             }
             let written = (chunk.barrier != Barrier::None).then(|| self.shared.take_states(chunk.seq));
             let (states, pause) = written.map_or_else(Default::default, |(states, pause)| (Some(states), pause));
+            let is_own = usize::from(chunk.sender.process) == self.shared.layout.process;
             self.shared.host.completed(CompletedChunk { chunk, outputs, states, pause });
-            self.shared.chunk_through();
+            if is_own {
+                self.shared.chunk_through();
+            }
         }
     }
 }

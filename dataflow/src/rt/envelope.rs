@@ -1,7 +1,8 @@
-//! What timely carries: a batch with the input port it is for and the peer it goes to.
+//! What timely carries: the rows of a chunk, with the input port they are for and the peer they go to.
 
 use crate::arrival::ArrivalPlace;
-use crate::batch::Batch;
+use crate::batch::{Chunk, Rows};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -12,7 +13,35 @@ pub struct Envelope {
     pub port: u32,
     /// Peer that takes it, if the edge is exchanged.
     pub to: u64,
-    pub batch: Batch,
+    /// Number of the chunk.
+    pub seq: u64,
+    pub content: EnvelopeContent,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum EnvelopeContent {
+    /// For another process, in the format of [`super::wire`]; empty without rows. The chunk itself is sent only once, on
+    /// an edge of its own.
+    Packed(Bytes),
+    #[serde(skip)]
+    Local(Arc<Chunk>, SentRows),
+}
+
+/// What one peer has of a chunk for another.
+#[derive(Clone, Debug, Default)]
+pub struct SentRows {
+    pub rows: Option<Rows>,
     /// Where the rows stand that the sender has for all peers, if their numbers are asked for.
     pub places: Option<Arc<Vec<ArrivalPlace>>>,
+}
+
+impl Envelope {
+    /// For a peer of the same process.
+    pub fn local(port: u32, to: usize, chunk: Arc<Chunk>, sent: SentRows) -> Envelope {
+        Envelope { port, to: to as u64, seq: chunk.seq, content: EnvelopeContent::Local(chunk, sent) }
+    }
+
+    pub fn packed(port: u32, to: usize, chunk: &Chunk, bytes: Bytes) -> Envelope {
+        Envelope { port, to: to as u64, seq: chunk.seq, content: EnvelopeContent::Packed(bytes) }
+    }
 }

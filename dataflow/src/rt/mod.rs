@@ -10,6 +10,10 @@ pub mod align;
 mod chain;
 mod collect;
 pub mod envelope;
+mod exchange;
+mod layout;
+mod links;
+mod loopback;
 mod outputs;
 mod prepared;
 mod readers;
@@ -22,19 +26,24 @@ pub mod source;
 pub(crate) mod tests;
 pub mod tick;
 mod unread;
+pub mod wire;
 mod worker;
 
 pub use crate::emission_pace::EmissionPace;
 pub use crate::gauge::{Gauges, OperatorCounts, RecordObserver, ViewLimits};
+pub use crate::hot_keys::{HotKey, KeySamples};
 pub use crate::run_state::{
-    CompletedChunk, Counters, DeadRecord, Host, OutputRows, RecordRemark, RunState, SnapshotPause, StartPoint,
-    StreamCounts,
+    CompletedChunk, CounterSample, Counters, DeadRecord, Host, OutputRows, RecordRemark, RunState, SnapshotPause,
+    StartPoint, StreamCounts,
 };
 pub use crate::thread_owner::ThreadOwner;
+pub use layout::PeerLayout;
+pub use links::{Link, SocketLink};
+pub use loopback::run_on_loopback;
 pub use outputs::outputs_in_order;
 pub use prepared::PreparedOperators;
 pub use replicas::{ReplicaStates, join_watermarks};
-pub use run::{RunError, run, run_wide};
+pub use run::{ProcessMesh, RunError, run, run_wide};
 pub use source::{DecodedChunk, Intake, PullResult};
 pub use unread::explain_unread;
 pub use worker::{PipelineJob, RunHandle, RunOutcome, WorkerThread};

@@ -1,10 +1,10 @@
-//! From the plan to timely: one operator per chain of nodes, an exchange in front of every keyed node. The code does not know
-//! how many peers there are.
+//! From the plan to timely: one operator per chain of nodes, and an exchange in front of every keyed node.
 
 use super::align::{ChunkAligner, CompleteChunk};
 use super::chain::{OperatorChain, OperatorRunner, count};
-use super::collect::Collector;
+use super::collect::CollectorInputs;
 use super::envelope::Envelope;
+use super::exchange::{BatchStream, Batches, EnvelopeStream, address, broadcast_chunks, enclose, flat_map};
 use super::prepared::restore;
 use super::readers::Readers;
 use super::route::{self, InputRouting, Spread};
@@ -16,200 +16,212 @@ use crate::batch::{Batch, Chunk, Rows};
 use crate::gauge::Lap;
 use crate::operators::{self, ClockMode, OperatorContext};
 use crate::run_state::RunState;
-use crate::snapshot::{self, SnapshotReader};
-use rarog_lang::plan::{Node, NodeId, Op};
+use crate::snapshot::SnapshotReader;
+use rarog_lang::plan::{NodeId, Op};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use timely::container::CapacityContainerBuilder;
 use timely::dataflow::channels::pact::{Exchange, Pipeline};
 use timely::dataflow::operators::Concatenate;
 use timely::dataflow::operators::generic::{Operator as _, OperatorInfo};
 use timely::dataflow::{Scope, Stream};
 
-type BatchStream<'scope> = Stream<'scope, Tick, Vec<Batch>>;
-type EnvelopeStream<'scope> = Stream<'scope, Tick, Vec<Envelope>>;
-type Batches = CapacityContainerBuilder<Vec<Batch>>;
-type Envelopes = CapacityContainerBuilder<Vec<Envelope>>;
+/// The output of a node, and where it is.
+type RenderedNode<'scope> = (BatchStream<'scope>, Spread);
 
-struct RenderedNode<'scope> {
-    edge: BatchStream<'scope>,
-    spread: Spread,
+/// The graph of one peer while it is built.
+struct GraphBuilder<'scope, 'run> {
+    scope: Scope<'scope, Tick>,
+    shared: &'run Arc<RunState>,
+    clock_mode: ClockMode,
+    readers: Readers,
+    source: Stream<'scope, Tick, Vec<SourceBatch>>,
+    /// With several processes, the chunks of all of them.
+    chunks: Option<BatchStream<'scope>>,
+    /// What the last node of each chain gives: those in front of it have no other reader.
+    rendered: Vec<Option<RenderedNode<'scope>>>,
 }
 
-/// Builds the graph of a plan at this peer.
+/// Builds the graph of a plan at this peer. The rows of the `gathered` outputs all go to the host of the first process.
 pub fn render<'scope>(
     scope: Scope<'scope, Tick>,
     shared: &Arc<RunState>,
     intake: &Arc<dyn Intake>,
     clock_mode: ClockMode,
+    gathered: &[NodeId],
 ) -> Result<(), String> {
-    let peers = scope.peers();
-    let source = source::render(scope, peers, shared.clone(), intake.clone());
-    let readers = Readers::of(&shared.plan);
-    // What the last node of each chain gives: those in front of it have no other reader.
-    let mut rendered: Vec<Option<RenderedNode>> = shared.plan.nodes.iter().map(|_| None).collect();
-    let mut done = vec![false; rendered.len()];
-    for (id, node) in shared.plan.nodes.iter().enumerate() {
-        if done[id] {
-            continue;
-        }
-        if let Op::Input(input) = &node.op {
-            let edge = input_edge(source.clone(), Some(*input as usize));
-            rendered[id] = Some(RenderedNode { edge, spread: Spread::Local });
-            continue;
-        }
-        if matches!(node.op, Op::Late { .. }) {
-            rendered[id] = Some(late_edge(&rendered, node, (shared.clone(), id as NodeId))?);
-            continue;
-        }
-        let (chain, last) = operator(scope, id as NodeId, shared, &source, &rendered, (&readers, clock_mode))?;
+    let source = source::render(scope, shared.clone(), intake.clone());
+    let chunks = (shared.layout.processes > 1).then(|| broadcast_chunks(source.clone(), shared));
+    let (readers, rendered) = (Readers::of(&shared.plan), vec![None; shared.plan.nodes.len()]);
+    let mut graph = GraphBuilder { scope, shared, clock_mode, readers, source, chunks, rendered };
+    let mut done = vec![false; shared.plan.nodes.len()];
+    for (id, node) in (0..).zip(&shared.plan.nodes) {
+        let (chain, last) = match node.op {
+            _ if done[id as usize] => continue,
+            Op::Input(input) => (vec![id], graph.input(Some(input as usize))),
+            Op::Late { .. } => (vec![id], graph.late(id)?),
+            _ => graph.operator(id)?,
+        };
         chain.iter().for_each(|&node| done[node as usize] = true);
-        rendered[chain[chain.len() - 1] as usize] = Some(last);
+        graph.rendered[chain[chain.len() - 1] as usize] = Some(last);
     }
-    collector(scope, shared, source, rendered, &readers);
+    graph.collector(gathered);
     Ok(())
 }
 
-/// The rows of one input of the plan, chunk by chunk; `None`: the chunks alone.
-fn input_edge<'scope>(source: Stream<'scope, Tick, Vec<SourceBatch>>, input: Option<usize>) -> BatchStream<'scope> {
-    source.unary::<Batches, _, _, _>(Pipeline, "input", move |_, _| {
-        move |from, to| {
-            from.for_each(|time, data| {
-                let mut session = to.session(&time);
-                for batch in data.drain(..) {
-                    let rows = input.and_then(|input| batch.inputs[input].clone());
-                    session.give(Batch { chunk: batch.chunk, rows, late: None });
-                }
+impl<'scope> GraphBuilder<'scope, '_> {
+    /// The rows of one input of the plan, chunk by chunk; `None`: the chunks alone.
+    fn input(&self, input: Option<usize>) -> RenderedNode<'scope> {
+        let edge = flat_map(self.source.clone(), "input", move |SourceBatch { chunk, inputs }, give| {
+            give(Batch { chunk, rows: input.and_then(|input| inputs[input].clone()), late: None });
+        });
+        (edge, Spread::Local)
+    }
+
+    /// The late rows of the operator that a `late(S)` reads.
+    fn late(&self, id: NodeId) -> Result<RenderedNode<'scope>, String> {
+        let shared = self.shared.clone();
+        let of = shared.plan.nodes[id as usize].inputs.first().and_then(|of| self.rendered.get(*of as usize)?.clone());
+        let (edge, spread) = of.ok_or("a late() of the plan reads nothing")?;
+        let edge = flat_map(edge, "late", move |Batch { chunk, late, .. }, give| {
+            shared.counters.gauges.passed(id, count(&late), late.as_ref(), Lap::default());
+            give(Batch { chunk, rows: late, late: None });
+        });
+        Ok((edge, spread))
+    }
+
+    /// The inputs of a node. Of replicated ones it gets only the first copy, unless it works with each.
+    fn inputs(&self, id: NodeId) -> Result<Vec<RenderedNode<'scope>>, String> {
+        let (node, layout) = (&self.shared.plan.nodes[id as usize], self.shared.layout);
+        if node.inputs.is_empty() {
+            return Ok(vec![self.input(None)]);
+        }
+        let input = |(port, input): (usize, &NodeId)| {
+            let rendered = self.rendered[*input as usize].clone();
+            let (edge, spread) = rendered.ok_or(format!("node {id} of the plan reads one that comes after it"))?;
+            if spread != Spread::Replicated || route::take(node, &[], layout).reads_copy(&node.op, port) {
+                return Ok((edge, spread));
+            }
+            let is_first = layout.process == 0;
+            Ok((
+                flat_map(edge, "first copy", move |batch, give| is_first.then_some(batch).into_iter().for_each(give)),
+                Spread::One,
+            ))
+        };
+        node.inputs.iter().enumerate().map(input).collect()
+    }
+
+    /// The node that takes its inputs like this, those that follow it without an exchange, and where their output is.
+    fn chain(&self, id: NodeId, take: InputRouting, spreads: &[Spread]) -> Result<(OperatorChain, Spread), String> {
+        let (plan, layout) = (&self.shared.plan, self.shared.layout);
+        let (mut last, mut runners) = (id, vec![self.runner(id, take)?]);
+        let mut spread = route::spread(take, spreads);
+        while let Some(next) = self.readers.next(plan, last) {
+            let take = route::take(&plan.nodes[next as usize], &[spread], layout);
+            if take != InputRouting::InPlace && layout.peers() > 1 || spread == Spread::Replicated {
+                break;
+            }
+            runners.push(self.runner(next, take)?);
+            (last, spread) = (next, route::spread(take, &[spread]));
+        }
+        let thread = self.scope.index() - layout.first_peer();
+        let mut chain = OperatorChain::new(runners, self.shared.counters.gauges.turn_of_thread(thread));
+        if thread == 0 && (layout.process == 0 || take != InputRouting::Single) {
+            chain.begin();
+        }
+        Ok((chain, spread))
+    }
+
+    /// The operator of a node, with the state that the run begins with.
+    fn runner(&self, id: NodeId, take: InputRouting) -> Result<OperatorRunner, String> {
+        let (start, layout, peer) = (&self.shared.start, self.shared.layout, self.scope.index());
+        let context = OperatorContext::new(self.shared.clone(), id, self.clock_mode);
+        let numbering = context.numbering().filter(|_| layout.peers() == 1);
+        let sharing = take.sharing(peer, layout);
+        if let Some(operator) = start.operators.as_ref().and_then(|prepared| prepared.take(id)) {
+            return Ok(OperatorRunner::new(operator, context, numbering, sharing));
+        }
+        if let Op::View(view) = &context.node().op {
+            return Ok(OperatorRunner::new(
+                Box::new(operators::View::new(view, &context)),
+                context,
+                numbering,
+                sharing,
+            ));
+        }
+        let mut operator = operators::build(&context)?;
+        debug_assert!(operator.state_version().is_none() || context.node().op.has_state());
+        if let Some(state) = start.states.get(&id).filter(|_| take.runs_at(peer, layout)) {
+            restore(&mut *operator, &SnapshotReader::new(state, sharing.0, sharing.1), &context)?;
+        }
+        Ok(OperatorRunner::new(operator, context, numbering, sharing))
+    }
+
+    /// The operator of a node and of those that go on with what it gives; which these are.
+    fn operator(&self, id: NodeId) -> Result<(Vec<NodeId>, RenderedNode<'scope>), String> {
+        let (node, layout, peer) = (&self.shared.plan.nodes[id as usize], self.shared.layout, self.scope.index());
+        let inputs = self.inputs(id)?;
+        let spreads: Vec<Spread> = inputs.iter().map(|(_, spread)| *spread).collect();
+        let take = route::take(node, &spreads, layout);
+        let (chain, spread) = self.chain(id, take, &spreads)?;
+        let (ids, waits) = (chain.nodes().collect(), matches!(node.op, Op::Enrich(_)));
+        let is_exchanged = take != InputRouting::InPlace && layout.peers() > 1;
+        if let ([(edge, _)], false) = (inputs.as_slice(), waits || is_exchanged) {
+            return Ok((ids, (direct(edge.clone(), chain), spread)));
+        }
+        let mut expected = spreads.iter().map(|spread| if is_exchanged { spread.senders(layout) } else { 1 }).sum();
+        let addressed = (0..).zip(inputs).map(|(port, input)| address(input, port, take, chain.context()));
+        let mut mail: Vec<EnvelopeStream> = addressed.collect();
+        if let Some(chunks) = self.chunks.clone().filter(|_| is_exchanged) {
+            let runs_here = take.runs_at(peer, layout);
+            let chunks = flat_map(chunks, "own chunks", move |batch, give| {
+                runs_here.then_some(batch).into_iter().for_each(give)
             });
+            mail.push(enclose(chunks, (0, peer), false, layout));
+            expected += 1;
         }
-    })
-}
+        let mail = self.scope.concatenate(mail);
+        let align = ChunkAligner::new(spreads.len(), expected, take != InputRouting::InPlace, self.shared.start.chunk);
+        let numbering = chain.context().numbering().filter(|_| layout.peers() > 1);
+        let step = AlignedChain { chain, align, numbering, complete: VecDeque::new() };
+        let wake_for_answers = |info: OperatorInfo| {
+            if waits {
+                let waker = source::sync_activator(&self.scope, &info.address);
+                self.shared.on_credit(Box::new(move || _ = waker.activate()));
+            }
+        };
+        let edge = if is_exchanged {
+            let pact = Exchange::new(|envelope: &Envelope| envelope.to);
+            mail.unary_frontier::<Batches, _, _, _>(pact, "operator", |capability, info| {
+                wake_for_answers(info);
+                step.logic(capability)
+            })
+        } else {
+            mail.unary_frontier::<Batches, _, _, _>(Pipeline, "operator", |capability, info| {
+                wake_for_answers(info);
+                step.logic(capability)
+            })
+        };
+        Ok((ids, (edge, spread)))
+    }
 
-/// The late rows of the operator that a `late(S)` reads.
-fn late_edge<'scope>(
-    rendered: &[Option<RenderedNode<'scope>>],
-    node: &Node,
-    (shared, id): (Arc<RunState>, NodeId),
-) -> Result<RenderedNode<'scope>, String> {
-    let of = node.inputs.first().and_then(|of| rendered.get(*of as usize)).and_then(Option::as_ref);
-    let RenderedNode { edge, spread } = of.ok_or("a late() of the plan reads nothing")?;
-    let edge = edge.clone().unary::<Batches, _, _, _>(Pipeline, "late", |_, _| {
-        move |from, to| {
-            from.for_each(|time, data| {
-                let mut session = to.session(&time);
-                for Batch { chunk, late, .. } in data.drain(..) {
-                    let count = count(&late);
-                    shared.counters.gauges.passed(id, count, late.as_ref(), Lap::default());
-                    session.give(Batch { chunk, rows: late, late: None });
-                }
-            });
+    /// Leads every output, every leaf and the chunks to the collector.
+    fn collector(self, gathered: &[NodeId]) {
+        let mut inputs = CollectorInputs::new(self.shared.clone());
+        let (chunks, spread) = self.chunks.clone().map_or_else(|| self.input(None), |chunks| (chunks, Spread::All));
+        inputs.add(chunks, spread, None);
+        for (id, node) in (0..).zip(self.rendered) {
+            let Some((edge, spread)) = node else { continue };
+            let (is_output, is_gathered) = (self.shared.plan.nodes[id as usize].op.is_sink(), gathered.contains(&id));
+            if is_gathered {
+                inputs.gather(edge.clone(), spread, id);
+            }
+            // A reader in another process does not tell this one that its own part of the node is done.
+            if is_output || self.readers.is_leaf(id) || self.chunks.is_some() {
+                inputs.add(edge, spread, (is_output && !is_gathered).then_some(id));
+            }
         }
-    });
-    Ok(RenderedNode { edge, spread: *spread })
-}
-
-/// The operator of a node and of those that go on with what it gives; which these are.
-fn operator<'scope>(
-    scope: Scope<'scope, Tick>,
-    id: NodeId,
-    shared: &Arc<RunState>,
-    source: &Stream<'scope, Tick, Vec<SourceBatch>>,
-    rendered: &[Option<RenderedNode<'scope>>],
-    (readers, clock_mode): (&Readers, ClockMode),
-) -> Result<(Vec<NodeId>, RenderedNode<'scope>), String> {
-    let node = &shared.plan.nodes[id as usize];
-    let inputs = node.inputs.iter().filter_map(|&input| rendered[input as usize].as_ref());
-    let mut inputs: Vec<(BatchStream, Spread)> = inputs.map(|r| (r.edge.clone(), r.spread)).collect();
-    if inputs.len() != node.inputs.len() {
-        return Err(format!("node {id} of the plan reads one that comes after it"));
+        inputs.render(self.scope);
     }
-    if inputs.is_empty() {
-        inputs.push((input_edge(source.clone(), None), Spread::Local));
-    }
-    let spreads: Vec<Spread> = inputs.iter().map(|(_, spread)| *spread).collect();
-    let take = route::take(node, &spreads);
-    let peers = scope.peers();
-    let turns = |id, take| turns(id, shared, clock_mode, take, (scope.index(), peers));
-    let (mut ids, mut chain) = (vec![id], vec![turns(id, take)?]);
-    let mut spread = route::spread(take, &spreads);
-    while let Some(next) = readers.next(&shared.plan, ids[ids.len() - 1]) {
-        let take = route::take(&shared.plan.nodes[next as usize], &[spread]);
-        if take != InputRouting::InPlace && peers > 1 {
-            break;
-        }
-        chain.push(turns(next, take)?);
-        ids.push(next);
-        spread = route::spread(take, &[spread]);
-    }
-    let mut chain = OperatorChain(chain);
-    if scope.index() == 0 {
-        chain.begin();
-    }
-    let waits = matches!(node.op, Op::Enrich(_));
-    if let ([(edge, _)], true) = (inputs.as_slice(), !waits && (take == InputRouting::InPlace || peers == 1)) {
-        return Ok((ids, RenderedNode { edge: direct(edge.clone(), chain), spread }));
-    }
-    let senders = |spread: &Spread| if take == InputRouting::InPlace { 1 } else { spread.senders(peers) };
-    let align = ChunkAligner::new(
-        inputs.len(),
-        spreads.iter().map(senders).sum(),
-        take != InputRouting::InPlace,
-        shared.start.chunk,
-    );
-    let mail: Vec<EnvelopeStream> = inputs
-        .into_iter()
-        .enumerate()
-        .map(|(port, (edge, _))| address(edge, port as u32, take, &chain.0[0].context, peers))
-        .collect();
-    let mail = scope.concatenate(mail);
-    let numbering = chain.0[0].context.numbering().filter(|_| peers > 1);
-    let step = AlignedChain { chain, align, numbering, complete: VecDeque::new() };
-    let wake_for_answers = |info: OperatorInfo| {
-        if waits {
-            let waker = source::sync_activator(&scope, &info.address);
-            shared.on_credit(Box::new(move || _ = waker.activate()));
-        }
-    };
-    let edge = if take == InputRouting::InPlace || peers == 1 {
-        mail.unary_frontier::<Batches, _, _, _>(Pipeline, "operator", |capability, info| {
-            wake_for_answers(info);
-            step.logic(capability)
-        })
-    } else {
-        let pact = Exchange::new(|envelope: &Envelope| envelope.to);
-        mail.unary_frontier::<Batches, _, _, _>(pact, "operator", |capability, info| {
-            wake_for_answers(info);
-            step.logic(capability)
-        })
-    };
-    Ok((ids, RenderedNode { edge, spread }))
-}
-
-/// The operator of a node, with the state that the run begins with.
-fn turns(
-    id: NodeId,
-    shared: &Arc<RunState>,
-    clock_mode: ClockMode,
-    take: InputRouting,
-    peer: (usize, usize),
-) -> Result<OperatorRunner, String> {
-    let context = OperatorContext::new(shared.clone(), id, clock_mode);
-    let numbering = context.numbering().filter(|_| peer.1 == 1);
-    // Without keys all chunks go to peer 0.
-    let sharing = if take == InputRouting::Keyed { peer } else { (0, 1) };
-    if let Some(operator) = shared.start.operators.as_ref().and_then(|prepared| prepared.take(id)) {
-        return Ok(OperatorRunner::new(operator, context, numbering, sharing));
-    }
-    if let Op::View(view) = &context.node().op {
-        return Ok(OperatorRunner::new(Box::new(operators::View::new(view, &context)), context, numbering, sharing));
-    }
-    let mut operator = operators::build(&context)?;
-    debug_assert!(operator.state_version().is_none() || context.node().op.has_state());
-    let has_chunks = take == InputRouting::Keyed || peer.0 == 0;
-    if let Some(state) = shared.start.states.get(&id).filter(|_| has_chunks) {
-        restore(&mut *operator, &SnapshotReader::new(state, sharing.0, sharing.1), &context)?;
-    }
-    Ok(OperatorRunner::new(operator, context, numbering, sharing))
 }
 
 /// One input whose chunks come as they must be taken: no envelopes, nothing to align.
@@ -229,54 +241,6 @@ fn direct<'scope>(edge: BatchStream<'scope>, mut chain: OperatorChain) -> BatchS
             }
         }
     })
-}
-
-/// Puts batches into envelopes for the peers that take them.
-fn address<'scope>(
-    edge: BatchStream<'scope>,
-    port: u32,
-    take: InputRouting,
-    context: &OperatorContext,
-    peers: usize,
-) -> EnvelopeStream<'scope> {
-    let key = route::key(context.plan(), context.node, port as usize);
-    let mut keys = (take == InputRouting::Keyed && peers > 1)
-        .then(|| operators::KeyEvaluator::of_port(&key, port as usize, context));
-    let numbering = context.numbering().filter(|_| keys.is_some());
-    let shared = context.shared.clone();
-    edge.unary::<Envelopes, _, _, _>(Pipeline, "address", move |_, _| {
-        move |from, to| {
-            from.for_each(|time, data| {
-                let mut session = to.session(&time);
-                for batch in data.drain(..) {
-                    let Some(keys) = &mut keys else {
-                        session.give(Envelope { port, to: 0, batch: Batch { late: None, ..batch }, places: None });
-                        continue;
-                    };
-                    let rows = batch.rows;
-                    let places = numbering.as_ref().zip(rows.as_ref());
-                    let places = places.map(|(order, rows)| Arc::new(arrival::places(order, port as usize, rows)));
-                    let parts = shared.guard(|| "the exchange".into(), || scatter(keys, rows, peers));
-                    let mut parts = parts.unwrap_or_default().into_iter();
-                    for to in 0..peers as u64 {
-                        let batch = Batch { chunk: batch.chunk.clone(), rows: parts.next().flatten(), late: None };
-                        session.give(Envelope { port, to, batch, places: places.clone() });
-                    }
-                }
-            });
-        }
-    })
-}
-
-/// Splits rows by the bin of their key.
-fn scatter(keys: &mut operators::KeyEvaluator, rows: Option<Rows>, peers: usize) -> Vec<Option<Rows>> {
-    let Some(rows) = rows else { return Vec::new() };
-    let columns = keys.of(&rows);
-    let mut parts = vec![Vec::new(); peers];
-    for (row, hash) in columns.hashes.iter().enumerate() {
-        parts[snapshot::peer(snapshot::bin(*hash), peers)].push(row as u32);
-    }
-    parts.into_iter().map(|part| rows.clone().select(&part)).collect()
 }
 
 /// A chain whose chunks have to be put together, or into order, first.
@@ -301,7 +265,10 @@ impl AlignedChain {
     ) -> impl FnMut((&mut InputHandle<P>, &Frontier), &mut OutputHandle<'_>) {
         let mut capability = Some(capability);
         move |(from, frontier), to| {
-            from.for_each(|_, data| data.drain(..).for_each(|envelope| self.align.push(envelope)));
+            from.for_each(|_, data| {
+                let pushed = data.drain(..).try_for_each(|envelope| self.align.push(envelope));
+                pushed.unwrap_or_else(|error| self.chain.context().shared.fail(error.to_string()));
+            });
             if let Some(capability) = &mut capability {
                 while let Some(CompleteChunk { chunk, ports, places }) = self.align.pop() {
                     let mut ports: Vec<Option<Rows>> = ports.into_iter().map(Rows::in_order).collect();
@@ -327,74 +294,4 @@ impl AlignedChain {
             }
         }
     }
-}
-
-/// Leads every output, every leaf and the source to the collector at peer 0.
-fn collector<'scope>(
-    scope: Scope<'scope, Tick>,
-    shared: &Arc<RunState>,
-    source: Stream<'scope, Tick, Vec<SourceBatch>>,
-    rendered: Vec<Option<RenderedNode<'scope>>>,
-    readers: &Readers,
-) {
-    let peers = scope.peers();
-    let plan = &shared.plan;
-    let mut nodes: Vec<Option<NodeId>> = vec![None];
-    let mut mail = vec![enclose(input_edge(source, None), 0, false)];
-    let mut expected = 1;
-    for (id, node) in (0..).zip(rendered) {
-        let Some(node) = node else { continue };
-        let output = plan.nodes[id as usize].op.is_sink();
-        if output || readers.is_leaf(id) {
-            mail.push(enclose(node.edge, nodes.len() as u32, output));
-            nodes.push(output.then_some(id));
-            expected += node.spread.senders(peers);
-        }
-    }
-    let mut collector = Collector::new(nodes, expected, shared.clone());
-    let mail = scope.concatenate(mail);
-    let of_collector = shared.clone();
-    let logic = move |data: &mut Vec<Envelope>| {
-        of_collector.guard(|| "an output".into(), || data.drain(..).for_each(|envelope| collector.push(envelope)));
-    };
-    if peers == 1 {
-        finish(mail, Pipeline, shared.clone(), logic);
-    } else {
-        finish(mail, Exchange::new(|envelope: &Envelope| envelope.to), shared.clone(), logic);
-    }
-}
-
-fn finish<'scope, P>(
-    mail: EnvelopeStream<'scope>,
-    pact: P,
-    shared: Arc<RunState>,
-    mut logic: impl FnMut(&mut Vec<Envelope>) + 'static,
-) where
-    P: timely::dataflow::channels::pact::ParallelizationContract<Tick, Vec<Envelope>>,
-{
-    let mut open = true;
-    mail.unary_frontier::<Batches, _, _, _>(pact, "collect", move |_, _| {
-        move |(from, frontier), _| {
-            from.for_each(|_, data| logic(data));
-            if open && frontier.is_empty() {
-                open = false;
-                shared.come_through();
-            }
-        }
-    });
-}
-
-fn enclose<'scope>(edge: BatchStream<'scope>, port: u32, with_rows: bool) -> EnvelopeStream<'scope> {
-    edge.unary::<Envelopes, _, _, _>(Pipeline, "enclose", move |_, _| {
-        move |from, to| {
-            from.for_each(|time, data| {
-                let mut session = to.session(&time);
-                for mut batch in data.drain(..) {
-                    batch.rows = batch.rows.filter(|_| with_rows);
-                    batch.late = None;
-                    session.give(Envelope { port, to: 0, batch, places: None });
-                }
-            });
-        }
-    })
 }

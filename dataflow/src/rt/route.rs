@@ -1,10 +1,10 @@
 //! Where a node runs and how its inputs get there.
 //!
-//! A node's output is *local* (each chunk is at the peer that decoded it), at *all* peers (each has a part of every chunk)
-//! or at *one* (peer 0 has it all). Operators without state run where their input is; keyed ones at all peers behind an
-//! exchange on the key; those over the whole stream at one.
+//! Operators without state run where their input is, keyed ones at all peers behind an exchange on the key, and those over
+//! the whole stream at peer 0. With several processes, each has a copy of every table, and looks up its own rows in it.
 
-use rarog_lang::plan::{Distribution, Expr, Node, NodeId, Plan};
+use super::layout::PeerLayout;
+use rarog_lang::plan::{Distribution, Expr, Node, NodeId, Op, Plan};
 
 /// Which peers hold the rows of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,33 +15,102 @@ pub enum Spread {
     All,
     /// Peer 0.
     One,
+    /// The first peer of every process a part.
+    PerProcess,
+    /// The first peer of every process a copy.
+    Replicated,
 }
 
 impl Spread {
     /// Envelopes per chunk that one consumer peer gets when all of an output goes to it.
-    pub fn senders(self, peers: usize) -> usize {
-        if self == Spread::All { peers } else { 1 }
+    pub fn senders(self, layout: PeerLayout) -> usize {
+        match self {
+            Spread::All => layout.peers(),
+            Spread::PerProcess => layout.processes,
+            Spread::Local | Spread::One | Spread::Replicated => 1,
+        }
+    }
+
+    /// The peers of this process that have a batch of every chunk.
+    pub fn local_senders(self, layout: PeerLayout) -> usize {
+        match self {
+            Spread::Local => 0,
+            Spread::All => layout.threads,
+            Spread::One => usize::from(layout.process == 0),
+            Spread::PerProcess | Spread::Replicated => 1,
+        }
     }
 }
 
-/// How a node takes its inputs.
+/// How a node takes its inputs. Except in place, it takes chunks in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InputRouting {
-    /// Where they are; chunks in any order.
+    /// Where they are.
     InPlace,
-    /// By the hash of the key, chunks in order.
+    /// By the hash of the key.
     Keyed,
-    /// Everything at peer 0, chunks in order.
+    /// Everything at peer 0.
     Single,
+    /// At the first peer of the process where they are.
+    PerProcess,
+    /// Everything at the first peer of every process.
+    Replicated,
+}
+
+impl InputRouting {
+    /// The distance between the peers that get chunks.
+    fn stride(self, layout: PeerLayout) -> usize {
+        match self {
+            InputRouting::InPlace | InputRouting::Keyed => 1,
+            InputRouting::Single => layout.peers(),
+            InputRouting::PerProcess | InputRouting::Replicated => layout.threads,
+        }
+    }
+
+    /// The peers that get chunks.
+    pub fn peers(self, layout: PeerLayout) -> impl Iterator<Item = usize> {
+        (0..layout.peers()).step_by(self.stride(layout))
+    }
+
+    pub fn runs_at(self, peer: usize, layout: PeerLayout) -> bool {
+        peer.is_multiple_of(self.stride(layout))
+    }
+
+    /// The index of a peer among those that divide the operator's state by bins, and their number.
+    pub fn sharing(self, peer: usize, layout: PeerLayout) -> (usize, usize) {
+        match self {
+            InputRouting::Keyed => (peer, layout.peers()),
+            InputRouting::PerProcess => (layout.process, layout.processes),
+            InputRouting::InPlace | InputRouting::Single | InputRouting::Replicated => (0, 1),
+        }
+    }
+
+    /// Returns whether an input port reads the local copy of a replicated node.
+    pub fn reads_copy(self, op: &Op, port: usize) -> bool {
+        self == InputRouting::Replicated || matches!((op, port), (Op::Lookup(_), 1))
+    }
+}
+
+/// Returns whether every process runs an operator on all of its input.
+pub fn is_replicated(op: &Op) -> bool {
+    matches!(op, Op::Table(_) | Op::View(_) | Op::Changes(_))
 }
 
 /// How this node takes its inputs, given where they are.
-pub fn take(node: &Node, inputs: &[Spread]) -> InputRouting {
+pub fn take(node: &Node, inputs: &[Spread], layout: PeerLayout) -> InputRouting {
+    let is_split = |spread: &Spread| matches!(spread, Spread::All | Spread::PerProcess);
+    let is_distributed = layout.processes > 1;
     match node.op.properties().distribution {
+        _ if is_distributed && is_replicated(&node.op) => InputRouting::Replicated,
+        _ if is_distributed && matches!(node.op, Op::Lookup(_) | Op::Enrich(_)) => InputRouting::PerProcess,
         Distribution::ByKey(_) => InputRouting::Keyed,
         Distribution::Single => InputRouting::Single,
-        Distribution::WholeChunks if inputs.iter().any(|s| *s != inputs[0]) || inputs.first() == Some(&Spread::All) => {
-            InputRouting::Single
+        Distribution::WholeChunks if inputs.iter().any(|spread| *spread != inputs[0] || is_split(spread)) => {
+            if is_distributed {
+                InputRouting::PerProcess
+            } else {
+                InputRouting::Single
+            }
         }
         Distribution::WholeChunks | Distribution::Anywhere => InputRouting::InPlace,
     }
@@ -64,5 +133,18 @@ pub fn spread(take: InputRouting, inputs: &[Spread]) -> Spread {
         InputRouting::InPlace => inputs.first().copied().unwrap_or(Spread::Local),
         InputRouting::Keyed => Spread::All,
         InputRouting::Single => Spread::One,
+        InputRouting::PerProcess => Spread::PerProcess,
+        InputRouting::Replicated => Spread::Replicated,
     }
+}
+
+/// Returns for each node whether rows can reach it in another process than the one that read their record.
+pub fn leaves_process(plan: &Plan) -> Vec<bool> {
+    let layout = PeerLayout { process: 0, processes: 2, threads: 1 };
+    let mut leaves: Vec<bool> = Vec::with_capacity(plan.nodes.len());
+    for node in &plan.nodes {
+        let moves = !matches!(take(node, &[], layout), InputRouting::InPlace | InputRouting::PerProcess);
+        leaves.push(moves || node.inputs.iter().any(|input| leaves[*input as usize]));
+    }
+    leaves
 }

@@ -12,7 +12,7 @@ use crate::operators::key_times;
 use crate::run_state::{DeadRecord, RecordRemark, RunState};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use timely::container::CapacityContainerBuilder;
 use timely::dataflow::operators::generic::operator::source;
 use timely::dataflow::{Scope, Stream};
@@ -20,6 +20,8 @@ use timely::scheduling::SyncActivator;
 
 /// Chunks under way per peer.
 const CHUNKS_IN_FLIGHT_PER_PEER: u64 = 4;
+/// A timer that is already set serves one that is due up to this much earlier.
+const TIMER_SLACK: Duration = Duration::from_millis(1);
 
 pub struct DecodedChunk {
     pub chunk: Chunk,
@@ -63,13 +65,15 @@ pub enum PullResult {
     Chunk(Box<dyn FnOnce() -> DecodedChunk + Send>),
     /// No data is available. The wakers are called when some arrives.
     Pending,
+    /// Like `Pending`, and the peer also pulls again after this time.
+    Later(Duration),
     /// The input has ended.
     End,
 }
 
 /// A source of chunks, such as a file, standard input or brokers.
 pub trait Intake: Send + Sync {
-    /// Returns the next chunk. Chunks are numbered from 0 without gaps.
+    /// Returns the next chunk. The chunks of all processes together are numbered without gaps.
     fn pull(&self) -> PullResult;
     /// Registers a callback that wakes a peer after [`PullResult::Pending`].
     fn on_data(&self, wake: Box<dyn Fn() + Send + Sync>);
@@ -111,18 +115,17 @@ fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> Sou
 /// Builds the source operator of one peer.
 pub fn render<'scope>(
     scope: Scope<'scope, Tick>,
-    peers: usize,
     shared: Arc<RunState>,
     intake: Arc<dyn Intake>,
 ) -> Stream<'scope, Tick, Vec<SourceBatch>> {
-    let limit = CHUNKS_IN_FLIGHT_PER_PEER * peers as u64;
+    let limit = CHUNKS_IN_FLIGHT_PER_PEER * shared.layout.threads as u64;
     source::<_, CapacityContainerBuilder<Vec<SourceBatch>>, _, _>(scope, "source", move |capability, info| {
         let activator = scope.activator_for(info.address.clone());
         let wake = sync_activator(&scope, &info.address);
         let waker = sync_activator(&scope, &info.address);
         intake.on_data(Box::new(move || _ = wake.activate()));
         shared.on_credit(Box::new(move || _ = waker.activate()));
-        let mut capability = Some(capability);
+        let (mut capability, mut timer) = (Some(capability), None::<Instant>);
         move |output| {
             let Some(current) = capability.as_mut() else { return };
             if shared.failed() {
@@ -136,7 +139,8 @@ pub fn render<'scope>(
                 PullResult::Chunk(decode) => {
                     let decoded = shared.guard(|| "decoding".into(), || decoded_into(&shared, decode));
                     let Some(batch) = decoded else { return };
-                    if let Some(&clock) = batch.chunk.clocks.last() {
+                    // Each change of a capability is broadcast, and only the end of the input depends on the frontier.
+                    if let Some(&clock) = batch.chunk.clocks.last().filter(|_| shared.layout.processes == 1) {
                         let tick = Tick::at(clock);
                         if tick > *current.time() {
                             current.downgrade(&tick);
@@ -146,6 +150,14 @@ pub fn render<'scope>(
                     activator.activate();
                 }
                 PullResult::Pending => shared.return_credit(),
+                PullResult::Later(delay) => {
+                    shared.return_credit();
+                    let due = Instant::now() + delay;
+                    if timer.is_none_or(|timer| timer <= Instant::now() || due + TIMER_SLACK < timer) {
+                        timer = Some(due);
+                        activator.activate_after(delay);
+                    }
+                }
                 PullResult::End => {
                     shared.return_credit();
                     capability = None;

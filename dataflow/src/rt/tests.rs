@@ -344,6 +344,10 @@ struct Seen {
 }
 
 impl RecordObserver for Seen {
+    fn nodes(&self) -> &[NodeId] {
+        &[]
+    }
+
     fn see(&self, node: u32, rows: &Rows) {
         *self.rows.lock().entry(node).or_default() += rows.len() as u64;
     }

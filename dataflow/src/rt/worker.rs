@@ -291,7 +291,8 @@ impl Pipelines {
     fn install(&mut self, job: PipelineJob, end: Arc<RunOutcome>) {
         let shared = Arc::new(job.begin(self.changes.clone(), &end));
         let number = self.worker.next_dataflow_index();
-        let built = self.worker.dataflow::<Tick, _, _>(|scope| render(scope, &shared, &job.intake, job.clock_mode));
+        let built =
+            self.worker.dataflow::<Tick, _, _>(|scope| render(scope, &shared, &job.intake, job.clock_mode, &[]));
         if let Err(reason) = built {
             shared.fail(reason);
         }

@@ -4,6 +4,7 @@ use super::SnapshotWriter;
 use super::bytes::SnapshotError;
 use rarog_lang::plan::NodeId;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 /// The serialized state of one operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,6 +46,18 @@ impl OperatorState {
             }
         }
         state
+    }
+
+    /// Adds the part of another process.
+    pub fn merge(&mut self, part: OperatorState) {
+        self.since = self.since.into_iter().chain(part.since).min();
+        self.is_partial |= part.is_partial;
+        for (bin, bytes) in part.bins {
+            match self.bins.entry(bin) {
+                Entry::Vacant(vacant) => _ = vacant.insert(bytes),
+                Entry::Occupied(known) => known.into_mut().extend(bytes),
+            }
+        }
     }
 
     /// Returns the size of the contents in bytes.

@@ -10,10 +10,14 @@
 use crate::delivery::output_id::{OutputCause, OutputId, ProducerIdentity, output};
 use crate::delivery::progress::ChunkOrigin;
 use rarog_connectors::message::Message;
-use rarog_dataflow::batch::{Rows, phase};
+use rarog_dataflow::batch::{RecordCause, Rows, phase};
+use rarog_dataflow::result_rank::ResultRank;
+use rarog_dataflow::rt::DecodedChunk;
+use rarog_dataflow::text::{TextChunk, TextSyntax};
 use rarog_lang::plan::{NodeId, Op, Plan, Window};
 use rarog_lang::value::Value;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub fn has_timer(plan: &Plan) -> bool {
@@ -73,6 +77,10 @@ pub struct OutputIds<'c> {
     last: Option<(u64, OutputId, u64)>,
     /// How many rows other causes have had.
     counts: HashMap<CauseKey, u64>,
+    /// Whether other workers have outputs of the same chunk and node, which are not counted here.
+    is_divided: bool,
+    /// By record; they replace the origin.
+    sent_causes: Option<&'c [RecordCause]>,
 }
 
 /// Tells causes apart.
@@ -93,12 +101,32 @@ impl<'c> OutputIds<'c> {
         (origin, source): (&'c ChunkOrigin, u32),
         causes: &'c [u64],
     ) -> OutputIds<'c> {
-        OutputIds { identity, node, firing, origin, causes, source, last: None, counts: HashMap::new() }
+        OutputIds {
+            identity,
+            node,
+            firing,
+            origin,
+            causes,
+            source,
+            last: None,
+            counts: HashMap::new(),
+            is_divided: false,
+            sent_causes: None,
+        }
+    }
+
+    /// For a pipeline on several workers, with the causes that came with the chunk.
+    pub fn divided(self, sent_causes: Option<&'c [RecordCause]>) -> OutputIds<'c> {
+        OutputIds { is_divided: true, sent_causes, ..self }
     }
 
     /// Returns the id of a row. Rows must be requested in order.
     pub fn next(&mut self, rows: &Rows, row: usize, content: &[u8]) -> OutputId {
-        let mark = self.mark(rows, row, content);
+        let mark = match self.mark(rows, row, content) {
+            window @ CauseKey::Window(..) => window,
+            mark if self.is_divided => CauseKey::Content(self.divided_cause(mark, rows, row)),
+            mark => mark,
+        };
         let (cause, index) = match (mark, self.last) {
             (CauseKey::Record(record), Some((last, cause, index))) if last == record => (cause, index + 1),
             (CauseKey::Record(_), _) => (self.cause(mark), 0),
@@ -124,13 +152,31 @@ impl<'c> OutputIds<'c> {
                 let revision = if let Some(Value::Int(number)) = revision { number } else { 0 };
                 CauseKey::Window(rank[row].in_firing(), rows.time[row], revision)
             }
-            _ if fired || self.is_nobodys(row) => CauseKey::Content(self.identity.content(rows.time[row], content)),
+            _ if fired || self.is_nobodys(rows, row) => {
+                CauseKey::Content(self.identity.content(rows.time[row], content))
+            }
             _ => CauseKey::Record(self.causes[row]),
         }
     }
 
+    /// Tells a row apart from those with the same cause on other workers.
+    fn divided_cause(&self, mark: CauseKey, rows: &Rows, row: usize) -> OutputId {
+        let rank = ResultRank::of(rows, row);
+        let (cause, rank) = match (mark, self.sent_causes) {
+            (CauseKey::Record(_), Some(sent)) => {
+                (sent[(rows.pos[row] >> phase::BITS) as usize].into(), rank.fingerprint(0))
+            }
+            (CauseKey::Record(_), None) => (self.cause(mark), rank.fingerprint(0)),
+            _ => (self.cause(mark), rank.in_firing()),
+        };
+        cause.nth(rank)
+    }
+
     /// Did no record of the chunk cause the row?
-    fn is_nobodys(&self, row: usize) -> bool {
+    fn is_nobodys(&self, rows: &Rows, row: usize) -> bool {
+        if let Some(sent) = self.sent_causes {
+            return rows.pos[row] >> phase::BITS >= sent.len() as u64;
+        }
         match self.origin {
             ChunkOrigin::Messages(messages) => self.causes[row] >= messages.len() as u64,
             ChunkOrigin::Positions => false,
@@ -146,17 +192,45 @@ impl<'c> OutputIds<'c> {
                 OutputCause::Window { operator, key, end, revision }
             }
             CauseKey::Record(index) => match self.origin {
-                ChunkOrigin::Messages(messages) => match &messages[index as usize] {
-                    Message { position: Some(position), topic, payload, .. } => {
-                        OutputCause::Message { topic, id: position.id(), payload }
-                    }
-                    Message { position: None, .. } => OutputCause::Once(ONCE.fetch_add(1, Ordering::Relaxed)),
-                },
+                ChunkOrigin::Messages(messages) => of_message(&messages[index as usize]),
                 _ => OutputCause::Position { source: self.source, position: index },
             },
         };
         self.identity.cause(cause)
     }
+}
+
+fn unique<'m>() -> OutputCause<'m> {
+    OutputCause::Once(ONCE.fetch_add(1, Ordering::Relaxed))
+}
+
+fn of_message(Message { position, topic, payload, .. }: &Message) -> OutputCause<'_> {
+    position.as_ref().map_or_else(unique, |position| OutputCause::Message { topic, id: position.id(), payload })
+}
+
+/// Returns the cause of each record, given the index of its message.
+pub fn of_messages(identity: ProducerIdentity, messages: &[Message], of_records: &[u32]) -> Arc<Vec<RecordCause>> {
+    let records = |of_one: &[u32]| {
+        let cause = identity.cause(of_message(&messages[of_one[0] as usize]));
+        (0..of_one.len() as u64).map(move |record| cause.nth(record).into())
+    };
+    Arc::new(of_records.chunk_by(PartialEq::eq).flat_map(records).collect())
+}
+
+/// Returns the cause of each record of a chunk that has the records of several files: its file, offset and bytes.
+pub fn of_mixed_records(identity: ProducerIdentity, part: &TextChunk, decoded: &DecodedChunk) -> Arc<Vec<RecordCause>> {
+    let sources = if let TextSyntax::Mixed(sources) = &part.syntax { &sources[..] } else { &[] };
+    let dead: HashSet<u64> = decoded.dead.iter().map(|dead| dead.index).collect();
+    let cause = |index: usize| {
+        let start = index.checked_sub(1).map_or(0, |before| part.ends[before] as usize);
+        let (source, payload) = (&sources[index], &part.text[start..part.ends[index] as usize]);
+        OutputCause::Message { topic: &source.file.name, id: source.position, payload }
+    };
+    let mut causes: Vec<_> = (0..sources.len()).filter(|index| !dead.contains(&(*index as u64))).map(cause).collect();
+    if causes.len() != decoded.chunk.clocks.len() {
+        causes = decoded.chunk.clocks.iter().map(|_| unique()).collect();
+    }
+    Arc::new(causes.into_iter().map(|cause| identity.cause(cause).into()).collect())
 }
 
 #[cfg(test)]

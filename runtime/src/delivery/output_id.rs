@@ -4,8 +4,9 @@
 //! id = hash128(pipeline, incarnation, cause, output node, index among the outputs of that cause and node)
 //! ```
 //! Pure. Invariant: an id depends on nothing but these, in particular not on where chunks were cut, on the number of
-//! workers or on the process.
+//! threads or on the process.
 
+use rarog_dataflow::batch::RecordCause;
 use rarog_lang::hash::hash128;
 use rarog_lang::plan::NodeId;
 use std::hash::{BuildHasher, RandomState};
@@ -19,6 +20,23 @@ impl OutputId {
     /// Formats the id as 32 hexadecimal digits.
     pub fn text(self) -> String {
         format!("{:016x}{:016x}", self.0, self.1)
+    }
+
+    /// Derives the cause of one of several parts. That of the first is the same.
+    pub fn nth(self, part: u64) -> OutputId {
+        if part == 0 { self } else { mix(&[self.0, self.1, 6, part, 0]) }
+    }
+}
+
+impl From<OutputId> for RecordCause {
+    fn from(OutputId(high, low): OutputId) -> RecordCause {
+        RecordCause(u128::from(high) << 64 | u128::from(low))
+    }
+}
+
+impl From<RecordCause> for OutputId {
+    fn from(RecordCause(cause): RecordCause) -> OutputId {
+        OutputId((cause >> 64) as u64, cause as u64)
     }
 }
 

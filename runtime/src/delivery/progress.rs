@@ -7,7 +7,7 @@
 //! Invariant: a message is acknowledged only after its chunk is complete and all its outputs are confirmed or
 //! dead-lettered. With periodic checkpoints, a checkpoint that covers it must also be stored.
 
-use crate::checkpoint::{Checkpoints, SeenMessages};
+use crate::checkpoint::SeenMessages;
 use crate::delivery::acknowledgements::OutputTag;
 use crate::delivery::hold::{DeliveryHold, DeliveryRelease};
 use parking_lot::{Mutex, MutexGuard};
@@ -39,6 +39,19 @@ struct DeliveryState {
     taken: BTreeMap<u64, Vec<Receipt>>,
     /// The number, inlet and origin of each incomplete chunk, in order.
     origins: VecDeque<(u64, u32, ChunkOrigin)>,
+    /// The first chunk that is not registered.
+    next: u64,
+}
+
+impl DeliveryState {
+    /// Registers the chunks before `seq` that are missing. Other workers have read them.
+    fn open_until(&mut self, seq: u64) {
+        while self.next < seq {
+            self.hold.open(self.next, Vec::new(), |_| false);
+            self.origins.push_back((self.next, 0, ChunkOrigin::Time));
+            self.next += 1;
+        }
+    }
 }
 
 /// Tracks the messages between intake and acknowledgement. Sources and tasks are called without holding its lock.
@@ -52,16 +65,16 @@ pub struct DeliveryProgress {
 
 impl Default for DeliveryProgress {
     fn default() -> DeliveryProgress {
-        DeliveryProgress::starting_at(0, None, Vec::new())
+        DeliveryProgress::starting_at(0, false, Vec::new())
     }
 }
 
 impl DeliveryProgress {
-    /// `chunk` is the number of the first chunk. With periodic checkpoints, acknowledgements wait for
+    /// `chunk` is the number of the first chunk. With `holds_receipts`, acknowledgements wait for
     /// [`DeliveryProgress::stored`]. `seen`: by inlet, the messages that an earlier run had received.
-    pub fn starting_at(chunk: u64, checkpoints: Option<&Checkpoints>, seen: Vec<SeenMessages>) -> DeliveryProgress {
-        let hold = DeliveryHold::starting_at(chunk, checkpoints.is_some_and(|checkpoints| !checkpoints.is_at_end()));
-        let inner = DeliveryState { hold, taken: BTreeMap::new(), origins: VecDeque::new() };
+    pub fn starting_at(chunk: u64, holds_receipts: bool, seen: Vec<SeenMessages>) -> DeliveryProgress {
+        let hold = DeliveryHold::starting_at(chunk, holds_receipts);
+        let inner = DeliveryState { hold, taken: BTreeMap::new(), origins: VecDeque::new(), next: chunk };
         DeliveryProgress { inner: Mutex::new(inner), sources: OnceLock::new(), seen_before: seen }
     }
 
@@ -113,6 +126,8 @@ impl DeliveryProgress {
             ChunkOrigin::Positions | ChunkOrigin::Time => Vec::new(),
         };
         let mut inner = self.lock();
+        inner.open_until(seq);
+        inner.next = seq + 1;
         inner.hold.open(seq, receipts, |(_, receipt)| *receipt != Receipt::NONE);
         inner.origins.push_back((seq, inlet, origin));
     }
@@ -122,9 +137,11 @@ impl DeliveryProgress {
         self.lock().hold.acks.records(seq, messages);
     }
 
-    /// The origin of the oldest incomplete chunk, which is the next that the host completes.
-    pub fn origin(&self) -> ChunkOrigin {
-        self.lock().origins.front().map_or(ChunkOrigin::Time, |(_, _, origin)| origin.clone())
+    /// The origin of `seq`, which must be the oldest incomplete chunk.
+    pub fn origin(&self, seq: u64) -> ChunkOrigin {
+        let mut inner = self.lock();
+        inner.open_until(seq + 1);
+        inner.origins.front().map_or(ChunkOrigin::Time, |(_, _, origin)| origin.clone())
     }
 
     /// The inlet of an unusable record, and its message if it came from one.
@@ -205,7 +222,7 @@ mod tests {
     #[test]
     fn what_an_earlier_run_had_taken_in_is_known_until_there_are_sources() {
         let seen = [vec![7, 1, 8, 2], vec![1, 3]].map(SeenMessages::from_bytes).to_vec();
-        let progress = DeliveryProgress::starting_at(5, None, seen.clone());
+        let progress = DeliveryProgress::starting_at(5, false, seen.clone());
         progress.taken(5, Vec::new());
         assert_eq!(progress.seen(5), seen);
         progress.connect(vec![None, None]);

@@ -12,6 +12,8 @@
 //! Invariant: an active source is never marked, so a watermark may lag behind the definition but not run ahead of it.
 
 use crate::checkpoint::{LivePosition, SourcePosition};
+use crate::distributed::Member;
+use crate::distributed::shares::{ShareProgress, SourceReport};
 use rarog_connectors::connector::Backlog;
 use rarog_dataflow::batch::IdleClock;
 use rarog_dataflow::clock::NEVER;
@@ -62,8 +64,10 @@ struct SourceClock {
     latest_chunk: u64,
     is_untimed: bool,
     resumed: Option<ResumedSilence>,
-    /// Whether it has a partition that is not idle.
-    has_active_partition: bool,
+    /// Whether it has a partition that is not idle; `None` unless its partitions have clocks.
+    has_active_partition: Option<bool>,
+    /// Whether another member reads it. It then counts as ended here, until events are injected.
+    is_remote: bool,
 }
 
 impl SourceClock {
@@ -101,7 +105,7 @@ impl SourceClock {
 }
 
 /// The event-time status of a source.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 pub struct ClockStatus {
     /// The largest event time so far.
     pub clock: Option<i64>,
@@ -162,7 +166,8 @@ impl SourceClocks {
             latest_chunk: 0,
             is_untimed: false,
             resumed: None,
-            has_active_partition: false,
+            has_active_partition: None,
+            is_remote: false,
         };
         let by_event_time = plan.nodes.iter().any(|node| node.op.goes_by_watermark());
         let timers = plan.nodes.iter().filter_map(|node| match &node.op {
@@ -184,7 +189,7 @@ impl SourceClocks {
     fn mark(&self, source: &SourceClock, now: Instant) -> IdleClock {
         match source.clock {
             _ if source.ended => IdleClock::Idle,
-            _ if source.has_active_partition => IdleClock::Active,
+            _ if source.has_active_partition == Some(true) => IdleClock::Active,
             _ if source.is_at_wall_clock(self.is_held) => IdleClock::AtWallClock(self.wall(now)),
             _ if now < source.idle_since() => IdleClock::Active,
             Some(clock) if source.is_silent(now, self.is_held) => {
@@ -192,6 +197,42 @@ impl SourceClocks {
             }
             _ => IdleClock::Idle,
         }
+    }
+
+    /// Leaves the sources that a member does not read, and the timers unless it is the primary, to the other members.
+    pub(crate) fn keep_those_of(&mut self, member: &Member) {
+        for (source, reader) in self.sources.iter_mut().zip(&member.units.sources) {
+            source.is_remote = !reader.includes(member.layout.process);
+            source.ended = source.is_remote;
+        }
+        self.timers.retain(|_| member.is_primary());
+    }
+
+    /// Returns what the primary needs to know of each source, apart from its backlog.
+    pub(crate) fn reports(&self, now: Instant) -> impl Iterator<Item = Option<SourceReport>> {
+        self.sources.iter().map(move |source| {
+            let is_reading = match source.has_active_partition {
+                Some(is_active) => is_active || source.is_behind,
+                None => source.undecoded > 0 || now < source.idle_since() || !source.is_silent(now, self.is_held),
+            };
+            let progress = match (source.ended && source.undecoded == 0, is_reading || source.ended) {
+                (true, _) => ShareProgress::Exhausted,
+                (false, true) => ShareProgress::Reading,
+                (false, false) => ShareProgress::Silent,
+            };
+            let mark = if source.undecoded > 0 { IdleClock::Active } else { self.mark(source, now) };
+            (!(source.is_remote && source.ended)).then_some(SourceReport {
+                mark,
+                clock: source.clock,
+                progress,
+                backlog_end: None,
+            })
+        })
+    }
+
+    /// Returns the largest event time of a source.
+    pub fn clock(&self, source: u32) -> Option<i64> {
+        self.sources.get(source as usize)?.clock
     }
 
     /// Converts an instant to wall-clock time in ns. For the instant of the last chunk, it is exactly that chunk's time.
@@ -273,6 +314,7 @@ impl SourceClocks {
             if let Some(resumed) = &mut source.resumed {
                 resumed.before += now.saturating_duration_since(source.last);
             }
+            source.ended &= !source.is_remote;
             source.last = now;
             source.undecoded += 1;
         }
@@ -290,13 +332,16 @@ impl SourceClocks {
 
     /// Records that a source has connected or disconnected.
     pub fn connected(&mut self, source: u32, is_connected: bool, now: Instant) {
-        if let Some(source) = self.sources.get_mut(source as usize) {
+        if let Some(source) = self.sources.get_mut(source as usize).filter(|source| !source.is_remote) {
             source.heard_since = is_connected.then(|| source.heard_since.unwrap_or(now));
         }
     }
 
     pub fn set_has_active_partition(&mut self, source: u32, is_active: bool) {
-        self.sources.get_mut(source as usize).into_iter().for_each(|source| source.has_active_partition = is_active);
+        self.sources
+            .get_mut(source as usize)
+            .into_iter()
+            .for_each(|source| source.has_active_partition = Some(is_active));
     }
 
     /// Records that consumption of the sources is paused or resumed.
@@ -371,16 +416,9 @@ impl SourceClocks {
         marks.iter().any(|mark| *mark != IdleClock::Active).then(|| Arc::new(marks))
     }
 
-    /// Returns the source to attribute an empty chunk to: an active source, whose clock it does not move, or else the
-    /// most advanced one.
+    /// Returns the source to attribute an empty chunk to.
     pub fn active_source(&self, now: Instant) -> u32 {
-        let rank = |source: &SourceClock| match self.mark(source, now) {
-            IdleClock::Active => (3, 0),
-            IdleClock::AtWallClock(_) => (2, 0),
-            IdleClock::RunsOn(clock) => (1, clock),
-            IdleClock::Idle => (0, 0),
-        };
-        let best = self.sources.iter().enumerate().max_by_key(|(_, source)| rank(source));
+        let best = self.sources.iter().enumerate().max_by_key(|(_, source)| self.mark(source, now).rank());
         best.map_or(0, |(index, _)| index as u32)
     }
 

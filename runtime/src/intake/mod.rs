@@ -16,12 +16,16 @@ mod replies;
 mod routing;
 mod tables;
 pub mod ticker;
+mod tickets;
 
 pub use observers::{IntakeObservers, ObservedChunk, ObservedRecords};
 pub use reinjection::{InjectionTarget, ReinjectedMessage};
 
 use crate::checkpoint::{Checkpoints, InputPosition, LivePosition};
+use crate::delivery::causes::{of_messages, of_mixed_records};
+use crate::delivery::output_id::ProducerIdentity;
 use crate::delivery::progress::{ChunkOrigin, DeliveryProgress};
+use crate::distributed::Member;
 use crate::intake::clocks::{ClockStatus, SourceClocks};
 use crate::pipeline::options::ChangeHook;
 use crate::source::{ChunkBody, MessageEnvelope, OpenSource, TextRecords};
@@ -41,14 +45,15 @@ use rarog_lang::plan::Plan;
 use rarog_lang::topic::MARKER_TOPICS;
 use replies::Replies;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use tickets::{Tickets, ends_backlog};
 use tokio::sync::mpsc::Receiver;
 
 /// The default maximum number of messages per chunk.
 pub const CHUNK_ROWS: usize = 8192;
 /// About so many a line of a text has.
-const LINE_BYTES: usize = 64;
+pub(crate) const LINE_BYTES: usize = 64;
 /// Stands for an inlet where something came by none.
 const NO_INLET: u32 = u32::MAX;
 /// How often it is looked whether tables are loaded.
@@ -104,6 +109,8 @@ pub struct IntakeParts {
     pub checkpointed_at: Option<i64>,
     /// The log callback.
     pub say: Box<dyn Fn(&str) + Send + Sync>,
+    /// Set if the pipeline runs on several workers, with the producer part of output ids.
+    pub member: Option<(Arc<Member>, ProducerIdentity)>,
 }
 
 pub struct LiveIntake {
@@ -152,6 +159,7 @@ struct IntakeState {
     is_reopened: bool,
     stopping: bool,
     ended: bool,
+    tickets: Tickets,
 }
 
 impl IntakeState {
@@ -180,6 +188,7 @@ impl LiveIntake {
     pub fn new(parts: IntakeParts, plan: &Plan, idle: &[Duration], chunk: u64, mut from: LivePosition) -> LiveIntake {
         let mut clocks = SourceClocks::new(plan, idle, Instant::now());
         clocks.resume(&from, parts.checkpointed_at, wall_clock());
+        parts.member.iter().for_each(|(member, _)| clocks.keep_those_of(member));
         let decoder = Arc::new(Decoder::new(plan));
         decoder.readings().restore(&std::mem::take(&mut from.codecs));
         let state = IntakeState {
@@ -204,6 +213,7 @@ impl LiveIntake {
             is_reopened: false,
             stopping: false,
             ended: false,
+            tickets: Tickets::default(),
         };
         LiveIntake {
             parts,
@@ -214,6 +224,16 @@ impl LiveIntake {
             state: Mutex::new(state),
             clocks: Arc::new(Mutex::new(clocks)),
         }
+    }
+
+    fn member(&self) -> Option<&Arc<Member>> {
+        self.parts.member.as_ref().map(|(member, _)| member)
+    }
+
+    /// Notes that results have left which the next checkpoint should cover, although no input caused them.
+    pub(crate) fn note_results(&self) {
+        self.state.lock().dirty = true;
+        self.parts.wakers.wake();
     }
 
     /// Returns the message source of each endpoint, if it has one.
@@ -288,7 +308,7 @@ impl LiveIntake {
 
     /// Tells the clocks whether anybody takes what the sources have.
     fn hold(&self, state: &mut IntakeState) {
-        let is_held = state.is_full || state.rests || state.load.is_under_way();
+        let is_held = state.is_full || state.rests || state.tickets.rests || state.load.is_under_way();
         self.clocks.lock().hold(is_held);
         // What has no sources is asked by nobody: events are put in.
         let has_sources = !state.sources.is_empty();
@@ -330,7 +350,7 @@ impl LiveIntake {
             }
             let due = self.clocks.lock().next_tick(wall_clock(), Instant::now());
             // Without room for outputs nothing but a checkpoint is given; it has beats all the same.
-            let due = if state.is_full { due.map(|_| Duration::MAX) } else { due };
+            let due = if state.is_full || state.tickets.are_awaited() { due.map(|_| Duration::MAX) } else { due };
             due.into_iter().chain(self.checkpoint_due(&state)).min()
         };
         // A run with checkpoints now and then has beats, though perhaps none now.
@@ -344,32 +364,51 @@ impl LiveIntake {
 
     /// In how long a barrier is due, if one is to come.
     fn checkpoint_due(&self, state: &IntakeState) -> Option<Duration> {
-        let is_wanted = |of: &&Arc<Checkpoints>| !state.ended && (state.dirty || of.is_wanted_without_input());
-        self.parts.checkpoints.as_ref().filter(is_wanted).and_then(|checkpoints| checkpoints.due_in())
+        let checkpoints = self.parts.checkpoints.as_ref().filter(|_| !state.ended)?;
+        let primary = self.member().and_then(|member| member.primary());
+        // Until its barrier has reached them, the members still report what a checkpoint in progress covers.
+        if primary.is_some_and(|primary| !primary.is_assembling() && primary.any(|member| member.is_urgent)) {
+            checkpoints.hurry();
+        }
+        let is_dirty = state.dirty || primary.is_some_and(|primary| primary.any(|member| member.is_dirty));
+        (is_dirty || checkpoints.is_wanted_without_input()).then(|| checkpoints.due_in())?
     }
 
     /// Puts a barrier behind a chunk that was cut, if one is due or this is the `last`.
     fn seal(&self, state: &mut IntakeState, chunk: &mut Chunk, last: bool) -> Option<BarrierPositions> {
+        if self.member().is_some() {
+            // Barriers have chunks of their own.
+            return None;
+        }
         // Echoes of this chunk belong to it: a barrier stands behind all of them.
         let due = self.checkpoint_due(state).is_some_and(|due| due.is_zero()) && state.clock_chunks.is_empty();
         let checkpoints = self.parts.checkpoints.clone().filter(|of| due || last && of.is_wanted_at_end())?;
         chunk.barrier = checkpoints.begin(chunk.seq, last);
         state.dirty = false;
         partitions::save(state);
-        Some(BarrierPositions {
-            checkpoints,
-            position: LivePosition { ended: chunk.end, ..state.position.clone() },
+        Some(self.positions(state, chunk.end))
+    }
+
+    fn positions(&self, state: &IntakeState, ended: bool) -> BarrierPositions {
+        BarrierPositions {
+            checkpoints: self.parts.checkpoints.clone(),
+            member: self.member().map(Arc::downgrade),
+            position: LivePosition { ended, ..state.position.clone() },
             last_times: state.carry_chains.iter().map(TimeCarryChain::last_time).collect(),
             clocks: self.clocks.clone(),
             progress: self.parts.progress.clone(),
             taken: state.taken.clone(),
             readings: self.decoder.readings().clone(),
-        })
+        }
     }
 
     /// Returns the event-time status of each source.
     pub fn clock_statuses(&self) -> Vec<ClockStatus> {
-        self.clocks.lock().clock_statuses(Instant::now())
+        let mut clocks = self.clocks.lock().clock_statuses(Instant::now());
+        if let Some((member, primary)) = self.member().and_then(|member| Some((member, member.primary()?))) {
+            primary.add_clocks(member, &mut clocks);
+        }
+        clocks
     }
 
     /// Returns the number of the next chunk.
@@ -472,11 +511,16 @@ impl LiveIntake {
 
     /// The frame of the next chunk.
     fn frame(&self, state: &mut IntakeState, source: u32, now: Instant) -> Chunk {
-        state.wall = state.wall.max(wall_clock());
+        let ticket = state.tickets.current.take();
+        state.wall = ticket.as_ref().map_or_else(|| state.wall.max(wall_clock()), |ticket| ticket.now);
         let mut clocks = self.clocks.lock();
         clocks.cut(state.wall, now);
-        let idle = clocks.marks(now);
         state.dirty |= clocks.has_timers();
+        if let Some((ticket, member)) = ticket.zip(self.member()) {
+            state.seq = ticket.seq + 1;
+            return ticket.frame(member);
+        }
+        let idle = clocks.marks(now);
         let seq = state.seq;
         state.seq += 1;
         let loading = state.load.is_under_way();
@@ -493,7 +537,7 @@ impl LiveIntake {
                 self.cut_messages(state, inlet, (messages, readings), (&sources, true), (has_waited, clock_limit), now)
             }
             ChunkBody::Injected { messages, readings, source, is_routed, cut } => {
-                cut(state.seq);
+                cut(state.tickets.current.as_ref().map_or(state.seq, |ticket| ticket.seq));
                 self.cut_messages(state, inlet, (messages, readings), (&[source], is_routed), (false, i64::MAX), now)
             }
             ChunkBody::Refresh(part, source) => self.cut_refresh(state, inlet, (part, source), now),
@@ -539,16 +583,16 @@ impl LiveIntake {
             state.clock_chunks.extend(sources[1..].iter().map(|source| (*source, shared.clone())));
         }
         let source_of_inlet = state.sources.get(inlet as usize).and_then(OpenSource::messages);
-        if let Some(checkpoints) = &self.parts.checkpoints {
+        if let Some(checkpoints) = self.parts.checkpoints.as_ref().filter(|_| self.member().is_none()) {
             checkpoints.count(messages.len());
-            // Without offsets, the end of a backlog is detected only after its messages are acknowledged.
-            let ends_backlog = state.backlogs.is_awaited
-                && state.backlogs.is_unread(inlet as usize)
-                && source_of_inlet.as_ref().is_some_and(|source| source.partitioned().is_none());
-            if ends_backlog || source_of_inlet.as_ref().is_some_and(|source| source.is_waited_for()) {
+            if ends_backlog(state, inlet as usize)
+                || source_of_inlet.as_ref().is_some_and(|source| source.is_waited_for())
+            {
                 checkpoints.hurry();
             }
         }
+        let with_causes = self.parts.member.as_ref().filter(|(member, _)| member.units.sends_causes);
+        let identity = with_causes.map(|(_, identity)| *identity);
         let stand = self.seal(state, &mut chunk, false);
         let (progress, clocks) = (self.parts.progress.clone(), self.clocks.clone());
         let replies = self.replies.clone();
@@ -564,6 +608,7 @@ impl LiveIntake {
                 .take_while(|clock| **clock > clock_limit)
                 .for_each(|clock| *clock = clock_limit);
             replies.send(&mut decoded, source_of_inlet.as_deref());
+            decoded.chunk.sender.causes = identity.map(|identity| of_messages(identity, &messages, &of_records));
             let one_each = of_records.len() == messages.len() && (0..).zip(&of_records).all(|(at, of)| at == *of);
             if !one_each {
                 progress.records(seq, of_records);
@@ -598,14 +643,21 @@ impl LiveIntake {
         if part.syntax == TextSyntax::Evt {
             position.batch = batch_offset_behind(&part.text, batch);
         }
-        if let Some(checkpoints) = &self.parts.checkpoints {
+        if let Some(checkpoints) = self.parts.checkpoints.as_ref().filter(|_| self.member().is_none()) {
             checkpoints.count(part.text.len() / LINE_BYTES);
         }
+        // The records of a shared glob have no order that is the same in every run.
+        let is_shared = |(member, _): &&(Arc<Member>, _)| member.units.is_shared(source);
+        let identity =
+            self.parts.member.as_ref().filter(is_shared).map(|(member, id)| member.units.has_ids.then_some(*id));
+        chunk.sender.has_positions = identity.is_none();
         let stand = self.seal(state, &mut chunk, false);
         let (decoder, clocks) = (self.decoder.clone(), self.clocks.clone());
         PullResult::Chunk(Box::new(move || {
             let seq = chunk.seq;
-            let decoded = decoder.text_of(&reading, chunk, &part, (batch, &carry));
+            let mut decoded = decoder.text_of(&reading, chunk, &part, (batch, &carry));
+            decoded.chunk.sender.causes =
+                identity.flatten().map(|identity| of_mixed_records(identity, &part, &decoded));
             if let Some(clock) = decoded.chunk.clocks.last() {
                 clocks.lock().reached(source, *clock, decoded.chunk.now);
             }
@@ -655,7 +707,7 @@ impl LiveIntake {
 
 impl Intake for LiveIntake {
     fn pull(&self) -> PullResult {
-        in_turn(self.turn.as_ref(), || self.next())
+        in_turn(self.turn.as_ref(), || self.member().map_or_else(|| self.next(), |member| self.next_of_member(member)))
     }
 
     fn on_data(&self, wake: Box<dyn Fn() + Send + Sync>) {
@@ -735,7 +787,8 @@ impl LiveIntake {
 
 /// Where the sources stand behind a chunk with a barrier, as far as it is known when the chunk is cut.
 struct BarrierPositions {
-    checkpoints: Arc<Checkpoints>,
+    checkpoints: Option<Arc<Checkpoints>>,
+    member: Option<Weak<Member>>,
     position: LivePosition,
     last_times: Vec<LastTime>,
     clocks: Arc<Mutex<SourceClocks>>,
@@ -746,7 +799,8 @@ struct BarrierPositions {
 
 /// The chunk is decoded, and all before it are or will be without waiting for this one.
 fn settle(stand: Option<BarrierPositions>, chunk: u64) {
-    let Some(BarrierPositions { checkpoints, mut position, last_times, clocks, progress, taken, readings }) = stand
+    let Some(BarrierPositions { checkpoints, member, mut position, last_times, clocks, progress, taken, readings }) =
+        stand
     else {
         return;
     };
@@ -756,7 +810,19 @@ fn settle(stand: Option<BarrierPositions>, chunk: u64) {
         source.time = last_time.time();
     }
     progress.taken(chunk, taken);
-    checkpoints.set_input_position(chunk, InputPosition::Live(position));
+    let Some(member) = member else {
+        if let Some(checkpoints) = checkpoints {
+            checkpoints.set_input_position(chunk, InputPosition::Live(position));
+        }
+        return;
+    };
+    let of_task = Arc::downgrade(&progress);
+    let send = move || {
+        if let Some((member, progress)) = member.upgrade().zip(of_task.upgrade()) {
+            member.send_position(chunk, position, progress.seen(chunk));
+        }
+    };
+    progress.when_done(chunk, Box::new(send));
 }
 
 /// Returns whether the last record of a chunk got its arrival time; `None` if the chunk has no records.
@@ -803,6 +869,7 @@ mod tests {
             checkpointed_at: None,
             say: Box::new(|_| {}),
             notice: None,
+            member: None,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Messages that came before and could not be used: by which way they come in again.
 
-use crate::intake::LiveIntake;
+use crate::intake::{IntakeState, LiveIntake};
 use crate::source::OpenSource;
 use rarog_connectors::message::Message;
 use rarog_dataflow::decode::TopicReading;
@@ -27,11 +27,24 @@ pub struct InjectionTarget {
 }
 
 impl LiveIntake {
+    /// Of the endpoints with the same connector as `first`, returns the one that reads a topic.
+    fn inlet_of_topic(&self, state: &mut IntakeState, first: u32, topic: &Arc<str>) -> u32 {
+        let connector = self.parts.connectors.get(first as usize);
+        let mut endpoints = state.sources.iter_mut().zip(&self.parts.connectors);
+        let reads = |source: &mut OpenSource| {
+            if let OpenSource::Messages(open) = source { open.way_of(topic).is_some() } else { false }
+        };
+        endpoints
+            .position(|(source, name)| Some(name) == connector && reads(source))
+            .map_or(first, |inlet| inlet as u32)
+    }
+
     /// Routes messages, grouping consecutive ones with the same target.
     pub fn ways(&self, messages: Vec<ReinjectedMessage>) -> Vec<InjectionTarget> {
         let mut state = self.state.lock();
         let mut ways: Vec<InjectionTarget> = Vec::new();
         for ReinjectedMessage { inlet, topic, payload, source } in messages {
+            let inlet = inlet.map(|first| self.inlet_of_topic(&mut state, first, &topic));
             let open = inlet.and_then(|inlet| state.sources.get_mut(inlet as usize));
             let readings = self.decoder.readings();
             let by_itself = || {

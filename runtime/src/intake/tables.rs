@@ -89,6 +89,7 @@ impl LiveIntake {
         now: Instant,
     ) -> PullResult {
         let mut chunk = self.frame(state, source, now);
+        chunk.sender.has_positions = true;
         let seq = chunk.seq;
         self.parts.progress.open(seq, inlet, ChunkOrigin::Positions);
         let stand = self.seal(state, &mut chunk, false);

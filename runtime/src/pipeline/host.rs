@@ -9,8 +9,9 @@ use crate::dead_letters::{DeadFile, RecordOrigin};
 use crate::delivery::causes::{FiringKind, OutputIds};
 use crate::delivery::output_id::ProducerIdentity;
 use crate::delivery::progress::{ChunkOrigin, DeliveryProgress};
+use crate::distributed::Member;
 use crate::enrichment::Enrichment;
-use crate::intake::IntakeObservers;
+use crate::intake::{IntakeObservers, LiveIntake};
 use crate::reporter::{Reporter, on_one_line};
 use crate::run_report::RunReport;
 use crate::sink::content::OutputContent;
@@ -27,7 +28,7 @@ use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 /// A node that sends.
 struct OutputSender {
@@ -41,6 +42,10 @@ pub trait OutputObserver: Send + Sync {
     fn completed(&self, completed: &CompletedChunk);
     /// Called for an unusable record, before its chunk is complete.
     fn dead(&self, record: &DeadRecord);
+    /// Returns whether it needs all outputs, and not just the latest.
+    fn is_followed(&self) -> bool {
+        false
+    }
 }
 
 /// The dependencies of a [`LiveHost`].
@@ -65,6 +70,9 @@ pub struct HostParts {
     pub enrichment: Enrichment,
     /// The recorders of input.
     pub recorders: Arc<IntakeObservers>,
+    /// Set if the pipeline runs on several workers.
+    pub member: Option<Arc<Member>>,
+    pub intake: Weak<LiveIntake>,
 }
 
 pub struct LiveHost {
@@ -124,7 +132,12 @@ impl LiveHost {
 
     /// Stores the checkpoint after a chunk as soon as all outputs up to it are confirmed.
     fn store(&self, seq: u64, (states, pause): (OperatorStates, SnapshotPause)) -> Result<(), OutputLoss> {
-        let Some(storing) = self.parts.storing.clone() else { return Ok(()) };
+        let Some(storing) = self.parts.storing.clone() else {
+            if let Some(secondary) = &self.parts.member {
+                secondary.send_state(seq, CompletedState { states, pause, ..CompletedState::default() });
+            }
+            return Ok(());
+        };
         // Before the flush: an output that the outbox has already written off must be among the flushed dead letters.
         let sinks = self.parts.sinks.iter().flat_map(|open| &open.outbox);
         let sinks: Vec<SinkOutputs> = sinks.filter_map(|outbox| outbox.checkpoint(seq)).collect();
@@ -133,11 +146,17 @@ impl LiveHost {
         let (outputs, files) = storing.outputs().map_err(OutputLoss::File)?;
         let syncs = self.parts.sinks.iter().filter_map(|open| open.sink.barrier(seq)).collect();
         let records = self.positions.lock().clone();
+        let state =
+            CompletedState { states, pause, records, outputs, files, syncs, dead_letters, seen: Vec::new(), sinks };
+        if let Some(primary) = &self.parts.member {
+            // The position of each member waits for its confirmations.
+            primary.send_state(seq, state);
+            return Ok(());
+        }
         let progress = Arc::downgrade(&self.parts.progress);
         let store = move || {
             let seen = progress.upgrade().map(|progress| progress.seen(seq)).unwrap_or_default();
-            let state = CompletedState { states, pause, records, outputs, files, syncs, dead_letters, seen, sinks };
-            storing.checkpoints.store(seq, state);
+            storing.checkpoints.store(seq, CompletedState { seen, ..state });
         };
         self.parts.progress.when_done(seq, Box::new(store));
         Ok(())
@@ -152,6 +171,21 @@ impl LiveHost {
     pub fn observe(&self, observer: Arc<dyn OutputObserver>) {
         let is_first = self.observer.set(observer).is_ok();
         debug_assert!(is_first, "a pipeline is observed once");
+    }
+
+    pub(crate) fn observer(&self) -> Option<&Arc<dyn OutputObserver>> {
+        self.observer.get()
+    }
+
+    pub(crate) fn add_dead_letter(&self, record: &DeadRecord, origin: &RecordOrigin) {
+        self.observer().iter().for_each(|observer| observer.dead(record));
+        self.parts.report.dead(record, origin);
+        self.unwritten.store(true, Ordering::Release);
+    }
+
+    /// Writes the dead letters so far. If that fails, so does the pipeline, and the result is `false`.
+    pub(crate) fn flush_dead_letters(&self) -> bool {
+        self.parts.dead_file.flush().map_err(|error| self.fail(&error.into())).is_ok()
     }
 
     /// The number of outputs passed to sinks.
@@ -188,7 +222,11 @@ impl LiveHost {
                     }
                     // Without a checkpoint, a restart would fire again what time alone has fired.
                     None if completed.chunk.clocks.is_empty() && !completed.outputs.is_empty() => {
-                        self.parts.storing.iter().for_each(|storing| storing.checkpoints.outputs_changed(false));
+                        match &self.parts.storing {
+                            Some(storing) => storing.checkpoints.outputs_changed(false),
+                            None if self.parts.member.is_none() => {}
+                            None => self.parts.intake.upgrade().iter().for_each(|intake| intake.note_results()),
+                        }
                     }
                     None | Some(Ok(())) => {}
                     Some(Err(loss)) => self.fail(&loss),
@@ -208,7 +246,9 @@ impl LiveHost {
     fn send(&self, completed: &CompletedChunk) -> io::Result<bool> {
         let mut holds = false;
         let chunk = &completed.chunk;
-        let origin = self.parts.progress.origin();
+        let origin = self.parts.progress.origin(chunk.seq);
+        // The chunks of other workers are counted too.
+        let origin = if chunk.sender.has_positions { ChunkOrigin::Positions } else { origin };
         let first = match origin {
             ChunkOrigin::Positions => self.position(chunk.source, chunk.clocks.len()),
             ChunkOrigin::Messages(_) | ChunkOrigin::Time => 0,
@@ -262,6 +302,9 @@ impl LiveHost {
             None => self.parts.progress.caused(chunk.seq, causes.iter().copied()),
         };
         let mut ids = OutputIds::new(self.parts.identity, (*node, sender.firing), (origin, chunk.source), &causes);
+        if self.parts.member.is_some() {
+            ids = ids.divided(chunk.sender.causes.as_deref().map(Vec::as_slice));
+        }
         let outputs = sender.content.outputs(rows, tags, |row, json| ids.next(rows, row, json).text().into());
         let mut refused = Vec::new();
         let outputs = outputs.into_iter().map(|output| output.map_err(|refusal| refused.push(refusal)).ok()).collect();
@@ -281,15 +324,14 @@ impl Host for LiveHost {
         let states = completed.states.take().map(|states| (states, completed.pause));
         self.deliver(&completed, states);
         self.parts.recorders.completed(completed.chunk.seq);
-        if let Some(observer) = self.observer.get() {
-            observer.completed(&completed);
+        match &self.parts.member {
+            Some(_) if self.failed.load(Ordering::Acquire) => {}
+            Some(member) => member.completed(completed, self.observer()),
+            None => self.observer().iter().for_each(|observer| observer.completed(&completed)),
         }
     }
 
     fn dead(&self, mut record: DeadRecord) {
-        if let Some(observer) = self.observer.get() {
-            observer.dead(&record);
-        }
         let (inlet, message) = self.parts.progress.place(&record).unzip();
         let (topic, place) = message.flatten().map(|message| (message.topic, message.place)).unzip();
         record.position = place.flatten().map(|place| place.offset).or(record.position);
@@ -298,8 +340,7 @@ impl Host for LiveHost {
             topic,
             partition: place.flatten().map(|place| place.partition),
         };
-        self.parts.report.dead(&record, &place);
-        self.unwritten.store(true, Ordering::Release);
+        self.add_dead_letter(&record, &place);
     }
 
     fn remark(&self, remark: RecordRemark) {

@@ -1,6 +1,7 @@
 //! One pipeline of a live run, from its opening to its end.
 
 pub mod host;
+mod members;
 pub mod options;
 pub mod restore;
 pub mod resume;
@@ -13,6 +14,7 @@ use crate::checkpoint::{Checkpoints, FinalCheckpoint, PauseSummary, SinkOutputs,
 use crate::dead_letters::DeadLetterStore;
 use crate::delivery::output_id::ProducerIdentity;
 use crate::delivery::progress::DeliveryProgress;
+use crate::distributed::Member;
 use crate::enrichment::Enrichment;
 use crate::error::PipelineError;
 use crate::intake::{self, IntakeObservers, LiveIntake, Wakers};
@@ -57,18 +59,20 @@ pub struct LivePipeline {
     /// The stop signal of this pipeline.
     pub stop: Arc<Stop>,
     intake: Arc<LiveIntake>,
-    host: Arc<LiveHost>,
+    pub(crate) host: Arc<LiveHost>,
     report: Arc<RunReport>,
-    counters: Arc<Counters>,
+    pub(crate) counters: Arc<Counters>,
     sinks: Arc<Vec<OpenSink>>,
     source_names: Vec<EndpointName>,
     /// The thread that opens sources.
     connecting: Mutex<Option<JoinHandle<()>>>,
-    progress: Arc<DeliveryProgress>,
+    pub(crate) progress: Arc<DeliveryProgress>,
     trouble: Arc<PipelineFailure>,
     context: RunContext,
     label: String,
-    checkpoints: Option<Arc<Checkpoints>>,
+    pub(crate) checkpoints: Option<Arc<Checkpoints>>,
+    member: Option<Arc<Member>>,
+    notice: Option<ChangeHook>,
     /// Does it go on from a checkpoint?
     is_resumed: bool,
 }
@@ -93,6 +97,7 @@ impl LivePipeline {
             seen,
             only_delivers,
             checkpointed_at,
+            ..
         } = beginning;
         context.output.begin(start.chunk > 0 && changes.is_none());
         let places = position.sources.clone();
@@ -106,8 +111,12 @@ impl LivePipeline {
         warnings.iter().for_each(|warning| context.reporter.report(&format!("{label}warning: {warning}")));
         let (stop, wakers) = (Arc::new(Stop::default()), Arc::new(Wakers::default()));
         let is_resumed = start.chunk > 0;
-        let progress = Arc::new(DeliveryProgress::starting_at(start.chunk, checkpoints.as_deref(), seen));
+        let member = options.member.clone();
+        let holds_receipts =
+            member.is_some() || checkpoints.as_ref().is_some_and(|checkpoints| !checkpoints.is_at_end());
+        let progress = Arc::new(DeliveryProgress::starting_at(start.chunk, holds_receipts, seen));
         let incarnation = checkpoints.as_ref().map_or(u64::from(options.forget), |checkpoints| checkpoints.incarnation);
+        let identity = options.identity.unwrap_or_else(|| ProducerIdentity::new(name, incarnation));
         let trouble = failure(context, options, &label, (stop.clone(), wakers.clone()), checkpoints.as_deref());
         let report =
             RunReport::new(plan.clone(), options.several.then(|| name.into()), context.clone(), checkpoints.clone());
@@ -124,7 +133,7 @@ impl LivePipeline {
         let sinks = Arc::new(sinks.map_err(|error| secrets.redact(error))?);
         if let Some(checkpoints) = &checkpoints {
             let told = (progress.clone(), Arc::downgrade(&sinks), Arc::downgrade(&trouble));
-            tell_of_stored(checkpoints, told, (options.notice.clone(), wakers.clone()));
+            tell_of_stored(checkpoints, told, options, wakers.clone());
         }
         let counters = Arc::new(Counters::new(&plan));
         let observers = Arc::new(IntakeObservers::new(&plan, &counters.tables));
@@ -144,6 +153,7 @@ impl LivePipeline {
             keeps_time: options.keeps_time,
             router: options.partition.as_ref().map(|partition| Arc::new(RecordRouter::new(&plan, partition))),
             notice: options.notice.clone(),
+            member: member.clone().map(|member| (member, identity)),
         };
         let intake = Arc::new(LiveIntake::new(parts, &plan, &idle, start.chunk, position));
         stop_with(&context.stop, &stop, Arc::downgrade(&intake));
@@ -155,12 +165,14 @@ impl LivePipeline {
             report: report.clone(),
             reporter: context.reporter.clone(),
             dead_file: context.dead.clone(),
-            identity: options.identity.unwrap_or_else(|| ProducerIdentity::new(name, incarnation)),
+            identity,
             source_names: source_names.clone(),
             on_failure: Box::new(move |message| on_failure.fail(PipelineError::Unusable(message))),
             storing: storing.map(Arc::new),
             enrichment: Enrichment::open(&plan, requests, context, &observers)?,
             recorders: observers,
+            member: member.clone(),
+            intake: Arc::downgrade(&intake),
         };
         let host = Arc::new(LiveHost::new(parts, &plan, sending, records));
         let job = PipelineJob {
@@ -187,8 +199,11 @@ impl LivePipeline {
             context: context.clone(),
             label,
             checkpoints,
+            member,
+            notice: options.notice.clone(),
             is_resumed,
         });
+        pipeline.member.iter().try_for_each(|member| member.attach(&pipeline)).map_err(OpenError::Spawn)?;
         if only_delivers {
             pipeline.checkpoints.iter().for_each(|checkpoints| checkpoints.close());
             pipeline.stop.request();
@@ -391,7 +406,7 @@ impl LivePipeline {
         self.intake.clone()
     }
 
-    /// Returns the index of a connector's source.
+    /// Returns the index of a connector's first source.
     pub fn source_of(&self, connector: &str) -> Option<u32> {
         let place = self.source_names.iter().position(|name| *name.connector == *connector)?;
         u32::try_from(place).ok()
@@ -431,7 +446,9 @@ impl LivePipeline {
             None => EndpointStatus::waiting(name),
         });
         let ends = self.sinks.iter().map(EndpointStatus::of_sink).chain(sources);
-        ends.map(|end| end.without(&self.context.secrets)).collect()
+        let mut ends: Vec<EndpointStatus> = ends.map(|end| end.without(&self.context.secrets)).collect();
+        self.primary().iter().for_each(|(member, primary)| primary.add_ends(member, &mut ends));
+        ends
     }
 
     /// Returns the status of the `.enrich` servers. They are not endpoints: the pipeline continues without them.
@@ -441,7 +458,7 @@ impl LivePipeline {
 
     /// Returns the number of outputs that are neither confirmed nor dead-lettered.
     pub fn unconfirmed(&self) -> u64 {
-        self.progress.unconfirmed()
+        self.progress.unconfirmed() + self.primary().map_or(0, |(_, primary)| primary.outputs().1)
     }
 
     /// Returns the undelivered outputs of the last stored checkpoint, whose input will not be redelivered.
@@ -483,7 +500,7 @@ impl LivePipeline {
 
     /// Returns the number of results, printed or not.
     pub fn outputs(&self) -> u64 {
-        self.report.outputs()
+        self.report.outputs() + self.primary().map_or(0, |(_, primary)| primary.outputs().0)
     }
 
     /// Returns whether a crash would lose operator state.
@@ -520,7 +537,8 @@ impl LivePipeline {
 
     /// Returns whether a checkpoint is being stored.
     pub fn is_storing(&self) -> bool {
-        self.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.is_storing())
+        self.primary().is_some_and(|(_, primary)| primary.is_assembling())
+            || self.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.is_storing())
     }
 
     /// Requests a snapshot of the running pipeline, delivered once all earlier outputs are confirmed. Returns `None` if
@@ -535,6 +553,7 @@ impl LivePipeline {
     /// Aborts all connections. Nothing more is sent or acknowledged.
     pub fn cut(&self) {
         self.give_up();
+        self.member.iter().for_each(|member| member.close_mesh());
         self.stop.request();
         self.sinks.iter().for_each(|open| open.sink.close(Duration::ZERO));
         self.end_connecting();
@@ -562,10 +581,12 @@ impl LivePipeline {
             while !over() && !self.trouble.has_given_up() && !sink.state().is_final() && !sink.flush(LOOK) {}
         };
         self.sinks.iter().for_each(|open| flush(&*open.sink));
+        self.member.iter().for_each(|member| member.wait_for_parts(deadline));
         if let Some(checkpoints) = &self.checkpoints {
             let finished = checkpoints.finish(deadline).and_then(|()| self.deliver_rest(checkpoints, flush));
             finished.unwrap_or_else(|error| self.trouble.fail(error));
         }
+        self.primary().iter().for_each(|(member, primary)| primary.close(member));
         let goodbye = if self.trouble.has_given_up() { Duration::ZERO } else { GOODBYE };
         self.sinks.iter().for_each(|open| open.sink.close(goodbye));
         self.stop.request();
@@ -698,11 +719,16 @@ fn failure(
 fn tell_of_stored(
     checkpoints: &Checkpoints,
     (progress, sinks, trouble): (Arc<DeliveryProgress>, Weak<Vec<OpenSink>>, Weak<PipelineFailure>),
-    (notice, wakers): (Option<ChangeHook>, Arc<Wakers>),
+    options: &PipelineOptions,
+    wakers: Arc<Wakers>,
 ) {
+    let (notice, member) = (options.notice.clone(), options.member.as_ref().map(Arc::downgrade));
     checkpoints.on_stored(Box::new(move |chunk| {
         if let Some(chunk) = chunk {
-            progress.stored(chunk);
+            match &member {
+                Some(member) => member.upgrade().iter().for_each(|member| member.release(chunk)),
+                None => progress.stored(chunk),
+            }
             if let Some((sinks, trouble)) = sinks.upgrade().zip(trouble.upgrade()) {
                 sinks::stored(&sinks, chunk, &trouble);
             }

@@ -2,6 +2,7 @@
 
 use crate::checkpoint::CheckpointSettings;
 use crate::delivery::output_id::ProducerIdentity;
+use crate::distributed::Member;
 use rarog_connectors::client_identity::SuccessorCheck;
 use rarog_dataflow::decode::ReplicaPartition;
 use std::sync::Arc;
@@ -34,4 +35,6 @@ pub struct PipelineOptions {
     pub partition: Option<ReplicaPartition>,
     /// Detects a takeover of the client ids.
     pub successor: Option<SuccessorCheck>,
+    /// Set if the pipeline runs on several workers.
+    pub member: Option<Arc<Member>>,
 }

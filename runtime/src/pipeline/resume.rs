@@ -57,6 +57,8 @@ pub struct LiveStart {
     pub outputs: Vec<SinkOutputs>,
     /// The resume state of each client in `position`.
     pub seen: Vec<SeenMessages>,
+    /// The clients that had a session at the checkpoint.
+    pub resumed_clients: Vec<String>,
     /// Whether all inputs had already ended, so that only `outputs` remain to be delivered.
     pub only_delivers: bool,
     /// When the checkpoint was written, in ns since the Unix epoch.
@@ -193,6 +195,22 @@ fn numbers(places: &[Option<usize>]) -> Vec<Option<u32>> {
     places.iter().map(|place| place.map(|place| place as u32)).collect()
 }
 
+/// Passes the stored positions to the sources. `seen` is by client of `saved`, and the result has the same by endpoint.
+pub(crate) fn resume_sources(wiring: &mut Wiring, saved: &LivePosition, seen: &[SeenMessages]) -> Vec<SeenMessages> {
+    let resume = |end: &mut SourceEndpoint| {
+        if let Some(positions) = end.setup.partitions_name().and_then(|name| saved.partitions.get(name)) {
+            end.setup.resume_partitions(positions);
+        }
+        let client_id = end.setup.session().map(|session| session.client_id);
+        end.markers.begins_behind = client_id.as_ref().and_then(|client| saved.markers.get(client).cloned());
+        end.markers.begins_behind.iter().for_each(|marker| end.setup.begin_behind(marker));
+        let index = saved.clients.iter().position(|client| Some(client) == client_id.as_ref());
+        let recognised = index.map(|index| seen.get(index).cloned().unwrap_or_default());
+        recognised.inspect(|recognised| end.setup.resume(recognised)).unwrap_or_default()
+    };
+    wiring.sources.iter_mut().map(resume).collect()
+}
+
 /// Where a program begins that goes on: its sources find their places by their names.
 fn take_over(
     resumed: ResumePoint,
@@ -226,23 +244,10 @@ fn take_over(
     start.sources = Some(Arc::new(numbers(&places)));
     let sources = places.iter().zip(position.sources);
     let sources = sources.map(|(place, fresh)| place.map_or(fresh, |place| saved.sources[place].clone())).collect();
-    let mut partitions = BTreeMap::new();
-    let mut recognised = vec![SeenMessages::default(); position.clients.len()];
-    for (end, recognised) in wiring.sources.iter_mut().zip(&mut recognised) {
-        if let Some((name, positions)) =
-            end.setup.partitions_name().and_then(|name| saved.partitions.get_key_value(name))
-        {
-            partitions.insert(name.clone(), positions.clone());
-            end.setup.resume_partitions(positions);
-        }
-        let client_id = end.setup.session().map(|session| session.client_id);
-        end.markers.begins_behind = client_id.as_ref().and_then(|client| saved.markers.get(client).cloned());
-        end.markers.begins_behind.iter().for_each(|marker| end.setup.begin_behind(marker));
-        if let Some(index) = saved.clients.iter().position(|client| Some(client) == client_id.as_ref()) {
-            *recognised = seen.get(index).cloned().unwrap_or_default();
-            end.setup.resume(recognised);
-        }
-    }
+    let names: Vec<&str> = wiring.sources.iter().filter_map(|end| end.setup.partitions_name()).collect();
+    let partitions = saved.partitions.iter().filter(|(name, _)| names.contains(&name.as_str()));
+    let partitions = partitions.map(|(name, positions)| (name.clone(), positions.clone())).collect();
+    let recognised = resume_sources(wiring, &saved, &seen);
     for end in &wiring.sinks {
         let Some(path) = end.setup.file() else { continue };
         let to = outputs.iter().find(|output| Path::new(&output.path) == path);
@@ -254,6 +259,7 @@ fn take_over(
     Ok(LiveStart {
         checkpoints,
         start,
+        resumed_clients: saved.clients.clone(),
         only_delivers: saved.ended,
         checkpointed_at: Some(written),
         position: LivePosition { sources, clients: position.clients, partitions, ..saved },

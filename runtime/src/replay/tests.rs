@@ -29,7 +29,7 @@ fn see(replay: &Replay) -> Seen {
     loop {
         let decoded = match replay.pull() {
             PullResult::Chunk(decode) => decode(),
-            PullResult::Pending => panic!("a file is never pending"),
+            PullResult::Pending | PullResult::Later(_) => panic!("a file is never pending"),
             PullResult::End => return (records, dead),
         };
         assert_eq!(decoded.chunk.seq, seq);

@@ -5,6 +5,7 @@
 use super::tracked_file::{FileId, TrackedFile, id_of};
 use crate::checkpoint::FileProgress;
 use crate::chunks::text_format;
+use crate::distributed::units::FileShare;
 use crate::error::InputError;
 use crate::merge::{CHUNK_RECORDS, FileMerge, MergedFile, OrderedRecords};
 use parking_lot::Mutex;
@@ -44,6 +45,8 @@ pub(super) struct FileFeed {
 /// What the thread starts with.
 pub(super) struct FeedStart {
     pub set: FileSet,
+    /// The files to read, if several workers divide them.
+    pub share: Option<FileShare>,
     pub plan: Arc<Plan>,
     pub subscriptions: Vec<u32>,
     pub saved: Vec<FileProgress>,
@@ -206,20 +209,28 @@ impl<'s> FileTracker<'s> {
 
     /// Starts to read new files, and retires those that were rotated or truncated.
     fn scan(&mut self, paths: Vec<PathBuf>) -> Result<(), InputError> {
-        let set = &self.start.set;
+        let (set, share) = (&self.start.set, &self.start.share);
         self.merge.files.retain(|file| !file.is_exhausted());
         let found: Vec<(FileId, PathBuf)> = paths.into_iter().filter_map(|path| Some((id_of(&path)?, path))).collect();
+        let is_own = |id: &FileId, path: &Path| share.as_ref().is_none_or(|share| share.owns(path, id.1));
         let mut new: HashMap<FileId, &PathBuf> = found.iter().map(|(id, path)| (*id, path)).collect();
         for MergedFile { source: file, .. } in &mut self.merge.files {
             if file.is_truncated {
                 file.continue_in_copy(siblings(set, &file.path, |_| false));
+                if new.contains_key(&file.id) && !is_own(&file.id, &file.path) {
+                    (self.start.say)(&format!(
+                        "warning: {} is a copy that the glob matches too, so another worker reads its lines again; \
+                         narrow the glob, or rotate by renaming",
+                        file.path.display()
+                    ));
+                }
             }
             match new.remove(&file.id).filter(|_| !file.is_truncated) {
                 Some(path) => (file.path, file.rotated) = (path.clone(), None),
                 None => _ = file.rotated.get_or_insert_with(Instant::now),
             }
         }
-        for (_, path) in found.iter().filter(|(id, _)| new.remove(id).is_some()) {
+        for (_, path) in found.iter().filter(|(id, path)| new.remove(id).is_some() && is_own(id, path)) {
             let is_compressed =
                 path.extension().is_some_and(|of| ["gz", "xz", "zst", "bz2"].iter().any(|known| of == *known));
             if !(set.follows && is_compressed) {

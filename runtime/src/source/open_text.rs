@@ -3,6 +3,7 @@
 use super::file_feed::{FeedItem, FeedStart, FileFeed};
 use crate::checkpoint::{FileProgress, SourcePosition};
 use crate::chunks::{ChunkCutter, text_format};
+use crate::distributed::units::FileShare;
 use crate::error::InputError;
 use rarog_connectors::file::FileSet;
 use rarog_connectors::text::{TextBlock, TextSource, TextUnit};
@@ -88,7 +89,7 @@ impl OpenText {
     }
 
     pub(super) fn of_files(
-        (set, wake): (FileSet, Arc<dyn Fn() + Send + Sync>),
+        (set, share, wake): (FileSet, Option<FileShare>, Arc<dyn Fn() + Send + Sync>),
         start: TextStart,
         (source, subscriptions): (u32, &[u32]),
         decoder: &Decoder,
@@ -107,8 +108,15 @@ impl OpenText {
             });
         }
         let (plan, say) = (start.plan.clone(), start.say.clone());
-        let feed =
-            FileFeed::start(FeedStart { set, plan, subscriptions: subscriptions.to_vec(), saved: files, say, wake })?;
+        let feed = FileFeed::start(FeedStart {
+            set,
+            share,
+            plan,
+            subscriptions: subscriptions.to_vec(),
+            saved: files,
+            say,
+            wake,
+        })?;
         Ok(OpenText {
             input: TextInput::Files(feed),
             start,

@@ -1,5 +1,5 @@
 //! The threads that run dataflows. Pipelines for one thread (*narrow*) share a few, but for those that may need seconds for one
-//! record: each of them has a thread to itself. A pipeline for several (*wide*, `--workers`) has threads of its own.
+//! record: each of them has a thread to itself. A pipeline for several (*wide*) has threads of its own.
 //!
 //! Sources and sinks are opened elsewhere. Invariants: a narrow pipeline goes to the thread with the fewest pipelines.
 //! The end or failure of a pipeline does not affect others on its thread.
@@ -7,7 +7,7 @@
 use crate::stop::Stop;
 use parking_lot::Mutex;
 use rarog_dataflow::kernel::can_take_long;
-use rarog_dataflow::rt::{self, PipelineJob, RunError, RunHandle, RunOutcome, WorkerThread};
+use rarog_dataflow::rt::{self, PipelineJob, ProcessMesh, RunError, RunHandle, RunOutcome, WorkerThread};
 use std::sync::Arc;
 use std::thread;
 
@@ -59,7 +59,9 @@ impl WorkerPool {
         match width {
             0 | 1 if can_take_long(&opened.job.plan) => start_alone(opened.job),
             0 | 1 => self.start_narrow(opened.job),
-            _ => start_wide(opened, width.into()),
+            _ => {
+                PipelineRun::spawn(opened, move |job, end| rt::run_wide(job, width.into(), ProcessMesh::default(), end))
+            }
         }
     }
 
@@ -87,15 +89,19 @@ fn start_alone(job: PipelineJob) -> Result<PipelineRun, RunError> {
     Ok(PipelineRun(ThreadUse::Narrow { running, _load: Arc::default() }))
 }
 
-fn start_wide(opened: OpenedPipeline, width: usize) -> Result<PipelineRun, RunError> {
-    let end: Arc<RunOutcome> = Arc::default();
-    let (of_thread, job) = (end.clone(), opened.job);
-    let body = move || of_thread.set(rt::run_wide(job, width, &of_thread));
-    thread::Builder::new().name("wide".into()).spawn(body).map_err(|error| RunError::Threads(error.to_string()))?;
-    Ok(PipelineRun(ThreadUse::Wide { end, stop: opened.stop }))
-}
-
 impl PipelineRun {
+    /// Starts a pipeline on a thread of its own, where `run` starts its peers and waits for them.
+    pub fn spawn(
+        opened: OpenedPipeline,
+        run: impl FnOnce(PipelineJob, &RunOutcome) -> Result<(), RunError> + Send + 'static,
+    ) -> Result<PipelineRun, RunError> {
+        let end: Arc<RunOutcome> = Arc::default();
+        let (of_thread, job) = (end.clone(), opened.job);
+        let body = move || of_thread.set(run(job, &of_thread));
+        thread::Builder::new().name("wide".into()).spawn(body).map_err(|error| RunError::Threads(error.to_string()))?;
+        Ok(PipelineRun(ThreadUse::Wide { end, stop: opened.stop }))
+    }
+
     /// Returns the shared outcome of the run.
     pub fn end(&self) -> &Arc<RunOutcome> {
         match &self.0 {
@@ -128,7 +134,7 @@ impl PipelineRun {
     pub fn drop_now(&self) {
         match &self.0 {
             ThreadUse::Narrow { running, .. } => running.drop_now(),
-            // Its peers leave together, when the intake tells each of them that it has ended.
+            // Stopping the intake wakes the peers.
             ThreadUse::Wide { end, stop } => {
                 end.give_up();
                 stop.request();

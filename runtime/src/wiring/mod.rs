@@ -8,6 +8,7 @@ pub mod ends;
 pub mod filled_in;
 pub mod tables;
 
+use crate::distributed::units::FileShare;
 use crate::error::{PipelineError, WiringError};
 use crate::schemas;
 use crate::secrets::Secrets;
@@ -20,7 +21,7 @@ use rarog_connectors::connector::{
 };
 use rarog_connectors::http::webhook;
 use rarog_connectors::output_topic::TemplateKind;
-use rarog_connectors::settings::{CHANGES, FIELDS, FieldType, NamedSettings, READS_HEADERS, READS_KEY};
+use rarog_connectors::settings::{CHANGES, FIELDS, FieldType, NamedSettings, ORDERED_WITH, READS_HEADERS, READS_KEY};
 use rarog_connectors::settings::{ConnectorSettings, FOR_TABLE, PATH_PER_OUTPUT, SettingValue, WHOLE_MESSAGES};
 use rarog_lang::plan::RowShape;
 use rarog_lang::plan::{Expr, MessageFormat, MessageProperty, Op, Plan, TopicPart};
@@ -54,6 +55,8 @@ pub struct SourceEndpoint {
     /// Selects this replica's messages, if replicas divide them by key.
     pub payloads: Option<PayloadFilter>,
     pub markers: SessionMarkers,
+    /// The files to read, if several workers divide a glob.
+    pub(crate) files: Option<FileShare>,
 }
 
 /// A part of a source endpoint with its own position.
@@ -165,6 +168,7 @@ fn planned_sources(
     let reads = |is_it: fn(&MessageProperty) -> bool| {
         plan.inputs.iter().flat_map(|input| &input.properties).any(|(_, of)| is_it(of))
     };
+    let ordered_with = if client.splits_input { tables::ordered_with(plan) } else { Vec::new() };
     let mut planned = Vec::new();
     for (kind, uses) in by_kind(plan, uses)? {
         let (mut numbers, mut settings) = (Vec::new(), Vec::new());
@@ -183,6 +187,7 @@ fn planned_sources(
                 .of_use
                 .push((READS_HEADERS.into(), SettingValue::Flag(reads(|of| matches!(of, MessageProperty::Header(_))))));
             of_use.of_use.push((READS_KEY.into(), SettingValue::Flag(reads(|of| *of == MessageProperty::Key))));
+            of_use.of_use.extend(ordered_with.get(number).map(|of| (ORDERED_WITH.into(), SettingValue::Integer(*of))));
             numbers.push(number);
             settings.push(of_use);
         }
@@ -247,7 +252,7 @@ fn numbered(client: &ClientIdentity, planned: Vec<PlannedConnection>, plan: &Pla
         let MarkerTopics { begins_behind, ends_at, stands_by, .. } = client.markers.clone();
         // Whoever begins knows by its checkpoint whether the marker has come.
         let markers = SessionMarkers { begins_behind: begins_behind.filter(|_| stands_by), ends_at, stands_by };
-        SourceEndpoint { name, setup, routes, payloads, markers }
+        SourceEndpoint { name, setup, routes, payloads, markers, files: None }
     };
     (planned.into_iter().map(&mut end).collect(), numbers)
 }

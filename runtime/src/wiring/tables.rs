@@ -10,6 +10,7 @@ use rarog_lang::check::types;
 use rarog_lang::describe;
 use rarog_lang::hash::hash128;
 use rarog_lang::plan::{NodeId, Op, Plan, Subscription};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -93,6 +94,29 @@ pub(super) fn route(plan: &Plan, subscription: u32, has_snapshot: bool) -> Optio
         has_ttl: table.ttl.is_some(),
         is_plain_file: given.refresh.is_none() && polled.is_some_and(|setup| setup.file().is_some()),
     })
+}
+
+/// Returns a number for each `.from`, which is equal for those that must stay in order: those that feed the same table,
+/// view or lookup. With per-key clocks, all do.
+pub(super) fn ordered_with(plan: &Plan) -> Vec<i64> {
+    let mut groups: Vec<i64> =
+        (0..).map(|index| if plan.key_clocks.is_empty() { index } else { 0 }).take(plan.subscriptions.len()).collect();
+    let mut upstream: Vec<BTreeSet<u32>> = Vec::with_capacity(plan.nodes.len());
+    for node in &plan.nodes {
+        let mut own: BTreeSet<u32> =
+            node.inputs.iter().filter_map(|input| upstream.get(*input as usize)).flatten().copied().collect();
+        match node.op {
+            Op::Input(input) => own.extend(&plan.inputs[input as usize].subscriptions),
+            Op::Table(_) | Op::View(_) | Op::Lookup(_) => {
+                let joined: BTreeSet<i64> = own.iter().map(|subscription| groups[*subscription as usize]).collect();
+                let first = joined.first().copied().unwrap_or_default();
+                groups.iter_mut().filter(|group| joined.contains(group)).for_each(|group| *group = first);
+            }
+            _ => {}
+        }
+        upstream.push(own);
+    }
+    groups
 }
 
 /// Plans the client of a node, or returns `None` if it is not an `.enrich`.

@@ -19,6 +19,8 @@ pub struct DeployArgs {
     /// Replace the programs of an existing group with this name
     #[arg(long)]
     pub replace: bool,
+    #[command(flatten)]
+    pub parallelism: super::moves::ParallelismArgs,
     /// Number of replicas of each pipeline
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub replicas: u16,
@@ -56,7 +58,7 @@ impl Files {
 /// Arguments of `apply`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog apply -f sensors                    a directory is a group\n  rarog apply -f pipelines --wait           a directory of such directories\n  rarog apply -f sensors --keep-state       only if windows and sequences keep their state\n  rarog diff -f sensors                     preview the changes\n\nA group.toml (or group.json) in the directory holds the deployment settings:\n  name = \"sensors\"                          by default the directory name\n  [pipelines.hot]\n  replicas = 2\n  partition_key = \"sensor\"\n  affinity = \"worker-1\"\n  state = \"required\"                        reject deployments that would lose its state\n  [connectors.plant]\n  type = \"mqtt\"\n  host = \"10.0.0.5\"\n  password = \"$PLANT_PASSWORD\"              from the environment"
+    after_help = "Examples:\n  rarog apply -f sensors                    a directory is a group\n  rarog apply -f pipelines --wait           a directory of such directories\n  rarog apply -f sensors --keep-state       only if windows and sequences keep their state\n  rarog diff -f sensors                     preview the changes\n\nA group.toml (or group.json) in the directory holds the deployment settings:\n  name = \"sensors\"                          by default the directory name\n  [pipelines.hot]\n  workers = 3\n  threads = 2\n  affinity = \"worker-1\"\n  state = \"required\"                        reject deployments that would lose its state\n  [connectors.plant]\n  type = \"mqtt\"\n  host = \"10.0.0.5\"\n  password = \"$PLANT_PASSWORD\"              from the environment"
 )]
 pub struct ApplyArgs {
     #[command(flatten)]

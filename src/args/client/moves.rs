@@ -2,6 +2,7 @@
 
 use super::{ChangeArgs, Cluster};
 use clap::Args;
+use rarog_control::model::settings::{MAX_THREADS, MAX_WORKERS};
 use std::path::PathBuf;
 
 /// Arguments of `drain`.
@@ -42,15 +43,18 @@ pub struct RebalanceArgs {
 /// Arguments of `rescale`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog rescale hot --replicas 3\n  rarog rescale rooms --replicas 2 --partition-key room\n\nWith a partition key, the new replicas resume from the state of the old ones. Without one, old and new replicas overlap\nfor a few seconds: records are duplicated, but none are lost."
+    after_help = "Examples:\n  rarog rescale fraud --workers 4 --threads 2\n  rarog rescale hot --replicas 3\n  rarog rescale rooms --replicas 2 --partition-key room\n\nWorkers and threads keep the state and the results of the pipeline, whatever its keys are.\nWith a partition key, the new replicas resume from the state of the old ones. Without one, old and new replicas overlap\nfor a few seconds: records are duplicated, but none are lost."
 )]
 pub struct RescaleArgs {
     /// Pipeline, as NAME or GROUP/NAME
     #[arg(value_name = "PIPELINE")]
     pub pipeline: String,
-    /// New number of replicas
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]
-    pub replicas: u16,
+    #[command(flatten)]
+    pub parallelism: ParallelismArgs,
+    /// Number of replicas [default: unchanged]
+    #[arg(long, value_name = "N", required_unless_present_any = ["workers", "threads"])]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=64))]
+    pub replicas: Option<u16>,
     /// Field by which records are partitioned across replicas [default: unchanged]
     #[arg(long, value_name = "FIELD")]
     pub partition_key: Option<String>,
@@ -59,6 +63,16 @@ pub struct RescaleArgs {
     pub keep_state: bool,
     #[command(flatten)]
     pub changing: ChangeArgs,
+}
+
+#[derive(Clone, Copy, Debug, Args)]
+pub struct ParallelismArgs {
+    /// Number of workers that compute a pipeline together [default: unchanged; 1 for a new pipeline]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_WORKERS)))]
+    pub workers: Option<u16>,
+    /// Number of threads on each of them [default: unchanged; 1 for a new pipeline]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_THREADS)))]
+    pub threads: Option<u16>,
 }
 
 /// Arguments of `checkpoint`.

@@ -213,6 +213,9 @@ fn effects(old: &RunningVersion, PipelineRequest { spec: new, settings }: &Pipel
     if !is_divided_anew && old.runs(&new.source) && !settings_before.runs_like(&settings) {
         effects.push(format!("restarts on {on} with its state"));
     }
+    if settings_before.parallelism != settings.parallelism {
+        effects.push(format!("runs on {} instead of {}", settings.parallelism, settings_before.parallelism));
+    }
     if settings_before.state != settings.state {
         effects.push(of_state(settings.state).into());
     }
@@ -274,6 +277,7 @@ mod tests {
             state: StateSetting::Checkpointed,
             checkpoint_interval: None,
             max_state: None,
+            parallelism: Default::default(),
         };
         RunningVersion { wanted, source: "a".into(), on: "w".into() }
     }
@@ -304,7 +308,7 @@ mod tests {
     fn a_change_of_settings_says_whether_the_pipeline_restarts() {
         let given = |state, seconds: Option<u64>| {
             let checkpoint_interval = seconds.map(|seconds| CheckpointInterval(Duration::from_secs(seconds)));
-            let settings = RequestedSettings { state, checkpoint_interval, max_state: None };
+            let settings = RequestedSettings { state, checkpoint_interval, ..RequestedSettings::default() };
             PipelineRequest { settings, ..new(1, None, "a", None) }
         };
         let mut bounded = given(None, None);

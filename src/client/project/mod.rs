@@ -130,7 +130,7 @@ fn of_programs(
     programs: Vec<(PathBuf, FlatProgram)>,
     mut settings: ProjectFile,
 ) -> Result<DeployGroup, Failure> {
-    let (mut pipelines, mut files) = (Vec::new(), BTreeMap::new());
+    let (mut pipelines, mut files, file) = (Vec::new(), BTreeMap::new(), settings.file.display().to_string());
     for (path, flat) in programs {
         let name: Arc<str> = name_of(&path).into();
         let of_file = settings.pipelines.remove(&*name).unwrap_or_default();
@@ -145,7 +145,14 @@ fn of_programs(
             state: of_file.state,
             checkpoint_interval: of_file.checkpoint_interval,
             max_state: of_file.max_state,
+            workers: of_file.workers,
+            threads: of_file.threads,
         };
+        settings
+            .settings()
+            .parallelism
+            .check(spec.replicas)
+            .map_err(|why| Failure::usage(format!("{file}: pipeline {name}: {why}")))?;
         pipelines.push(PipelineRequest { spec, settings });
         files.insert(name, path);
     }

@@ -32,6 +32,8 @@ pub struct ProjectFile {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ProjectPipeline {
+    pub workers: Option<u16>,
+    pub threads: Option<u16>,
     /// How many there are to be.
     pub replicas: Option<u16>,
     /// The field by which records are divided among them.

@@ -6,6 +6,7 @@ use super::call::ClusterClient;
 use super::keys::KeyInput;
 use super::rates::{RateSampler, growth};
 use super::show::{Document, print, watch_with_keys};
+use super::spread::{self, SpreadRates};
 use super::style::Style;
 use super::table::table;
 use crate::args::{SortOrder, TopArgs};
@@ -45,6 +46,8 @@ struct TopRow {
     dead_letters: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     partitions: Vec<PartitionLag>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    spread: Option<SpreadRates>,
 }
 
 /// Shows them, or those that are asked for, once or until Ctrl-C.
@@ -101,6 +104,7 @@ fn line(before: &[FlowCounters], now: &FlowCounters, checkpoint: Option<Checkpoi
         watermark_lag_ms: now.lag_ms,
         dead_letters: now.dead_letters,
         partitions: now.partitions.clone(),
+        spread: now.spread.as_ref().map(|now| SpreadRates::between(before.spread.as_ref(), now, passed_ns)),
     }
 }
 
@@ -168,6 +172,7 @@ impl Document for Top {
                 ["PIPELINE", "WORKER", "IN/s", "OUT/s", "CPU", "STATE", "SAVED", "RESTORE", "BEHIND", "DEAD"],
                 &rows,
             )
+            + &spread::text(self.pipelines.iter().filter_map(|row| Some((&*row.pipeline, row.spread.as_ref()?))))
             + &self.partitions()
             + &silent.collect::<String>()
     }

@@ -6,7 +6,7 @@ use rarog_control::model::ids::PipelineKey;
 use rarog_control::worker::{
     FlowObserver, FoundRows, LatestResults, OutputLogs, OutputWatch, PipelineFlow, RecordFilter, RowRequest,
 };
-use rarog_dataflow::rt::Gauges;
+use rarog_dataflow::rt::{Gauges, OperatorCounts};
 use rarog_runtime::pipeline::LivePipeline;
 use std::sync::Arc;
 
@@ -14,15 +14,20 @@ impl LiveEngine {
     fn live(&self, pipeline: &PipelineKey) -> Option<Arc<LivePipeline>> {
         self.0.supervisor(pipeline)?.pipeline()
     }
+
+    fn read_flow(&self, pipeline: &PipelineKey, counts: fn(&Gauges) -> Vec<OperatorCounts>) -> Option<PipelineFlow> {
+        let open = self.0.supervisor(pipeline)?.open()?;
+        Some(PipelineFlow { spread: open.spread(self.0.worker()), ..flow::read(&open.pipeline, counts) })
+    }
 }
 
 impl FlowObserver for LiveEngine {
     fn flow(&self, pipeline: &PipelineKey) -> Option<PipelineFlow> {
-        Some(flow::read(&*self.live(pipeline)?, Gauges::read))
+        self.read_flow(pipeline, Gauges::read)
     }
 
     fn counts(&self, pipeline: &PipelineKey) -> Option<PipelineFlow> {
-        Some(flow::read(&*self.live(pipeline)?, Gauges::counts))
+        self.read_flow(pipeline, Gauges::counts)
     }
 
     fn rows(&self, pipeline: &PipelineKey, request: &RowRequest) -> Option<Result<FoundRows, String>> {

@@ -12,7 +12,8 @@ use std::sync::atomic::Ordering;
 pub(super) fn read(shared: &EngineShared) -> WorkerMetrics {
     let supervisors: Vec<Arc<PipelineSupervisor>> = shared.held().supervisors.values().cloned().collect();
     let running = supervisors.iter().filter(|supervisor| supervisor.phase() == Phase::Running).count();
-    let pipelines: Arc<[PipelineMetrics]> = supervisors.iter().map(|supervisor| of_pipeline(supervisor)).collect();
+    let pipelines: Arc<[PipelineMetrics]> =
+        supervisors.iter().map(|supervisor| of_pipeline(shared, supervisor)).collect();
     let present: u64 = pipelines.iter().map(|pipeline| pipeline.events_in).sum();
     WorkerMetrics {
         events_processed: shared.retired.load(Ordering::Relaxed) + present,
@@ -23,11 +24,13 @@ pub(super) fn read(shared: &EngineShared) -> WorkerMetrics {
     }
 }
 
-fn of_pipeline(supervisor: &PipelineSupervisor) -> PipelineMetrics {
+fn of_pipeline(shared: &EngineShared, supervisor: &PipelineSupervisor) -> PipelineMetrics {
     match supervisor.open() {
         Some(open) => {
             let silence = |connector: &str, received| open.silence(connector, received).as_secs();
-            pipeline_metrics::read(&open.pipeline, (supervisor.pipeline.clone(), supervisor.epoch), &silence)
+            let metrics =
+                pipeline_metrics::read(&open.pipeline, (supervisor.pipeline.clone(), supervisor.epoch), &silence);
+            PipelineMetrics { spread: open.spread(shared.worker()).map(Box::new), ..metrics }
         }
         None => PipelineMetrics {
             pipeline: supervisor.pipeline.clone(),
@@ -39,6 +42,7 @@ fn of_pipeline(supervisor: &PipelineSupervisor) -> PipelineMetrics {
             restored: None,
             dead_letter_example: None,
             requests: Vec::new(),
+            spread: None,
             load: PipelineLoad { epoch: supervisor.epoch, ..PipelineLoad::default() },
         },
     }

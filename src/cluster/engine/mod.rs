@@ -13,6 +13,7 @@ mod checkpoints;
 mod dead_letters;
 mod letters;
 mod looks;
+mod members;
 mod memory;
 mod meters;
 mod monitor;
@@ -31,6 +32,7 @@ pub use dead_letters::DeadLetterFolders;
 pub use states::WorkerStates;
 
 use crate::inspection::logs::Logs;
+use members::Secondaries;
 use memory::MemoryLimit;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use rarog_connectors::access::AccessPolicy;
@@ -39,11 +41,12 @@ use rarog_control::agent::engine::{
     Refused, StopMode,
 };
 use rarog_control::agent::newest_epochs::NewestEpochs;
+use rarog_control::agent::peer_links::PeerLinks;
 use rarog_control::api::types::ConnectorTest;
-use rarog_control::model::ids::{EpochNumber, PipelineKey};
+use rarog_control::model::ids::{EpochNumber, PipelineKey, WorkerId};
 use rarog_control::model::spec::ConnectorSpec;
 use rarog_control::model::state::{ClientSession, Phase, Tombstone};
-use rarog_control::seams::Pending;
+use rarog_control::seams::{BoxStream, Pending};
 use rarog_control::wire::{InstallOrder, WorkerMetrics};
 use rarog_runtime::secrets::Secrets;
 use rarog_runtime::threads::WorkerPool;
@@ -92,6 +95,8 @@ struct EngineShared {
     settings: EngineSettings,
     workers: WorkerPool,
     hook: OnceLock<Hook>,
+    /// Set if the worker belongs to a cluster.
+    peers: OnceLock<PeerLinks>,
     held: Mutex<HeldPipelines>,
     /// The last pipeline is gone.
     emptied: Condvar,
@@ -115,9 +120,19 @@ struct HeldPipelines {
     supervisors: BTreeMap<PipelineKey, Arc<PipelineSupervisor>>,
     /// The newest epoch seen, of pipelines that are gone as well.
     newest: NewestEpochs,
+    secondaries: Secondaries,
 }
 
 impl HeldPipelines {
+    /// Returns the supervisors of placements and of secondaries.
+    fn all(&self) -> Vec<Arc<PipelineSupervisor>> {
+        self.supervisors.values().chain(self.secondaries.running.values()).cloned().collect()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.supervisors.is_empty() && self.secondaries.running.is_empty()
+    }
+
     /// Refuses orders that have been overruled.
     fn admit(&mut self, pipeline: &PipelineKey, given: EpochNumber) -> Result<(), Refused> {
         self.newest.admit(pipeline, given, |key| self.supervisors.contains_key(key)).map(|_| ())
@@ -127,6 +142,11 @@ impl HeldPipelines {
 impl EngineShared {
     fn held(&self) -> MutexGuard<'_, HeldPipelines> {
         self.held.lock()
+    }
+
+    /// Returns the name of this worker in its cluster.
+    fn worker(&self) -> Option<&WorkerId> {
+        self.peers.get().map(|peers| &peers.worker)
     }
 
     /// Says what has become of something.
@@ -147,7 +167,8 @@ impl EngineShared {
             held.supervisors.remove(&supervisor.pipeline);
             self.logs.forget(&supervisor.pipeline);
         }
-        if held.supervisors.is_empty() {
+        held.secondaries.running.retain(|_, other| !Arc::ptr_eq(other, supervisor));
+        if held.is_empty() {
             self.emptied.notify_all();
         }
     }
@@ -161,6 +182,7 @@ impl LiveEngine {
             settings,
             workers: WorkerPool::new(),
             hook: OnceLock::new(),
+            peers: OnceLock::new(),
             held: Mutex::default(),
             emptied: Condvar::new(),
             opening: Semaphore::new(thread::available_parallelism().map_or(1, usize::from)),
@@ -195,13 +217,14 @@ impl LiveEngine {
     /// Cuts all pipelines and waits until they are gone, up to a deadline. Those that are still at work then are said and left alone:
     /// they end with the process.
     pub fn end(&self, deadline: Instant) {
-        let supervisors: Vec<Arc<PipelineSupervisor>> = self.0.held().supervisors.values().cloned().collect();
+        let supervisors = self.0.held().all();
         supervisors.iter().for_each(|supervisor| supervisor.order(SupervisorCommand::Stop(StopMode::Now)));
         let left = deadline.saturating_duration_since(Instant::now());
-        let is_running = |held: &mut HeldPipelines| !held.supervisors.is_empty();
+        let is_running = |held: &mut HeldPipelines| !held.is_empty();
         let mut held = self.0.held();
         self.0.emptied.wait_while_for(&mut held, is_running, left);
-        for pipeline in std::mem::take(&mut held.supervisors).into_keys() {
+        let secondaries = std::mem::take(&mut held.secondaries.running);
+        for pipeline in std::mem::take(&mut held.supervisors).into_keys().chain(secondaries.into_keys()) {
             tracing::warn!(%pipeline, "pipeline {} is still busy: it stops when the process exits", pipeline.name);
         }
     }
@@ -219,6 +242,20 @@ impl Engine for LiveEngine {
     fn listen(&self, hook: Box<dyn Fn(EngineEvent) + Send + Sync>) {
         // A second hook has no meaning: the first goes on.
         _ = self.0.hook.set(hook);
+    }
+
+    fn join_cluster(&self, peers: PeerLinks) {
+        self.0.peers.get_or_init(|| peers);
+    }
+
+    fn accept_link(&self, stream: BoxStream) {
+        if let Some(peers) = self.0.peers.get() {
+            peers.runtime.spawn(members::accept(self.0.clone(), peers.clone(), stream));
+        }
+    }
+
+    fn secondaries(&self) -> usize {
+        self.0.held().secondaries.running.len()
     }
 
     fn clients(&self, order: &InstallOrder) -> Result<BTreeMap<String, ClientSession>, Refused> {

@@ -37,7 +37,7 @@ pub(super) async fn watch(shared: Weak<EngineShared>, alert: Arc<Notify>) {
             alert_until = Instant::now() + ALERT;
         }
         let Some(shared) = shared.upgrade() else { return };
-        let supervisors: Vec<Arc<PipelineSupervisor>> = shared.held().supervisors.values().cloned().collect();
+        let supervisors = shared.held().all();
         if let Some(owner) = aborts::culprit() {
             // The thread that has aborted may hold locks that the other checks need.
             memory.report_abort(&shared, &supervisors, owner);
@@ -149,5 +149,8 @@ fn is_gone(supervisor: &PipelineSupervisor) -> bool {
 /// How large the state of a pipeline was when it was last weighed; asks for it to be weighed again. One that is gone has none.
 fn state_bytes(supervisor: &PipelineSupervisor) -> u64 {
     let open = supervisor.open().filter(|_| !is_gone(supervisor));
-    open.map_or(0, |open| open.pipeline.gauges().read().iter().filter_map(|of| of.state_bytes).sum())
+    open.map_or(0, |open| {
+        let total = open.pipeline.gauges().read().iter().filter_map(|of| of.state_bytes).sum();
+        open.pipeline.worker_shares().first().map_or(total, |own| own.state_bytes.unwrap_or(0))
+    })
 }

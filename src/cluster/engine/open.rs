@@ -2,29 +2,36 @@
 
 use super::checkpoints::{initial_state, shared_content, stored_content};
 use super::dead_letters::FolderLease;
+use super::members::Membership;
 use super::memory::MemoryUse;
+use super::order::ConnectingMember;
 use super::ownership_permit::OwnershipPermit;
 use super::supervisor::PipelineSupervisor;
 use super::{EngineShared, order, replica};
+use crate::inspection::logs::Logs;
 use crate::inspection::tap::Tap;
 use parking_lot::Mutex;
 use rarog_connectors::message::ResumeState;
-use rarog_connectors::mqtt::Permit;
 use rarog_control::agent::copies::SegmentId;
 use rarog_control::agent::engine::{
-    Assignment, CheckpointContent, EngineEvent, PreparedPlacement, RedistributedContent,
+    Assignment, CheckpointContent, EngineEvent, OwnershipCheck, PreparedPlacement, RedistributedContent,
 };
+use rarog_control::agent::peer_links::PeerLinks;
+use rarog_control::api::types::{HotKey, PipelineSpread, WorkerLoad};
+use rarog_control::model::ids::WorkerId;
 use rarog_control::model::redaction::without_url_secrets;
 use rarog_control::wire::InstallOrder;
+use rarog_dataflow::rt::run_wide;
 use rarog_lang::plan::ReplicaDivision;
 use rarog_runtime::checkpoint::RedistributedState;
 use rarog_runtime::dead_letters::DeadFile;
 use rarog_runtime::delivery::causes::has_timer;
 use rarog_runtime::delivery::output_id::ProducerIdentity;
+use rarog_runtime::distributed::{self, Member, MemberError, MemberLinks, WorkerShare};
 use rarog_runtime::intake::ticker;
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::options::{ChangeHook, PipelineOptions};
-use rarog_runtime::pipeline::resume;
+use rarog_runtime::pipeline::resume::{self, LiveStart};
 use rarog_runtime::reporter::Reporter;
 use rarog_runtime::results::ResultFormat;
 use rarog_runtime::run_report::RunContext;
@@ -34,6 +41,9 @@ use rarog_runtime::wiring::{DEFAULT_IDLE, Wiring};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+/// The characters of a hot key that are reported.
+const KEY_CHARS: usize = 80;
 
 /// A pipeline that is open.
 pub struct OpenPipeline {
@@ -50,10 +60,32 @@ pub struct OpenPipeline {
     pub ends_at_marker: bool,
     /// By connector, how many messages had come when they were last counted, and since when it was no more.
     arrivals: Mutex<BTreeMap<String, (u64, Instant)>>,
+    membership: Option<Membership>,
     _letters: Option<FolderLease>,
 }
 
 impl OpenPipeline {
+    /// Returns how its work is spread, if it is set to several workers or threads.
+    pub fn spread(&self, worker: Option<&WorkerId>) -> Option<PipelineSpread> {
+        let (live, threads) = (&self.pipeline, Some(self.order.parallelism).filter(|of| of.is_parallel())?.threads);
+        let mut shares = live.worker_shares();
+        if shares.is_empty() {
+            shares.push(WorkerShare::of(worker?.as_str(), live.records(), &live.gauges().counts()));
+        }
+        let hot_key = live.gauges().hot_keys.hottest(shares.len() * usize::from(threads)).map(|hot| {
+            let stream = &live.plan().streams[live.plan().nodes[hot.node as usize].stream as usize];
+            HotKey { stream: stream.name.to_string(), key: hot.key.chars().take(KEY_CHARS).collect(), share: hot.share }
+        });
+        let load = |WorkerShare { worker, records, busy_ns, state_bytes }| WorkerLoad {
+            worker_id: worker,
+            events_in: records,
+            processing_time_ns: busy_ns,
+            state_bytes,
+        };
+        let shortage = self.membership.as_ref().and_then(|membership| membership.shortage.clone());
+        Some(PipelineSpread { threads, workers: shares.into_iter().map(load).collect(), shortage, hot_key })
+    }
+
     /// A connector has got so many messages so far: for how long not one more.
     pub fn silence(&self, connector: &str, received: u64) -> Duration {
         let mut arrivals = self.arrivals.lock();
@@ -65,77 +97,126 @@ impl OpenPipeline {
     }
 }
 
+/// The other workers of a pipeline.
+#[derive(Default)]
+pub(super) struct GatheredMembers {
+    pub links: Option<MemberLinks>,
+    pub membership: Option<Membership>,
+}
+
+fn failed(error: impl ToString) -> MemberError {
+    MemberError::Failed(error.to_string())
+}
+
 /// Opens it. Brokers are not waited for.
 pub(super) fn open(
     shared: &Arc<EngineShared>,
     assignment: &Assignment,
     supervisor: &Arc<PipelineSupervisor>,
-) -> Result<OpenPipeline, String> {
-    let order = &assignment.order;
-    let ownership = OwnershipPermit {
-        ownership: assignment.ownership.clone(),
-        pipeline: order.pipeline.clone(),
-        epoch: order.epoch,
-    };
-    let secrets = shared.settings.secrets();
-    let mut wiring = wiring(shared, order, &secrets, Some(Arc::new(ownership)))?;
-    let stands_by = order.stands_by();
-    if stands_by {
+    GatheredMembers { links, membership }: GatheredMembers,
+) -> Result<OpenPipeline, MemberError> {
+    let (order, secrets) = (&assignment.order, shared.settings.secrets());
+    let mut wiring = connecting_wiring(shared, order, &secrets, &assignment.ownership, 0).map_err(failed)?;
+    if order.stands_by() {
         // It puts nothing out.
         wiring.sinks.clear();
     }
-    let name = shown(order);
     let letters = shared.settings.dead_letters.as_ref().map(|folders| folders.of(order.id).begin());
-    let context = RunContext {
-        output: ResultFormat::None,
-        dead: letters.as_ref().map_or(DeadFile::None, |lease| DeadFile::Store(lease.0.clone())),
-        reporter: reporter(&name),
-        stop: Arc::default(),
-        secrets,
-    };
-    expect_sessions(order, &mut wiring);
-    let max_state = supervisor.max_state;
-    let supervisor = Arc::downgrade(supervisor);
-    let supervisor_of_checkpoints = supervisor.clone();
-    let notice: ChangeHook = Arc::new(move || {
-        if let Some(supervisor) = supervisor.upgrade() {
-            supervisor.notice();
-        }
+    let context =
+        context(order, secrets, letters.as_ref().map_or(DeadFile::None, |lease| DeadFile::Store(lease.0.clone())));
+    let to_cluster = super::checkpoints::shared(assignment, &wiring.plan, Arc::downgrade(supervisor));
+    let state = assignment.state.clone().map(|state| initial_state(state, assignment.prepared.as_ref()));
+    let mut beginning =
+        resume::go_on(state, (&shown(order), order.incarnation), &mut wiring, to_cluster, &context.reporter)
+            .map_err(failed)?;
+    if let Some(note) = beginning.changes.clone() {
+        shared.tell(EngineEvent::Noted { pipeline: order.pipeline.clone(), epoch: order.epoch, note });
+    }
+    let member = links.map(|links| distributed::lead(links, &mut wiring, &mut beginning)).transpose()?;
+    let tap = Arc::new(Tap::new(&wiring.plan, shared.logs.sender(&order.pipeline)));
+    let started = start(shared, order, supervisor, (member, wiring, beginning), &context, tap)?;
+    Ok(OpenPipeline { membership, _letters: letters, ..started })
+}
+
+/// Opens this worker's part of a pipeline that is placed on another one.
+pub(super) fn open_secondary(
+    shared: &EngineShared,
+    order: &Arc<InstallOrder>,
+    peers: &PeerLinks,
+    supervisor: &Arc<PipelineSupervisor>,
+    links: MemberLinks,
+) -> Result<OpenPipeline, MemberError> {
+    let (secrets, index) = (shared.settings.secrets(), links.data.iter().take_while(|link| link.is_some()).count());
+    let part = distributed::follow(links, connecting_wiring(shared, order, &secrets, &peers.ownership, index))?;
+    let (member, wiring, beginning) = part;
+    // Users see its outputs at the primary.
+    let tap = Arc::new(Tap::new(&wiring.plan, Logs::default().sender(&order.pipeline)));
+    let context = context(order, secrets, DeadFile::None);
+    start(shared, order, supervisor, (Some(member.clone()), wiring, beginning), &context, tap)
+        .map_err(|error| member.refuse(error))
+}
+
+fn context(order: &InstallOrder, secrets: Secrets, dead: DeadFile) -> RunContext {
+    RunContext { output: ResultFormat::None, dead, reporter: reporter(&shown(order)), stop: Arc::default(), secrets }
+}
+
+fn connecting_wiring(
+    shared: &EngineShared,
+    order: &InstallOrder,
+    secrets: &Secrets,
+    ownership: &Arc<dyn OwnershipCheck>,
+    member: usize,
+) -> Result<Wiring, String> {
+    let permit = Arc::new(OwnershipPermit {
+        ownership: ownership.clone(),
+        pipeline: order.pipeline.clone(),
+        epoch: order.epoch,
     });
+    let mut wiring = wiring(shared, order, secrets, Some(ConnectingMember { permit, member }))?;
+    expect_sessions(order, &mut wiring);
+    Ok(wiring)
+}
+
+/// Opens the connections and starts the dataflow.
+fn start(
+    shared: &EngineShared,
+    order: &Arc<InstallOrder>,
+    supervisor: &Arc<PipelineSupervisor>,
+    (member, wiring, beginning): (Option<Arc<Member>>, Wiring, LiveStart),
+    context: &RunContext,
+    tap: Arc<Tap>,
+) -> Result<OpenPipeline, MemberError> {
+    let (stands_by, of_notice) = (order.stands_by(), Arc::downgrade(supervisor));
+    let notice: ChangeHook = Arc::new(move || of_notice.upgrade().iter().for_each(|supervisor| supervisor.notice()));
     let options = PipelineOptions {
         identity: Some(ProducerIdentity::new(&order.id.to_string(), order.incarnation)),
         notice: Some(notice.clone()),
         stands_by,
         partition: replica::partition(order),
+        member: member.clone(),
         ..PipelineOptions::default()
     };
-    let to_cluster = super::checkpoints::shared(assignment, &wiring.plan, supervisor_of_checkpoints);
-    let state = assignment.state.clone().map(|state| initial_state(state, assignment.prepared.as_ref()));
-    let beginning = resume::go_on(state, (&name, order.incarnation), &mut wiring, to_cluster, &context.reporter)
-        .map_err(|error| error.to_string())?;
-    if let Some(note) = beginning.changes.clone() {
-        shared.tell(EngineEvent::Noted { pipeline: order.pipeline.clone(), epoch: order.epoch, note });
-    }
-    let tap = Arc::new(Tap::new(&wiring.plan, shared.logs.sender(&order.pipeline)));
-    let (pipeline, job) =
-        LivePipeline::open(&name, wiring, beginning, &context, &options).map_err(|error| error.to_string())?;
+    let (pipeline, job) = LivePipeline::open(&shown(order), wiring, beginning, context, &options).map_err(failed)?;
     pipeline.observe(tap.clone());
-    pipeline.gauges().view_limits.set(max_state, shared.memory.used().map(MemoryUse::view_step_bytes));
-    let opened = OpenedPipeline { job, stop: pipeline.stop.clone() };
-    let run = shared.workers.start(opened, 1).inspect_err(|_| pipeline.cut());
-    let run = run.map_err(|error| error.to_string())?;
+    pipeline.gauges().view_limits.set(supervisor.max_state, shared.memory.used().map(MemoryUse::view_step_bytes));
+    let (opened, threads) = (OpenedPipeline { job, stop: pipeline.stop.clone() }, order.parallelism.threads);
+    let run = match member.map(|member| member.mesh.clone()) {
+        Some(mesh) => PipelineRun::spawn(opened, move |job, end| run_wide(job, threads.into(), mesh, end)),
+        None => shared.workers.start(opened, threads),
+    };
+    let run = run.inspect_err(|_| pipeline.cut()).map_err(failed)?;
     run.on_end(move || notice());
     ticker::look_after(&pipeline.intake());
-    let ends_at_marker = order.ends_at.is_some() && !stands_by;
     Ok(OpenPipeline {
         order: order.clone(),
         pipeline,
         run,
         tap,
         stands_by,
-        ends_at_marker,
+        ends_at_marker: order.ends_at.is_some() && !stands_by,
         arrivals: Mutex::default(),
-        _letters: letters,
+        membership: None,
+        _letters: None,
     })
 }
 
@@ -153,9 +234,9 @@ pub(super) fn wiring(
     shared: &EngineShared,
     order: &InstallOrder,
     secrets: &Secrets,
-    permit: Option<Arc<dyn Permit>>,
+    connecting: Option<ConnectingMember>,
 ) -> Result<Wiring, String> {
-    let wiring = order::wiring(order, &order::plan(order)?, &shared.settings, secrets, permit);
+    let wiring = order::wiring(order, &order::plan(order)?, &shared.settings, secrets, connecting);
     let mut wiring = wiring.map_err(|refused| refused.to_string())?;
     divisible(order, &wiring)?;
     if wiring.idle.len() == wiring.plan.table_sources.len() && !has_timer(&wiring.plan) {
@@ -171,6 +252,10 @@ pub(super) fn prepare(
     order: Arc<InstallOrder>,
     state: CheckpointContent,
 ) -> Result<Option<PreparedPlacement>, String> {
+    // Operators are prepared for a single thread.
+    if order.parallelism.is_parallel() {
+        return Ok(None);
+    }
     let wiring = wiring(shared, &order, &shared.settings.secrets(), None)?;
     let Some(prepared) = resume::prepare(shared_content(state), &wiring).map_err(|error| error.to_string())? else {
         return Ok(None);

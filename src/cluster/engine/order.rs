@@ -44,24 +44,35 @@ pub fn connector(spec: &ConnectorSpec) -> Result<Connector, String> {
     read.map_err(|wrong| format!("connector {}: {}", spec.name, wrong.join("; ")))
 }
 
+/// The worker that opens the connections of a pipeline.
+pub struct ConnectingMember {
+    pub permit: Arc<dyn Permit>,
+    /// Its index among the workers of the pipeline.
+    pub member: usize,
+}
+
 /// What a program opens on this worker, which has to allow it. Everything that an order runs is opened from here.
 pub fn wiring(
     order: &InstallOrder,
     plan: &Plan,
     settings: &EngineSettings,
     secrets: &Secrets,
-    permit: Option<Arc<dyn Permit>>,
+    connecting: Option<ConnectingMember>,
 ) -> Result<Wiring, Refused> {
-    let mut wiring = wire(&client_identity(order, secrets, permit), secrets, plan)
+    let mut wiring = wire(&client_identity(order, secrets, connecting), secrets, plan)
         .map_err(|error| Refused::Cannot(error.to_string()))?;
     wiring.restrict(&settings.policy).map_err(|error| Refused::NotAllowed(secrets.hidden(&error.to_string())))?;
     Ok(wiring)
 }
 
 /// Who the pipeline is.
-fn client_identity(order: &InstallOrder, secrets: &Secrets, permit: Option<Arc<dyn Permit>>) -> ClientIdentity {
+fn client_identity(order: &InstallOrder, secrets: &Secrets, connecting: Option<ConnectingMember>) -> ClientIdentity {
     let (id, incarnation) = (order.id, order.incarnation);
+    let (permit, member) = connecting.map_or((None, 0), |of| (Some(of.permit), of.member));
     let client_id = move |prefix: &str, connector: &str, end: ConnectionEnd| {
+        // These sessions end with their connections, so the cluster does not record them.
+        let of_secondary = (end == ConnectionEnd::Sink && member > 0).then(|| format!("{connector} {member}"));
+        let connector = of_secondary.as_deref().unwrap_or(connector);
         let end = match end {
             ConnectionEnd::Source => names::PipelineEnd::Source,
             ConnectionEnd::Sink => names::PipelineEnd::Sink,
@@ -82,6 +93,7 @@ fn client_identity(order: &InstallOrder, secrets: &Secrets, permit: Option<Arc<d
         share: replica::share(order),
         markers: replica::markers(order),
         is_observer: false,
+        splits_input: order.parallelism.is_distributed(),
     }
 }
 

@@ -2,14 +2,16 @@
 //!
 //! ```text
 //!  predecessor gone ──> open ──> watch ──> close or cut ──> Stopped
-//!                         └── fails ──> Failed, until it is told to stop
+//!                         ├── fails ──> Failed, until it is told to stop
+//!                         └── loses one of its workers ──> Restarting, until it is told to stop
 //! ```
 //! Each supervisor is a task that sleeps until something changes, and one thread runs all of them. Work that waits for
 //! a broker or takes long is done on other threads. Invariant: [`EngineEvent::Stopped`] is sent once, when all
 //! connections are gone.
 
+use super::members;
 use super::monitor::{LONG_TURN, OVERDUE};
-use super::open::{OpenPipeline, open};
+use super::open::{GatheredMembers, OpenPipeline, open};
 use super::phase::{self, CONNECT_LIMIT};
 use super::state_budget::{BudgetVerdict, StateBudget, StateSizes};
 use super::{EngineShared, PIPELINES_LIMIT};
@@ -22,8 +24,9 @@ use rarog_control::model::redaction::without_url_secrets;
 use rarog_control::model::state::{CheckpointId, Phase};
 use rarog_control::wire::InstallOrder;
 use rarog_control::worker::Letter;
-use rarog_dataflow::rt::ThreadOwner;
+use rarog_dataflow::rt::{RunError, ThreadOwner};
 use rarog_runtime::checkpoint::FinalCheckpoint;
+use rarog_runtime::distributed::MemberError;
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::resume::go_on_behind;
 use rarog_runtime::pipeline::status::EndpointStatus;
@@ -40,7 +43,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 /// How long a pipeline may take to finish what is under way before it is cut.
-const GRACE: Duration = Duration::from_secs(6);
+pub(super) const GRACE: Duration = Duration::from_secs(6);
+/// The shortest time between two starts of a pipeline that keeps losing its workers.
+const RESTART_INTERVAL: Duration = Duration::from_secs(1);
 /// How often it is looked whether a state that is awaited will not come any more.
 pub(super) const LOOK: Duration = Duration::from_millis(250);
 
@@ -116,8 +121,7 @@ pub(super) fn start(
     let of_task = supervisor.clone();
     threads.spawn(async move {
         if let Some(before) = before {
-            // It tells so before it is dropped.
-            _ = before.gone.subscribe().wait_for(|gone| *gone).await;
+            before.wait_until_gone().await;
         }
         of_task.supervise(&shared, assignment).await;
     });
@@ -125,7 +129,7 @@ pub(super) fn start(
 }
 
 /// Does something that may wait, or takes its time, on a thread of its own.
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(super) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match spawn_blocking(work).await.map_err(|error| error.try_into_panic()) {
         Ok(result) => result,
         Err(Ok(panic)) => resume_unwind(panic),
@@ -135,7 +139,7 @@ async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> 
 }
 
 /// What comes of something; `None` if it panics.
-async fn guarded<T>(work: impl Future<Output = T>) -> Option<T> {
+pub(super) async fn guarded<T>(work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
     let poll = poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(context))) {
         Ok(poll) => poll.map(Some),
@@ -276,7 +280,8 @@ impl PipelineSupervisor {
             let overdue =
                 || open.pipeline.overdue_checkpoint(OVERDUE).filter(|_| open.pipeline.ends().iter().all(stands));
             let of_state = self.judge_state(&open.pipeline);
-            open.pipeline.long_turn(LONG_TURN).or(of_state).or_else(overdue)
+            let of_others = || open.pipeline.trouble_of_secondaries();
+            open.pipeline.long_turn(LONG_TURN).or(of_state).or_else(of_others).or_else(overdue)
         });
         let mut state = self.state.lock();
         if state.trouble != trouble {
@@ -284,6 +289,24 @@ impl PipelineSupervisor {
             drop(state);
             self.notice();
         }
+    }
+
+    pub(super) fn trouble(&self) -> Option<String> {
+        self.state.lock().trouble.clone()
+    }
+
+    /// Returns why it was told to [fail](Self::fail), once.
+    pub(super) fn take_failure(&self) -> Option<String> {
+        self.state.lock().failure.take()
+    }
+
+    pub(super) fn set_open(&self, open: Arc<OpenPipeline>) {
+        *self.open.lock() = Some(open);
+    }
+
+    pub(super) async fn wait_until_gone(&self) {
+        // It tells so before it is dropped.
+        _ = self.gone.subscribe().wait_for(|gone| *gone).await;
     }
 
     /// The phase that was told last.
@@ -326,33 +349,57 @@ impl PipelineSupervisor {
     }
 
     async fn supervise(self: &Arc<Self>, shared: &Arc<EngineShared>, assignment: Assignment) {
+        let began = Instant::now();
         let failure = guarded(self.run(shared, assignment)).await;
-        let failure = failure.unwrap_or_else(|| Some("internal error in rarog".into()));
-        if let Some(reason) = failure {
+        let failure = failure.unwrap_or_else(|| Some(MemberError::Failed("internal error in rarog".into())));
+        if let Some(error) = failure {
             if let Some(pipeline) = self.pipeline() {
                 // Whatever it was doing. What fails now has failed before.
                 let release = move || {
                     pipeline.cut();
+                    pipeline.member().iter().for_each(|member| member.disconnect());
                     pipeline.tables().clear();
                 };
                 _ = guarded(aside(release)).await;
             }
             self.state.lock().opening = None;
-            self.say(shared, Phase::Failed { reason });
+            match error {
+                MemberError::Failed(reason) => self.say(shared, Phase::Failed { reason }),
+                MemberError::Interrupted(reason) => {
+                    sleep(RESTART_INTERVAL.saturating_sub(began.elapsed())).await;
+                    self.request_restart(shared, reason);
+                }
+            }
             while self.state.lock().command.is_none() {
                 self.changed.notified().await;
             }
         }
+        self.leave(shared);
+        shared.tell(EngineEvent::Stopped { pipeline: self.pipeline.clone(), epoch: self.epoch });
+    }
+
+    /// Asks the coordinators for a new placement, which chooses its workers anew.
+    fn request_restart(&self, shared: &EngineShared, reason: String) {
+        tracing::warn!(pipeline = %self.pipeline, epoch = self.epoch, reason, "restarting a pipeline on other workers");
+        self.say(shared, Phase::Restarting { reason });
+    }
+
+    /// Removes it from the engine.
+    pub(super) fn leave(self: &Arc<Self>, shared: &EngineShared) {
         self.retire(shared);
         shared.forget(self);
         self.gone.send_replace(true);
-        shared.tell(EngineEvent::Stopped { pipeline: self.pipeline.clone(), epoch: self.epoch });
     }
 
     /// What was open is closed: its records still count.
     fn retire(&self, shared: &EngineShared) {
         if let Some(open) = self.open.lock().take() {
-            shared.retired.fetch_add(open.pipeline.records(), Ordering::Relaxed);
+            let member = open.pipeline.member();
+            member.iter().for_each(|member| member.disconnect());
+            // The primary counts the records of all members.
+            if member.is_none_or(|member| member.is_primary()) {
+                shared.retired.fetch_add(open.pipeline.records(), Ordering::Relaxed);
+            }
             open.tap.close();
             // Freeing large tables takes time.
             spawn_blocking(move || drop(open));
@@ -360,7 +407,7 @@ impl PipelineSupervisor {
     }
 
     /// Opens it and watches it until it is closed, again whenever it is to go on with another state; why it has failed, if it has.
-    async fn run(self: &Arc<Self>, shared: &Arc<EngineShared>, mut assignment: Assignment) -> Option<String> {
+    async fn run(self: &Arc<Self>, shared: &Arc<EngineShared>, mut assignment: Assignment) -> Option<MemberError> {
         let mut restored = None::<oneshot::Sender<Result<(), String>>>;
         loop {
             if self.state.lock().command == Some(SupervisorCommand::Stop(StopMode::Now)) {
@@ -370,7 +417,7 @@ impl PipelineSupervisor {
                 Ok(open) => Arc::new(open),
                 Err(reason) => return Some(reason),
             };
-            *self.open.lock() = Some(open.clone());
+            self.set_open(open.clone());
             if assignment.state.is_some() && !assignment.order.is_in_memory {
                 // What it goes on with may be stored nowhere else.
                 open.pipeline.store_state();
@@ -399,15 +446,34 @@ impl PipelineSupervisor {
         self: &Arc<Self>,
         shared: &Arc<EngineShared>,
         assignment: &Assignment,
-    ) -> Result<OpenPipeline, String> {
+    ) -> Result<OpenPipeline, MemberError> {
+        let members = self.gather(shared, &assignment.order).await;
         // Fails only for a closed semaphore.
         let _turn = shared.opening.acquire().await;
         self.state.lock().opening = Some(Instant::now());
         shared.alert.notify_one();
         let (this, shared, assignment) = (self.clone(), shared.clone(), assignment.clone());
-        let opened = aside(move || ThreadOwner::of(&*this).run(|| open(&shared, &assignment, &this))).await;
+        let opened = aside(move || ThreadOwner::of(&*this).run(|| open(&shared, &assignment, &this, members))).await;
         self.state.lock().opening = None;
         opened
+    }
+
+    /// Connects to its other workers. A placement that waits for a marker has none, and is replaced soon.
+    async fn gather(self: &Arc<Self>, shared: &Arc<EngineShared>, order: &Arc<InstallOrder>) -> GatheredMembers {
+        let has_others = order.parallelism.is_distributed() && !order.stands_by() && order.ends_at.is_none();
+        let Some(peers) = shared.peers.get().filter(|_| has_others) else { return GatheredMembers::default() };
+        let (this, shared) = (Arc::downgrade(self), Arc::downgrade(shared));
+        let restart = move |reason| {
+            if let Some((this, shared)) = this.upgrade().zip(shared.upgrade()) {
+                this.request_restart(&shared, reason);
+            }
+        };
+        // The runtime ends with the process.
+        let Ok((links, membership)) = peers.runtime.spawn(members::gather(peers.clone(), order.clone(), restart)).await
+        else {
+            return GatheredMembers::default();
+        };
+        GatheredMembers { links, membership: Some(membership) }
     }
 
     /// Watches it until it is closed.
@@ -435,10 +501,10 @@ impl PipelineSupervisor {
                 let (intake, outputs) = (open.pipeline.intake(), open.pipeline.left_outputs());
                 match aside(move || go_on_behind(&state, &intake, outputs)).await {
                     Ok(state) => return WatchEnd::Restores(PendingRestore { state, done }),
-                    Err(error) => break Some(error.to_string()),
+                    Err(error) => break Some(MemberError::Failed(error.to_string())),
                 }
             }
-            let told = self.state.lock().failure.take();
+            let told = self.take_failure().map(MemberError::Failed);
             if told.is_some() {
                 _ = end(open).await;
                 break told;
@@ -454,18 +520,20 @@ impl PipelineSupervisor {
                 shared.tell(EngineEvent::AtMarker { pipeline: self.pipeline.clone(), epoch: self.epoch });
             }
             if let Some(result) = open.run.ended().filter(|_| !ended) {
-                if let Some(failure) = failure(open, result.err().map(|error| error.to_string())) {
+                if let Some(failure) = failure(open, result.err()).await {
                     _ = end(open).await;
                     break Some(failure);
                 }
                 // All its inputs have ended: nothing more comes, until it is told to stop.
                 close(open, Instant::now() + GRACE).await;
+                if let Some(lost) = lost_member(open) {
+                    break Some(lost);
+                }
                 ended = true;
             }
             if !ended {
-                let trouble = self.state.lock().trouble.clone();
                 let of_ends = || phase::phase(&ends, &self.phase(), began.elapsed());
-                let phase = trouble.map_or_else(of_ends, |reason| Phase::Degraded { reason });
+                let phase = self.trouble().map_or_else(of_ends, |reason| Phase::Degraded { reason });
                 self.say(shared, if open.stands_by && phase == Phase::Running { Phase::Standby } else { phase });
             }
         };
@@ -473,7 +541,7 @@ impl PipelineSupervisor {
     }
 
     /// Ends it when everything under way is finished, or the time for that is over.
-    async fn finish(&self, open: &Arc<OpenPipeline>) -> Option<String> {
+    async fn finish(&self, open: &Arc<OpenPipeline>) -> Option<MemberError> {
         let deadline = Instant::now() + GRACE;
         open.pipeline.stop.request();
         while open.run.ended().is_none() {
@@ -521,14 +589,17 @@ impl PipelineSupervisor {
             // The state comes a moment after the confirmation of the last output.
             let is_done = open.pipeline.unconfirmed() == 0 && !open.pipeline.is_storing();
             let is_late = is_done && last.get_or_insert_with(Instant::now).elapsed() > GRACE;
-            if result.is_err() || is_late {
-                let reason = failure(open, result.err().map(|error| error.to_string()));
-                break Err(reason.unwrap_or_else(|| "its state was not kept".into()));
+            if result.is_err() || is_late || lost_member(open).is_some() {
+                let error = failure(open, result.err()).await.or_else(|| lost_member(open));
+                break Err(error.unwrap_or_else(|| MemberError::Failed("its state was not kept".into())));
             }
         };
-        close(open, Instant::now() + GRACE).await;
+        match state {
+            Err(MemberError::Interrupted(_)) => _ = end(open).await,
+            _ => close(open, Instant::now() + GRACE).await,
+        }
         let failure = state.as_ref().err().cloned();
-        self.tell_released(shared, state);
+        self.tell_released(shared, state.map_err(|error| error.to_string()));
         ReleaseEnd::Closed(failure)
     }
 
@@ -537,7 +608,11 @@ impl PipelineSupervisor {
     }
 
     /// Waits for another command than the one that is `known`, or a change, at most so long if there is a limit.
-    async fn wait(&self, limit: Option<Duration>, known: Option<SupervisorCommand>) -> Option<SupervisorCommand> {
+    pub(super) async fn wait(
+        &self,
+        limit: Option<Duration>,
+        known: Option<SupervisorCommand>,
+    ) -> Option<SupervisorCommand> {
         let is_changed = {
             let state = self.state.lock();
             state.command != known || state.noticed
@@ -564,8 +639,11 @@ impl PipelineSupervisor {
         };
         {
             let mut state = self.state.lock();
-            let is_failed = |phase: &Phase| matches!(phase, Phase::Failed { .. });
-            if state.phase == phase || (is_failed(&state.phase) && !is_failed(&phase)) {
+            let is_final = match state.phase {
+                Phase::Failed { .. } | Phase::Restarting { .. } => !matches!(phase, Phase::Failed { .. }),
+                _ => false,
+            };
+            if state.phase == phase || is_final {
                 return;
             }
             state.phase = phase.clone();
@@ -584,7 +662,7 @@ pub(super) async fn until_stored(open: Weak<OpenPipeline>) {
 }
 
 /// Ends a pipeline at once, which is no failure.
-async fn end(open: &Arc<OpenPipeline>) -> Option<String> {
+pub(super) async fn end(open: &Arc<OpenPipeline>) -> Option<MemberError> {
     let open = open.clone();
     aside(move || {
         // A record that takes long holds what the connections wait for.
@@ -597,7 +675,7 @@ async fn end(open: &Arc<OpenPipeline>) -> Option<String> {
 }
 
 /// Closes a pipeline whose dataflow has ended.
-async fn close(open: &Arc<OpenPipeline>, deadline: Instant) {
+pub(super) async fn close(open: &Arc<OpenPipeline>, deadline: Instant) {
     let pipeline = open.pipeline.clone();
     aside(move || pipeline.close(Some(deadline))).await;
 }
@@ -605,7 +683,7 @@ async fn close(open: &Arc<OpenPipeline>, deadline: Instant) {
 /// Why a pipeline is not watched any more.
 enum WatchEnd {
     /// It is closed; why it has failed, if it has.
-    Closed(Option<String>),
+    Closed(Option<MemberError>),
     /// It is closed, to be opened with another state.
     Restores(PendingRestore),
 }
@@ -615,7 +693,7 @@ enum ReleaseEnd {
     /// The pipeline runs as before.
     GoesOn,
     /// It is gone; why it has failed, if it has.
-    Closed(Option<String>),
+    Closed(Option<MemberError>),
 }
 
 /// Why a pipeline cannot be released now. `ended`: all its inputs have.
@@ -629,7 +707,18 @@ fn unfit(open: &OpenPipeline, ended: bool) -> Option<String> {
     }
 }
 
-/// Why a pipeline whose dataflow has ended has failed, if it has.
-fn failure(open: &OpenPipeline, of_run: Option<String>) -> Option<String> {
-    open.pipeline.failure().map(|error| error.to_string()).or(of_run)
+/// Why a pipeline has failed, if it has, given the error of its dataflow.
+pub(super) async fn failure(open: &OpenPipeline, of_run: Option<RunError>) -> Option<MemberError> {
+    if let Some(error) = open.pipeline.failure() {
+        return Some(MemberError::Failed(error.to_string()));
+    }
+    Some(match (of_run?, open.pipeline.member().cloned()) {
+        (error, Some(member)) => aside(move || member.explain(&error)).await,
+        (error, None) => MemberError::Failed(error.to_string()),
+    })
+}
+
+/// Returns the failure of another worker of the pipeline.
+fn lost_member(open: &OpenPipeline) -> Option<MemberError> {
+    open.pipeline.member()?.error()
 }

@@ -90,15 +90,19 @@ pub fn case(area: Area, seed: u64) -> Case {
     }
 }
 
-/// The settings that a seed is run with: one chunk on one worker always, then every size and number of workers comes up,
+/// The settings that a seed is run with: one chunk on one worker always, then every size and number of threads and processes comes up,
 /// every other time cut by checkpoints.
 pub fn settings(seed: u64) -> Vec<Setting> {
     let at = seed as usize;
     let rows = [1, 7, 1, 3][at % 4];
     let cut = [None, Some(1), None, Some(3), Some(5)][at / 4 % 5];
-    let other =
-        Setting { rows, workers: [1, 2, 4, 1, 2][at % 5], cut: cut.map(|chunks| chunks * 7usize.div_ceil(rows)) };
-    vec![Setting { rows: 4096, workers: 1, cut: None }, other]
+    let other = Setting {
+        rows,
+        workers: [1, 2, 4, 1, 2][at % 5],
+        processes: [1, 2, 3][at % 3],
+        cut: cut.map(|chunks| chunks * 7usize.div_ceil(rows)),
+    };
+    vec![Setting { rows: 4096, workers: 1, processes: 1, cut: None }, other]
 }
 
 fn program(area: Area, pace: Pace, random: &mut Random) -> Program {

@@ -12,6 +12,7 @@ mod faults;
 mod kinds;
 mod letters;
 mod once;
+mod parallel;
 mod partition_keys;
 mod raft;
 mod replicas;

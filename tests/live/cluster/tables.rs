@@ -124,6 +124,21 @@ fn rows_come_along_wherever_a_pipeline_goes() {
 }
 
 #[test]
+fn every_worker_of_a_pipeline_has_all_rows() {
+    let mut plant = Plant::start(&found());
+    for (workers, threads, round, least) in [("3", "1", 1, 100), ("2", "2", 3, 200), ("1", "2", 5, 300)] {
+        for pipeline in ["found", "sites"] {
+            rarog(&plant.cluster, &["rescale", pipeline, "--workers", workers, "--threads", threads, "--wait"]);
+        }
+        plant.finds(round, least);
+        plant.set_rows(least + 100);
+        plant.finds(round + 1, least + 100);
+        plant.shows("Devices?key=3&pipeline=sites", json!([{"id": 3, "site": "s1", "most": least + 103}]));
+        plant.shows("Sites", json!([{"site": "s0", "n": 6}, {"site": "s1", "n": 6}]));
+    }
+}
+
+#[test]
 fn tables_are_queried_and_an_edited_view_has_all_their_rows() {
     let plant = Plant::start(&found());
     let (cluster, rest) = (&plant.cluster, plant.cluster.coordinator(0));

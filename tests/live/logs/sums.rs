@@ -118,6 +118,16 @@ impl Sums {
             rarog(&cluster, &["rescale", "sums", "--replicas", replicas, "--partition-key", "k", "--wait"]);
             self.publish(first + 2200..first + 2900);
         }
-        self.assert_complete(7500);
+        for (workers, first) in [("2", 7500), ("1", 9000), ("2", 10_500)] {
+            self.publish(first..first + 800);
+            rarog(&cluster, &["rescale", "sums", "--replicas", "1", "--workers", workers, "--wait"]);
+            self.publish(first + 800..first + 1500);
+        }
+        self.wait_for_row(11_999, || cluster.logs());
+        let secondary = 1 - cluster.worker(&cluster.wait_placed(0, "sums", "", PATIENCE).0);
+        self.publish(12_000..12_500);
+        cluster.workers[secondary].kill();
+        self.publish(12_500..13_000);
+        self.assert_complete(13_000);
     }
 }

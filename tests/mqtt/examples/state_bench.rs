@@ -1,10 +1,11 @@
 //! What the state of a pipeline costs on a cluster: to go on with it elsewhere, and to have it stored while events come in.
 //!
 //! ```text
-//! state_bench [kill|move|rescale|http|coordinator|throughput|pause …] [--mb N] [--rounds N] [--pipelines N] [--events N] [--worker-first]
+//! state_bench [kill|move|rescale|kill-one-of-3|2-to-3|http|coordinator|throughput|pause …] [--mb N] [--rounds N] [--pipelines N] [--events N] [--worker-first]
 //! ```
 //! One coordinator and three workers. A pipeline reads so many different keys that its state has about as many MB, and passes a beat on
-//! every 5 ms; the longest gap between two beats is what a fault costs, or another number of replicas. `http`: one client sends events
+//! every 5 ms; the longest gap between two beats is what a fault costs, or another number of replicas. `kill-one-of-3`
+//! and `2-to-3`: the same for a pipeline on several workers, of which the first and another one are killed in turn. `http`: one client sends events
 //! into a window, each when the one before is answered. `coordinator`: what the coordinator does while so many pipelines with state get
 //! an event a second each. `throughput`: how long a file of events takes, with checkpoints and with the state in memory alone.
 //! `pause`: for how long pipelines with a million keys stand still for checkpoints while 10,000 events a second come in; `running`,
@@ -50,7 +51,7 @@ fn main() {
     println!("| what | state | rounds | p50 ms | p99 ms | max ms |\n|---|---|---|---|---|---|");
     for what in what {
         match &*what {
-            "kill" | "move" => faults(&what, megabytes, rounds),
+            "kill" | "move" | "kill-one-of-3" | "2-to-3" => faults(&what, megabytes, rounds),
             "rescale" => rescale(megabytes, rounds),
             "http" => http(1000),
             "coordinator" => coordinator(pipelines),
@@ -59,7 +60,7 @@ fn main() {
             kind if PAUSED.iter().any(|(name, _)| *name == kind) => {
                 PAUSED.iter().filter(|(name, _)| *name == kind).for_each(|(kind, reads)| pause(kind, reads, is_first));
             }
-            other => panic!("there is no {other}; there are kill, move, rescale, http, coordinator, throughput, pause"),
+            other => panic!("there is no {other}; see the head of this file"),
         }
     }
 }
@@ -239,7 +240,11 @@ fn faults(what: &str, megabytes: usize, rounds: usize) {
         let much = megabytes as u64 * 500_000;
         wait_until("the state is there", PATIENCE, || (checkpoint(&cluster)?.0 > much.min(1_000_000)).then_some(()));
         thread::sleep(Duration::from_secs(3 + megabytes as u64 / 25));
-        for _ in 0..rounds {
+        for round in 0..rounds {
+            if what.contains('3') {
+                gaps.push(gap_with_several_workers(&mut cluster, &observer, what, round));
+                continue;
+            }
             thread::sleep(Duration::from_secs(2));
             let (owner, _) = cluster.wait_placed(0, "bench", "", PATIENCE);
             let (at, began) = (cluster.worker(&owner), Instant::now());
@@ -253,9 +258,7 @@ fn faults(what: &str, megabytes: usize, rounds: usize) {
                 assert_eq!(answer.expect("it answers").status, 202);
             }
             cluster.wait_placed(0, "bench", &owner, PATIENCE);
-            wait_until("beats are heard again", PATIENCE, || {
-                observer.seen().last().is_some_and(|last| last.at.elapsed() < BEAT * 4).then_some(())
-            });
+            wait_for_beats(&observer);
             gaps.push(longest_gap(&observer, began));
             if what == "kill" {
                 cluster.workers[at].launch();
@@ -265,6 +268,47 @@ fn faults(what: &str, megabytes: usize, rounds: usize) {
         stop.store(true, Ordering::Release);
     });
     row(what, &format!("{megabytes} MB, {keys} keys"), gaps);
+}
+
+fn wait_for_beats(observer: &Observer) {
+    let is_heard = || observer.seen().last().is_some_and(|last| last.at.elapsed() < BEAT * 4).then_some(());
+    wait_until("beats are heard again", PATIENCE, is_heard);
+}
+
+/// Waits until the pipeline runs on so many workers, and returns them.
+fn wait_for_spread(cluster: &Cluster, count: usize) -> serde_json::Value {
+    let spread = || {
+        let placement =
+            cluster.coordinator(0).get("/api/v1/cluster/pipeline-groups/bench").ok()?.json()["placements"][0].take();
+        let workers = placement["spread"]["workers"].clone();
+        (placement["status"] == "running" && workers.as_array()?.len() == count).then_some(workers)
+    };
+    wait_until("it runs on its workers", PATIENCE, spread).0
+}
+
+fn gap_with_several_workers(cluster: &mut Cluster, observer: &Observer, what: &str, round: usize) -> Duration {
+    let rescale = |cluster: &Cluster, workers: usize| {
+        let answer =
+            cluster.coordinator(0).put("/api/v1/cluster/pipelines/bench/bench/replicas", &json!({"workers": workers}));
+        assert_eq!(answer.expect("it answers").status, 200);
+        wait_for_spread(cluster, workers)
+    };
+    let workers = rescale(cluster, if what == "2-to-3" { 2 } else { 3 });
+    thread::sleep(Duration::from_secs(5));
+    let (victim, began) =
+        (cluster.worker(workers[round % 2]["worker_id"].as_str().expect("it has a name")), Instant::now());
+    if what == "2-to-3" {
+        rescale(cluster, 3);
+    } else {
+        cluster.workers[victim].kill();
+        wait_for_spread(cluster, 2);
+    }
+    wait_for_beats(observer);
+    let gap = longest_gap(observer, began);
+    if !cluster.workers[victim].is_up() {
+        cluster.workers[victim].launch();
+    }
+    gap
 }
 
 /// Sends beats until it is told to stop.
@@ -317,9 +361,7 @@ fn rescale(megabytes: usize, rounds: usize) {
                 let running = topology["groups"][0]["pipelines"].as_array()?.clone();
                 (running.len() == replicas && running.iter().all(|it| it["status"] == "running")).then_some(())
             });
-            wait_until("beats are heard again", PATIENCE, || {
-                observer.seen().last().is_some_and(|last| last.at.elapsed() < BEAT * 4).then_some(())
-            });
+            wait_for_beats(&observer);
             gaps.push(longest_gap(&observer, began));
         }
         stop.store(true, Ordering::Release);
@@ -327,17 +369,8 @@ fn rescale(megabytes: usize, rounds: usize) {
     row("rescale", &format!("{megabytes} MB, {keys} keys"), gaps);
 }
 
-/// Ticks of a process so far: those of its threads in user and system mode.
-fn ticks(pid: u32) -> u64 {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
-    let fields: Vec<&str> = stat.rsplit_once(')').expect("a name").1.split_whitespace().collect();
-    fields[11..13].iter().map(|ticks| ticks.parse::<u64>().expect("a number")).sum()
-}
-
 fn coordinator(pipelines: usize) {
     const WATCHED: Duration = Duration::from_secs(30);
-    /// Of a tick, as Linux counts them for everybody.
-    const TICK: Duration = Duration::from_millis(10);
     let layout = Layout::raft(1, &[0, 0, 0]);
     let more = ["--max-pipelines", "1024"].map(str::to_owned);
     let cluster = Cluster::start(&Layout { worker_options: [&layout.worker_options[..], &more].concat(), ..layout });
@@ -360,15 +393,14 @@ fn coordinator(pipelines: usize) {
         (running.filter(|it| it["status"] == "running").count() == pipelines).then_some(())
     });
     let mut publisher = Publisher::connect(&cluster.broker.uri(), "load");
-    let (pid, seconds) = (cluster.coordinators[0].pid(), WATCHED.as_secs());
-    let before = ticks(pid);
+    let (before, seconds) = (cluster.coordinators[0].cpu(), WATCHED.as_secs());
     publisher.publish_paced(
         "in",
         1,
         1.0,
         (0..seconds).map(|v| format!(r#"{{"type":"Reading","k":"k{}","v":{v}}}"#, v % 7).into_bytes()),
     );
-    let busy = TICK * u32::try_from(ticks(pid) - before).expect("it is not long");
+    let busy = cluster.coordinators[0].cpu() - before;
     publisher.finish();
     println!(
         "| coordinator | {pipelines} pipelines | {seconds} s | {:.1} % of a core | | |",

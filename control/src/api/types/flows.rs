@@ -4,6 +4,7 @@ use super::SilentWorker;
 use crate::model::ids::Uuid;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::fmt;
 
 /// The counters of all running pipelines.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -39,6 +40,53 @@ pub struct FlowCounters {
     pub lag_ms: Option<i64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub partitions: Vec<PartitionLag>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spread: Option<PipelineSpread>,
+}
+
+/// How the work of a pipeline with several workers or threads is spread.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct PipelineSpread {
+    /// The number of threads on each worker.
+    pub threads: u16,
+    /// The workers that compute it. The first one stores its checkpoints.
+    pub workers: Vec<WorkerLoad>,
+    /// Why it runs on fewer workers than it is set to, if it does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shortage: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hot_key: Option<HotKey>,
+}
+
+/// The part of a pipeline that one worker computes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WorkerLoad {
+    pub worker_id: String,
+    /// The events that it has read from sources.
+    pub events_in: u64,
+    pub processing_time_ns: u64,
+    /// Size of its state; null if it is stateless or was not measured.
+    pub state_bytes: Option<u64>,
+}
+
+/// A key with so many records that one thread has much more work than the others.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct HotKey {
+    pub stream: String,
+    pub key: String,
+    /// Its share of the recent records of that stream, from 0 to 1.
+    pub share: f64,
+}
+
+impl fmt::Display for HotKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let HotKey { stream, key, share } = self;
+        write!(
+            f,
+            "key {key:?} has {:.0} % of the records of stream {stream}, and one thread processes them all",
+            share * 100.0
+        )
+    }
 }
 
 /// How far a Kafka partition, or a subject filter of JetStream, has been read.

@@ -1,6 +1,6 @@
 //! The operator graph of a pipeline. Counters start at zero with each placement.
 
-use super::PartitionLag;
+use super::{PartitionLag, PipelineSpread};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +25,8 @@ pub struct PipelineGraph {
     pub at_ns: Option<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub partitions: Vec<PartitionLag>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spread: Option<PipelineSpread>,
 }
 
 /// The sources, streams and sinks of a pipeline.

@@ -1,9 +1,11 @@
 //! Pipeline groups and their placements. The body of a deployment is [`crate::model::group_request::GroupRequest`].
 
-use super::{Pagination, PipelineStatus};
+use super::{Pagination, PipelineSpread, PipelineStatus};
 use crate::coordinator::limits::REPLICAS;
 use crate::model::ids::Uuid;
-use crate::model::settings::{ByteSize, CheckpointInterval, PipelineSettings, StateSetting};
+use crate::model::settings::{
+    ByteSize, CheckpointInterval, MAX_THREADS, MAX_WORKERS, Parallelism, PipelineSettings, StateSetting,
+};
 use crate::model::spec::RouteSpec;
 use crate::overview::{Moment, Problem};
 use schemars::JsonSchema;
@@ -80,6 +82,8 @@ pub struct PlacementView {
     /// The checkpoint that a failover would restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointView>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spread: Option<PipelineSpread>,
 }
 
 /// The last committed checkpoint of a replica.
@@ -128,6 +132,8 @@ pub struct PipelineSpecView {
     /// State size limit per replica, if configured.
     #[schemars(with = "Option<String>")]
     pub max_state: Option<ByteSize>,
+    #[serde(flatten)]
+    pub parallelism: Parallelism,
 }
 
 impl PipelineSpecView {
@@ -136,6 +142,7 @@ impl PipelineSpecView {
             state: self.state,
             checkpoint_interval: self.checkpoint_interval.map(|CheckpointInterval(it)| it),
             max_state: self.max_state.map(|ByteSize(it)| it),
+            parallelism: self.parallelism,
         }
     }
 }
@@ -146,12 +153,19 @@ pub struct TornDown {
     pub torn_down: bool,
 }
 
-/// Changes the number of replicas of a pipeline.
+/// Changes the number of workers, threads or replicas of a pipeline. What is omitted is kept.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Scale")]
 pub struct RescaleRequest {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = MAX_WORKERS))]
+    pub workers: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = MAX_THREADS))]
+    pub threads: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = REPLICAS))]
-    pub replicas: u16,
-    /// The new partition key. If omitted, the current one is kept.
+    pub replicas: Option<u16>,
+    /// The field by which records are partitioned among replicas.
     pub partition_key: Option<String>,
 }

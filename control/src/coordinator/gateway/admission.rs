@@ -5,7 +5,10 @@
 use super::WorkerGateway;
 use crate::model::command::{Change, CommandOutcome, CommandRefusal, SeenPlacement};
 use crate::model::state::{ClusterState, WorkerRecord, WorkerStatus};
-use crate::wire::{CHECKPOINT_PROTOCOL, HeldPlacement, Hello, PROTOCOL, RECORD_ROUTING_PROTOCOL, RESCALING_PROTOCOL};
+use crate::wire::{
+    CHECKPOINT_PROTOCOL, HeldPlacement, Hello, PARALLELISM_PROTOCOL, PROTOCOL, RECORD_ROUTING_PROTOCOL,
+    RESCALING_PROTOCOL,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,6 +115,7 @@ fn placements_ahead(state: &ClusterState, hello: &Hello) -> Vec<SeenPlacement> {
 /// The version that a worker is registered with.
 fn protocol(hello: &Hello) -> u16 {
     match (hello.stores_checkpoints, hello.rescales) {
+        (true, true) if hello.runs_in_parallel => PARALLELISM_PROTOCOL,
         (true, true) if hello.routes_records => RECORD_ROUTING_PROTOCOL,
         (true, true) => RESCALING_PROTOCOL,
         (true, false) => CHECKPOINT_PROTOCOL,

@@ -162,6 +162,7 @@ fn hello(instance: u128) -> Hello {
         stores_checkpoints: true,
         rescales: true,
         routes_records: true,
+        runs_in_parallel: true,
         checkpoints: vec![],
     }
 }

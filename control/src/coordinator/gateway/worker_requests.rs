@@ -272,8 +272,10 @@ impl WorkerRequests {
         let Some(state) = state else { return OwnershipVerdict::Unknown };
         let group = state.groups.get(&query.pipeline.group);
         let placement = group.and_then(|g| g.pipelines.get(&query.pipeline)).and_then(|p| p.placement.as_ref());
-        let is_owner = placement.is_some_and(|placement| {
-            placement.worker == self.worker && placement.instance == self.instance && placement.epoch == query.epoch
+        // The worker of the placement chooses the others that compute the pipeline with it.
+        let is_shared = state.settings_of(query.pipeline.group, &query.pipeline.name).parallelism.is_distributed();
+        let is_owner = placement.filter(|placement| placement.epoch == query.epoch).is_some_and(|placement| {
+            if placement.worker == self.worker { placement.instance == self.instance } else { is_shared }
         });
         if is_owner { OwnershipVerdict::Owner } else { OwnershipVerdict::Superseded }
     }

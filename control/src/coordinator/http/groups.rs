@@ -6,7 +6,6 @@
 //! ```
 //! The same group again is the group that is there: a pipeline never runs twice.
 
-use super::missing_keys::missing_keys;
 use super::restore_times::RestoreTimes;
 use super::views::is_settled;
 use super::{RestContext, RestState, StateRead, answer, settings};
@@ -27,6 +26,7 @@ use crate::wire::RESCALING_PROTOCOL;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
+use rarog_lang::plan::{Plan, Subscription};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::time::{Instant, timeout};
@@ -51,8 +51,7 @@ pub(super) async fn list(
     let health = rest.monitor.health();
     let times = RestoreTimes::of(&health);
     let view = |(id, group): (&Uuid, &Arc<PipelineGroup>)| {
-        let view = GroupView::of(*id, group, &reading.state, now_ms).with_restores(group, &times);
-        let view = GroupView { problems: missing_keys(group, &health), ..view };
+        let view = GroupView::of(*id, group, &reading.state, now_ms).with_reports(group, &health, &times);
         if has_secrets { view } else { view.without_secrets() }
     };
     let (pipeline_groups, pagination) = page.of(groups.into_iter(), view)?;
@@ -68,8 +67,7 @@ pub(super) async fn show(
     let reading = rest.read().await;
     let (id, group) = find(&reading.state, &id)?;
     let (view, health) = (GroupView::of(id, group, &reading.state, rest.clock.now_ms()), rest.monitor.health());
-    let view = view.with_restores(group, &RestoreTimes::of(&health));
-    let view = GroupView { problems: missing_keys(group, &health), ..view };
+    let view = view.with_reports(group, &health, &RestoreTimes::of(&health));
     Ok(reading.answer(if rest.keys.may_see_secrets(&headers) { view } else { view.without_secrets() }))
 }
 
@@ -129,7 +127,7 @@ pub(super) async fn deploy(
             return Ok(reading.answer(GroupView::of(id, group, &reading.state, rest.clock.now_ms())));
         }
         if options.replace {
-            rescaled = self::rescaled(&reading.state, &spec, &facts, &settings);
+            rescaled = self::rescaled(rest, &reading.state, &spec, &facts, &settings);
             settings::check_losses(rest, &reading.state, (id, group), &request, &rescaled)?;
         }
     }
@@ -191,17 +189,23 @@ fn change(
 }
 
 /// The pipelines with state that get replicas in another number, or by another key, if all workers know how these go on with it.
-/// A state in memory has no checkpoint that others could go on with.
+/// Also those whose MQTT sessions are split among workers or joined. A state in memory has no checkpoint that others
+/// could go on with.
 fn rescaled(
+    rest: &RestContext,
     state: &ClusterState,
     spec: &GroupSpec,
     facts: &BTreeMap<Arc<str>, ProgramFacts>,
     settings: &GroupSettings,
 ) -> BTreeSet<Arc<str>> {
     let Some((id, group)) = state.group_named(&spec.name) else { return BTreeSet::new() };
-    let is_in_memory = |name: &str| {
-        let wanted = PipelineSettings::of(settings.get(name).map_or(&[], |it| it));
-        wanted.is_in_memory() || state.settings_of(id, name).is_in_memory()
+    let before_and_after =
+        |name: &str| [state.settings_of(id, name), PipelineSettings::of(settings.get(name).map_or(&[], |it| it))];
+    let is_in_memory = |name: &str| before_and_after(name).iter().any(PipelineSettings::is_in_memory);
+    let changes_sessions = |new: &PipelineSpec| {
+        let [before, after] = before_and_after(&new.name).map(|it| it.parallelism.is_distributed());
+        let program = || rest.compiler.compile(&new.source, &state.connectors);
+        before != after && program().is_ok_and(|program| has_several_mqtt_filters(&program.plan))
     };
     let knows = |worker: &WorkerRecord| !worker.takes_pipelines() || worker.protocol >= RESCALING_PROTOCOL;
     if !state.workers.values().all(knows) {
@@ -211,9 +215,20 @@ fn rescaled(
         let old = group.spec.pipelines.iter().find(|old| old.name == new.name);
         let keeps_state = |facts: &BTreeMap<Arc<str>, ProgramFacts>| facts.get(&new.name).is_some_and(|it| it.stateful);
         let is_divided_anew = old.is_some_and(|old| !old.divides_like(new));
-        is_divided_anew && keeps_state(facts) && keeps_state(&group.facts) && !is_in_memory(&new.name)
+        let is_split_or_joined = old.is_some() && !is_divided_anew && changes_sessions(new);
+        (is_split_or_joined || is_divided_anew && keeps_state(facts) && keeps_state(&group.facts))
+            && !is_in_memory(&new.name)
     };
     spec.pipelines.iter().filter(is_rescaled).map(|pipeline| pipeline.name.clone()).collect()
+}
+
+/// Returns whether a connector has several topic filters, and all input can be handed over at a marker.
+fn has_several_mqtt_filters(plan: &Plan) -> bool {
+    let is_mqtt = |of: &Subscription| &*plan.connectors[of.connector as usize].kind == "mqtt";
+    let differ =
+        |one: &Subscription, other: &Subscription| one.connector == other.connector && one.topic != other.topic;
+    let all = &plan.subscriptions;
+    all.iter().all(is_mqtt) && all.iter().any(|one| all.iter().any(|other| differ(one, other)))
 }
 
 /// What is known once the cluster has formed and this coordinator is in it; that is waited for as long as a write is.
@@ -260,7 +275,7 @@ async fn go_back(rest: &RestContext, before: &ClusterState, (id, now): (Uuid, &C
     let settings = |state: &ClusterState| state.settings.get(&id).cloned().unwrap_or_default();
     let (settings_before, settings_now) = (settings(before), settings(now));
     // Others of the group may have got replicas in another number, which have the state by now.
-    let rescaled = rescaled(now, &old.spec, &old.facts, &settings_before);
+    let rescaled = rescaled(rest, now, &old.spec, &old.facts, &settings_before);
     let programs = (old.spec.clone(), old.facts.clone());
     let change = change(now, (id, new.revision), programs, true, (&settings_now, settings_before), rescaled);
     if is_ours && rest.submit(change).await.is_ok() {

@@ -1,7 +1,7 @@
 //! The cluster as this coordinator knows it, for the overview.
 
 use super::RestContext;
-use super::missing_keys::missing_keys;
+use super::reported_problems;
 use super::views::{label, newest, since_ms, standing};
 use crate::api::types::{Activity, CheckpointSummary, CoordinatorSummary, ServerKind, WorkerSummary};
 use crate::coordinator::liveness_report::ClusterHealth;
@@ -39,7 +39,7 @@ impl OverviewSource for RestContext {
         };
         let coordinators: Vec<CoordinatorSummary> = raft.membership.iter().map(coordinator).collect();
         let mut problems = problems(&raft, &coordinators, &state, &health);
-        problems.extend(state.groups.values().flat_map(|group| missing_keys(group, &health)));
+        problems.extend(state.groups.values().flat_map(|group| reported_problems::problems(group, &health)));
         Observation {
             kind: ServerKind::Coordinator,
             name: format!("coordinator {}", raft.id),

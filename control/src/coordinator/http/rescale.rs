@@ -1,11 +1,11 @@
-//! Another number of replicas for one pipeline of a group; the rest of the group stays as it is.
+//! Another number of workers, threads or replicas for one pipeline of a group; the rest of the group stays as it is.
 
 use super::RestState;
 use super::groups::{deploy, find};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams};
 use crate::api::types::{DeployOptions, RescaleRequest};
-use crate::model::group_request::GroupRequest;
+use crate::model::group_request::{GroupRequest, PipelineRequest};
 use axum::extract::State;
 use axum::response::Response;
 
@@ -14,12 +14,16 @@ pub(super) async fn rescale(
     PathParams((group, name)): PathParams<(String, String)>,
     JsonBody(scale): JsonBody<RescaleRequest>,
 ) -> Result<Response, ApiError> {
+    if scale.workers.or(scale.threads).or(scale.replicas).is_none() {
+        return Err(ApiError::bad_request("the body must have workers, threads or replicas"));
+    }
     let reading = rest.read().await;
     let (id, group) = find(&reading.state, &group)?;
     let mut request = GroupRequest::of(&group.spec, |name| reading.state.settings_of(id, name));
-    let mut pipelines = request.pipelines.iter_mut().map(|pipeline| &mut pipeline.spec);
-    let pipeline = pipelines.find(|it| *it.name == *name).ok_or_else(|| ApiError::no_pipeline(&name))?;
-    pipeline.replicas = scale.replicas;
-    pipeline.partition_key = scale.partition_key.or(pipeline.partition_key.take());
+    let pipeline = request.pipelines.iter_mut().find(|it| *it.spec.name == *name);
+    let PipelineRequest { spec, settings } = pipeline.ok_or_else(|| ApiError::no_pipeline(&name))?;
+    spec.replicas = scale.replicas.unwrap_or(spec.replicas);
+    spec.partition_key = scale.partition_key.or(spec.partition_key.take());
+    (settings.workers, settings.threads) = (scale.workers.or(settings.workers), scale.threads.or(settings.threads));
     deploy(&rest, reading, request, DeployOptions { replace: true, ..DeployOptions::default() }).await
 }

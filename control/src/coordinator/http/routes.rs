@@ -169,7 +169,7 @@ fn of_pipelines() -> Routes {
             .gives::<types::MigrationStarted>(202)
             .fails(&[404, 409, 503]),
         put("/pipelines/{group}/{pipeline}/replicas", Operator, rescale::rescale)
-            .says("Change the number of replicas of a pipeline")
+            .says("Change the number of workers, threads or replicas of a pipeline")
             .takes::<types::RescaleRequest>()
             .gives::<types::GroupView>(200)
             .fails(&[404, 409, 503]),

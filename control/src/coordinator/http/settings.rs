@@ -9,6 +9,7 @@ use crate::model::settings::StateSetting;
 use crate::model::spec::PipelineSpec;
 use crate::model::state::{ClusterState, PipelineGroup};
 use crate::state_changes::{self, StatefulOperator};
+use crate::wire::PARALLELISM_PROTOCOL;
 use axum::http::StatusCode;
 use rarog_lang::plan::{MessageForm, Plan};
 use std::collections::BTreeSet;
@@ -17,10 +18,17 @@ use std::sync::Arc;
 /// Do the settings of each pipeline fit its program? All programs compile.
 pub(super) fn check(rest: &RestContext, state: &ClusterState, request: &GroupRequest) -> Result<(), ApiError> {
     for PipelineRequest { spec, settings } in &request.pipelines {
+        let (name, parallelism) = (&spec.name, settings.settings().parallelism);
+        parallelism.check(spec.replicas).map_err(|why| ApiError::invalid(format!("pipeline {name}: {why}")))?;
+        if let Some(worker) = state.worker_before(PARALLELISM_PROTOCOL).filter(|_| parallelism.is_parallel()) {
+            let message = format!(
+                "pipeline {name}: worker {worker} runs an earlier version, which does not support workers or threads; upgrade it"
+            );
+            return Err(ApiError::invalid(message));
+        }
         if settings.state != Some(StateSetting::Memory) {
             continue;
         }
-        let name = &spec.name;
         if settings.checkpoint_interval.is_some() {
             let message =
                 format!("pipeline {name} takes no checkpoints with state memory: remove checkpoint_interval, or state");

@@ -3,6 +3,7 @@
 //! Invariant: every pipeline of a group has exactly one entry per replica, and the entry always names a worker, if there ever was
 //! one. While a pipeline moves the entry names the worker that had it.
 
+use super::reported_problems::{problems, spread};
 use super::restore_times::RestoreTimes;
 use crate::api::types::{CheckpointView, GroupView, PipelineSpecView, PipelineStatus, PlacementView, WorkerView};
 use crate::coordinator::liveness_report::ClusterHealth;
@@ -46,10 +47,18 @@ impl GroupView {
         }
     }
 
-    /// The same with what is known of restores.
-    pub(super) fn with_restores(mut self, group: &PipelineGroup, times: &RestoreTimes) -> GroupView {
+    /// Adds what workers report of its pipelines.
+    pub(super) fn with_reports(
+        mut self,
+        group: &PipelineGroup,
+        health: &ClusterHealth,
+        times: &RestoreTimes,
+    ) -> GroupView {
         times.add(group, &mut self.placements);
-        self
+        for ((key, pipeline), placement) in newest(group).zip(&mut self.placements) {
+            placement.spread = spread(key, pipeline, health).cloned();
+        }
+        GroupView { problems: problems(group, health), ..self }
     }
 
     /// Its programs as those may see them who may not deploy.
@@ -72,6 +81,7 @@ impl PipelineSpecView {
             state: settings.state,
             checkpoint_interval: settings.checkpoint_interval.map(CheckpointInterval),
             max_state: settings.max_state.map(ByteSize),
+            parallelism: settings.parallelism,
         }
     }
 }
@@ -150,6 +160,7 @@ pub fn placement(key: &PipelineKey, pipeline: &PipelineState, state: &ClusterSta
             copies: checkpoint.copies.iter().map(ToString::to_string).collect(),
             restore: None,
         }),
+        spread: None,
     }
 }
 
@@ -210,7 +221,9 @@ pub fn standing<'s>(
             (here, PipelineStatus::Degraded, lost())
         }
         (Phase::Degraded { reason }, _) => (here, PipelineStatus::Degraded, Some(reason.clone())),
-        (Phase::Released | Phase::Stranded { .. }, _) => (here, PipelineStatus::Moving, None),
+        (Phase::Released | Phase::Stranded { .. } | Phase::Restarting { .. }, _) => {
+            (here, PipelineStatus::Moving, None)
+        }
         (Phase::Running, _) if leaves(key, state) => (here, PipelineStatus::Moving, None),
         (Phase::Running, _) => (here, PipelineStatus::Running, None),
         (Phase::Deploying, _) if is_late => {

@@ -61,7 +61,7 @@ pub(super) fn deploy(
         state.settings.insert(id, settings.clone());
     }
     let fresh = match known {
-        Some(_) => change(state, now_ms, id, (spec, facts), (&before, settings)),
+        Some(_) => change(state, now_ms, id, (spec, facts), (&before, settings), rescaled),
         None => create(state, now_ms, id, (spec, facts)),
     };
     for (key, replicas) in fresh {
@@ -173,6 +173,7 @@ fn change(
     id: Uuid,
     (spec, facts): (&GroupSpec, &BTreeMap<Arc<str>, ProgramFacts>),
     (settings_before, settings): (&GroupSettings, &GroupSettings),
+    rescaled: &BTreeSet<Arc<str>>,
 ) -> NewReplicas {
     let goes_back = |new: &PipelineSpec| {
         let incarnation = state.groups.get(&id)?.incarnation_of(&new.name)?;
@@ -185,6 +186,9 @@ fn change(
     let back: BTreeMap<Arc<str>, (PipelineKey, u64)> = spec.pipelines.iter().filter_map(goes_back).collect();
     let of = |settings: &GroupSettings, name: &str| PipelineSettings::of(settings.get(name).map_or(&[], |it| it));
     let runs_alike = |name: &str| of(settings_before, name).runs_like(&of(settings, name));
+    let is_distributed = |settings: &GroupSettings, name: &str| of(settings, name).parallelism.is_distributed();
+    let needs_other_sessions =
+        |name: &str| rescaled.contains(name) && is_distributed(settings_before, name) != is_distributed(settings, name);
     let Some(group) = state.groups.get_mut(&id).map(Arc::make_mut) else { return NewReplicas::new() };
     let before = std::mem::replace(&mut group.spec, spec.clone());
     group.facts = facts.clone();
@@ -198,7 +202,7 @@ fn change(
             continue;
         }
         match (before.pipelines.iter().find(|old| old.name == new.name), incarnation) {
-            (Some(old), Some(incarnation)) if old.divides_like(new) => {
+            (Some(old), Some(incarnation)) if old.divides_like(new) && !needs_other_sessions(&new.name) => {
                 let keys = replicas(id, new, incarnation).into_iter().map(|(key, _)| key);
                 renewed.extend(keys.filter(|_| old.source != new.source || !runs_alike(&new.name)));
             }

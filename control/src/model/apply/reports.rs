@@ -44,6 +44,10 @@ pub(super) fn report(
             placements::renew(state, now_ms, key);
             return Ok(CommandOutcome::Applied);
         }
+        (Phase::Restarting { .. }, ..) => {
+            placements::renew(state, now_ms, key);
+            return Ok(CommandOutcome::Applied);
+        }
         (Phase::Failed { reason }, pending, migration) => {
             give_up_state(state, key, worker);
             for id in pending.into_iter().chain(migration) {

@@ -97,13 +97,13 @@ impl Join {
         let mut places = Vec::new();
         if self.waiting.len() == 0 && all().all(reached) {
             for (input, passed) in all() {
-                self.take((input, &order[input]), passed, chunk.seq, &mut places);
+                self.take((input, &order[input]), passed, chunk.order(), &mut places);
             }
             // The places of each input are in order already.
             places.sort();
         } else {
             for (input, passed) in all() {
-                let place = |row: u32| place((input, &order[input]), passed, chunk.seq, row);
+                let place = |row: u32| place((input, &order[input]), passed, chunk.order(), row);
                 let picked: Vec<WaitingRecord> = passed.picked.iter().map(|row| place(*row)).collect();
                 self.waiting.push(input, &passed.new_records, &passed.picked, &picked);
             }
@@ -201,7 +201,7 @@ fn place((input, order): (usize, &[u32]), passed: &FilteredRows, chunk: u64, row
 
 /// A record enters behind the record whose clock has reached its time, and not before it came.
 fn entry(place: &WaitingRecord, number: u64, chunk: &Chunk, progress: &Progress) -> EnteringRecord {
-    let own = (place.chunk == chunk.seq).then_some((place.pos >> phase::BITS) as usize);
+    let own = (place.chunk == chunk.order()).then_some((place.pos >> phase::BITS) as usize);
     let index = match own {
         Some(own) if own >= progress.records() || progress.before(own + 1) >= place.time => own,
         _ => progress.reaches(place.time),

@@ -17,7 +17,7 @@ const TRIM_ROWS: usize = if cfg!(test) { 8 } else { 1024 };
 pub struct WaitingRecord {
     /// Event time.
     pub time: i64,
-    /// Number of its chunk.
+    /// The [order](crate::batch::Chunk::order) of its chunk.
     pub chunk: u64,
     /// Position in the chunk.
     pub pos: u64,

@@ -2,7 +2,7 @@
 
 use super::clocks::{KeyAt, KeyClock, KeyClocks, Passage};
 use super::{KeyOperator, KeyTurn, MOST_SPARE};
-use crate::batch::{Chunk, Rows, phase};
+use crate::batch::{Chunk, ChunkSender, Rows, phase};
 use crate::clock::NEVER;
 use crate::operators::{Operator, OperatorContext, build_operator};
 use std::sync::Arc;
@@ -146,9 +146,10 @@ impl<'c> KeySteps<'c> {
         let Some(operator) = &mut self.of_key.operator else { return };
         records.push(self.of.passage.records);
         rows.resize(self.of.ports.len(), None);
-        let Chunk { seq, now, has_waited, .. } = *self.of.chunk;
+        let Chunk { seq, now, has_waited, sender: ChunkSender { unit, .. }, .. } = *self.of.chunk;
+        let sender = ChunkSender { unit, ..ChunkSender::default() };
         let moved_behind = Some(Arc::new(records));
-        let chunk = Chunk { seq, now, has_waited, clocks: watermarks, moved_behind, ..Chunk::default() };
+        let chunk = Chunk { seq, now, has_waited, clocks: watermarks, moved_behind, sender, ..Chunk::default() };
         self.results.extend(operator.apply(&Arc::new(chunk), rows, self.of.context));
     }
 

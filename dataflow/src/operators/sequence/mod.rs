@@ -102,7 +102,7 @@ impl Sequence {
                 seen = self.engine.look_ahead(batches, &entries, next);
             }
             let entry = entries.get(next).filter(|entry| entry.time() <= w);
-            if let Some(taken) = self.queue.next(w, entry) {
+            if let Some(taken) = self.queue.next(w, entry, chunk) {
                 if let Some(batch) = self.queue.kept(taken.batch) {
                     let incoming = IncomingRecord { automaton, batch, row: taken.row, progress, own: 0 };
                     self.engine.take(&incoming, chunk, context);

@@ -26,7 +26,7 @@ use std::sync::Arc;
 /// Rows of one port with all that is evaluated of each.
 pub struct EventBatch {
     pub port: usize,
-    /// Number of the chunk.
+    /// The [order](Chunk::order) of the chunk.
     pub seq: u64,
     pub rows: Rows,
     /// Per row the bits of the takers whose filter it passes.
@@ -133,7 +133,7 @@ impl RecordQueue {
                 rows.select(&timely)?
             }
         };
-        let batch = self.evaluate(port, chunk.seq, rows);
+        let batch = self.evaluate(port, chunk.order(), rows);
         for kernel in self.ports[port].filters.iter_mut().flatten() {
             context.limit_hits_of(port, chunk, &batch.rows, &kernel.limit_hits());
         }
@@ -224,10 +224,10 @@ impl RecordQueue {
         entries
     }
 
-    /// The first record that waits, if w has reached its time and no other comes before it.
-    pub fn next(&mut self, w: i64, other: Option<&QueuedRecord>) -> Option<ReleasedRecord> {
-        let first = self.waiting.front()?.entry;
-        let due = first.time <= w && other.is_none_or(|other| first.time <= other.time);
+    /// The first record that waits, if w has reached its time and it precedes `other`, a record of `chunk`.
+    pub fn next(&mut self, w: i64, other: Option<&QueuedRecord>, chunk: &Chunk) -> Option<ReleasedRecord> {
+        let DeferredRecord { entry: first, seq } = *self.waiting.front()?;
+        let due = first.time <= w && other.is_none_or(|other| (first.time, seq) <= (other.time, chunk.order()));
         if !due {
             return None;
         }

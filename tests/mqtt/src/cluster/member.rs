@@ -71,6 +71,15 @@ impl Member {
         self.process.as_ref().map(Process::pid).expect("it runs")
     }
 
+    /// Returns the CPU time that its process has used.
+    pub fn cpu(&self) -> Duration {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid())).expect("the process is there");
+        let fields = stat.rsplit_once(") ").expect("its name is in parentheses").1.split(' ');
+        Duration::from_millis(
+            10 * fields.skip(11).take(2).map(|ticks| ticks.parse::<u64>().expect("a number")).sum::<u64>(),
+        )
+    }
+
     /// Is it running, as far as was asked?
     pub fn is_up(&self) -> bool {
         self.process.is_some()

@@ -7,6 +7,7 @@ mod partitions;
 pub mod program;
 pub mod resend;
 mod tap;
+mod workers;
 
 use super::{connectors, pipelines, tables};
 use crate::access::Visit;
@@ -192,6 +193,7 @@ async fn ends(of: PipelineVisit) -> RegionContent {
     // A pipeline that does not run has no partitions, and the head says why.
     let graph: Option<PipelineGraph> = of.visit.rest.get(&of.path("/topology")).await.ok();
     Ok(html! {
+        @if let Some(spread) = graph.as_ref().and_then(|graph| graph.spread.as_ref()) { (workers::section(spread)) }
         @if let Some(graph) = graph.filter(|graph| !graph.partitions.is_empty()) { (partitions::section(graph.partitions)) }
         @if !detail.connectors.is_empty() {
             section.card aria-labelledby="connectors" { h2 #connectors { "Connectors" } (connectors::table(&detail.connectors, false)) }

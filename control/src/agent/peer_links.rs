@@ -1,0 +1,80 @@
+//! Connections between the workers of one pipeline.
+//!
+//! A link is an HTTP upgrade on the REST port of a worker, so it has the authentication and TLS of that port. What it
+//! carries is up to the engine.
+
+use super::engine::{Engine, OwnershipCheck};
+use crate::api::auth::{Access, KEY_HEADER, is_cluster_key};
+use crate::api::error::ApiError;
+use crate::api::extract::{ClusterKeyHolder, ServerProof};
+use crate::api::{RouteTable, get};
+use crate::http_client::HttpClient;
+use crate::model::ids::WorkerId;
+use crate::model::secret::Secret;
+use crate::seams::BoxStream;
+use crate::wire::PeerWorker;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::http::header::{CONNECTION, UPGRADE};
+use axum::response::IntoResponse;
+use hyper_util::rt::TokioIo;
+use std::sync::Arc;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+const LINK_PATH: &str = "/internal/links";
+const LINK_PROTOCOL: &str = "rarog-link";
+
+/// What an engine needs to compute a pipeline together with other workers.
+#[derive(Clone)]
+pub struct PeerLinks {
+    /// This worker.
+    pub worker: WorkerId,
+    /// The other workers that are alive.
+    pub peers: watch::Receiver<Vec<PeerWorker>>,
+    pub ownership: Arc<dyn OwnershipCheck>,
+    /// Drives the connections.
+    pub runtime: Handle,
+    pub(super) http: HttpClient,
+}
+
+impl PeerLinks {
+    /// Opens a connection, which the other worker's engine gets in [`Engine::accept_link`].
+    pub async fn connect(&self, peer: &PeerWorker) -> Result<BoxStream, String> {
+        let key = peer.api_key.as_ref().map(|key| (KEY_HEADER, key.expose()));
+        let headers: Vec<_> = [("connection", "upgrade"), ("upgrade", LINK_PROTOCOL)].into_iter().chain(key).collect();
+        self.http.upgrade(&peer.url, LINK_PATH, &headers).await
+    }
+}
+
+struct LinkAcceptor {
+    engine: Arc<dyn Engine>,
+    api_key: Option<Secret>,
+}
+
+impl ClusterKeyHolder for Arc<LinkAcceptor> {
+    fn is_shown(&self, given: Option<&str>) -> bool {
+        is_cluster_key(self.api_key.as_ref(), given)
+    }
+}
+
+pub(super) fn routes(engine: Arc<dyn Engine>, api_key: Option<Secret>) -> RouteTable {
+    RouteTable::new(vec![get(LINK_PATH, Access::Servers, accept)], Arc::new(LinkAcceptor { engine, api_key }))
+}
+
+async fn accept(
+    _: ServerProof,
+    State(acceptor): State<Arc<LinkAcceptor>>,
+    request: Request,
+) -> Result<impl IntoResponse, ApiError> {
+    if request.headers().get(UPGRADE).is_none_or(|protocol| protocol != LINK_PROTOCOL) {
+        return Err(ApiError::bad_request(format!("this endpoint requires an upgrade to {LINK_PROTOCOL}")));
+    }
+    tokio::spawn(async move {
+        match hyper::upgrade::on(request).await {
+            Ok(stream) => acceptor.engine.accept_link(Box::new(TokioIo::new(stream))),
+            Err(error) => tracing::debug!(%error, "cannot upgrade a connection"),
+        }
+    });
+    Ok((StatusCode::SWITCHING_PROTOCOLS, [(CONNECTION, "upgrade"), (UPGRADE, LINK_PROTOCOL)]))
+}

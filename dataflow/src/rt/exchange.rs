@@ -1,0 +1,163 @@
+//! The operators that put batches into envelopes for the peers that take them.
+
+use super::envelope::{Envelope, EnvelopeContent, SentRows};
+use super::layout::PeerLayout;
+use super::route::{self, InputRouting, Spread};
+use super::source::SourceBatch;
+use super::tick::Tick;
+use super::wire::{self, ChunkPacker};
+use crate::arrival;
+use crate::arrival_order::ArrivalOrder;
+use crate::batch::{Batch, Chunk, Rows};
+use crate::hot_keys::SAMPLING_STRIDE;
+use crate::operators::{KeyEvaluator, OperatorContext, partition_text};
+use crate::run_state::RunState;
+use crate::snapshot;
+use rarog_lang::eval::text::to_text;
+use rarog_lang::plan::NodeId;
+use std::sync::Arc;
+use timely::container::CapacityContainerBuilder;
+use timely::dataflow::Stream;
+use timely::dataflow::channels::pact::{Exchange, Pipeline};
+use timely::dataflow::operators::generic::Operator as _;
+
+pub type BatchStream<'scope> = Stream<'scope, Tick, Vec<Batch>>;
+pub type EnvelopeStream<'scope> = Stream<'scope, Tick, Vec<Envelope>>;
+pub type Batches = CapacityContainerBuilder<Vec<Batch>>;
+
+/// Characters of a hot key that are shown.
+const KEY_CHARS: usize = 64;
+
+/// Builds an operator that maps each item to any number of others.
+pub fn flat_map<'scope, I: Clone + 'static, O: 'static>(
+    stream: Stream<'scope, Tick, Vec<I>>,
+    name: &str,
+    mut map: impl FnMut(I, &mut dyn FnMut(O)) + 'static,
+) -> Stream<'scope, Tick, Vec<O>> {
+    stream.unary::<CapacityContainerBuilder<Vec<O>>, _, _, _>(Pipeline, name, move |_, _| {
+        move |from, to| {
+            from.for_each(|time, data| {
+                let mut session = to.session(&time);
+                data.drain(..).for_each(|item| map(item, &mut |mapped| session.give(mapped)));
+            });
+        }
+    })
+}
+
+fn seal(layout: PeerLayout, port: u32, to: usize, chunk: &Arc<Chunk>, sent: SentRows) -> Envelope {
+    match layout.is_local(to) {
+        true => Envelope::local(port, to, chunk.clone(), sent),
+        false => Envelope::packed(port, to, chunk, wire::pack_rows(&sent)),
+    }
+}
+
+/// Sends all batches to one peer. Without `with_rows`, they only say that their chunk is done.
+pub fn enclose<'scope>(
+    edge: BatchStream<'scope>,
+    (port, to): (u32, usize),
+    with_rows: bool,
+    layout: PeerLayout,
+) -> EnvelopeStream<'scope> {
+    flat_map(edge, "enclose", move |Batch { chunk, rows, .. }, give| {
+        give(seal(layout, port, to, &chunk, SentRows { rows: rows.filter(|_| with_rows), places: None }));
+    })
+}
+
+/// Sends the batches of an input, which are where `spread` says, to the peers that take them.
+pub fn address<'scope>(
+    (edge, spread): (BatchStream<'scope>, Spread),
+    port: u32,
+    take: InputRouting,
+    context: &OperatorContext,
+) -> EnvelopeStream<'scope> {
+    let layout = context.shared.layout;
+    match take {
+        _ if spread == Spread::Replicated || layout.peers() == 1 => {
+            enclose(edge, (port, layout.first_peer()), true, layout)
+        }
+        InputRouting::InPlace => enclose(edge, (port, layout.first_peer()), true, layout),
+        InputRouting::Single => enclose(edge, (port, 0), true, layout),
+        InputRouting::PerProcess | InputRouting::Replicated => flat_map(edge, "address", move |batch: Batch, give| {
+            let own = SentRows { rows: batch.rows, places: None };
+            let of_others = if take == InputRouting::Replicated { wire::pack_rows(&own) } else { Default::default() };
+            give(Envelope::local(port, layout.first_peer(), batch.chunk.clone(), own));
+            for to in take.peers(layout).filter(|to| !layout.is_local(*to)) {
+                give(Envelope::packed(port, to, &batch.chunk, of_others.clone()));
+            }
+        }),
+        InputRouting::Keyed => {
+            let (mut scatter, shared) = (KeyScatter::new(port as usize, context), context.shared.clone());
+            flat_map(edge, "address", move |Batch { chunk, rows, .. }, give| {
+                let parts = shared.guard(|| "the exchange".into(), || scatter.split(rows, &shared));
+                let mut parts = parts.unwrap_or_default().into_iter();
+                for to in 0..layout.peers() {
+                    give(seal(layout, port, to, &chunk, parts.next().unwrap_or_default()));
+                }
+            })
+        }
+    }
+}
+
+/// Splits the rows of one input port by the bins of their keys.
+struct KeyScatter {
+    node: NodeId,
+    port: usize,
+    keys: KeyEvaluator,
+    numbering: Option<Arc<ArrivalOrder>>,
+    /// The rows before the next one whose key is sampled.
+    until_sample: usize,
+}
+
+impl KeyScatter {
+    fn new(port: usize, context: &OperatorContext) -> KeyScatter {
+        let keys = KeyEvaluator::of_port(&route::key(context.plan(), context.node, port), port, context);
+        KeyScatter { node: context.node, port, keys, numbering: context.numbering(), until_sample: 0 }
+    }
+
+    fn split(&mut self, rows: Option<Rows>, shared: &RunState) -> Vec<SentRows> {
+        let Some(rows) = rows else { return Vec::new() };
+        let places = self.numbering.as_ref().map(|order| Arc::new(arrival::places(order, self.port, &rows)));
+        let (columns, peers) = (self.keys.of(&rows), shared.layout.peers());
+        let mut parts = vec![Vec::with_capacity(rows.len() / peers + rows.len() / 8); peers];
+        for (row, hash) in columns.hashes.iter().enumerate() {
+            parts[snapshot::peer(snapshot::bin(*hash), peers)].push(row as u32);
+        }
+        if self.until_sample < rows.len() {
+            let text = |row| to_text(&partition_text(&columns.values(row))).chars().take(KEY_CHARS).collect();
+            let sampled = (self.until_sample..rows.len()).step_by(SAMPLING_STRIDE);
+            shared.counters.gauges.hot_keys.offer(self.node, sampled, &columns.hashes, text);
+        }
+        self.until_sample = (self.until_sample + SAMPLING_STRIDE - rows.len() % SAMPLING_STRIDE) % SAMPLING_STRIDE;
+        parts.iter().map(|part| SentRows { rows: rows.clone().select(part), places: places.clone() }).collect()
+    }
+}
+
+/// Sends every chunk, without its rows, to all peers of all processes.
+pub fn broadcast_chunks<'scope>(
+    source: Stream<'scope, Tick, Vec<SourceBatch>>,
+    shared: &Arc<RunState>,
+) -> BatchStream<'scope> {
+    let (layout, packer, shared) = (shared.layout, ChunkPacker::new(&shared.plan), shared.clone());
+    let sent = flat_map(source, "broadcast", move |SourceBatch { chunk, inputs }, give| {
+        let packed = packer.pack(&chunk, &inputs);
+        for to in 0..layout.peers() {
+            give(match layout.is_local(to) {
+                true => Envelope::local(0, to, chunk.clone(), SentRows::default()),
+                false => Envelope::packed(0, to, &chunk, packed.clone()),
+            });
+        }
+    });
+    sent.unary::<Batches, _, _, _>(Exchange::new(|envelope: &Envelope| envelope.to), "chunks", move |_, _| {
+        move |from, to| {
+            from.for_each(|time, data| {
+                let chunks = data.drain(..).filter_map(|envelope| match envelope.content {
+                    EnvelopeContent::Local(chunk, _) => Some(chunk),
+                    EnvelopeContent::Packed(bytes) => {
+                        wire::unpack_chunk(&bytes).map(Arc::new).map_err(|error| shared.fail(error.to_string())).ok()
+                    }
+                });
+                to.session(&time).give_iterator(chunks.map(|chunk| Batch { chunk, rows: None, late: None }));
+            });
+        }
+    })
+}

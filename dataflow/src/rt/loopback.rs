@@ -1,0 +1,148 @@
+//! Runs a pipeline as several timely processes within this one, to test that results do not depend on their number.
+//!
+//! The processes share no operator state, and exchange everything over sockets. They take turns to read the chunks of one
+//! intake, and the parts that they complete are merged for one host.
+
+use super::links::SocketLink;
+use super::run::{ProcessMesh, RunError, run_wide};
+use super::source::{Intake, PullResult};
+use super::worker::{PipelineJob, RunOutcome};
+use crate::operators::EnrichRequest;
+use crate::run_state::{CompletedChunk, CounterSample, Counters, DeadRecord, Host, RecordRemark, StartPoint};
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::thread;
+
+struct Turns {
+    intake: Arc<dyn Intake>,
+    /// The process that reads the next chunk; `None` after the end.
+    next: Mutex<Option<usize>>,
+    processes: usize,
+    wakers: Mutex<Vec<Arc<dyn Fn() + Send + Sync>>>,
+}
+
+struct IntakeOfProcess(Arc<Turns>, usize);
+
+impl Intake for IntakeOfProcess {
+    fn pull(&self) -> PullResult {
+        let IntakeOfProcess(turns, process) = self;
+        let mut next = turns.next.lock();
+        let pulled = match *next {
+            Some(next) if next == *process => turns.intake.pull(),
+            Some(_) => return PullResult::Pending,
+            None => return PullResult::End,
+        };
+        *next = match pulled {
+            PullResult::Chunk(_) => Some((process + 1) % turns.processes),
+            PullResult::End => None,
+            PullResult::Pending | PullResult::Later(_) => return pulled,
+        };
+        turns.wakers.lock().iter().for_each(|wake| wake());
+        let (PullResult::Chunk(decode), process) = (pulled, *process as u16) else { return PullResult::End };
+        PullResult::Chunk(Box::new(move || {
+            let mut decoded = decode();
+            decoded.chunk.sender.process = process;
+            decoded
+        }))
+    }
+
+    fn on_data(&self, wake: Box<dyn Fn() + Send + Sync>) {
+        let wake: Arc<dyn Fn() + Send + Sync> = wake.into();
+        self.0.wakers.lock().push(wake.clone());
+        self.0.intake.on_data(Box::new(move || wake()));
+    }
+}
+
+struct HostOfProcess {
+    host: Arc<dyn Host>,
+    /// By process, the parts of the chunks that some other has not completed.
+    parts: Arc<Mutex<Vec<VecDeque<CompletedChunk>>>>,
+    process: usize,
+}
+
+impl Host for HostOfProcess {
+    fn completed(&self, completed: CompletedChunk) {
+        let mut parts = self.parts.lock();
+        parts[self.process].push_back(completed);
+        if parts.iter().any(VecDeque::is_empty) {
+            return;
+        }
+        let merged = parts.iter_mut().filter_map(VecDeque::pop_front).reduce(|mut merged, part| {
+            merged.add_outputs(part.outputs);
+            for (node, state) in part.states.into_iter().flatten() {
+                merged
+                    .states
+                    .iter_mut()
+                    .filter_map(|states| states.get_mut(&node))
+                    .for_each(|of| of.merge(state.clone()));
+            }
+            merged
+        });
+        merged.into_iter().for_each(|merged| self.host.completed(merged));
+    }
+
+    fn dead(&self, record: DeadRecord) {
+        self.host.dead(record);
+    }
+
+    fn remark(&self, remark: RecordRemark) {
+        self.host.remark(remark);
+    }
+
+    fn print(&self, line: String) {
+        self.host.print(line);
+    }
+
+    fn log(&self, level: &str, line: String) {
+        self.host.log(level, line);
+    }
+
+    fn enrich(&self, request: EnrichRequest) {
+        self.host.enrich(request);
+    }
+}
+
+/// Connects every process to every other.
+fn meshes(job: &PipelineJob, processes: usize) -> std::io::Result<Vec<ProcessMesh>> {
+    // Both ways for outputs are in use.
+    let outputs = (0..).zip(&job.plan.nodes).filter(|(_, node)| node.op.is_sink());
+    let gathered = outputs.map(|(node, _)| node).skip(processes % 2).step_by(2).collect();
+    let mut meshes = vec![ProcessMesh { links: vec![None; processes], gathered }; processes];
+    for (one, other) in (0..processes).flat_map(|one| (0..one).map(move |other| (one, other))) {
+        [meshes[one].links[other], meshes[other].links[one]] = SocketLink::pair()?.map(Some);
+    }
+    Ok(meshes)
+}
+
+/// Like [`run_wide`], on `processes` times `threads` peers.
+pub fn run_on_loopback(job: PipelineJob, processes: usize, threads: usize, end: &RunOutcome) -> Result<(), RunError> {
+    let meshes = meshes(&job, processes).map_err(|error| RunError::Threads(error.to_string()))?;
+    let turns =
+        Arc::new(Turns { intake: job.intake.clone(), next: Mutex::new(Some(0)), processes, wakers: Mutex::default() });
+    let parts = Arc::new(Mutex::new((0..processes).map(|_| VecDeque::new()).collect()));
+    let run = &|process: usize, mesh: ProcessMesh| {
+        let counters = if process == 0 { job.counters.clone() } else { Arc::new(Counters::new(&job.plan)) };
+        let states = Arc::new(mesh.layout(threads).states_of_process(&job.plan, &job.start.states));
+        let part = PipelineJob {
+            plan: job.plan.clone(),
+            host: Arc::new(HostOfProcess { host: job.host.clone(), parts: parts.clone(), process }),
+            counters: counters.clone(),
+            intake: Arc::new(IntakeOfProcess(turns.clone(), process)),
+            clock_mode: job.clock_mode,
+            start: StartPoint { states, ..job.start.clone() },
+        };
+        if process == 0 {
+            return run_wide(part, threads, mesh, end);
+        }
+        let ended = run_wide(part, threads, mesh, &RunOutcome::default());
+        job.counters.add(&CounterSample::default(), &counters.sample(&job.plan));
+        ended
+    };
+    thread::scope(|scope| {
+        let running = meshes.into_iter().enumerate().map(|(process, mesh)| scope.spawn(move || run(process, mesh)));
+        let running: Vec<_> = running.collect();
+        let errors = running.into_iter().filter_map(|process| process.join().expect("panics are caught").err());
+        errors.min_by_key(|error| matches!(error, RunError::Disconnected(..))).map_or(Ok(()), Err)
+    })
+}

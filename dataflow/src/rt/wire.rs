@@ -1,0 +1,227 @@
+//! The form in which chunks and rows travel between processes.
+//!
+//! Columns are sent without the text of the chunk that they point into, and positions, times and clocks as differences.
+//! The format is not stored, and processes use it only between equal versions of rarog.
+
+use super::envelope::SentRows;
+use crate::arrival::ArrivalPlace;
+use crate::batch::{Chunk, Rows, phase};
+use crate::clock::NEVER;
+use crate::column::{Column, NULL_SPAN, StrColumn};
+use crate::whole::{RawRow, Whole};
+use bytes::Bytes;
+use rarog_lang::plan::{Op, Plan};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+#[derive(Debug, thiserror::Error)]
+#[error("invalid data from another worker: {0}")]
+pub struct WireError(#[from] postcard::Error);
+
+/// Rows that hold only their own text, with differences in place of positions and times, and without the starts of spans.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct PackedBatch(Rows);
+
+fn differences(values: &[i64]) -> Vec<i64> {
+    let mut last = 0;
+    values.iter().map(|value| value.wrapping_sub(std::mem::replace(&mut last, *value))).collect()
+}
+
+fn accumulate<T: Copy>(values: &mut [T], add: impl Fn(T, T) -> T) {
+    (1..values.len()).for_each(|index| values[index] = add(values[index - 1], values[index]));
+}
+
+fn compact_column(column: &Column) -> Column {
+    let Column::Str(texts) = column else { return column.clone() };
+    let mut compact = StrColumn::from_texts((0..column.len()).map(|row| texts.get(row)));
+    if let Column::Str(StrColumn { spans, .. }) = &mut compact {
+        Arc::make_mut(spans).iter_mut().for_each(|(start, _)| *start = u32::from(*start == NULL_SPAN));
+    }
+    compact
+}
+
+fn compact_whole(whole: &Whole) -> Whole {
+    let Whole::Raw { text, rows, declared } = whole else { return whole.clone() };
+    let mut compact = String::with_capacity(rows.iter().map(|row| row.len as usize).sum());
+    let copy = |row: &RawRow| {
+        let start = compact.len() as u32;
+        compact.push_str(&text[row.start as usize..][..row.len as usize]);
+        RawRow { start, ..*row }
+    };
+    let rows = Arc::new(rows.iter().map(copy).collect());
+    Whole::Raw { text: compact.into(), rows, declared: declared.clone() }
+}
+
+impl PackedBatch {
+    pub fn of(rows: &Rows) -> PackedBatch {
+        let mut last = 0;
+        PackedBatch(Rows {
+            pos: Arc::new(rows.pos.iter().map(|pos| pos.wrapping_sub(std::mem::replace(&mut last, *pos))).collect()),
+            time: Arc::new(differences(&rows.time)),
+            columns: rows.columns.iter().map(compact_column).collect(),
+            whole: rows.whole.as_ref().map(compact_whole),
+            ..rows.clone()
+        })
+    }
+
+    pub fn unpack(self) -> Rows {
+        let mut rows = self.0;
+        accumulate(Arc::make_mut(&mut rows.pos).as_mut_slice(), u64::wrapping_add);
+        accumulate(Arc::make_mut(&mut rows.time).as_mut_slice(), i64::wrapping_add);
+        for column in &mut rows.columns {
+            let Column::Str(StrColumn { spans, .. }) = column else { continue };
+            let mut next = 0;
+            for (start, len) in Arc::make_mut(spans) {
+                *start = if *start == 0 { next } else { NULL_SPAN };
+                next += *len;
+            }
+        }
+        rows
+    }
+}
+
+fn encode(value: &impl Serialize, capacity: usize) -> Bytes {
+    postcard::to_extend(value, Vec::with_capacity(capacity)).expect("all lengths are known").into()
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireError> {
+    Ok(postcard::from_bytes(bytes)?)
+}
+
+pub(super) fn pack_rows(SentRows { rows, places }: &SentRows) -> Bytes {
+    if rows.is_none() && places.is_none() {
+        return Bytes::new();
+    }
+    let capacity = rows.as_ref().map_or(0, |rows| rows.len() * 8 * (rows.columns.len() + 1));
+    encode(&(rows.as_ref().map(PackedBatch::of), places), capacity)
+}
+
+pub(super) fn unpack_rows(bytes: &[u8]) -> Result<SentRows, WireError> {
+    if bytes.is_empty() {
+        return Ok(SentRows::default());
+    }
+    let (rows, places): (Option<PackedBatch>, Option<Arc<Vec<ArrivalPlace>>>) = decode(bytes)?;
+    Ok(SentRows { rows: rows.map(PackedBatch::unpack), places })
+}
+
+/// A chunk with differences in place of its clocks, and only some of its records.
+#[derive(Serialize, Deserialize)]
+struct PackedChunk {
+    chunk: Chunk,
+    /// The number of records, which is more than that of the clocks if no operator reads those.
+    records: u32,
+    /// The indices of the records in [`Chunk::records`].
+    sent: Vec<u32>,
+}
+
+/// Leaves out of chunks what the operators of a plan do not need.
+pub(super) struct ChunkPacker {
+    has_clocks: bool,
+    /// The smallest out-of-order tolerance. `None`: late records are results, so all records are sent.
+    tolerance: Option<i64>,
+}
+
+impl ChunkPacker {
+    pub fn new(plan: &Plan) -> ChunkPacker {
+        let with_late_records = plan.nodes.iter().filter(|node| node.op.has_late_records());
+        let terms = with_late_records.flat_map(|node| &plan.streams[node.stream as usize].clock);
+        let reads_late = |node: &rarog_lang::plan::Node| {
+            matches!(node.op, Op::Late { .. }) && plan.layouts[node.layout as usize].open
+        };
+        let needs_clocks = |op: &Op| op.goes_by_watermark() || op.has_state();
+        ChunkPacker {
+            has_clocks: plan.nodes.iter().any(|node| needs_clocks(&node.op)),
+            tolerance: (!plan.nodes.iter().any(reads_late)).then(|| terms.map(|term| term.delay).min().unwrap_or(0)),
+        }
+    }
+
+    /// The indices of the records that can be late at some operator.
+    fn possibly_late(&self, chunk: &Chunk, inputs: &[Option<Rows>]) -> Vec<u32> {
+        let (Some(tolerance), Some(bound)) = (self.tolerance, chunk.sender.clock_bound) else {
+            return (0..chunk.records.as_ref().map_or(0, Whole::len) as u32).collect();
+        };
+        let rows = inputs.iter().flatten().flat_map(|rows| rows.pos.iter().zip(rows.time.iter()));
+        let is_late = |(record, time): &(u64, i64)| {
+            *time
+                < chunk.clocks.get(*record as usize).map_or(bound, |clock| bound.max(*clock)).saturating_sub(tolerance)
+        };
+        let records = rows.map(|(pos, time)| (pos >> phase::BITS, *time));
+        records.filter(is_late).map(|(record, _)| record as u32).collect()
+    }
+
+    /// `inputs` has the rows of each input of the plan.
+    pub fn pack(&self, chunk: &Chunk, inputs: &[Option<Rows>]) -> Bytes {
+        let sent = if chunk.records.is_some() { self.possibly_late(chunk, inputs) } else { Vec::new() };
+        let records = chunk.records.as_ref().filter(|_| !sent.is_empty()).map(|all| compact_whole(&all.take(&sent)));
+        let clocks = if self.has_clocks { differences(&chunk.clocks) } else { Vec::new() };
+        let capacity = 64 + 4 * clocks.len();
+        let packed = Chunk { clocks, records, ..chunk.clone() };
+        encode(&PackedChunk { chunk: packed, records: chunk.clocks.len() as u32, sent }, capacity)
+    }
+}
+
+pub(super) fn unpack_chunk(bytes: &[u8]) -> Result<Chunk, WireError> {
+    let PackedChunk { mut chunk, records, sent } = decode(bytes)?;
+    accumulate(&mut chunk.clocks, i64::wrapping_add);
+    chunk.clocks.resize(records as usize, NEVER);
+    if let Some(Whole::Raw { rows, .. }) = &mut chunk.records {
+        let mut all = vec![RawRow::default(); sent.iter().max().map_or(0, |last| *last as usize + 1)];
+        sent.iter().zip(rows.iter()).for_each(|(index, row)| all[*index as usize] = *row);
+        *rows = Arc::new(all);
+    }
+    Ok(chunk)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::batch::ChunkSender;
+    use crate::decode::{Decoder, TimeCarry};
+    use crate::rt::DecodedChunk;
+    use crate::text::{TextChunk, TextSyntax};
+    use rarog_lang::compile::compile;
+
+    const PROGRAM: &str = "stream S = R.partition_by(k).window(1s).aggregate(total: sum(v))";
+
+    /// Decodes readings with these times in ms. Each has a long field that the program does not read.
+    fn decoded(times: impl Iterator<Item = i64>, clock_bound: i64) -> (Plan, DecodedChunk) {
+        let plan = compile(PROGRAM, &Default::default()).plan.unwrap();
+        let line = |ms: i64| {
+            let (time, unread) = (1_700_000_000_000 + ms, "x".repeat(200));
+            format!(
+                "{{\"event_type\":\"R\",\"timestamp\":{time},\"k\":\"k{}\",\"v\":{ms}.5,\"unread\":\"{unread}\"}}\n",
+                ms % 7
+            )
+        };
+        let text = TextChunk::lines(TextSyntax::JsonLines, times.map(line).collect::<String>().into_bytes(), 0);
+        let sender = ChunkSender { clock_bound: Some(clock_bound), ..ChunkSender::default() };
+        let (decoder, chunk) = (Decoder::new(&plan), Chunk { sender, ..Chunk::default() });
+        let decoded = decoder.text_of(&decoder.readings().of_lines(None), chunk, &text, (0, &TimeCarry::arrival(0)));
+        (plan, decoded)
+    }
+
+    #[test]
+    fn unread_fields_are_not_sent() {
+        let (plan, DecodedChunk { chunk, inputs, .. }) = decoded(0..1000, NEVER);
+        let rows = inputs[0].clone().unwrap();
+        let packed = pack_rows(&SentRows { rows: Some(rows.clone()), places: None });
+        let header = ChunkPacker::new(&plan).pack(&chunk, &inputs);
+        assert!(packed.len() < 20 * 1000 && header.len() < 4 * 1000, "{} {}", packed.len(), header.len());
+        let unpacked = unpack_rows(&packed).unwrap().rows.unwrap();
+        assert_eq!((&unpacked.pos, &unpacked.time), (&rows.pos, &rows.time));
+        for (column, original) in unpacked.columns.iter().zip(&rows.columns) {
+            assert!((0..1000).all(|row| column.get(row) == original.get(row)));
+        }
+        assert_eq!(unpack_chunk(&header).unwrap().clocks, chunk.clocks);
+    }
+
+    #[test]
+    fn possibly_late_records_are_sent_whole() {
+        let (plan, DecodedChunk { chunk, inputs, .. }) =
+            decoded([1, 5, 9, 7, 9].into_iter(), 1_700_000_000_003_000_000);
+        let records = unpack_chunk(&ChunkPacker::new(&plan).pack(&chunk, &inputs)).unwrap().records.unwrap();
+        assert_eq!([0, 1, 2, 3, 4].map(|record| records.has(record)), [true, false, false, true, false]);
+        assert_eq!(records.get(3), chunk.records.unwrap().get(3));
+    }
+}

@@ -1,0 +1,90 @@
+//! Puts the parts of all members together into one checkpoint, which is the same as that of a single worker. Pure.
+//!
+//! Invariant: a checkpoint is complete only with the position and the state of every member.
+
+use super::units::{InputUnits, UnitReader};
+use crate::checkpoint::{CompletedState, LivePosition, SeenMessages};
+use rarog_dataflow::rt::SnapshotPause;
+use rarog_dataflow::snapshot::OperatorStates;
+use std::collections::BTreeMap;
+
+/// The part of a checkpoint that one member contributes.
+pub enum CheckpointPart {
+    Position(LivePosition, Vec<SeenMessages>),
+    /// Of a secondary.
+    State(OperatorStates, SnapshotPause),
+    OwnState(Box<CompletedState>),
+}
+
+#[derive(Default)]
+struct IncompleteCheckpoint {
+    /// By member.
+    positions: BTreeMap<usize, (LivePosition, Vec<SeenMessages>)>,
+    states: BTreeMap<usize, (OperatorStates, SnapshotPause)>,
+    own: Option<Box<CompletedState>>,
+}
+
+/// The checkpoints that have begun and are not complete, by chunk.
+#[derive(Default)]
+pub struct CheckpointAssembly(BTreeMap<u64, IncompleteCheckpoint>);
+
+impl CheckpointAssembly {
+    pub fn begin(&mut self, chunk: u64) {
+        self.0.insert(chunk, IncompleteCheckpoint::default());
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds a part, and returns the checkpoint if that completes it.
+    pub fn add(
+        &mut self,
+        (chunk, member): (u64, usize),
+        part: CheckpointPart,
+        units: &InputUnits,
+    ) -> Option<(LivePosition, CompletedState)> {
+        let known = self.0.get_mut(&chunk)?;
+        match part {
+            CheckpointPart::Position(position, seen) => _ = known.positions.insert(member, (position, seen)),
+            CheckpointPart::State(states, pause) => _ = known.states.insert(member, (states, pause)),
+            CheckpointPart::OwnState(state) => known.own = Some(state),
+        }
+        if known.positions.len() < units.members || known.states.len() + 1 < units.members || known.own.is_none() {
+            return None;
+        }
+        let IncompleteCheckpoint { mut positions, states, own } = self.0.remove(&chunk)?;
+        let ((mut position, seen), mut state) = (positions.remove(&0)?, *own?);
+        state.seen = seen;
+        for (member, (of_member, seen)) in positions {
+            merge_position(&mut position, of_member, member, units);
+            state.seen.resize(units.endpoints.len(), SeenMessages::default());
+            let own = state.seen.iter_mut().zip(seen).zip(&units.endpoints);
+            own.filter(|(_, reader)| **reader == UnitReader::One(member)).for_each(|((known, seen), _)| *known = seen);
+        }
+        for (states, pause) in states.into_values() {
+            state.pause = state.pause.with(pause);
+            states.into_iter().for_each(|(node, part)| state.states.entry(node).or_default().merge(part));
+        }
+        Some((position, state))
+    }
+}
+
+fn merge_position(all: &mut LivePosition, part: LivePosition, member: usize, units: &InputUnits) {
+    for ((known, source), reader) in all.sources.iter_mut().zip(part.sources).zip(&units.sources) {
+        match reader {
+            UnitReader::One(reader) if *reader == member => *known = source,
+            UnitReader::One(_) => {}
+            UnitReader::All => {
+                if source.clock > known.clock {
+                    (known.clock, known.is_untimed) = (source.clock, source.is_untimed);
+                }
+                (known.time, known.silent_since) =
+                    (known.time.max(source.time), known.silent_since.max(source.silent_since));
+                known.files.extend(source.files);
+            }
+        }
+    }
+    all.markers.retain(|client, _| part.markers.contains_key(client));
+    part.partitions.into_iter().for_each(|(name, positions)| all.partitions.entry(name).or_default().extend(positions));
+}

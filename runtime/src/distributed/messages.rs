@@ -1,0 +1,193 @@
+//! What the members of a computation send each other outside of timely. The format is not stored.
+
+use super::MemberError;
+use super::sequencer::{ChunkOrder, SequencerInput};
+use crate::checkpoint::{LivePosition, SeenMessages};
+use crate::dead_letters::RecordOrigin;
+use crate::intake::clocks::ClockStatus;
+use crate::pipeline::status::EndpointStatus;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rarog_connectors::connector::ConnectionState;
+use rarog_connectors::partitioned::PartitionStatus;
+use rarog_dataflow::rt::wire::PackedBatch;
+use rarog_dataflow::rt::{CounterSample, DeadRecord, KeySamples, SnapshotPause};
+use rarog_dataflow::snapshot::{OperatorState, OperatorStates};
+use rarog_lang::plan::NodeId;
+use serde::de::{DeserializeOwned, Error as _};
+use serde::ser::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+#[derive(Serialize, Deserialize)]
+pub enum ToPrimary {
+    Sequencer(SequencerInput),
+    /// Without periodic checkpoints: the member's outputs up to this chunk are confirmed.
+    Confirmed(u64),
+    /// Where the member's sources stand at a barrier. Its outputs up to there are confirmed.
+    Position {
+        chunk: u64,
+        position: Box<Json<LivePosition>>,
+        seen: Vec<SeenMessages>,
+    },
+    State {
+        chunk: u64,
+        states: SentStates,
+        pause: SnapshotPause,
+    },
+    Dead(Box<SentLetter>),
+    /// Outputs for observers. `injected`: all those of this chunk, for which a caller waits.
+    Outputs {
+        injected: Option<u64>,
+        outputs: Vec<(NodeId, PackedBatch)>,
+    },
+    /// Rows of a watched node, and the number of those that were left out.
+    Observed {
+        node: NodeId,
+        rows: Option<Box<PackedBatch>>,
+        missed: u64,
+    },
+    Report(Box<MemberReport>),
+    Ended(MemberError),
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub enum ToSecondary {
+    Order(ChunkOrder),
+    /// The messages up to this chunk may be acknowledged.
+    Release(u64),
+    /// The nodes whose rows users are looking at, and whether they follow the outputs.
+    Watch {
+        nodes: BTreeSet<NodeId>,
+        outputs: bool,
+    },
+    /// Nothing more is released.
+    Close,
+}
+
+/// The status of a secondary.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct MemberReport {
+    pub counters: CounterSample,
+    /// Since the previous report.
+    pub keys: KeySamples,
+    /// In the order of [`crate::pipeline::LivePipeline::ends`].
+    pub ends: Vec<EndpointReport>,
+    /// By source; `None` for those that it does not read.
+    pub clocks: Vec<Option<ClockStatus>>,
+    pub outputs: u64,
+    pub unconfirmed: u64,
+    /// What keeps it from its work although it is connected.
+    pub trouble: Option<String>,
+}
+
+/// An [`EndpointStatus`] without its name.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct EndpointReport {
+    pub state: ConnectionState,
+    counts: [u64; 3],
+    partitions: Vec<PartitionStatus>,
+}
+
+impl EndpointReport {
+    pub fn of(
+        EndpointStatus { state, received, sent, sessions_lost, partitions, .. }: EndpointStatus,
+    ) -> EndpointReport {
+        EndpointReport { state, counts: [received, sent, sessions_lost], partitions }
+    }
+
+    /// Adds it to the status of the same endpoint on other workers.
+    pub fn add_to(&self, status: &mut EndpointStatus, worker: &str) {
+        let totals = [&mut status.received, &mut status.sent, &mut status.sessions_lost];
+        totals.into_iter().zip(self.counts).for_each(|(total, count)| *total += count);
+        status.partitions.extend_from_slice(&self.partitions);
+        status.partitions.sort_by(|one, other| one.id.cmp(&other.id));
+        match (&status.state, &self.state) {
+            (ConnectionState::Connected | ConnectionState::Connecting, ConnectionState::Disconnected(why)) => {
+                status.state = ConnectionState::Disconnected(format!("on {worker}: {why}"));
+            }
+            (ConnectionState::Connected, other) => status.state = other.clone(),
+            _ => {}
+        }
+    }
+}
+
+/// A value whose serde attributes need a self-describing format.
+pub struct Json<T>(pub T);
+
+impl<T: Serialize> Serialize for Json<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&serde_json::to_string(&self.0).map_err(S::Error::custom)?)
+    }
+}
+
+impl<'de, T: DeserializeOwned> Deserialize<'de> for Json<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Json<T>, D::Error> {
+        serde_json::from_str(&String::deserialize(deserializer)?).map(Json).map_err(D::Error::custom)
+    }
+}
+
+/// Operator states whose bins are serialized as blocks of bytes.
+#[derive(Serialize, Deserialize)]
+pub struct SentStates(Vec<(NodeId, SentState)>);
+
+#[derive(Serialize, Deserialize)]
+struct SentState {
+    version: u32,
+    common: Bytes,
+    bins: Vec<(u8, Bytes)>,
+    since: Option<u64>,
+    is_partial: bool,
+}
+
+impl SentStates {
+    pub fn of(states: OperatorStates) -> SentStates {
+        let sent = |(node, OperatorState { version, common, bins, since, is_partial }): (NodeId, OperatorState)| {
+            let bins = bins.into_iter().map(|(bin, bytes)| (bin, bytes.into())).collect();
+            (node, SentState { version, common: common.into(), bins, since, is_partial })
+        };
+        SentStates(states.into_iter().map(sent).collect())
+    }
+
+    pub fn into_states(self) -> OperatorStates {
+        let state = |(node, SentState { version, common, bins, since, is_partial }): (NodeId, SentState)| {
+            let bins = bins.into_iter().map(|(bin, bytes)| (bin, bytes.into())).collect();
+            (node, OperatorState { version, common: common.into(), bins, since, is_partial })
+        };
+        self.0.into_iter().map(state).collect()
+    }
+}
+
+/// A [`DeadRecord`] with its origin.
+#[derive(Serialize, Deserialize)]
+pub struct SentLetter {
+    reason: String,
+    place: (u64, u64, Option<u64>),
+    stream: Option<Arc<str>>,
+    detail: String,
+    raw: Bytes,
+    origin: RecordOrigin,
+}
+
+/// Returns the reason with a static lifetime. There are only a few.
+fn interned(reason: String) -> &'static str {
+    static REASONS: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
+    let mut reasons = REASONS.lock();
+    let known = reasons.get(reason.as_str()).copied().unwrap_or_else(|| reason.leak());
+    reasons.insert(known);
+    known
+}
+
+impl SentLetter {
+    pub fn of(record: &DeadRecord, origin: &RecordOrigin) -> SentLetter {
+        let DeadRecord { reason, chunk, index, position, stream, detail, raw } = record.clone();
+        let (place, origin) = ((chunk, index, position), origin.clone());
+        SentLetter { reason: reason.into(), place, stream, detail, raw: raw.into(), origin }
+    }
+
+    pub fn into_parts(self) -> (DeadRecord, RecordOrigin) {
+        let SentLetter { reason, place: (chunk, index, position), stream, detail, raw, origin } = self;
+        (DeadRecord { reason: interned(reason), chunk, index, position, stream, detail, raw: raw.into() }, origin)
+    }
+}

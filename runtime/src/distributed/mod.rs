@@ -1,0 +1,251 @@
+//! One pipeline on several workers (ADR 25).
+//!
+//! ```text
+//!              requests, checkpoint parts, dead letters, reports
+//!   secondary ──────────────────────────────────────────────────> primary: sequencer, checkpoints
+//!             <──────────────────────────────────────────────────
+//!       │                 tickets, barriers, releases                │
+//!       └──────────────────── rows, through timely ──────────────────┘
+//! ```
+//! Every *member* runs a [`LivePipeline`] with its own input units, bins of keys and sinks. The *primary* is the member
+//! on which the pipeline is placed. It numbers the chunks of all members, and stores their checkpoints as one.
+//!
+//! Invariants: a member acknowledges a message only after the primary has released its chunk, which it does when the
+//! outputs of all members are confirmed and, with checkpoints, one that covers the chunk is stored. A member that loses
+//! a link closes all others, so the computation ends everywhere.
+
+mod assembly;
+mod messages;
+mod primary;
+mod remote_end;
+mod secondary;
+pub(crate) mod sequencer;
+pub(crate) mod shares;
+mod start;
+pub(crate) mod units;
+
+pub(crate) use primary::Primary;
+pub use primary::WorkerShare;
+pub use start::{MemberLinks, follow, lead};
+
+use crate::checkpoint::{CompletedState, LivePosition, SeenMessages};
+use crate::pipeline::LivePipeline;
+use crate::pipeline::host::OutputObserver;
+use messages::{Json, SentStates, ToPrimary, ToSecondary};
+use parking_lot::Mutex;
+use rarog_dataflow::rt::{CompletedChunk, Link, PeerLayout, ProcessMesh, RunError};
+use secondary::Secondary;
+use sequencer::{ChunkOrder, SequencerInput};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::collections::VecDeque;
+use std::sync::mpsc::Receiver;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Instant;
+use std::{io, thread};
+use units::InputUnits;
+
+/// Why a computation has ended early.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, serde::Deserialize, thiserror::Error)]
+pub enum MemberError {
+    /// The pipeline has failed, and would fail again.
+    #[error("{0}")]
+    Failed(String),
+    /// A worker or a link has failed. The pipeline can restart from its checkpoint.
+    #[error("{0}")]
+    Interrupted(String),
+}
+
+/// One worker's part of a pipeline.
+pub struct Member {
+    pub layout: PeerLayout,
+    /// The names of all members, the primary first.
+    pub workers: Vec<String>,
+    pub mesh: ProcessMesh,
+    /// The links to the primary or to the secondaries, outside of timely.
+    control: Vec<Arc<dyn Link>>,
+    pub(crate) units: InputUnits,
+    role: MemberRole,
+    /// What the intake does next.
+    orders: Mutex<VecDeque<ChunkOrder>>,
+    pipeline: OnceLock<Weak<LivePipeline>>,
+}
+
+enum MemberRole {
+    Primary(Box<Primary>),
+    Secondary(Box<Secondary>),
+}
+
+impl Member {
+    pub fn is_primary(&self) -> bool {
+        self.layout.process == 0
+    }
+
+    pub(crate) fn primary(&self) -> Option<&Primary> {
+        if let MemberRole::Primary(primary) = &self.role { Some(primary) } else { None }
+    }
+
+    fn pipeline(&self) -> Option<Arc<LivePipeline>> {
+        self.pipeline.get()?.upgrade()
+    }
+
+    /// Starts to exchange messages on behalf of a pipeline, whose dataflow has not started yet.
+    pub(crate) fn attach(self: &Arc<Member>, pipeline: &Arc<LivePipeline>) -> io::Result<()> {
+        self.pipeline.get_or_init(|| Arc::downgrade(pipeline));
+        match &self.role {
+            MemberRole::Primary(primary) => primary.start(self),
+            MemberRole::Secondary(secondary) => secondary.start(self, pipeline),
+        }
+    }
+
+    fn send(&self, message: ToPrimary) {
+        match &self.role {
+            MemberRole::Primary(primary) => primary.receive(self, 0, message),
+            MemberRole::Secondary(secondary) => secondary.send(message),
+        }
+    }
+
+    /// Carries out a message from the primary that concerns the intake or the acknowledgements.
+    fn obey(&self, message: ToSecondary) {
+        let Some(pipeline) = self.pipeline() else { return };
+        match message {
+            ToSecondary::Order(order) => {
+                self.orders.lock().push_back(order);
+                pipeline.wake();
+            }
+            ToSecondary::Release(chunk) => pipeline.progress.stored(chunk),
+            ToSecondary::Watch { .. } | ToSecondary::Close => {}
+        }
+    }
+
+    pub(crate) fn tell_sequencer(&self, input: SequencerInput) {
+        self.send(ToPrimary::Sequencer(input));
+    }
+
+    pub(crate) fn next_order(&self) -> Option<ChunkOrder> {
+        self.orders.lock().pop_front()
+    }
+
+    /// Passes on where the sources stand at a barrier. The outputs up to it must be confirmed.
+    pub(crate) fn send_position(&self, chunk: u64, position: LivePosition, seen: Vec<SeenMessages>) {
+        self.send(ToPrimary::Position { chunk, position: Box::new(Json(position)), seen });
+    }
+
+    /// Passes on the operator states at a barrier.
+    pub(crate) fn send_state(&self, chunk: u64, state: CompletedState) {
+        match &self.role {
+            MemberRole::Primary(primary) => primary.add_own_state(self, chunk, state),
+            MemberRole::Secondary(secondary) => {
+                secondary.send(ToPrimary::State { chunk, states: SentStates::of(state.states), pause: state.pause });
+            }
+        }
+    }
+
+    /// Called after the outputs of a chunk have gone to the sinks.
+    pub(crate) fn completed(self: &Arc<Member>, completed: CompletedChunk, observer: Option<&Arc<dyn OutputObserver>>) {
+        let seq = completed.chunk.seq;
+        match &self.role {
+            MemberRole::Primary(primary) => primary.show(completed, observer),
+            MemberRole::Secondary(secondary) => secondary.forward_outputs(&completed),
+        }
+        // The sequencer's window leaves room for the chunks that are not reported.
+        if (seq + 1).is_multiple_of(self.layout.peers() as u64) {
+            self.tell_sequencer(SequencerInput::Completed(seq));
+        }
+        if let Some(pipeline) = self.pipeline().filter(|_| !self.units.has_checkpoints) {
+            let member = Arc::downgrade(self);
+            let confirm = move || member.upgrade().iter().for_each(|member| member.send(ToPrimary::Confirmed(seq)));
+            pipeline.progress.when_done(seq, Box::new(confirm));
+        }
+    }
+
+    /// Returns why the computation has ended, given the error of its dataflow. At the primary, this waits briefly for
+    /// the secondaries to say which of them has failed.
+    pub fn explain(&self, error: &RunError) -> MemberError {
+        let own = match error {
+            RunError::Disconnected(other, why) => self.lost(*other, why),
+            other => return MemberError::Failed(other.to_string()),
+        };
+        self.primary().and_then(Primary::wait_for_cause).unwrap_or(own)
+    }
+
+    fn lost(&self, other: usize, why: &dyn std::fmt::Display) -> MemberError {
+        let (own, other) = (&self.workers[self.layout.process], &self.workers[other]);
+        MemberError::Interrupted(format!("{own} lost its connection to {other}: {why}"))
+    }
+
+    /// Returns why the other members cannot continue, if they cannot.
+    pub fn error(&self) -> Option<MemberError> {
+        match &self.role {
+            MemberRole::Primary(primary) => primary.cause(),
+            MemberRole::Secondary(secondary) => secondary.error(),
+        }
+    }
+
+    /// At the primary, lets all members acknowledge their messages up to a chunk.
+    pub(crate) fn release(&self, chunk: u64) {
+        self.primary().iter().for_each(|primary| primary.release(self, chunk));
+    }
+
+    /// At the primary, waits until the parts of all chunks have arrived.
+    pub(crate) fn wait_for_parts(&self, deadline: Option<Instant>) {
+        self.primary().iter().for_each(|primary| primary.wait_for_parts(self, deadline));
+    }
+
+    /// Ends the dataflow in all members.
+    pub(crate) fn close_mesh(&self) {
+        self.mesh.links.iter().flatten().for_each(|link| link.close());
+    }
+
+    /// Ends the computation without a word to the other members.
+    pub fn disconnect(&self) {
+        self.close_mesh();
+        self.control.iter().for_each(|link| link.close());
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        self.disconnect();
+    }
+}
+
+fn send_frame(link: &dyn Link, message: &impl Serialize) -> io::Result<()> {
+    link.send(&postcard::to_stdvec(message).map_err(io::Error::other)?)
+}
+
+fn receive_frame<M: DeserializeOwned>(link: &dyn Link) -> io::Result<M> {
+    postcard::from_bytes(&link.receive()?).map_err(|error| io::Error::other(format!("invalid message: {error}")))
+}
+
+/// Starts the threads that send the `queue` over a link, and pass what arrives to `receive`, followed by the error that
+/// ends the link. They end with the link or the member.
+fn serve_link<Out: Serialize + Send + 'static, In: DeserializeOwned>(
+    member: &Arc<Member>,
+    link: &Arc<dyn Link>,
+    queue: Receiver<Out>,
+    receive: impl Fn(&Member, io::Result<In>) + Send + 'static,
+) -> io::Result<()> {
+    let (member, of_writer, of_reader) = (Arc::downgrade(member), link.clone(), link.clone());
+    let write = move || {
+        while let Ok(first) = queue.recv() {
+            let batch: Vec<Out> = std::iter::once(first).chain(queue.try_iter()).collect();
+            if send_frame(&*of_writer, &batch).is_err() {
+                // The reader reports it.
+                return of_writer.close();
+            }
+        }
+    };
+    let read = move || {
+        loop {
+            let batch = receive_frame::<Vec<In>>(&*of_reader);
+            let Some(member) = member.upgrade() else { return };
+            match batch {
+                Ok(batch) => batch.into_iter().for_each(|message| receive(&member, Ok(message))),
+                Err(error) => return receive(&member, Err(error)),
+            }
+        }
+    };
+    thread::Builder::new().name("member-send".into()).spawn(write)?;
+    thread::Builder::new().name("member-recv".into()).spawn(read).map(drop)
+}

@@ -1,0 +1,421 @@
+//! The side of the primary: it runs the sequencer, assembles checkpoints, and adds up what the secondaries report.
+
+use super::assembly::{CheckpointAssembly, CheckpointPart};
+use super::messages::{Json, MemberReport, ToPrimary, ToSecondary};
+use super::sequencer::{MemberStatus, Sequencer};
+use super::units::InputUnits;
+use super::{Member, MemberError, serve_link};
+use crate::checkpoint::{CompletedState, InputPosition};
+use crate::intake::clocks::ClockStatus;
+use crate::intake::wall_clock;
+use crate::pipeline::LivePipeline;
+use crate::pipeline::host::OutputObserver;
+use crate::pipeline::status::EndpointStatus;
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use rarog_connectors::connector::ConnectionState;
+use rarog_dataflow::batch::Chunk;
+use rarog_dataflow::rt::route::is_replicated;
+use rarog_dataflow::rt::wire::PackedBatch;
+use rarog_dataflow::rt::{CompletedChunk, OperatorCounts, OutputRows};
+use rarog_lang::plan::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+/// Chunks that may be in flight for each peer, including those whose completion is not yet reported.
+const WINDOW_PER_PEER: usize = 5;
+/// How often the clocks of merged sources are announced, and observers are looked for.
+const TICK: Duration = Duration::from_millis(25);
+/// How long secondaries get to say why they have ended, or to acknowledge their input and close.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// What one worker does of a pipeline.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WorkerShare {
+    pub worker: String,
+    /// The records that it has read.
+    pub records: u64,
+    pub busy_ns: u64,
+    /// The serialized size of its operators' states, apart from the copies of tables on secondaries.
+    pub state_bytes: Option<u64>,
+}
+
+impl WorkerShare {
+    pub fn of(worker: &str, records: u64, operators: &[OperatorCounts]) -> WorkerShare {
+        WorkerShare {
+            worker: worker.into(),
+            records,
+            busy_ns: operators.iter().map(|counts| counts.busy_ns).sum(),
+            state_bytes: operators.iter().filter_map(|counts| counts.state_bytes).reduce(|sum, bytes| sum + bytes),
+        }
+    }
+}
+
+pub struct Primary {
+    state: Mutex<PrimaryState>,
+    /// Signalled when parts arrive or secondaries end.
+    changed: Condvar,
+    /// To the secondaries.
+    outboxes: OnceLock<Vec<Sender<ToSecondary>>>,
+}
+
+struct PrimaryState {
+    sequencer: Sequencer,
+    assembly: CheckpointAssembly,
+    /// The checkpoints that have left the assembly and not yet reached the storage.
+    handed_on: usize,
+    /// By member, the first chunk whose outputs are not confirmed. Unused with periodic checkpoints.
+    unconfirmed_from: Vec<u64>,
+    /// The outputs of injected chunks so far, and the number of members that they are from.
+    injected: BTreeMap<u64, (CompletedChunk, usize)>,
+    secondaries: Vec<SecondaryView>,
+    /// The first failure of a secondary or of the link to one.
+    cause: Option<MemberError>,
+    /// Whether the secondaries were told to close.
+    is_closed: bool,
+}
+
+#[derive(Default)]
+struct SecondaryView {
+    report: Option<Box<MemberReport>>,
+    /// Why its dataflow has ended.
+    ended: Option<MemberError>,
+    is_gone: bool,
+}
+
+fn unpack(chunk: u64, outputs: Vec<(NodeId, PackedBatch)>) -> CompletedChunk {
+    let outputs = outputs.into_iter().map(|(node, rows)| OutputRows { node, rows: rows.unpack() }).collect();
+    let chunk = Arc::new(Chunk { seq: chunk, ..Chunk::default() });
+    CompletedChunk { chunk, outputs, states: None, pause: Default::default() }
+}
+
+impl Primary {
+    pub(super) fn new(units: &InputUnits, threads: usize, first: u64) -> Primary {
+        let merged = (0..units.sources.len() as u32).map(|source| units.is_merged(source));
+        let state = PrimaryState {
+            sequencer: Sequencer::new(units.members, merged, first, (WINDOW_PER_PEER * units.members * threads) as u64),
+            assembly: CheckpointAssembly::default(),
+            handed_on: 0,
+            unconfirmed_from: vec![first; units.members],
+            injected: BTreeMap::new(),
+            secondaries: (1..units.members).map(|_| SecondaryView::default()).collect(),
+            cause: None,
+            is_closed: false,
+        };
+        Primary { state: Mutex::new(state), changed: Condvar::new(), outboxes: OnceLock::new() }
+    }
+
+    pub(super) fn start(&self, member: &Arc<Member>) -> io::Result<()> {
+        let (outboxes, queues): (Vec<_>, Vec<_>) = member.control.iter().map(|_| channel()).unzip();
+        self.outboxes.get_or_init(|| outboxes);
+        for ((from, link), queue) in (1..).zip(&member.control).zip(queues) {
+            serve_link(member, link, queue, move |member, message| match (member.primary(), message) {
+                (Some(primary), Ok(message)) => primary.receive(member, from, message),
+                (Some(primary), Err(error)) => primary.end(member, from, member.lost(from, &error), true),
+                (None, _) => {}
+            })?;
+        }
+        let member = Arc::downgrade(member);
+        thread::Builder::new().name("member-tick".into()).spawn(move || tick(&member)).map(drop)
+    }
+
+    fn send(&self, member: &Member, to: usize, message: ToSecondary) {
+        match to.checked_sub(1) {
+            None => member.obey(message),
+            // A thread is gone only with its link, which is reported by itself.
+            Some(secondary) => {
+                self.outboxes.get().iter().for_each(|outboxes| _ = outboxes[secondary].send(message.clone()))
+            }
+        }
+    }
+
+    fn broadcast(&self, member: &Member, message: &ToSecondary) {
+        (0..member.layout.processes).rev().for_each(|to| self.send(member, to, message.clone()));
+    }
+
+    /// Lets all members acknowledge their messages up to a chunk.
+    pub(super) fn release(&self, member: &Member, chunk: u64) {
+        self.broadcast(member, &ToSecondary::Release(chunk));
+    }
+
+    /// Runs the sequencer. Its orders are sent under the lock, which keeps them in order.
+    fn sequence(&self, member: &Member, pipeline: &LivePipeline, step: impl FnOnce(&mut Sequencer)) {
+        let mut state = self.state.lock();
+        let demand = |sequencer: &Sequencer| (sequencer.any(|of| of.is_dirty), sequencer.any(|of| of.is_urgent));
+        let before = demand(&state.sequencer);
+        step(&mut state.sequencer);
+        state.sequencer.orders.drain(..).for_each(|(to, order)| self.send(member, to, ToSecondary::Order(order)));
+        let (records, after) = (std::mem::take(&mut state.sequencer.records), demand(&state.sequencer));
+        drop(state);
+        pipeline.checkpoints.iter().filter(|_| records > 0).for_each(|checkpoints| checkpoints.count(records));
+        if after.0 && after != before {
+            pipeline.wake();
+        }
+    }
+
+    pub(super) fn receive(&self, member: &Member, from: usize, message: ToPrimary) {
+        let Some(pipeline) = member.pipeline() else { return };
+        match message {
+            ToPrimary::Sequencer(input) => {
+                self.sequence(member, &pipeline, |sequencer| sequencer.step(from, input, wall_clock(), Instant::now()));
+            }
+            ToPrimary::Confirmed(chunk) => self.confirm(member, &pipeline, from, chunk),
+            ToPrimary::Position { chunk, position, seen } => {
+                let Json(position) = *position;
+                self.add_part(member, (chunk, from), CheckpointPart::Position(position, seen));
+            }
+            ToPrimary::State { chunk, states, pause } => {
+                self.add_part(member, (chunk, from), CheckpointPart::State(states.into_states(), pause));
+            }
+            ToPrimary::Dead(letter) => {
+                let (record, origin) = letter.into_parts();
+                pipeline.host.add_dead_letter(&record, &origin);
+            }
+            ToPrimary::Outputs { injected: Some(chunk), outputs } => {
+                self.collect_injected(unpack(chunk, outputs), pipeline.host.observer());
+            }
+            ToPrimary::Outputs { injected: None, outputs } => {
+                self.show(unpack(u64::MAX, outputs), pipeline.host.observer())
+            }
+            ToPrimary::Observed { node, rows, missed } => {
+                pipeline.gauges().show(node, rows.map(|rows| rows.unpack()).as_ref());
+                pipeline.gauges().miss(node, missed);
+            }
+            ToPrimary::Report(report) => self.add_report(&pipeline, from, report),
+            ToPrimary::Ended(MemberError::Failed(why)) => {
+                self.end(member, from, MemberError::Failed(format!("worker {}: {why}", member.workers[from])), false);
+            }
+            ToPrimary::Ended(error) => self.end(member, from, error, false),
+        }
+    }
+
+    fn confirm(&self, member: &Member, pipeline: &LivePipeline, from: usize, chunk: u64) {
+        let mut state = self.state.lock();
+        let released = |state: &PrimaryState| state.unconfirmed_from.iter().copied().min();
+        let before = released(&state);
+        state.unconfirmed_from[from] = state.unconfirmed_from[from].max(chunk + 1);
+        let Some(next) = released(&state).filter(|next| Some(*next) > before) else { return };
+        state.handed_on += 1;
+        drop(state);
+        if pipeline.host.flush_dead_letters() {
+            self.release(member, next - 1);
+        }
+        self.state.lock().handed_on -= 1;
+        self.changed.notify_all();
+    }
+
+    /// Notes that a chunk has a barrier, before any member can complete it.
+    pub fn begin_checkpoint(&self, chunk: u64) {
+        self.state.lock().assembly.begin(chunk);
+    }
+
+    pub(super) fn add_own_state(&self, member: &Member, chunk: u64, state: CompletedState) {
+        self.add_part(member, (chunk, 0), CheckpointPart::OwnState(Box::new(state)));
+    }
+
+    fn add_part(&self, member: &Member, (chunk, from): (u64, usize), part: CheckpointPart) {
+        let mut state = self.state.lock();
+        let Some((position, completed)) = state.assembly.add((chunk, from), part, &member.units) else { return };
+        state.handed_on += 1;
+        drop(state);
+        let pipeline = member.pipeline().filter(|pipeline| pipeline.host.flush_dead_letters());
+        if let Some(checkpoints) = pipeline.as_ref().and_then(|pipeline| pipeline.checkpoints.as_ref()) {
+            checkpoints.set_input_position(chunk, InputPosition::Live(position));
+            checkpoints.store(chunk, completed);
+        }
+        self.state.lock().handed_on -= 1;
+        self.changed.notify_all();
+    }
+
+    /// Passes outputs to the observer. Those of an injected chunk wait for the other members'.
+    pub(super) fn show(&self, completed: CompletedChunk, observer: Option<&Arc<dyn OutputObserver>>) {
+        match completed.chunk.sender.is_injected {
+            true => self.collect_injected(completed, observer),
+            false => observer.iter().for_each(|observer| observer.completed(&completed)),
+        }
+    }
+
+    fn collect_injected(&self, part: CompletedChunk, observer: Option<&Arc<dyn OutputObserver>>) {
+        let (mut state, seq) = (self.state.lock(), part.chunk.seq);
+        let (mut all, count) = state.injected.remove(&seq).unwrap_or_else(|| (unpack(seq, Vec::new()), 0));
+        all.add_outputs(part.outputs);
+        if count < state.secondaries.len() {
+            state.injected.insert(seq, (all, count + 1));
+        } else {
+            drop(state);
+            observer.iter().for_each(|observer| observer.completed(&all));
+        }
+    }
+
+    fn add_report(&self, pipeline: &LivePipeline, from: usize, mut report: Box<MemberReport>) {
+        pipeline.gauges().hot_keys.add(std::mem::take(&mut report.keys));
+        let mut state = self.state.lock();
+        let known = &mut state.secondaries[from - 1].report;
+        let before = known.take().unwrap_or_default();
+        pipeline.counters.add(&before.counters, &report.counters);
+        let is_same = before.ends.iter().map(|end| &end.state).eq(report.ends.iter().map(|end| &end.state));
+        let is_news = !is_same || before.trouble != report.trouble || before.clocks.is_empty();
+        *known = Some(report);
+        drop(state);
+        pipeline.host.flush_dead_letters();
+        if is_news {
+            pipeline.notice();
+        }
+    }
+
+    /// A secondary has ended, or its link has.
+    fn end(&self, member: &Member, from: usize, error: MemberError, is_gone: bool) {
+        let mut state = self.state.lock();
+        let is_expected = state.is_closed && is_gone;
+        let secondary = &mut state.secondaries[from - 1];
+        secondary.is_gone |= is_gone;
+        if is_expected {
+            self.changed.notify_all();
+            return;
+        }
+        // One that has only lost a link to a third is not the cause, even if it then closes this link.
+        let is_cause = secondary.ended.is_none() && (is_gone || matches!(error, MemberError::Failed(_)));
+        secondary.ended.get_or_insert_with(|| error.clone());
+        if is_cause {
+            state.cause.get_or_insert(error);
+        }
+        drop(state);
+        self.changed.notify_all();
+        member.close_mesh();
+        member.pipeline().iter().for_each(|pipeline| pipeline.notice());
+    }
+
+    pub(super) fn cause(&self) -> Option<MemberError> {
+        let state = self.state.lock();
+        state.cause.clone().or_else(|| state.secondaries.iter().find_map(|secondary| secondary.ended.clone()))
+    }
+
+    /// Waits for a condition, until the deadline if there is one.
+    fn wait(&self, deadline: Option<Instant>, is_over: impl Fn(&PrimaryState) -> bool) -> MutexGuard<'_, PrimaryState> {
+        let mut state = self.state.lock();
+        match deadline {
+            Some(deadline) => _ = self.changed.wait_while_until(&mut state, |state| !is_over(state), deadline),
+            None => self.changed.wait_while(&mut state, |state| !is_over(state)),
+        }
+        state
+    }
+
+    pub(super) fn wait_for_cause(&self) -> Option<MemberError> {
+        let is_known =
+            |state: &PrimaryState| state.cause.is_some() || state.secondaries.iter().all(|of| of.ended.is_some());
+        drop(self.wait(Some(Instant::now() + PATIENCE), is_known));
+        self.cause()
+    }
+
+    pub(super) fn wait_for_parts(&self, member: &Member, deadline: Option<Instant>) {
+        let is_over = |state: &PrimaryState| {
+            let next = state.sequencer.next_chunk();
+            let is_confirmed = member.units.has_checkpoints || state.unconfirmed_from.iter().all(|from| *from == next);
+            state.secondaries.iter().any(|of| of.ended.is_some()) || is_confirmed && !state.is_assembling()
+        };
+        drop(self.wait(deadline, is_over));
+    }
+
+    /// Tells the secondaries to close, and waits until they have sent their acknowledgements.
+    pub fn close(&self, member: &Member) {
+        self.state.lock().is_closed = true;
+        self.broadcast(member, &ToSecondary::Close);
+        drop(self.wait(Some(Instant::now() + PATIENCE), |state| state.secondaries.iter().all(|of| of.is_gone)));
+    }
+}
+
+impl PrimaryState {
+    fn is_assembling(&self) -> bool {
+        !self.assembly.is_empty() || self.handed_on > 0
+    }
+
+    fn reports(&self) -> impl Iterator<Item = &MemberReport> {
+        self.secondaries.iter().filter_map(|secondary| secondary.report.as_deref())
+    }
+}
+
+/// Queries.
+impl Primary {
+    /// Returns whether the status of some member satisfies a condition.
+    pub fn any(&self, condition: impl Fn(&MemberStatus) -> bool) -> bool {
+        self.state.lock().sequencer.any(condition)
+    }
+
+    /// Returns whether a checkpoint waits for the part of a member.
+    pub fn is_assembling(&self) -> bool {
+        self.state.lock().is_assembling()
+    }
+
+    /// Returns the outputs of the secondaries: all, and those that are not confirmed.
+    pub fn outputs(&self) -> (u64, u64) {
+        self.state.lock().reports().fold((0, 0), |sum, report| (sum.0 + report.outputs, sum.1 + report.unconfirmed))
+    }
+
+    /// Returns what keeps a secondary from its work.
+    pub fn trouble(&self, member: &Member) -> Option<String> {
+        let state = self.state.lock();
+        let mut troubles = state.secondaries.iter().zip(&member.workers[1..]);
+        troubles.find_map(|(of, worker)| Some(format!("on {worker}: {}", of.report.as_ref()?.trouble.as_ref()?)))
+    }
+
+    /// Adds the secondaries' connections to the primary's.
+    pub fn add_ends(&self, member: &Member, ends: &mut [EndpointStatus]) {
+        for (secondary, worker) in self.state.lock().secondaries.iter().zip(&member.workers[1..]) {
+            match &secondary.report {
+                Some(report) => ends.iter_mut().zip(&report.ends).for_each(|(end, of)| of.add_to(end, worker)),
+                None => {
+                    let connected = ends.iter_mut().filter(|end| end.state == ConnectionState::Connected);
+                    connected.for_each(|end| end.state = ConnectionState::Connecting);
+                }
+            }
+        }
+    }
+
+    /// Replaces the clock of each source with that of the member that holds it back.
+    pub fn add_clocks(&self, member: &Member, clocks: &mut [ClockStatus]) {
+        let state = self.state.lock();
+        for (source, (clock, reader)) in clocks.iter_mut().zip(&member.units.sources).enumerate() {
+            let of_others = state.reports().filter_map(|report| *report.clocks.get(source)?);
+            let all = of_others.chain(reader.includes(0).then_some(*clock));
+            *clock = all.max_by_key(|of| (of.mark.rank(), of.clock.map(std::cmp::Reverse))).unwrap_or(*clock);
+        }
+    }
+
+    /// Returns the load and state of each member.
+    pub fn shares(&self, member: &Member, pipeline: &LivePipeline) -> Vec<WorkerShare> {
+        // Reports are added to the totals under this lock.
+        let state = self.state.lock();
+        let mut shares = vec![WorkerShare::of(&member.workers[0], pipeline.records(), &pipeline.gauges().counts())];
+        for (secondary, worker) in state.secondaries.iter().zip(&member.workers[1..]) {
+            let counters = secondary.report.as_ref().map(|report| report.counters.clone()).unwrap_or_default();
+            let (other, own) = (WorkerShare::of(worker, counters.records(), &counters.operators), &mut shares[0]);
+            (own.records, own.busy_ns) = (own.records - other.records, own.busy_ns - other.busy_ns);
+            own.state_bytes = own.state_bytes.map(|bytes| bytes.saturating_sub(other.state_bytes.unwrap_or(0)));
+            shares.push(other);
+        }
+        shares
+    }
+}
+
+/// Runs until the member is gone or has failed.
+fn tick(member: &Weak<Member>) {
+    let mut watched = (BTreeSet::new(), false);
+    loop {
+        thread::sleep(TICK);
+        let Some(member) = member.upgrade() else { return };
+        let Some((primary, pipeline)) = member.primary().zip(member.pipeline()) else { return };
+        if primary.cause().is_some() || primary.state.lock().is_closed {
+            return;
+        }
+        primary.sequence(&member, &pipeline, |sequencer| sequencer.tick(wall_clock(), Instant::now()));
+        let mut nodes = pipeline.gauges().watched_nodes();
+        nodes.retain(|node| !is_replicated(&pipeline.plan().nodes[*node as usize].op));
+        let outputs = pipeline.host.observer().is_some_and(|observer| observer.is_followed());
+        if (&nodes, outputs) != (&watched.0, watched.1) {
+            watched = (nodes.clone(), outputs);
+            primary.broadcast(&member, &ToSecondary::Watch { nodes, outputs });
+        }
+    }
+}

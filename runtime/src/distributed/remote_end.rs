@@ -1,0 +1,79 @@
+//! Stands in for a source or sink that another member opens, so that endpoints have the same indices on all members.
+
+use crate::wiring::SourceEndpoint;
+use parking_lot::Mutex;
+use rarog_connectors::access::Resource;
+use rarog_connectors::connector::{
+    MessageCounts, MessageSource, OpenConnectorSource, Sink, SinkHooks, SinkSetup, SourceHooks, SourceSetup,
+};
+use rarog_connectors::error::OpenError;
+use rarog_connectors::message::{Message, Output, Receipt};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The setup of a source is kept to route dead letters that are sent again.
+#[derive(Debug, Default)]
+pub struct RemoteEnd(Mutex<Option<Box<dyn SourceSetup>>>);
+
+impl RemoteEnd {
+    pub fn replace_source(end: &mut SourceEndpoint) {
+        let setup = std::mem::replace(&mut end.setup, Box::new(RemoteEnd::default()));
+        end.setup = Box::new(RemoteEnd(Mutex::new(Some(setup))));
+        end.routes.iter_mut().flat_map(|route| &mut route.tables).for_each(|table| table.load = None);
+    }
+}
+
+impl SourceSetup for RemoteEnd {
+    fn describe(&self) -> String {
+        "another worker".into()
+    }
+
+    fn resources(&mut self) -> Vec<Resource<'_>> {
+        Vec::new()
+    }
+
+    fn open(self: Box<Self>, _: u64, _: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
+        Ok(OpenConnectorSource::Messages(Arc::new(*self)))
+    }
+}
+
+impl MessageSource for RemoteEnd {
+    fn receive(&self, _: usize) -> Vec<Message> {
+        Vec::new()
+    }
+
+    fn acknowledge(&self, _: &mut dyn Iterator<Item = Receipt>) {}
+
+    fn stop(&self) {}
+
+    fn close(&self, _: Duration) {}
+
+    fn matches(&self, filter: &str, topic: &str) -> bool {
+        self.0.lock().as_ref().is_some_and(|setup| setup.overlaps(filter, topic))
+    }
+
+    fn counts(&self) -> MessageCounts {
+        MessageCounts::default()
+    }
+}
+
+impl SinkSetup for RemoteEnd {
+    fn describe(&self) -> String {
+        SourceSetup::describe(self)
+    }
+
+    fn resources(&mut self) -> Vec<Resource<'_>> {
+        Vec::new()
+    }
+
+    fn open(self: Box<Self>, _: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
+        Ok(self)
+    }
+}
+
+impl Sink for RemoteEnd {
+    fn send(&self, _: &[Output]) -> io::Result<()> {
+        Err(io::Error::other("its sink is on another worker"))
+    }
+}

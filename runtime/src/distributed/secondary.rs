@@ -1,0 +1,213 @@
+//! The side of a secondary: it forwards to the primary what users see of the pipeline.
+
+use super::messages::{EndpointReport, MemberReport, SentLetter, ToPrimary, ToSecondary};
+use super::{Member, MemberError, MemberRole, send_frame, serve_link};
+use crate::dead_letters::{DeadLetterError, DeadLetterStore, RecordOrigin};
+use crate::pipeline::LivePipeline;
+use parking_lot::Mutex;
+use rarog_dataflow::batch::Rows;
+use rarog_dataflow::rt::wire::PackedBatch;
+use rarog_dataflow::rt::{CompletedChunk, DeadRecord, Link, RecordObserver};
+use rarog_lang::plan::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+const QUOTA_PERIOD: Duration = Duration::from_millis(250);
+/// The outputs of a node that are forwarded per period while no user follows them, for the latest results.
+const LATEST_OUTPUTS: usize = 32;
+/// The rows of a watched node that are forwarded per period.
+const WATCHED_ROWS: usize = 4096;
+
+/// Limits the rows that are forwarded of each node.
+#[derive(Debug, Default)]
+struct RowQuotas(Mutex<BTreeMap<NodeId, (Instant, usize)>>);
+
+impl RowQuotas {
+    /// Returns the last rows, as many as are left of `limit` in this period, and how many it has left out.
+    fn take(&self, node: NodeId, rows: &Rows, limit: usize) -> (Option<PackedBatch>, usize) {
+        let mut quotas = self.0.lock();
+        let (since, used) = quotas.entry(node).or_insert_with(|| (Instant::now(), 0));
+        if since.elapsed() >= QUOTA_PERIOD {
+            (*since, *used) = (Instant::now(), 0);
+        }
+        let omitted = rows.len().saturating_sub(limit.saturating_sub(*used));
+        *used += rows.len() - omitted;
+        let kept = rows.clone().select(&(omitted as u32..rows.len() as u32).collect::<Vec<_>>());
+        (kept.as_ref().map(PackedBatch::of), omitted)
+    }
+}
+
+pub struct Secondary {
+    outbox: Sender<ToPrimary>,
+    /// The other end, until its thread has it.
+    queue: Mutex<Option<Receiver<ToPrimary>>>,
+    state: Mutex<SecondaryState>,
+    /// Whether a user follows the outputs.
+    is_followed: AtomicBool,
+    latest: RowQuotas,
+}
+
+#[derive(Default)]
+struct SecondaryState {
+    error: Option<MemberError>,
+    is_closed: bool,
+    probe: Option<Arc<ForwardingProbe>>,
+}
+
+impl Default for Secondary {
+    fn default() -> Secondary {
+        let (outbox, queue) = channel();
+        let (state, is_followed, latest) = Default::default();
+        Secondary { outbox, queue: Mutex::new(Some(queue)), state, is_followed, latest }
+    }
+}
+
+impl Secondary {
+    pub(super) fn start(&self, member: &Arc<Member>, pipeline: &LivePipeline) -> io::Result<()> {
+        pipeline.copy_dead_letters(Arc::new(LetterForwarder(Arc::downgrade(member))));
+        let queue = self.queue.lock().take().expect("a member is attached once");
+        serve_link(member, &member.control[0], queue, |member, message| {
+            if let Some(secondary) = member.secondary() {
+                secondary.receive(member, message);
+            }
+        })
+    }
+
+    /// Tells the primary why this worker cannot take part.
+    pub(super) fn refuse(link: &dyn Link, error: MemberError) -> MemberError {
+        // If the link has failed, the primary knows that.
+        _ = send_frame(link, &vec![ToPrimary::Ended(error.clone())]);
+        error
+    }
+
+    pub(super) fn send(&self, message: ToPrimary) {
+        // The thread is gone only with its link, which is reported by itself.
+        _ = self.outbox.send(message);
+    }
+
+    pub(super) fn error(&self) -> Option<MemberError> {
+        self.state.lock().error.clone()
+    }
+
+    fn receive(&self, member: &Member, message: io::Result<ToSecondary>) {
+        let Some(pipeline) = member.pipeline() else { return };
+        match message {
+            Ok(ToSecondary::Watch { nodes, outputs }) => return self.watch(&pipeline, nodes, outputs),
+            Ok(ToSecondary::Close) => self.state.lock().is_closed = true,
+            Ok(message) => return member.obey(message),
+            Err(error) => {
+                self.state.lock().error = Some(member.lost(0, &error));
+                member.disconnect();
+            }
+        }
+        pipeline.notice();
+    }
+
+    fn watch(&self, pipeline: &LivePipeline, nodes: BTreeSet<NodeId>, outputs: bool) {
+        self.is_followed.store(outputs, Ordering::Relaxed);
+        let (nodes, (quotas, is_done)) = (Vec::from_iter(nodes), Default::default());
+        let probe = (!nodes.is_empty())
+            .then(|| Arc::new(ForwardingProbe { nodes, outbox: self.outbox.clone(), quotas, is_done }));
+        let before = std::mem::replace(&mut self.state.lock().probe, probe.clone());
+        before.iter().for_each(|probe| probe.is_done.store(true, Ordering::Relaxed));
+        probe.into_iter().for_each(|probe| pipeline.gauges().watch(probe));
+    }
+
+    pub(super) fn forward_outputs(&self, CompletedChunk { chunk, outputs, .. }: &CompletedChunk) {
+        let injected = chunk.sender.is_injected.then_some(chunk.seq);
+        let wants_all = injected.is_some() || self.is_followed.load(Ordering::Relaxed);
+        let limit = if wants_all { usize::MAX } else { LATEST_OUTPUTS };
+        let outputs = outputs
+            .iter()
+            .filter_map(|output| Some((output.node, self.latest.take(output.node, &output.rows, limit).0?)));
+        let outputs: Vec<_> = outputs.collect();
+        if injected.is_some() || !outputs.is_empty() {
+            self.send(ToPrimary::Outputs { injected, outputs });
+        }
+    }
+}
+
+/// What the supervisor of a secondary calls. At the primary, these do nothing.
+impl Member {
+    fn secondary(&self) -> Option<&Secondary> {
+        if let MemberRole::Secondary(secondary) = &self.role { Some(secondary) } else { None }
+    }
+
+    /// Sends the current status to the primary.
+    pub fn report(&self, trouble: Option<String>) {
+        let Some((secondary, pipeline)) = self.secondary().zip(self.pipeline()) else { return };
+        // The sizes of states are measured only on request.
+        pipeline.gauges().read();
+        let clocks = pipeline.intake().clock_statuses().into_iter().zip(&self.units.sources);
+        secondary.send(ToPrimary::Report(Box::new(MemberReport {
+            counters: pipeline.counters.sample(pipeline.plan()),
+            keys: pipeline.gauges().hot_keys.take(),
+            ends: pipeline.ends().into_iter().map(EndpointReport::of).collect(),
+            clocks: clocks.map(|(clock, reader)| reader.includes(self.layout.process).then_some(clock)).collect(),
+            outputs: pipeline.outputs(),
+            unconfirmed: pipeline.unconfirmed(),
+            trouble,
+        })));
+    }
+
+    /// Tells the primary why this member has ended, and ends the dataflow.
+    pub fn report_end(&self, error: MemberError) {
+        self.secondary().iter().for_each(|secondary| secondary.send(ToPrimary::Ended(error.clone())));
+        self.close_mesh();
+    }
+
+    /// Tells the primary why this member cannot be opened.
+    pub fn refuse(&self, error: MemberError) -> MemberError {
+        Secondary::refuse(&*self.control[0], error)
+    }
+
+    /// Returns whether the primary has released all that it will.
+    pub fn is_closed(&self) -> bool {
+        self.secondary().is_some_and(|secondary| secondary.state.lock().is_closed)
+    }
+}
+
+/// The primary stores a dead letter before it releases its chunk, because both travel on the same link.
+struct LetterForwarder(Weak<Member>);
+
+impl DeadLetterStore for LetterForwarder {
+    fn add(&self, record: &DeadRecord, origin: &RecordOrigin) {
+        self.0
+            .upgrade()
+            .iter()
+            .for_each(|member| member.send(ToPrimary::Dead(Box::new(SentLetter::of(record, origin)))));
+    }
+
+    fn flush(&self) -> Result<(), DeadLetterError> {
+        Ok(())
+    }
+}
+
+#[derive(Debug)]
+struct ForwardingProbe {
+    nodes: Vec<NodeId>,
+    outbox: Sender<ToPrimary>,
+    quotas: RowQuotas,
+    is_done: AtomicBool,
+}
+
+impl RecordObserver for ForwardingProbe {
+    fn see(&self, node: NodeId, rows: &Rows) {
+        if self.nodes.contains(&node) && !self.is_done() {
+            let (rows, missed) = self.quotas.take(node, rows, WATCHED_ROWS);
+            _ = self.outbox.send(ToPrimary::Observed { node, rows: rows.map(Box::new), missed: missed as u64 });
+        }
+    }
+
+    fn nodes(&self) -> &[NodeId] {
+        &self.nodes
+    }
+
+    fn is_done(&self) -> bool {
+        self.is_done.load(Ordering::Relaxed)
+    }
+}

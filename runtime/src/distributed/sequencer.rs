@@ -1,0 +1,309 @@
+//! Numbers the chunks of all members. Pure: time is an argument, and the orders for members are collected.
+//!
+//! A member that has input requests a *ticket*. The ticket has the chunk's number and all else that depends on other
+//! members: the wall clock, which sources are idle, and how far the chunk may move its source's clock. Operators thus get
+//! the same kind of chunks as from a single intake.
+//!
+//! Invariants: numbers have no gaps. A member gets its tickets in the order of its requests, and the order to note its
+//! position between those before a barrier and those after it. What a request reports takes effect with its ticket.
+
+use super::shares::{ClockRange, SourceReport, SourceShares};
+use rarog_dataflow::batch::IdleClock;
+use rarog_dataflow::clock::NEVER;
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+use std::time::Instant;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum SequencerInput {
+    Request(ChunkRequest),
+    /// A chunk of a merged source has been decoded.
+    Reached {
+        source: u32,
+        clock: i64,
+        records: u64,
+    },
+    Status(MemberStatus),
+    /// The member has processed all chunks up to this one.
+    Completed(u64),
+    /// The primary wants a checkpoint.
+    Barrier,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ChunkRequest {
+    /// The sources that see the input, each of which gets a chunk. Empty if only time has passed.
+    pub sources: Vec<u32>,
+    /// About how many records it has.
+    pub records: usize,
+    /// By source; `None` for those that the member does not read.
+    pub reports: Vec<Option<SourceReport>>,
+    /// Whether the member's tables are loading.
+    pub is_loading: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberStatus {
+    /// Whether a sink has no room.
+    pub is_full: bool,
+    /// Whether the state is at its limit.
+    pub rests: bool,
+    /// Whether something has happened that no checkpoint covers.
+    pub is_dirty: bool,
+    /// Whether a source waits for acknowledgements of that.
+    pub is_urgent: bool,
+    pub input: InputProgress,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum InputProgress {
+    #[default]
+    Open,
+    /// All sources have ended.
+    Ended,
+    /// It was told to stop, and still has input.
+    Stopping,
+    Stopped,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum ChunkOrder {
+    Cut(Box<ChunkTicket>),
+    /// Note the position of the sources for the barrier on this chunk.
+    Barrier(u64),
+    /// Whether the state of any member is at its limit.
+    Rest(bool),
+    Stop,
+    End,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ChunkTicket {
+    pub content: TicketContent,
+    pub seq: u64,
+    pub source: u32,
+    /// The wall-clock time, in ns.
+    pub now: i64,
+    pub idle: Option<Vec<IdleClock>>,
+    pub backlog_ends: Option<Vec<i64>>,
+    pub loading: bool,
+    pub clocks: ClockRange,
+    /// See [`SourceShares::overtaken`].
+    pub overtaken: i64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TicketContent {
+    /// The input of the member's oldest request.
+    Input,
+    /// Nothing, as requested.
+    Time,
+    /// The clock of a merged source.
+    Clock(i64),
+    Barrier,
+    /// The last chunk. `end`: all sources have ended.
+    Last {
+        end: bool,
+    },
+}
+
+#[derive(Clone, Debug, Default)]
+struct MemberQueue {
+    requests: VecDeque<ChunkRequest>,
+    status: MemberStatus,
+    /// `None` before its first request.
+    is_loading: Option<bool>,
+    /// The first chunk that it has not reported as processed.
+    incomplete: u64,
+}
+
+#[derive(Debug)]
+pub struct Sequencer {
+    members: Vec<MemberQueue>,
+    sources: Vec<SourceShares>,
+    next: u64,
+    /// How many chunks may be in flight.
+    window: u64,
+    wall: i64,
+    /// The member whose request comes first.
+    turn: usize,
+    wants_barrier: bool,
+    has_ended: bool,
+    /// The orders to send, with their members.
+    pub orders: Vec<(usize, ChunkOrder)>,
+    /// The records that were granted, until the caller resets it.
+    pub records: usize,
+}
+
+impl Sequencer {
+    /// `merged` says of each source whether its clock is the minimum over several members. `first` is the first chunk.
+    pub fn new(members: usize, merged: impl Iterator<Item = bool>, first: u64, window: u64) -> Sequencer {
+        Sequencer {
+            members: vec![MemberQueue { incomplete: first, ..MemberQueue::default() }; members],
+            sources: merged.map(|is_merged| SourceShares::new(members, is_merged)).collect(),
+            next: first,
+            window,
+            wall: NEVER,
+            turn: 0,
+            wants_barrier: false,
+            has_ended: false,
+            orders: Vec::new(),
+            records: 0,
+        }
+    }
+
+    /// The number of the next chunk.
+    pub fn next_chunk(&self) -> u64 {
+        self.next
+    }
+
+    /// Returns whether the status of some member satisfies a condition.
+    pub fn any(&self, condition: impl Fn(&MemberStatus) -> bool) -> bool {
+        self.members.iter().any(|member| condition(&member.status))
+    }
+
+    pub fn step(&mut self, member: usize, input: SequencerInput, wall: i64, now: Instant) {
+        self.wall = self.wall.max(wall);
+        match input {
+            SequencerInput::Request(request) => {
+                if self.members[member].is_loading.is_none() {
+                    self.adopt(member, &request);
+                }
+                self.members[member].requests.push_back(request);
+            }
+            SequencerInput::Reached { source, clock, records } => {
+                self.sources[source as usize].reached(member, clock, records, now);
+            }
+            SequencerInput::Status(status) => self.set_status(member, status),
+            SequencerInput::Completed(chunk) => self.members[member].incomplete = chunk + 1,
+            SequencerInput::Barrier => self.wants_barrier = true,
+        }
+        self.grant(now);
+    }
+
+    /// Announces the clocks that have advanced without a chunk, and resumes the shares that have waited in vain.
+    pub fn tick(&mut self, wall: i64, now: Instant) {
+        self.wall = self.wall.max(wall);
+        self.grant(now);
+        for source in 0..self.sources.len() {
+            if self.is_open()
+                && self.has_room()
+                && let Some(clock) = self.sources[source].advanced()
+            {
+                self.cut(0, TicketContent::Clock(clock), source as u32);
+            }
+        }
+    }
+
+    fn set_status(&mut self, member: usize, status: MemberStatus) {
+        let is_stopping = |of: &MemberStatus| matches!(of.input, InputProgress::Stopping | InputProgress::Stopped);
+        let (rested, was_stopping) = (self.any(|of| of.rests), self.any(is_stopping));
+        self.members[member].status = status;
+        if self.any(|of| of.rests) != rested {
+            self.broadcast(&ChunkOrder::Rest(!rested));
+        }
+        if is_stopping(&status) && !was_stopping {
+            self.broadcast(&ChunkOrder::Stop);
+        }
+    }
+
+    fn adopt(&mut self, member: usize, request: &ChunkRequest) {
+        self.members[member].is_loading = Some(request.is_loading);
+        self.sources.iter_mut().zip(&request.reports).for_each(|(of, report)| of.report(member, *report, self.wall));
+    }
+
+    fn broadcast(&mut self, order: &ChunkOrder) {
+        self.orders.extend((0..self.members.len()).map(|member| (member, order.clone())));
+    }
+
+    /// Chunks need the reports of all members.
+    fn is_open(&self) -> bool {
+        !self.has_ended && self.members.iter().all(|member| member.is_loading.is_some())
+    }
+
+    fn has_room(&self) -> bool {
+        self.members.iter().all(|member| !member.status.is_full && self.next - member.incomplete < self.window)
+    }
+
+    fn is_loading(&self) -> bool {
+        self.members.iter().any(|member| member.is_loading == Some(true))
+    }
+
+    fn can_grant(&self, member: usize, now: Instant) -> bool {
+        let queue = &self.members[member];
+        let Some(request) = queue.requests.front() else { return false };
+        // While tables load, the events that would wait for them stay at their sources.
+        let waits_for_tables = !request.sources.is_empty() && self.is_loading() && queue.is_loading == Some(false);
+        let is_paused = request.sources.iter().any(|source| self.sources[*source as usize].is_paused(member, now));
+        queue.status.input == InputProgress::Stopping || !waits_for_tables && !is_paused
+    }
+
+    fn grant(&mut self, now: Instant) {
+        if !self.is_open() {
+            return;
+        }
+        // A sink may be full until the next checkpoint.
+        if std::mem::take(&mut self.wants_barrier) {
+            self.cut_barrier(TicketContent::Barrier);
+        }
+        let count = self.members.len();
+        while self.has_room()
+            && let Some(member) =
+                (self.turn..self.turn + count).map(|of| of % count).find(|of| self.can_grant(*of, now))
+            && let Some(request) = self.members[member].requests.pop_front()
+        {
+            self.turn = (member + 1) % count;
+            self.records += request.records;
+            self.adopt(member, &request);
+            if request.sources.is_empty() {
+                self.cut(member, TicketContent::Time, self.time_source());
+            }
+            request.sources.iter().for_each(|source| self.cut(member, TicketContent::Input, *source));
+        }
+        let all_are = |input| self.members.iter().all(|member| member.status.input == input);
+        let end = all_are(InputProgress::Ended);
+        if (end || all_are(InputProgress::Stopped)) && self.members.iter().all(|member| member.requests.is_empty()) {
+            self.cut_barrier(TicketContent::Last { end });
+            self.broadcast(&ChunkOrder::End);
+            self.has_ended = true;
+        }
+    }
+
+    fn cut_barrier(&mut self, content: TicketContent) {
+        let chunk = self.next;
+        self.cut(0, content, self.time_source());
+        self.broadcast(&ChunkOrder::Barrier(chunk));
+    }
+
+    /// The source of a chunk without input, which must not hold back the watermark; see [`IdleClock::rank`].
+    fn time_source(&self) -> u32 {
+        (0..).zip(&self.sources).max_by_key(|(_, source)| source.mark().rank()).map_or(0, |(index, _)| index)
+    }
+
+    fn cut(&mut self, member: usize, content: TicketContent, source: u32) {
+        let marks: Vec<IdleClock> = self.sources.iter().map(SourceShares::mark).collect();
+        let furthest = self.sources.iter().zip(&marks).map(|(of, mark)| match mark {
+            IdleClock::RunsOn(time) | IdleClock::AtWallClock(time) => *time,
+            IdleClock::Active | IdleClock::Idle => of.clock(),
+        });
+        let furthest = furthest.max().unwrap_or(NEVER);
+        let idle = self.sources.iter_mut().zip(&marks).filter(|(_, mark)| **mark != IdleClock::Active);
+        idle.for_each(|(of, _)| of.overtaken = of.overtaken.max(furthest));
+        let ends: Vec<Option<i64>> = self.sources.iter().map(SourceShares::backlog_end).collect();
+        let has_ends = ends.iter().any(Option::is_some) && !self.any(|of| of.rests);
+        let (loading, own) = (self.is_loading(), self.sources.get_mut(source as usize));
+        let ticket = ChunkTicket {
+            content,
+            seq: self.next,
+            source,
+            now: self.wall,
+            backlog_ends: has_ends.then(|| ends.into_iter().map(|end| end.unwrap_or(NEVER)).collect()),
+            idle: marks.iter().any(|mark| *mark != IdleClock::Active).then_some(marks),
+            loading,
+            overtaken: own.as_ref().map_or(NEVER, |of| of.overtaken),
+            clocks: own.filter(|_| content == TicketContent::Input).map_or(ClockRange::ANY, |of| of.next_range(member)),
+        };
+        self.next += 1;
+        self.orders.push((member, ChunkOrder::Cut(Box::new(ticket))));
+    }
+}

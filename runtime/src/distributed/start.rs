@@ -1,0 +1,113 @@
+//! Starts a computation: the primary sends each secondary its units, its position and its part of the state.
+
+use super::messages::{Json, SentStates};
+use super::primary::Primary;
+use super::secondary::Secondary;
+use super::units::{InputUnits, gathered_outputs};
+use super::{Member, MemberError, MemberRole, receive_frame, send_frame};
+use crate::checkpoint::{LivePosition, SeenMessages};
+use crate::pipeline::resume::{LiveStart, resume_sources};
+use crate::wiring::Wiring;
+use rarog_dataflow::rt::{Link, PeerLayout, ProcessMesh, StartPoint};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::thread;
+
+/// The connections of one member.
+pub struct MemberLinks {
+    /// The names of all members, the primary first.
+    pub workers: Vec<String>,
+    /// At the primary, one to each secondary; at a secondary, the one to the primary.
+    pub control: Vec<Arc<dyn Link>>,
+    /// By member, with `None` for this one.
+    pub data: Vec<Option<Arc<dyn Link>>>,
+    /// On each member.
+    pub threads: usize,
+}
+
+/// The first message to a secondary.
+#[derive(Serialize, Deserialize)]
+struct SecondaryStart {
+    units: InputUnits,
+    chunk: u64,
+    states: SentStates,
+    sources: Option<Arc<Vec<Option<u32>>>>,
+    position: Json<LivePosition>,
+    seen: Vec<SeenMessages>,
+    resumed_clients: Vec<String>,
+    checkpointed_at: Option<i64>,
+}
+
+impl Member {
+    fn new(links: MemberLinks, wiring: &Wiring, units: InputUnits, role: MemberRole) -> Member {
+        let MemberLinks { workers, control, data, threads } = links;
+        let mesh = ProcessMesh { links: data, gathered: gathered_outputs(wiring) };
+        let (orders, pipeline) = Default::default();
+        Member { layout: mesh.layout(threads), workers, mesh, control, units, role, orders, pipeline }
+    }
+}
+
+/// Makes this worker the primary. Leaves only its own part in `wiring` and `start`.
+pub fn lead(links: MemberLinks, wiring: &mut Wiring, start: &mut LiveStart) -> Result<Arc<Member>, MemberError> {
+    let has_checkpoints = start.checkpoints.as_ref().is_some_and(|checkpoints| !checkpoints.is_at_end());
+    let units = InputUnits::assign(wiring, links.workers.len(), has_checkpoints);
+    let primary = Primary::new(&units, links.threads, start.start.chunk);
+    let member = Member::new(links, wiring, units, MemberRole::Primary(Box::new(primary)));
+    let (plan, states) = (wiring.plan.clone(), std::mem::take(&mut start.start.states));
+    let part = |process| PeerLayout { process, ..member.layout }.states_of_process(&plan, &states);
+    let send = &|(process, link): (usize, &Arc<dyn Link>)| {
+        let message = SecondaryStart {
+            units: member.units.clone(),
+            chunk: start.start.chunk,
+            states: SentStates::of(part(process)),
+            sources: start.start.sources.clone(),
+            position: Json(start.position.clone()),
+            seen: start.seen.clone(),
+            resumed_clients: start.resumed_clients.clone(),
+            checkpointed_at: start.checkpointed_at,
+        };
+        send_frame(&**link, &message).map_err(|error| member.lost(process, &error))
+    };
+    start.start.states = thread::scope(|scope| {
+        let sending: Vec<_> = (1..).zip(&member.control).map(|link| scope.spawn(move || send(link))).collect();
+        let own = Arc::new(part(0));
+        sending.into_iter().try_for_each(|thread| thread.join().expect("sending does not panic")).map(|()| own)
+    })?;
+    member.units.restrict(0, wiring, &mut start.position).map_err(MemberError::Failed)?;
+    Ok(Arc::new(member))
+}
+
+/// Makes this worker a secondary, and waits for its part. `wiring` is what the program opens here, or why it cannot be
+/// opened. If this fails, the primary has been told.
+pub fn follow(
+    links: MemberLinks,
+    wiring: Result<Wiring, String>,
+) -> Result<(Arc<Member>, Wiring, LiveStart), MemberError> {
+    let primary = links.control[0].clone();
+    let received = receive_frame::<SecondaryStart>(&*primary);
+    let SecondaryStart {
+        units,
+        chunk,
+        states,
+        sources,
+        position: Json(mut position),
+        seen,
+        resumed_clients,
+        checkpointed_at,
+    } = received.map_err(|error| MemberError::Interrupted(format!("cannot receive its state: {error}")))?;
+    let refuse = |reason: String| Secondary::refuse(&*primary, MemberError::Failed(reason));
+    let mut wiring = wiring.map_err(refuse)?;
+    if (wiring.sources.len(), wiring.idle.len()) != (units.endpoints.len(), units.sources.len()) {
+        return Err(refuse("it has other sources than the first worker; give all workers the same variables".into()));
+    }
+    let member = Member::new(links, &wiring, units, MemberRole::Secondary(Box::default()));
+    if checkpointed_at.is_some() {
+        // A session that is new does not have to exist.
+        let resumed = |client: &String| if resumed_clients.contains(client) { client.clone() } else { String::new() };
+        let saved = LivePosition { clients: position.clients.iter().map(resumed).collect(), ..position.clone() };
+        resume_sources(&mut wiring, &saved, &seen);
+    }
+    member.units.restrict(member.layout.process, &mut wiring, &mut position).map_err(refuse)?;
+    let start = StartPoint { chunk, states: Arc::new(states.into_states()), sources, ..StartPoint::default() };
+    Ok((Arc::new(member), wiring, LiveStart { start, position, seen, checkpointed_at, ..LiveStart::default() }))
+}

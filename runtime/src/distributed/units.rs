@@ -1,0 +1,228 @@
+//! Assigns input units and sinks to the members of a computation.
+
+use super::remote_end::RemoteEnd;
+use crate::checkpoint::{FileProgress, LivePosition};
+use crate::wiring::{SourceEndpoint, Wiring};
+use rarog_connectors::connector::SourceUnits;
+use rarog_dataflow::rt::route::leaves_process;
+use rarog_lang::plan::{MessageFormat, NodeId, Op, Plan, Window};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UnitReader {
+    One(usize),
+    /// Every member reads some of its partitions or files.
+    All,
+}
+
+impl UnitReader {
+    pub fn includes(self, member: usize) -> bool {
+        self == UnitReader::All || self == UnitReader::One(member)
+    }
+}
+
+/// Decided by the primary, and equal on all members.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct InputUnits {
+    pub members: usize,
+    /// By source endpoint.
+    pub endpoints: Vec<UnitReader>,
+    /// By source of the plan.
+    pub sources: Vec<UnitReader>,
+    /// By endpoint, the files that matched its glob at the start.
+    globs: BTreeMap<usize, Vec<AssignedFile>>,
+    /// Whether the pipeline has periodic checkpoints.
+    pub has_checkpoints: bool,
+    /// Whether the clock of a shared source is the minimum over its readers.
+    merges_clocks: bool,
+    /// Whether chunks carry the [causes](rarog_dataflow::batch::ChunkSender::causes) of their messages.
+    pub sends_causes: bool,
+    /// Whether any output has an id.
+    pub has_ids: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct AssignedFile {
+    path: PathBuf,
+    inode: u64,
+    member: usize,
+}
+
+/// The files of a glob that one member reads.
+#[derive(Clone, Debug)]
+pub struct FileShare {
+    member: usize,
+    members: usize,
+    files: Vec<AssignedFile>,
+    /// Followed files are rotated, so they are assigned by inode. Others are assigned by path.
+    follows: bool,
+}
+
+impl FileShare {
+    /// Returns whether the member reads a file that it has found.
+    pub fn owns(&self, path: &Path, inode: u64) -> bool {
+        let is_it = |file: &&AssignedFile| if self.follows { file.inode == inode } else { file.path == path };
+        // Inodes are often allocated in strides.
+        let by_inode = || (inode.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize % self.members;
+        self.files.iter().find(is_it).map(|file| file.member).or_else(|| self.follows.then(by_inode))
+            == Some(self.member)
+    }
+
+    /// Returns whether the member resumes from a stored position.
+    fn resumes(&self, saved: &FileProgress) -> bool {
+        let by_inode = self.files.iter().find(|file| self.follows && file.inode == saved.inode);
+        let file = by_inode.or_else(|| self.files.iter().find(|file| file.path == Path::new(&saved.path)));
+        file.map_or(0, |file| file.member) == self.member
+    }
+
+    /// Returns a file of this member that it does not see as the primary does.
+    fn missing(&self) -> Option<&Path> {
+        let is_seen =
+            |file: &AssignedFile| file.path.metadata().is_ok_and(|found| !self.follows || found.ino() == file.inode);
+        self.files.iter().find(|file| file.member == self.member && !is_seen(file)).map(|file| &*file.path)
+    }
+}
+
+/// Gives each member consecutive files, so that the order of members is that of files.
+fn assign_files(paths: Vec<PathBuf>, members: usize) -> Vec<AssignedFile> {
+    let count = paths.len();
+    let assign = |(index, path): (usize, PathBuf)| {
+        Some(AssignedFile { inode: path.metadata().ok()?.ino(), path, member: index * members.min(count) / count })
+    };
+    paths.into_iter().enumerate().filter_map(assign).collect()
+}
+
+/// Returns whether the records of an endpoint must all be decoded by one process, which keeps state for that.
+fn has_stateful_format(end: &SourceEndpoint, plan: &Plan) -> bool {
+    let mut subscriptions = end.routes.iter().flat_map(|route| &route.subscriptions);
+    subscriptions.any(
+        |index| matches!(&plan.subscriptions[*index as usize].form.format, MessageFormat::Codec(of) if of.is_stateful),
+    )
+}
+
+/// Returns for each node whether it can have rows that a record causes directly.
+fn has_direct_rows(plan: &Plan) -> Vec<bool> {
+    let mut direct: Vec<bool> = Vec::with_capacity(plan.nodes.len());
+    for node in &plan.nodes {
+        direct.push(match &node.op {
+            Op::Input(_) | Op::Late { .. } => true,
+            Op::Join(_) | Op::Sequence(_) => false,
+            Op::Window { window, allowed_lateness: 0, .. } if !matches!(window, Window::Count { .. }) => false,
+            _ => node.inputs.iter().any(|input| direct[*input as usize]),
+        });
+    }
+    direct
+}
+
+/// Returns whether only the primary opens a sink. Exactly-once outputs are part of the checkpoint, which it stores.
+fn is_on_primary(wiring: &Wiring, sink: usize) -> bool {
+    let setup = &wiring.sinks[sink].setup;
+    !setup.sends_messages() || setup.delivers_once()
+}
+
+/// Returns the nodes whose sink only the primary opens.
+pub(super) fn gathered_outputs(wiring: &Wiring) -> Vec<NodeId> {
+    let sending = (0..).zip(&wiring.sending).filter_map(|(node, output)| Some((node, output.as_ref()?.sink)));
+    sending.filter(|(_, sink)| is_on_primary(wiring, *sink)).map(|(node, _)| node).collect()
+}
+
+impl InputUnits {
+    /// Spreads the units of a pipeline over its members. Lists the files of globs.
+    pub(super) fn assign(wiring: &Wiring, members: usize, has_checkpoints: bool) -> InputUnits {
+        let plan = &wiring.plan;
+        let (mut globs, mut wholes) = (BTreeMap::new(), 0);
+        let mut reader = |(index, end): (usize, &SourceEndpoint)| match end.setup.units() {
+            _ if has_stateful_format(end, plan) => UnitReader::One(0),
+            // The clock of a key needs its records in the order of one reader.
+            SourceUnits::Partitions | SourceUnits::Files(_) if !plan.key_clocks.is_empty() => UnitReader::One(0),
+            SourceUnits::Fixed => UnitReader::One(0),
+            SourceUnits::Whole => {
+                // The primary, which has the most other work, comes last.
+                wholes += 1;
+                UnitReader::One(wholes % members)
+            }
+            SourceUnits::Partitions => UnitReader::All,
+            SourceUnits::Files(set) => match set.list() {
+                Ok(paths) if set.follows || !paths.is_empty() => {
+                    globs.insert(index, assign_files(paths, members));
+                    UnitReader::All
+                }
+                // Opening the source reports it.
+                _ => UnitReader::One(0),
+            },
+        };
+        let endpoints: Vec<UnitReader> = wiring.sources.iter().enumerate().map(&mut reader).collect();
+        let mut sources = vec![UnitReader::One(0); wiring.idle.len()];
+        for (end, reader) in wiring.sources.iter().zip(&endpoints) {
+            end.routes.iter().for_each(|route| sources[route.source as usize] = *reader);
+        }
+        let (leaves, direct) = (leaves_process(plan), has_direct_rows(plan));
+        let sinks = wiring.sending.iter().enumerate().filter_map(|(node, output)| Some((node, output.as_ref()?.sink)));
+        let with_ids: Vec<_> =
+            sinks.filter(|(node, sink)| direct[*node] && wiring.sinks[*sink].setup.sends_messages()).collect();
+        InputUnits {
+            members,
+            endpoints,
+            sources,
+            globs,
+            has_checkpoints,
+            merges_clocks: plan.remembers_records(),
+            sends_causes: with_ids.iter().any(|(node, sink)| leaves[*node] || is_on_primary(wiring, *sink)),
+            has_ids: !with_ids.is_empty(),
+        }
+    }
+
+    pub fn is_shared(&self, source: u32) -> bool {
+        self.sources.get(source as usize) == Some(&UnitReader::All)
+    }
+
+    /// Returns whether the clock of a source is the minimum over several members.
+    pub fn is_merged(&self, source: u32) -> bool {
+        self.merges_clocks && self.is_shared(source)
+    }
+
+    /// Restricts the endpoints and positions to what one member reads and writes. Fails if it lacks a file.
+    pub(super) fn restrict(
+        &self,
+        member: usize,
+        wiring: &mut Wiring,
+        position: &mut LivePosition,
+    ) -> Result<(), String> {
+        let mut partitions = BTreeMap::new();
+        for (index, (end, reader)) in wiring.sources.iter_mut().zip(&self.endpoints).enumerate() {
+            if !reader.includes(member) {
+                RemoteEnd::replace_source(end);
+                continue;
+            }
+            if *reader == UnitReader::All {
+                end.setup.set_worker(member as u32, self.members as u32);
+            }
+            if let Some((name, mut own)) =
+                end.setup.partitions_name().and_then(|of| position.partitions.remove_entry(of))
+            {
+                own.retain(|position| end.setup.owns(&position.id));
+                partitions.insert(name, own);
+            }
+            if let (SourceUnits::Files(set), Some(files)) = (end.setup.units(), self.globs.get(&index)) {
+                let share = FileShare { member, members: self.members, files: files.clone(), follows: set.follows };
+                if let Some(path) = share.missing() {
+                    return Err(format!(
+                        "it does not see the file {}; a glob needs a folder that all workers share, or one worker",
+                        path.display()
+                    ));
+                }
+                let source = &mut position.sources[end.routes[0].source as usize];
+                source.files.retain(|saved| share.resumes(saved));
+                (source.offset, end.files) = (0, Some(share));
+            }
+        }
+        position.partitions = partitions;
+        let remote: Vec<usize> =
+            (0..wiring.sinks.len()).filter(|sink| member > 0 && is_on_primary(wiring, *sink)).collect();
+        remote.into_iter().for_each(|sink| wiring.sinks[sink].setup = Box::new(RemoteEnd::default()));
+        Ok(())
+    }
+}

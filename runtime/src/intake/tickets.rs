@@ -1,0 +1,283 @@
+//! The intake of one member among several: it cuts each chunk only when the primary has granted a ticket for it.
+
+use super::{IntakeState, LiveIntake, partitions, settle, wall_clock};
+use crate::delivery::progress::ChunkOrigin;
+use crate::distributed::Member;
+use crate::distributed::sequencer::{
+    ChunkOrder, ChunkRequest, ChunkTicket, InputProgress, MemberStatus, SequencerInput, TicketContent,
+};
+use crate::distributed::shares::{ShareProgress, SourceReport};
+use crate::source::{ChunkBody, OpenSource};
+use rarog_dataflow::batch::{Chunk, ChunkSender};
+use rarog_dataflow::clock::NEVER;
+use rarog_dataflow::rt::{DecodedChunk, PullResult};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The shortest time between two requests for little input. Each chunk costs several messages between the members.
+const LINGER: Duration = Duration::from_millis(10);
+/// A chunk with this many records is worth that cost.
+const MANY_RECORDS: usize = 512;
+/// Requests that may be open for each thread.
+const REQUESTS_PER_THREAD: usize = 2;
+
+#[derive(Default)]
+pub(super) struct Tickets {
+    /// The input that waits for its ticket, with its inlet.
+    requested: VecDeque<(u32, ChunkBody)>,
+    is_time_requested: bool,
+    is_barrier_requested: bool,
+    /// The ticket of the chunk that is being cut.
+    pub current: Option<ChunkTicket>,
+    /// When more input is taken, if there was little the last time.
+    lingers_until: Option<Instant>,
+    /// What the primary was last told.
+    status: MemberStatus,
+    progress: Option<Vec<Option<ShareProgress>>>,
+    /// Whether the state of any member is at its limit.
+    pub rests: bool,
+    /// Whether the last chunk has ended event time.
+    has_ended: bool,
+}
+
+impl Tickets {
+    /// Returns whether a ticket will come, and wake the intake.
+    pub fn are_awaited(&self) -> bool {
+        self.is_time_requested || !self.requested.is_empty()
+    }
+}
+
+impl ChunkTicket {
+    pub(super) fn frame(&self, member: &Member) -> Chunk {
+        let (process, source) = (member.layout.process, self.source as usize);
+        let unit = source * member.layout.processes + if member.units.is_shared(self.source) { process } else { 0 };
+        Chunk {
+            seq: self.seq,
+            source: self.source,
+            now: Some(self.now),
+            idle: self.idle.clone().map(Arc::new),
+            loading: self.loading,
+            backlog_ends: self.backlog_ends.clone().map(Arc::new),
+            sender: ChunkSender {
+                process: process as u16,
+                unit: unit.try_into().unwrap_or(u16::MAX),
+                ..Default::default()
+            },
+            ..Chunk::default()
+        }
+    }
+}
+
+impl LiveIntake {
+    pub(super) fn next_of_member(&self, member: &Arc<Member>) -> PullResult {
+        let mut state = self.state.lock();
+        let now = Instant::now();
+        let mut later = None;
+        if !state.ended {
+            later = self.request(&mut state, member, now);
+        }
+        while !state.ended {
+            let Some(order) = member.next_order() else { return later.map_or(PullResult::Pending, PullResult::Later) };
+            match order {
+                ChunkOrder::Cut(ticket) => return self.cut_ticket(&mut state, member, *ticket, now),
+                ChunkOrder::Barrier(chunk) => {
+                    state.dirty = !state.tickets.requested.is_empty() || !state.ready.is_empty();
+                    partitions::save(&mut state);
+                    let positions = self.positions(&state, state.tickets.has_ended);
+                    self.send_status(&mut state, member);
+                    // It waits for the chunks before it, which other threads may still be decoding.
+                    parking_lot::MutexGuard::unlocked(&mut state, || settle(Some(positions), chunk));
+                }
+                ChunkOrder::Rest(rests) => {
+                    state.tickets.rests = rests;
+                    state.owes_chunk |= rests;
+                    self.hold(&mut state);
+                }
+                ChunkOrder::Stop => {
+                    state.stopping = true;
+                    state.sources.iter().for_each(OpenSource::stop);
+                }
+                ChunkOrder::End => state.ended = true,
+            }
+            if !state.ended {
+                later = self.request(&mut state, member, now);
+            }
+        }
+        // The other threads have to learn of it too.
+        self.parts.wakers.wake();
+        PullResult::End
+    }
+
+    /// Requests tickets for the input that has arrived and the time that has passed. Returns when to take more input.
+    fn request(&self, state: &mut IntakeState, member: &Member, now: Instant) -> Option<Duration> {
+        let is_full = !(self.parts.gate)();
+        if std::mem::replace(&mut state.is_full, is_full) != is_full {
+            self.hold(state);
+        }
+        let is_waited_for = LiveIntake::is_waited_for(state);
+        state.tickets.lingers_until.take_if(|until| *until <= now || is_waited_for);
+        let takes_input = !is_full && !state.stopping && !state.rests && !state.tickets.rests;
+        loop {
+            while let Some((inlet, body)) = state.next_ready().and_then(|place| state.ready.remove(place)) {
+                let request = self.chunk_request(state, body.sources(), body.records(), now);
+                let is_little = request.records < MANY_RECORDS && !matches!(body, ChunkBody::Clock { .. });
+                state.tickets.lingers_until = is_little.then(|| now + LINGER).or(state.tickets.lingers_until);
+                state.tickets.requested.push_back((inlet, body));
+                member.tell_sequencer(SequencerInput::Request(request));
+            }
+            let has_room = state.tickets.requested.len() < REQUESTS_PER_THREAD * member.layout.threads;
+            if !takes_input || !has_room || state.tickets.lingers_until.is_some() {
+                break;
+            }
+            self.fill(state, now);
+            if state.next_ready().is_none() {
+                break;
+            }
+        }
+        self.request_time(state, member, now);
+        self.send_status(state, member);
+        if !state.tickets.is_barrier_requested && self.checkpoint_due(state).is_some_and(|due| due.is_zero()) {
+            state.tickets.is_barrier_requested = true;
+            member.tell_sequencer(SequencerInput::Barrier);
+        }
+        state.tickets.lingers_until.map(|until| until - now)
+    }
+
+    fn request_time(&self, state: &mut IntakeState, member: &Member, now: Instant) {
+        let is_first = state.tickets.progress.is_none();
+        if !is_first && (state.tickets.are_awaited() || state.is_full || state.stopping) {
+            return;
+        }
+        let clocks = self.clocks.lock();
+        let is_due = clocks.next_tick(wall_clock(), now).is_some_and(|due| due.is_zero());
+        let progress = clocks.reports(now).map(|report| Some(report?.progress));
+        let has_changed = state.tickets.progress.as_ref().is_none_or(|told| !progress.eq(told.iter().copied()));
+        drop(clocks);
+        if std::mem::take(&mut state.owes_chunk) || is_due || has_changed {
+            state.tickets.is_time_requested = true;
+            member.tell_sequencer(SequencerInput::Request(self.chunk_request(state, Vec::new(), 0, now)));
+        }
+    }
+
+    fn chunk_request(&self, state: &mut IntakeState, sources: Vec<u32>, records: usize, now: Instant) -> ChunkRequest {
+        let backlog_end = |source: usize| state.backlogs.ends.as_ref().map(|ends| ends[source]);
+        let with_end = |(source, report): (usize, Option<SourceReport>)| {
+            Some(SourceReport { backlog_end: backlog_end(source), ..report? })
+        };
+        let reports: Vec<_> = self.clocks.lock().reports(now).enumerate().map(with_end).collect();
+        state.tickets.progress = Some(reports.iter().map(|report| report.map(|report| report.progress)).collect());
+        ChunkRequest { sources, records, reports, is_loading: state.load.is_under_way() }
+    }
+
+    /// Returns whether a source sends no more until its messages are acknowledged.
+    fn is_waited_for(state: &IntakeState) -> bool {
+        state.sources.iter().filter_map(OpenSource::messages).any(|source| source.is_waited_for())
+    }
+
+    fn send_status(&self, state: &mut IntakeState, member: &Member) {
+        let is_drained = state.tickets.requested.is_empty() && state.ready.is_empty() && state.clock_chunks.is_empty();
+        let has_ended = || {
+            let clocks = self.clocks.lock();
+            state.is_attached
+                && !state.tickets.is_time_requested
+                && (clocks.all_ended(&LiveIntake::passive_sources(state, clocks.has_timers()))
+                    || state.position.sources.is_empty() && !member.is_primary())
+        };
+        let input = match (state.stopping, is_drained) {
+            (true, true) => InputProgress::Stopped,
+            (true, false) => InputProgress::Stopping,
+            (false, true) if has_ended() => InputProgress::Ended,
+            (false, _) => InputProgress::Open,
+        };
+        let is_dirty = state.dirty && member.units.has_checkpoints;
+        let is_urgent = is_dirty
+            && (LiveIntake::is_waited_for(state) || (0..state.sources.len()).any(|inlet| ends_backlog(state, inlet)));
+        let status = MemberStatus { is_full: state.is_full, rests: state.rests, is_dirty, is_urgent, input };
+        if std::mem::replace(&mut state.tickets.status, status) != status {
+            member.tell_sequencer(SequencerInput::Status(status));
+        }
+    }
+
+    fn cut_ticket(
+        &self,
+        state: &mut IntakeState,
+        member: &Arc<Member>,
+        ticket: ChunkTicket,
+        now: Instant,
+    ) -> PullResult {
+        let ChunkTicket { content, source, clocks: range, overtaken, .. } = ticket;
+        state.tickets.current = Some(ticket);
+        if content != TicketContent::Input {
+            return self.cut_without_input(state, member, content, now);
+        }
+        let mut is_injected = false;
+        let pulled = if let Some((source, shared)) = state.clock_chunks.pop_front() {
+            self.cut_clock_chunk(state, source, shared, now)
+        } else {
+            let (inlet, body) = state.tickets.requested.pop_front().expect("each ticket was requested");
+            is_injected = matches!(body, ChunkBody::Injected { .. });
+            self.cut(state, inlet, body, now)
+        };
+        let PullResult::Chunk(decode) = pulled else { return pulled };
+        let (member, clocks) = (member.clone(), self.clocks.clone());
+        PullResult::Chunk(Box::new(move || {
+            let before = clocks.lock().clock(source).unwrap_or(NEVER);
+            let mut decoded = decode();
+            let chunk = &mut decoded.chunk;
+            (chunk.sender.is_injected, chunk.sender.clock_bound) =
+                (is_injected, Some(range.apply(before).max(overtaken)));
+            if let Some(&clock) = chunk.clocks.last().filter(|_| member.units.is_merged(source)) {
+                member.tell_sequencer(SequencerInput::Reached { source, clock, records: chunk.clocks.len() as u64 });
+                chunk.clocks.iter_mut().for_each(|clock| *clock = range.apply(*clock));
+            }
+            decoded
+        }))
+    }
+
+    fn cut_without_input(
+        &self,
+        state: &mut IntakeState,
+        member: &Member,
+        content: TicketContent,
+        now: Instant,
+    ) -> PullResult {
+        let mut chunk = self.frame(state, 0, now);
+        let checkpoints = match content {
+            TicketContent::Input => None,
+            TicketContent::Time => {
+                state.tickets.is_time_requested = false;
+                None
+            }
+            TicketContent::Clock(clock) => {
+                chunk.clocks.push(clock);
+                None
+            }
+            TicketContent::Barrier => {
+                state.tickets.is_barrier_requested = false;
+                self.parts.checkpoints.as_ref()
+            }
+            TicketContent::Last { end } => {
+                (chunk.end, state.tickets.has_ended) = (end, end);
+                self.parts.checkpoints.as_ref().filter(|checkpoints| checkpoints.is_wanted_at_end())
+            }
+        };
+        if let Some((checkpoints, primary)) = checkpoints.zip(member.primary()) {
+            chunk.barrier = checkpoints.begin(chunk.seq, content != TicketContent::Barrier);
+            primary.begin_checkpoint(chunk.seq);
+        }
+        if state.position.sources.is_empty() && !chunk.end {
+            // A program of timers alone: the wall clock is its only source.
+            chunk.clocks.extend(chunk.now);
+        }
+        self.parts.progress.open(chunk.seq, 0, ChunkOrigin::Time);
+        let inputs = self.inputs;
+        PullResult::Chunk(Box::new(move || DecodedChunk::empty(chunk, inputs)))
+    }
+}
+
+/// Returns whether the end of an endpoint's backlog is awaited, and is detected only after its messages are acknowledged.
+pub(super) fn ends_backlog(state: &IntakeState, inlet: usize) -> bool {
+    let source = state.sources.get(inlet).and_then(OpenSource::messages);
+    state.backlogs.is_awaited && state.backlogs.is_unread(inlet) && source.is_some_and(|of| of.partitioned().is_none())
+}

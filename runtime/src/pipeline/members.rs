@@ -1,0 +1,37 @@
+//! What a pipeline on several workers or threads tells about them.
+
+use super::LivePipeline;
+use crate::distributed::{Member, Primary, WorkerShare};
+use std::sync::Arc;
+
+impl LivePipeline {
+    /// Returns this worker's part if the pipeline runs on several.
+    pub fn member(&self) -> Option<&Arc<Member>> {
+        self.member.as_ref()
+    }
+
+    pub(super) fn primary(&self) -> Option<(&Member, &Primary)> {
+        let member = self.member.as_deref()?;
+        Some((member, member.primary()?))
+    }
+
+    /// At the primary of several workers, returns the load and state of each.
+    pub fn worker_shares(&self) -> Vec<WorkerShare> {
+        self.primary().map(|(member, primary)| primary.shares(member, self)).unwrap_or_default()
+    }
+
+    /// Returns what keeps another worker from its part of the pipeline.
+    pub fn trouble_of_secondaries(&self) -> Option<String> {
+        self.primary().and_then(|(member, primary)| primary.trouble(member))
+    }
+
+    /// Makes the dataflow pull from the intake.
+    pub(crate) fn wake(&self) {
+        self.trouble.wakers.wake();
+    }
+
+    /// Reports that the status has changed.
+    pub(crate) fn notice(&self) {
+        self.notice.iter().for_each(|notice| notice());
+    }
+}

@@ -1,0 +1,159 @@
+//! Chooses the secondaries of a pipeline, and notices when the choice has to change.
+
+use super::link::WorkerLink;
+use super::{AttemptId, ConnectRequest, RunRequest, connect};
+use futures_util::future::join_all;
+use rarog_control::agent::peer_links::PeerLinks;
+use rarog_control::model::ids::WorkerId;
+use rarog_control::wire::{InstallOrder, PeerWorker};
+use rarog_dataflow::rt::Link;
+use rarog_runtime::distributed::MemberLinks;
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::task::AbortHandle;
+use tokio::time::timeout;
+
+/// How often a pipeline that lacks workers tries those that it could not reach.
+const RETRY: Duration = Duration::from_secs(3);
+
+struct Candidate {
+    peer: PeerWorker,
+    control: Arc<WorkerLink>,
+    data: Arc<WorkerLink>,
+}
+
+/// Why workers are left out.
+type Exclusions = BTreeMap<WorkerId, String>;
+
+/// Watches the workers of a pipeline until it is dropped.
+pub struct Membership {
+    /// Why there are fewer than it is set to.
+    pub shortage: Option<String>,
+    watcher: AbortHandle,
+}
+
+impl Drop for Membership {
+    fn drop(&mut self) {
+        self.watcher.abort();
+    }
+}
+
+/// Connects to as many workers as the order asks for, or as can be had, and tells them to run it. There are no links if
+/// this worker is alone. `restart` is called with the reason when the pipeline should restart on other workers.
+pub async fn gather(
+    peers: PeerLinks,
+    order: Arc<InstallOrder>,
+    restart: impl FnOnce(String) + Send + 'static,
+) -> (Option<MemberLinks>, Membership) {
+    let (chosen, excluded) = choose(&peers, &order).await;
+    // A link that fails now ends the computation like one that fails later.
+    let run = RunRequest(order.clone());
+    join_all(chosen.iter().map(|candidate| candidate.control.say(&run))).await;
+    let secondaries: Vec<WorkerId> = chosen.iter().map(|candidate| candidate.peer.worker.clone()).collect();
+    let links = (!chosen.is_empty()).then(|| MemberLinks {
+        workers: [&peers.worker].into_iter().chain(&secondaries).map(WorkerId::to_string).collect(),
+        control: chosen.iter().map(|candidate| candidate.control.clone() as Arc<dyn Link>).collect(),
+        data: [None].into_iter().chain(chosen.iter().map(|of| Some(of.data.clone() as Arc<dyn Link>))).collect(),
+        threads: order.parallelism.threads.into(),
+    });
+    let (count, wanted) = (chosen.len() + 1, usize::from(order.parallelism.workers));
+    let why = excluded.into_values().next().unwrap_or_else(|| "no other worker is ready".into());
+    let shortage = (count < wanted).then(|| format!("it runs on {count} of {wanted}; {why}"));
+    let watcher = tokio::spawn(async move { restart(next_change(peers, &order, &secondaries).await) });
+    (links, Membership { shortage, watcher: watcher.abort_handle() })
+}
+
+/// Returns the workers that stay, in an order that differs between pipelines and is not disturbed by other workers.
+fn ranked(peers: &PeerLinks, order: &InstallOrder) -> Vec<PeerWorker> {
+    let mut ranked: Vec<PeerWorker> = peers.peers.borrow().iter().filter(|peer| peer.stays).cloned().collect();
+    ranked.sort_by_cached_key(|peer| {
+        let mut hasher = DefaultHasher::new();
+        (order.pipeline.group, &order.pipeline.name, peer.worker.as_str()).hash(&mut hasher);
+        hasher.finish()
+    });
+    ranked
+}
+
+/// Returns secondaries that are all connected to each other.
+async fn choose(peers: &PeerLinks, order: &InstallOrder) -> (Vec<Candidate>, Exclusions) {
+    let mut excluded = Exclusions::new();
+    loop {
+        let left = ranked(peers, order).into_iter().filter(|peer| !excluded.contains_key(&peer.worker));
+        match attempt(peers, order, left.take(usize::from(order.parallelism.workers) - 1).collect()).await {
+            Ok(chosen) => return (chosen, excluded),
+            Err(failed) => excluded.extend(failed),
+        }
+    }
+}
+
+/// Connects these workers to this one and to each other. Fails with at least one that has to be left out.
+async fn attempt(
+    peers: &PeerLinks,
+    order: &InstallOrder,
+    secondaries: Vec<PeerWorker>,
+) -> Result<Vec<Candidate>, Exclusions> {
+    static ATTEMPTS: AtomicU64 = AtomicU64::new(0);
+    let number = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
+    let (attempt, secondaries) =
+        (&AttemptId { pipeline: order.pipeline.clone(), epoch: order.epoch, number }, &secondaries);
+    let unreachable = |from: &WorkerId, to: &PeerWorker, why: &str| {
+        (to.worker.clone(), format!("{from} cannot connect to {}: {why}", to.worker))
+    };
+    let open = async |peer: &PeerWorker| {
+        let control = connect(peers, peer, attempt, None).await?;
+        Ok::<_, String>(Candidate { peer: peer.clone(), control, data: connect(peers, peer, attempt, Some(0)).await? })
+    };
+    let (mut chosen, mut failed) = (Vec::new(), Exclusions::new());
+    for (peer, opened) in secondaries.iter().zip(join_all(secondaries.iter().map(open)).await) {
+        match opened {
+            Ok(candidate) => chosen.push(candidate),
+            Err(why) => failed.extend([unreachable(&peers.worker, peer, &why)]),
+        }
+    }
+    if !failed.is_empty() {
+        return Err(failed);
+    }
+    let mut meshing = Vec::new();
+    for (member, candidate) in (1..).zip(&chosen) {
+        let request = ConnectRequest { primary: peers.worker.clone(), secondaries: secondaries.clone(), member };
+        meshing.push(async move {
+            candidate.control.say(&request).await?;
+            candidate.control.hear::<Vec<(usize, String)>>().await
+        });
+    }
+    for (peer, answer) in secondaries.iter().zip(join_all(meshing).await) {
+        match answer {
+            Ok(_) if failed.contains_key(&peer.worker) => {}
+            Ok(others) => {
+                let other = |(member, why): &(usize, String)| {
+                    Some(unreachable(&peer.worker, secondaries.get(member.checked_sub(1)?)?, why))
+                };
+                failed.extend(others.iter().filter_map(other));
+            }
+            Err(why) => failed.extend([unreachable(&peers.worker, peer, &why)]),
+        }
+    }
+    if failed.is_empty() { Ok(chosen) } else { Err(failed) }
+}
+
+/// Waits until a secondary leaves the cluster, or a missing one can be had. Returns which.
+async fn next_change(mut peers: PeerLinks, order: &InstallOrder, secondaries: &[WorkerId]) -> String {
+    let is_short = secondaries.len() + 1 < usize::from(order.parallelism.workers);
+    loop {
+        let staying = ranked(&peers, order);
+        if let Some(gone) = secondaries.iter().find(|worker| !staying.iter().any(|peer| peer.worker == **worker)) {
+            return format!("worker {gone} is unavailable or being drained");
+        }
+        let has_spare = is_short && staying.len() > secondaries.len();
+        if has_spare && choose(&peers, order).await.0.len() > secondaries.len() {
+            return "another worker is available".into();
+        }
+        if let Ok(Err(_)) = timeout(if has_spare { RETRY } else { Duration::MAX }, peers.peers.changed()).await {
+            // The agent has ended.
+            return std::future::pending().await;
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! `RAROG_KILLS` is the number of faults in a row, 6 by default, and `RAROG_PIPELINE_WORKERS` that of workers, 3 by default.
+
+use super::scene::Scene;
+use rarog_mqtt_tests::cluster::Layout;
+
+fn setting(variable: &str, default: usize) -> usize {
+    std::env::var(variable).map_or(default, |text| text.parse().expect("it is a number"))
+}
+
+#[test]
+fn results_are_exact_after_faults_in_a_row() {
+    let (faults, count) = (setting("RAROG_KILLS", 6), setting("RAROG_PIPELINE_WORKERS", 3));
+    let mut scene = Scene::start(&Layout { secure: true, ..Layout::raft(1, &vec![0; count]) }, count, 1);
+    for fault in 0..faults {
+        let workers = scene.wait_for_workers(count, "");
+        let victim = &workers[[1, 0, count - 1][fault % 3]];
+        let index = scene.cluster.worker(victim);
+        let hangs = fault % 2 == 1;
+        if hangs {
+            scene.cluster.workers[index].pause()
+        } else {
+            scene.cluster.workers[index].kill()
+        }
+        // Otherwise it comes back while the others restart.
+        if hangs || fault % 4 == 0 {
+            scene.wait_for_workers(count - 1, victim);
+        }
+        if hangs {
+            scene.cluster.workers[index].resume()
+        } else {
+            scene.cluster.workers[index].launch()
+        }
+        scene.wait_for_progress();
+    }
+    scene.wait_for_workers(count, "");
+    println!("{faults} faults on {count} workers repeated {} at-least-once results", scene.judge());
+    assert!(!scene.cluster.logs().contains("panicked"), "{}", scene.cluster.logs());
+}
+
+#[test]
+fn it_runs_without_coordinators() {
+    let mut scene = Scene::start(&Layout::raft(1, &[0, 0, 0]).patient(), 3, 1);
+    scene.wait_for_workers(3, "");
+    scene.cluster.coordinators[0].kill();
+    (0..3).for_each(|_| scene.wait_for_progress());
+    assert_eq!(scene.judge(), 0);
+}

@@ -1,0 +1,84 @@
+//! Globs, injected events, backups and skewed keys on several workers.
+
+use crate::live::cluster::PATIENCE;
+use crate::live::cluster::commands::rarog;
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_or_tell};
+use serde_json::{Value, json};
+use std::io::Write;
+
+const EVENT: &str = "event R { k: str, v: int, ts: timestamp }\n";
+
+fn deployed(program: impl FnOnce(&str) -> String) -> Cluster {
+    let cluster = Cluster::start(&Layout::independent(1, &[0, 0, 0]).patient());
+    cluster.wait_for_workers(0, 3, PATIENCE);
+    let file = cluster.directory().join("p.vpl");
+    std::fs::write(&file, EVENT.to_owned() + &program(&cluster.directory().to_string_lossy())).expect("it is writable");
+    rarog(&cluster, &["deploy", &file.to_string_lossy(), "--workers", "3", "--wait"]);
+    cluster
+}
+
+fn reading(key: &str, v: u64) -> Value {
+    json!({"k": key, "v": v, "ts": 1_700_000_000_000 + v})
+}
+
+#[test]
+fn files_of_a_glob_are_shared_and_a_hot_key_is_named() {
+    let append = |folder: &str, values: std::ops::Range<u64>| {
+        for file in 0..4 {
+            let key = |v: u64| if v % 3 > 0 { "busy".into() } else { format!("k{}", v % 100) };
+            let lines: String =
+                values.clone().filter(|v| v % 4 == file).map(|v| format!("{}\n", reading(&key(v), v))).collect();
+            let file = std::fs::OpenOptions::new().create(true).append(true).open(format!("{folder}/in-{file}.jsonl"));
+            file.and_then(|mut file| file.write_all(lines.as_bytes())).expect("it is writable");
+        }
+    };
+    let mut cluster = deployed(|folder| {
+        append(folder, 0..10_000);
+        format!(
+            r#"connector input = file(path: "{folder}/in-*.jsonl", follow: true)
+connector output = file(path: "{folder}/out.jsonl")
+stream Sums = R.from(input).watermark(idle: 10h).partition_by(k).window(1s).aggregate(k: k, n: count(), total: sum(v)).to(output)"#
+        )
+    });
+    let folder = cluster.directory().display().to_string();
+    let assert_sums = |cluster: &Cluster, count: u64| {
+        let sums = || {
+            let lines = std::fs::read_to_string(format!("{folder}/out.jsonl")).unwrap_or_default();
+            let results: std::collections::BTreeSet<&str> = lines.lines().collect();
+            let sum = |name| results.iter().filter_map(|line| line.parse::<Value>().ok()?[name].as_u64()).sum::<u64>();
+            (sum("n"), sum("total"))
+        };
+        let is_right = || (sums() == (count, count * (count - 1) / 2)).then_some(());
+        wait_until_or_tell(PATIENCE, is_right, || format!("{:?} for {count}\n{}", sums(), cluster.logs()));
+    };
+    assert_sums(&cluster, 9000);
+    let status = || rarog(&cluster, &["status"]);
+    wait_until_or_tell(PATIENCE, || status().contains(r#"key "busy" has "#).then_some(()), status);
+    let workers = cluster.coordinator(0).get("/api/v1/cluster/flows").expect("it answers").json()["pipelines"][0]["spread"]["workers"].take();
+    assert!((0..3).all(|member| workers[member]["events_in"].as_u64() >= Some(2500)), "{workers}");
+
+    let secondary = cluster.worker(workers[2]["worker_id"].as_str().expect("it has a name"));
+    cluster.workers[secondary].kill();
+    append(&folder, 10_000..20_000);
+    assert_sums(&cluster, 19_000);
+}
+
+#[test]
+fn injected_events_get_all_outputs_and_backups_restore() {
+    let cluster =
+        deployed(|_| "stream Sums = R.partition_by(k).window(2).aggregate(total: sum(v)).emit(k, total)".into());
+    let inject = |v: u64| {
+        let events: String = (0..20).map(|key| format!("R {{ k: \"k{key}\", v: {v}, ts: 1 }}\n")).collect();
+        let answer =
+            cluster.post_decided(0, "/api/v1/cluster/pipeline-groups/p/inject-batch", &json!({"events_text": events}));
+        let outputs = answer.json()["output_events"].as_array().cloned().unwrap_or_else(|| panic!("{answer}"));
+        outputs.iter().map(|of| of.get("fields").unwrap_or(of)["total"].as_u64()).collect::<Vec<_>>()
+    };
+    assert_eq!(inject(1), []);
+    let backup = cluster.directory().join("p.checkpoint").display().to_string();
+    rarog(&cluster, &["checkpoint", "p", "-o", &backup]);
+    assert_eq!(inject(10), [Some(11); 20]);
+    rarog(&cluster, &["rescale", "p", "--workers", "2", "--threads", "2", "--wait"]);
+    rarog(&cluster, &["restore", "p", &backup]);
+    assert_eq!(inject(100), [Some(101); 20]);
+}

@@ -1,0 +1,224 @@
+//! How one pipeline scales with workers and threads.
+//!
+//! ```text
+//! scale_bench [live|files|state|wide …] [--rate N] [--events N] [--rounds N] [--only w3]
+//! ```
+//! `live`: CPU of 3 workers against 1, with MQTT input on 6 topics at a fixed rate. `files`: events per second of 2 workers
+//! pinned to a core each, and of 2 threads, against 1. `state`: the largest share of the state among 4 workers. `wide`: CPU
+//! and network bytes per event from files on up to 16 workers. Build the binary first (`cargo build --release`), and say
+//! which with `RAROG_BIN`.
+
+use rarog_mqtt_tests::Publisher;
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_or_tell};
+use serde_json::{Value, json};
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+const PATIENCE: Duration = Duration::from_secs(300);
+const TOPICS: usize = 6;
+const LIVE_SECONDS: usize = 12;
+
+struct Workload {
+    name: &'static str,
+    set: &'static str,
+    program: &'static str,
+}
+
+const WORKLOADS: [Workload; 3] = [
+    Workload { name: "w3", set: "sensors", program: include_str!("../../../benches/throughput/programs/w3.vpl") },
+    Workload { name: "w8", set: "auth", program: include_str!("../../../benches/throughput/programs/w8.vpl") },
+    Workload { name: "w10", set: "orders", program: include_str!("../../../benches/throughput/programs/w10.vpl") },
+];
+
+fn main() {
+    let (mut parts, mut rate, mut events, mut rounds, mut only) = (Vec::new(), 10_000, 6_000_000, 3, None);
+    let mut arguments = std::env::args().skip(1);
+    while let Some(argument) = arguments.next() {
+        let mut number = || arguments.next().and_then(|text| text.parse().ok()).expect("a number follows");
+        match &*argument {
+            "--rate" => rate = number(),
+            "--events" => events = number(),
+            "--rounds" => rounds = number(),
+            "--only" => only = arguments.next(),
+            _ => parts.push(argument),
+        }
+    }
+    for part in &parts {
+        for workload in WORKLOADS.iter().filter(|of| only.as_ref().is_none_or(|only| only == of.name)) {
+            match &**part {
+                "live" => live(workload, rate),
+                "files" => files(workload, events, rounds),
+                "state" => state(workload),
+                "wide" => wide(workload, events),
+                other => panic!("there is no {other}; there are live, files, state and wide"),
+            }
+        }
+    }
+}
+
+impl Workload {
+    fn lines(&self, count: usize) -> String {
+        let rarog = std::env::var("RAROG_BIN").expect("RAROG_BIN is set");
+        let output = Command::new(rarog).args(["generate", self.set, "--count", &count.to_string()]).output();
+        String::from_utf8(output.expect("it runs").stdout).expect("it is text")
+    }
+
+    /// Returns the program with each of its event types read from each of these arguments of `.from`.
+    fn reading(&self, sources: &[String]) -> String {
+        let events = self.program.lines().filter_map(|line| line.strip_prefix("event ")?.strip_suffix(':'));
+        let streams = events.flat_map(|event| {
+            sources
+                .iter()
+                .enumerate()
+                .map(move |(index, from)| format!("stream {event}{index} = {event}.from({from})\n"))
+        });
+        self.program.replacen("stream ", &(streams.collect::<String>() + "stream "), 1)
+    }
+
+    /// Deals the lines out to `count` files, and returns the program that reads them.
+    fn on_files(&self, cluster: &Cluster, lines: &str, count: usize, follows: bool) -> String {
+        let prefix = cluster.directory().join(format!("in-{count}-")).display().to_string();
+        for file in 0..count {
+            let text: String = lines.split_inclusive('\n').skip(file).step_by(count).collect();
+            std::fs::write(format!("{prefix}{file:02}.jsonl"), text).expect("the folder is there");
+        }
+        format!(
+            "connector input = file(path: \"{prefix}*.jsonl\", follow: {follows})\n{}",
+            self.reading(&["input".into()])
+        )
+    }
+}
+
+fn started(workers: usize) -> Cluster {
+    let cluster = Cluster::start(&Layout::independent(1, &vec![0; workers]).patient());
+    cluster.wait_for_workers(0, workers as u64, PATIENCE);
+    assert_eq!(cluster.register_connector(0, 1).status, 201);
+    cluster
+}
+
+fn deploy(cluster: &Cluster, source: &str, mut pipeline: Value) {
+    (pipeline["name"], pipeline["source"]) = ("bench".into(), source.into());
+    let answer =
+        cluster.post_decided(0, "/api/v1/cluster/pipeline-groups", &json!({"name": "bench", "pipelines": [pipeline]}));
+    assert_eq!(answer.status, 201, "{answer}");
+}
+
+fn delete(cluster: &Cluster) {
+    assert!(cluster.coordinator(0).delete("/api/v1/cluster/pipeline-groups/bench").expect("it answers").status < 300);
+}
+
+fn flow(cluster: &Cluster) -> Value {
+    cluster.coordinator(0).get("/api/v1/cluster/flows").expect("it answers").json()["pipelines"][0].take()
+}
+
+fn wait_for_events(cluster: &Cluster, count: usize) -> Value {
+    let has_read = || Some(flow(cluster)).filter(|flow| flow["events_in"].as_u64() >= Some(count as u64));
+    wait_until_or_tell(PATIENCE, has_read, || format!("{} of {count}\n{}", flow(cluster), cluster.logs())).0
+}
+
+/// Returns the CPU seconds that each worker uses during `work`.
+fn cpu_during(cluster: &Cluster, work: impl FnOnce()) -> Vec<f64> {
+    let before: Vec<Duration> = cluster.workers.iter().map(|worker| worker.cpu()).collect();
+    work();
+    cluster.workers.iter().zip(before).map(|(worker, before)| (worker.cpu() - before).as_secs_f64()).collect()
+}
+
+fn live(workload: &Workload, rate: usize) {
+    let lines = workload.lines(rate * LIVE_SECONDS);
+    let sources: Vec<String> = (0..TOPICS).map(|topic| format!("mqtt_1, topic: \"in/{topic}\"")).collect();
+    let program = workload.reading(&sources) + "    .to(mqtt_1, topic: \"out\")\n";
+    let [one, three] = [1, 3].map(|workers| {
+        let cluster = started(workers);
+        deploy(&cluster, &program, json!({"workers": workers}));
+        cluster.wait_placed(0, "bench", "", PATIENCE);
+        let mut publisher = Publisher::direct(&cluster.broker.uri(), "load");
+        cpu_during(&cluster, || {
+            let began = Instant::now();
+            for (number, line) in lines.lines().enumerate() {
+                sleep(Duration::from_secs_f64(number as f64 / rate as f64).saturating_sub(began.elapsed()));
+                publisher.publish(&format!("in/{}", number % TOPICS), 1, line);
+            }
+            publisher.finish();
+            wait_for_events(&cluster, lines.lines().count());
+        })
+    });
+    let (busiest, all) = (three.iter().copied().fold(0.0, f64::max), three.iter().sum::<f64>());
+    let (name, alone) = (workload.name, one[0]);
+    println!(
+        "{name} live at {rate}/s: alone {alone:.2} s, {three:.2?} s; busiest {:.2}, all {:.2}",
+        busiest / alone,
+        all / alone
+    );
+}
+
+/// Returns the events per second from the first tenth of the input to its end.
+fn rate(cluster: &Cluster, program: &str, pipeline: Value, count: usize) -> f64 {
+    deploy(cluster, program, pipeline);
+    let (first, last) = (wait_for_events(cluster, count / 10), wait_for_events(cluster, count));
+    delete(cluster);
+    let grown = |name: &str| last[name].as_f64().zip(first[name].as_f64()).map_or(0.0, |(last, first)| last - first);
+    grown("events_in") / grown("at_ns") * 1e9
+}
+
+fn pin(cluster: &Cluster, cores: [&str; 2]) {
+    for (worker, cores) in cluster.workers.iter().zip(cores) {
+        let pinned = Command::new("taskset").args(["-apc", cores, &worker.pid().to_string()]).output();
+        assert!(pinned.expect("taskset is installed").status.success());
+    }
+}
+
+fn files(workload: &Workload, events: usize, rounds: usize) {
+    let (cluster, lines) = (started(2), workload.lines(events));
+    let count = lines.lines().count();
+    let compare = |what: &str, files: usize, cores: [&str; 2], setting: &str| {
+        let program = workload.on_files(&cluster, &lines, files, false);
+        pin(&cluster, cores);
+        let pair = |_| [1, 2].map(|width| rate(&cluster, &program, json!({setting: width, "state": "memory"}), count));
+        let mut pairs: Vec<[f64; 2]> = (0..rounds).map(pair).collect();
+        pairs.sort_by(|one, other| (one[1] / one[0]).total_cmp(&(other[1] / other[0])));
+        let [one, two] = pairs[rounds / 2].map(|rate| rate / 1e6);
+        println!("{} {what}: {one:.2} and {two:.2} million events/s; {:.2}", workload.name, two / one);
+    };
+    compare("on 1 and 2 pinned workers", 2, ["0", "1"], "workers");
+    compare("on 1 and 2 threads", 1, ["0-1", "0-1"], "threads");
+}
+
+fn state(workload: &Workload) {
+    let (cluster, lines) = (started(4), workload.lines(400_000));
+    deploy(&cluster, &workload.on_files(&cluster, &lines, 4, true), json!({"workers": 4}));
+    wait_for_events(&cluster, lines.lines().count());
+    // Sizes are measured on request, and reported a little later.
+    flow(&cluster);
+    sleep(Duration::from_secs(1));
+    let workers = flow(&cluster)["spread"]["workers"].take();
+    let sizes: Vec<f64> = (0..4).filter_map(|member| workers[member]["state_bytes"].as_f64()).collect();
+    let largest = sizes.iter().copied().fold(0.0, f64::max) / sizes.iter().sum::<f64>();
+    println!("{} state on 4 workers: {sizes:?} bytes; largest {largest:.3}", workload.name);
+}
+
+fn loopback_bytes() -> f64 {
+    let devices = std::fs::read_to_string("/proc/net/dev").expect("this is Linux");
+    let bytes =
+        devices.lines().find_map(|line| line.trim().strip_prefix("lo:")?.split_whitespace().next()?.parse().ok());
+    bytes.expect("there is a loopback device")
+}
+
+fn wide(workload: &Workload, events: usize) {
+    let lines = workload.lines(events);
+    let count = lines.lines().count();
+    for workers in [1, 2, 4, 8, 16] {
+        let cluster = started(workers);
+        let (program, before) = (workload.on_files(&cluster, &lines, workers, false), loopback_bytes());
+        let cpu = cpu_during(&cluster, || {
+            deploy(&cluster, &program, json!({"workers": workers, "state": "memory", "worker_affinity": "worker-1"}));
+            wait_for_events(&cluster, count);
+        });
+        let (ns, bytes) = (1e9 / count as f64, (loopback_bytes() - before) / count as f64);
+        let (all, primary) = (cpu.iter().sum::<f64>() * ns, cpu[0] * ns);
+        println!(
+            "{} on {workers} workers: {all:.0} ns per event, {primary:.0} on the first; {bytes:.1} bytes",
+            workload.name
+        );
+    }
+}
