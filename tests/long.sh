@@ -8,13 +8,13 @@ export NEXTEST_PROFILE=long
 PARTS=$(cat << 'END'
 programs        1,500 random programs per area against the reference implementation
 states          30 random inputs per stateful operator, interrupted by checkpoints
-schedules       200,000 random schedules of the checkpoint state machine
+schedules       200,000 random schedules of the checkpoint state machine, and of several workers
 clusters        20 simulated clusters with one fault of each kind, and 12 Raft simulations
 faults-1        simulated clusters with random faults, seeds 1 to 2,500
 faults-2        seeds 2,501 to 5,000
 faults-3        seeds 5,001 to 7,500
 faults-4        seeds 7,501 to 10,000
-defects         defects planted in the simulation, and 1,000 seeds with an object store
+defects         defects planted in the simulation, and 1,000 seeds each with an object store and on several workers
 kills           60 faults in a row on a cluster of real processes
 workers         100 faults in a row on a pipeline with 3 workers, and 6 each with 8 and 16
 autonomy        ten minutes without coordinators
@@ -44,10 +44,10 @@ run_part() {
     case "$1" in
         programs) RAROG_PROGRAMS=1500 optimized definitions:: ;;
         states) RAROG_PROGRAMS=30 optimized snapshot:: ;;
-        schedules) RAROG_SCHEDULES=200000 run_tests --lib -- checkpoint:: ;;
+        schedules) RAROG_SCHEDULES=200000 run_tests --lib -- checkpoint:: distributed:: ;;
         clusters) RAROG_SEEDS=20 RAFT_SEEDS=3..15 optimized simulation:: ;;
         faults-*) RAROG_FIRST_SEED=$(((${1#*-} - 1) * 2500 + 1)) RAROG_FAULT_SEEDS=2500 optimized whatever_fails ;;
-        defects) RAROG_DEFECTS=100 RAROG_FAULT_SEEDS=1000 optimized simulation::planted with_an_object_store ;;
+        defects) RAROG_DEFECTS=100 RAROG_FAULT_SEEDS=1000 optimized simulation::planted with_an_object_store on_several_workers ;;
         kills) RAROG_KILLS=60 optimized live::cluster::kinds:: ;;
         workers)
             RAROG_KILLS=100 optimized parallel::faults::results &&

@@ -50,9 +50,9 @@ impl ConfigFiles {
         let tables = move |file: &'s File| {
             [Some(command), for_all].into_iter().flatten().filter_map(|name| file.tables.get_key_value(name))
         };
-        // Under `[all]`, `workers` has always meant the threads of a local run.
+        // Under `[all]`, `workers` means the threads of a local run, and must not resize deployed pipelines.
         let is_meant = move |table: &str, option: &str| {
-            (table, option) != (file::ALL, "workers") || matches!(command, "run" | "simulate")
+            (table, option) != (file::ALL, "workers") || !matches!(command, "deploy" | "rescale")
         };
         self.files.iter().flat_map(tables).flat_map(move |(table, options)| {
             options

@@ -3,6 +3,7 @@ ARG BASE=debian:bookworm-slim
 
 FROM ${BASE} AS base
 LABEL org.opencontainers.image.title="rarog"
+RUN apt-get update && apt-get install -y --no-install-recommends iproute2 && rm -rf /var/lib/apt/lists/*
 ENTRYPOINT ["rarog-e2e"]
 
 FROM base AS prebuilt

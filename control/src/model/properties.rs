@@ -221,13 +221,14 @@ impl CommandHistory {
                 let placed = self.state.pipeline(&pipeline).and_then(|it| it.placement.as_ref());
                 let worker = placed.filter(|_| c >= 16).map_or(worker_a, |it| it.worker.clone());
                 let reason = || "no broker".to_string();
-                let phase = match b % 8 {
+                let phase = match b % 9 {
                     0 => Phase::Failed { reason: reason() },
                     1 => Phase::Degraded { reason: reason() },
                     2 => Phase::Released,
                     3 => Phase::Stranded { reason: reason() },
                     4 => Phase::Deploying,
                     5 => Phase::Standby,
+                    6 => Phase::Restarting { reason: reason() },
                     _ => Phase::Running,
                 };
                 Change::Report { epoch: self.epoch(&pipeline, c), pipeline, worker, phase, note: None }

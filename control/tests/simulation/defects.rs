@@ -33,10 +33,12 @@ pub enum Defect {
     SkipsSync,
     /// A full disk is not noticed.
     IgnoresFullDisk,
+    /// A placement that loses one of its workers restarts under the same epoch, from the state that it began with.
+    ResumesInPlace,
 }
 
 impl Defect {
-    pub const ALL: [Defect; 12] = [
+    pub const ALL: [Defect; 13] = [
         Defect::AcknowledgesBeforeCommit,
         Defect::AcknowledgesBeyondCheckpoint,
         Defect::StoresBeforeOutputs,
@@ -49,6 +51,7 @@ impl Defect {
         Defect::IgnoresEpoch,
         Defect::SkipsSync,
         Defect::IgnoresFullDisk,
+        Defect::ResumesInPlace,
     ];
 
     /// Seeds within which it is found.
@@ -59,6 +62,7 @@ impl Defect {
             | Defect::CountsOneCopy
             | Defect::KeepsOldState
             | Defect::ReconnectsUnasked
+            | Defect::ResumesInPlace
             | Defect::TakesTwice => 10,
             Defect::ForgetsUnconfirmed
             | Defect::IgnoresEpoch

@@ -1,6 +1,7 @@
 //! An engine whose pipelines are models: see [`Placement`](crate::simulation::placement::Placement).
 
 use crate::simulation::broker::Broker;
+use crate::simulation::members;
 use crate::simulation::net::Seeded;
 use crate::simulation::placement::{Placement, PlacementOrder};
 use crate::simulation::world::World;
@@ -8,9 +9,10 @@ use parking_lot::Mutex;
 use rarog_control::agent::copies::CopyStore;
 use rarog_control::agent::engine::{Assignment, Engine, EngineEvent, InjectedRecord, Refused, StopMode};
 use rarog_control::agent::newest_epochs::NewestEpochs;
+use rarog_control::agent::peer_links::PeerLinks;
 use rarog_control::model::ids::{EpochNumber, PipelineKey};
 use rarog_control::model::state::{ClientSession, Phase, Tombstone};
-use rarog_control::seams::Pending;
+use rarog_control::seams::{BoxStream, Pending};
 use rarog_control::wire::{InstallOrder, WorkerMetrics};
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -28,6 +30,7 @@ pub struct EngineShared {
     /// What this worker stores of checkpoints.
     pub copies: CopyStore,
     hook: OnceLock<Box<dyn Fn(EngineEvent) + Send + Sync>>,
+    peers: OnceLock<PeerLinks>,
     held: Mutex<HeldPlacements>,
 }
 
@@ -51,6 +54,10 @@ impl EngineShared {
         self.world.note(format_args!("{} {what} {} epoch {epoch}", self.worker, pipeline.name));
     }
 
+    pub fn peers(&self) -> &PeerLinks {
+        self.peers.get().expect("the agent has started")
+    }
+
     pub fn tell(&self, event: EngineEvent) {
         if let Some(hook) = self.hook.get() {
             hook(event);
@@ -59,7 +66,9 @@ impl EngineShared {
 
     pub fn set_phase(&self, pipeline: &PipelineKey, epoch: EpochNumber, phase: Phase) {
         let mut held = self.held.lock();
-        if let Some(placement) = held.placements.get_mut(pipeline).filter(|it| it.epoch == epoch && it.phase != phase) {
+        let is_news = |known: &Phase| *known != phase && !matches!(known, Phase::Restarting { .. });
+        if let Some(placement) = held.placements.get_mut(pipeline).filter(|it| it.epoch == epoch && is_news(&it.phase))
+        {
             placement.phase = phase.clone();
             drop(held);
             self.tell(EngineEvent::Phase { pipeline: pipeline.clone(), epoch, phase });
@@ -84,8 +93,8 @@ impl EngineShared {
 impl ModelEngine {
     pub fn new(worker: &str, broker: Arc<Broker>, copies: CopyStore, seed: u64) -> ModelEngine {
         let (worker, world, draw) = (worker.into(), broker.world.clone(), Seeded::new(seed));
-        let (hook, held) = (OnceLock::new(), Mutex::default());
-        ModelEngine(Arc::new(EngineShared { worker, world, broker, draw, copies, hook, held }))
+        let (hook, peers, held) = Default::default();
+        ModelEngine(Arc::new(EngineShared { worker, world, broker, draw, copies, hook, peers, held }))
     }
 
     fn order(&self, pipeline: &PipelineKey, epoch: EpochNumber, order: PlacementOrder) -> Result<(), Refused> {
@@ -99,6 +108,14 @@ impl ModelEngine {
 impl Engine for ModelEngine {
     fn listen(&self, hook: Box<dyn Fn(EngineEvent) + Send + Sync>) {
         assert!(self.0.hook.set(hook).is_ok(), "it is called once");
+    }
+
+    fn join_cluster(&self, peers: PeerLinks) {
+        self.0.peers.get_or_init(|| peers);
+    }
+
+    fn accept_link(&self, stream: BoxStream) {
+        tokio::spawn(members::serve(self.0.clone(), stream));
     }
 
     fn clients(&self, order: &InstallOrder) -> Result<BTreeMap<String, ClientSession>, Refused> {

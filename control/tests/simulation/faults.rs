@@ -88,20 +88,25 @@ enum Fault {
 
 /// Plays a seed with checkpoints on the disks of workers; gives the record of what happened.
 pub fn play(seed: u64) -> Vec<String> {
-    play_with(seed, None)
+    play_with(seed, None, 1)
+}
+
+/// Plays a seed in which each pipeline has two workers.
+pub fn play_with_two_workers(seed: u64) -> Vec<String> {
+    play_with(seed, None, 2)
 }
 
 /// Plays a seed with checkpoints in an object store.
 pub fn play_with_objects(seed: u64) -> Vec<String> {
-    play_with(seed, Some(Arc::default()))
+    play_with(seed, Some(Arc::default()), 1)
 }
 
-fn play_with(seed: u64, objects: Option<Arc<MemoryObjects>>) -> Vec<String> {
+fn play_with(seed: u64, objects: Option<Arc<MemoryObjects>>, workers: u16) -> Vec<String> {
     let nodes = if seed.is_multiple_of(RUNS_TO_THREE) { &NODES[..] } else { &NODES[..1] };
     let mut cluster = Cluster::new(seed, nodes, &WORKERS, PACE_MS, objects);
     let it = &mut cluster;
     it.until("all workers are ready everywhere", PATIENCE_MS, |it| it.agree() && it.ready() == WORKERS.len());
-    deploy(it);
+    deploy(it, workers);
     for _ in 0..ROUNDS {
         match it.draw.below(6) {
             0 => lose_a_disk(it),
@@ -117,7 +122,7 @@ fn play_with(seed: u64, objects: Option<Arc<MemoryObjects>>) -> Vec<String> {
     it.world.record()
 }
 
-fn deploy(it: &mut Cluster) {
+fn deploy(it: &mut Cluster, workers: u16) {
     let connector = json!({"name": "m", "connector_type": "mqtt", "params": {"host": "broker"}});
     it.ask(Method::POST, "/connectors", connector);
     let program = |operator: &str| {
@@ -127,7 +132,8 @@ fn deploy(it: &mut Cluster) {
     };
     let stateful = STATEFUL.map(|name| json!({"name": name, "source": program("limit(9)")}));
     let stateless = json!({"name": STATELESS, "source": program("where(a > 1)")});
-    let pipelines: Vec<_> = stateful.into_iter().chain([stateless]).collect();
+    let mut pipelines: Vec<_> = stateful.into_iter().chain([stateless]).collect();
+    pipelines.iter_mut().filter(|_| workers > 1).for_each(|pipeline| pipeline["workers"] = workers.into());
     it.ask(Method::POST, "/pipeline-groups", json!({"name": "group", "pipelines": pipelines}));
     it.until("everything runs", PATIENCE_MS, is_whole);
 }

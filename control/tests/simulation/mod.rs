@@ -14,6 +14,7 @@ mod defects;
 mod engine;
 mod faults;
 mod judgement;
+mod members;
 pub mod net;
 mod pipeline_state;
 mod placement;
@@ -36,6 +37,7 @@ const QUICK: u64 = 10;
 
 const SCENARIO: &str = "simulation::every_pipeline_runs_on_one_live_worker_whatever_is_killed_cut_off_or_held";
 const FAULTS: &str = "simulation::no_acknowledged_input_is_lost_whatever_fails";
+const MEMBER_FAULTS: &str = "simulation::no_acknowledged_input_is_lost_on_several_workers";
 const STORE_FAULTS: &str = "simulation::no_acknowledged_input_is_lost_with_an_object_store";
 
 fn number(name: &str) -> Option<u64> {
@@ -75,11 +77,20 @@ fn no_acknowledged_input_is_lost_with_an_object_store() {
 }
 
 #[test]
+fn no_acknowledged_input_is_lost_on_several_workers() {
+    match seed_of_process() {
+        Some(seed) => play(seed, faults::play_with_two_workers),
+        None => play_all(MEMBER_FAULTS, &seeds("RAROG_FAULT_SEEDS", FAULT_SEEDS)),
+    }
+}
+
+#[test]
 fn planted_defects_are_found_within_so_many_seeds() {
     let limit = number("RAROG_DEFECTS").unwrap_or(QUICK);
     let planted: Vec<Defect> = Defect::ALL.into_iter().filter(|defect| defect.within() <= limit).collect();
     assert!(!planted.is_empty(), "no defect is found within {limit} seeds");
-    let find = |defect: Defect| move || (defect, first_found(FAULTS, defect));
+    let test = |defect| if defect == Defect::ResumesInPlace { MEMBER_FAULTS } else { FAULTS };
+    let find = |defect: Defect| move || (defect, first_found(test(defect), defect));
     let found = thread::scope(|scope| {
         let searches: Vec<_> = planted.into_iter().map(|defect| scope.spawn(find(defect))).collect();
         searches.into_iter().map(|search| search.join().expect("it said why")).collect::<Vec<_>>()

@@ -12,6 +12,7 @@
 use crate::simulation::broker::{BrokerLink, Delivery};
 use crate::simulation::defects::Defect;
 use crate::simulation::engine::EngineShared;
+use crate::simulation::members;
 use crate::simulation::pipeline_state::{Output, PipelineState, WINDOW};
 use rarog_control::agent::copies::{CheckpointCopy, CopyStore, Segment};
 use rarog_control::agent::engine::{
@@ -33,6 +34,9 @@ const START_MS: u64 = 30;
 
 /// Time after which an ownership check that nobody could answer is repeated.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
+
+/// Time from the loss of a secondary to the request for a restart.
+const RESTART: Duration = Duration::from_millis(500);
 
 /// Time from one checkpoint to the next.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -136,6 +140,31 @@ impl Placement {
         let Owner { engine, pipeline, epoch, .. } = &self.owner;
         let (engine, pipeline, epoch) = (engine.clone(), pipeline.clone(), *epoch);
         sleep(Duration::from_millis(1 + engine.draw.below(START_MS))).await;
+        let has_secondary = self.owner.assignment.order.parallelism.is_distributed();
+        loop {
+            tokio::select! {
+                biased;
+                () = self.run() => break,
+                () = members::until_lost(&engine, &pipeline, epoch), if has_secondary => {}
+            }
+            engine.note("loses a worker of", &pipeline, epoch);
+            sleep(RESTART).await;
+            if !Defect::ResumesInPlace.is_planted() {
+                engine.set_phase(&pipeline, epoch, Phase::Restarting { reason: "it has lost a worker".into() });
+                if self.ending.is_none() {
+                    self.orders.recv().await;
+                }
+                break;
+            }
+            self = Placement::new(engine.clone(), self.owner.assignment, self.orders);
+        }
+        engine.note("stops", &pipeline, epoch);
+        engine.forget(&pipeline, epoch, self.progress.state.encode());
+        engine.tell(EngineEvent::Stopped { pipeline, epoch });
+    }
+
+    async fn run(&mut self) {
+        let (engine, pipeline, epoch) = (self.owner.engine.clone(), self.owner.pipeline.clone(), self.owner.epoch);
         while let Some(link) = self.connect().await {
             engine.note("runs", &pipeline, epoch);
             link.begin(&self.progress.state);
@@ -153,9 +182,6 @@ impl Placement {
                 WorkEnd::Cut | WorkEnd::Over => break,
             }
         }
-        engine.note("stops", &pipeline, epoch);
-        engine.forget(&pipeline, epoch, self.progress.state.encode());
-        engine.tell(EngineEvent::Stopped { pipeline, epoch });
     }
 
     /// A connection that it may use; `None`: it is to end.

@@ -73,7 +73,8 @@ struct RecordedMessage {
 }
 
 fn told(line: &[u8]) -> Option<RecordedMessage> {
-    if memchr::memmem::find(line, b"\"@").is_none() && memchr::memmem::find(line, b"\\u0040").is_none() {
+    let may_be_key = |at: usize| [&b"@topic"[..], b"@payload", b"\\u00"].iter().any(|key| line[at..].starts_with(key));
+    if !memchr::memchr2_iter(b'@', b'\\', line).any(may_be_key) {
         return None;
     }
     let mut members: IndexMap<String, &RawValue> = serde_json::from_slice(line).ok()?;

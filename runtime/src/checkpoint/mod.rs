@@ -30,7 +30,7 @@ mod resume;
 mod resume_point;
 mod schedule;
 #[cfg(test)]
-mod simulation;
+pub(crate) mod simulation;
 mod sink_outputs;
 mod storage;
 mod store;

@@ -21,6 +21,8 @@ mod remote_end;
 mod secondary;
 pub(crate) mod sequencer;
 pub(crate) mod shares;
+#[cfg(test)]
+mod simulation;
 mod start;
 pub(crate) mod units;
 

@@ -42,9 +42,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The characters of a hot key that are reported.
-const KEY_CHARS: usize = 80;
-
 /// A pipeline that is open.
 pub struct OpenPipeline {
     pub order: Arc<InstallOrder>,
@@ -74,7 +71,7 @@ impl OpenPipeline {
         }
         let hot_key = live.gauges().hot_keys.hottest(shares.len() * usize::from(threads)).map(|hot| {
             let stream = &live.plan().streams[live.plan().nodes[hot.node as usize].stream as usize];
-            HotKey { stream: stream.name.to_string(), key: hot.key.chars().take(KEY_CHARS).collect(), share: hot.share }
+            HotKey { stream: stream.name.to_string(), key: hot.key, share: hot.share }
         });
         let load = |WorkerShare { worker, records, busy_ns, state_bytes }| WorkerLoad {
             worker_id: worker,

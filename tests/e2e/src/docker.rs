@@ -81,6 +81,24 @@ impl Docker {
         self.demand("POST", &format!("/networks/{}/connect", plug.network), Some(&body));
     }
 
+    /// Blocks or restores the route from one container to another, with a helper container in the network of the first.
+    pub fn set_route(&self, from: &str, to: &str, is_open: bool) {
+        let networks = self.inspect(to)["NetworkSettings"]["Networks"].take();
+        let address =
+            networks.as_object().and_then(|of| of.values().next()?["IPAddress"].as_str()).expect("it has an address");
+        let helper = json!({
+            "Image": self.inspect("driver")["Image"],
+            "Entrypoint": ["ip", "route", if is_open { "del" } else { "add" }, "blackhole", address],
+            "HostConfig": {"NetworkMode": format!("container:{}", self.id(from)), "CapAdd": ["NET_ADMIN"]},
+        });
+        let created = self.demand("POST", "/containers/create", Some(&helper)).json();
+        let path = format!("/containers/{}", created["Id"].as_str().expect("containers have ids"));
+        self.demand("POST", &format!("{path}/start"), None);
+        let ended = self.demand("POST", &format!("{path}/wait"), None).json();
+        self.demand("DELETE", &path, None);
+        assert_eq!(ended["StatusCode"], 0, "cannot change the route from {from} to {to}");
+    }
+
     /// Limits what a running container may use, MiB.
     pub fn limit_memory(&self, service: &str, mib: u64) {
         let bytes = mib << 20;

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(300);
 const TOPICS: usize = 6;
-const LIVE_SECONDS: usize = 12;
+const LIVE_SECONDS: usize = 8;
 
 struct Workload {
     name: &'static str,
@@ -32,7 +32,7 @@ const WORKLOADS: [Workload; 3] = [
 ];
 
 fn main() {
-    let (mut parts, mut rate, mut events, mut rounds, mut only) = (Vec::new(), 10_000, 6_000_000, 3, None);
+    let (mut parts, mut rate, mut events, mut rounds, mut only) = (Vec::new(), 10_000, 8_000_000, 3, None);
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         let mut number = || arguments.next().and_then(|text| text.parse().ok()).expect("a number follows");
@@ -77,16 +77,14 @@ impl Workload {
     }
 
     /// Deals the lines out to `count` files, and returns the program that reads them.
-    fn on_files(&self, cluster: &Cluster, lines: &str, count: usize, follows: bool) -> String {
+    fn on_files(&self, cluster: &Cluster, lines: &str, count: usize, is_glob: bool) -> String {
         let prefix = cluster.directory().join(format!("in-{count}-")).display().to_string();
         for file in 0..count {
             let text: String = lines.split_inclusive('\n').skip(file).step_by(count).collect();
             std::fs::write(format!("{prefix}{file:02}.jsonl"), text).expect("the folder is there");
         }
-        format!(
-            "connector input = file(path: \"{prefix}*.jsonl\", follow: {follows})\n{}",
-            self.reading(&["input".into()])
-        )
+        let pattern = if is_glob { "*" } else { "00" };
+        format!("connector input = file(path: \"{prefix}{pattern}.jsonl\")\n{}", self.reading(&["input".into()]))
     }
 }
 
@@ -113,7 +111,11 @@ fn flow(cluster: &Cluster) -> Value {
 }
 
 fn wait_for_events(cluster: &Cluster, count: usize) -> Value {
-    let has_read = || Some(flow(cluster)).filter(|flow| flow["events_in"].as_u64() >= Some(count as u64));
+    let has_read = || {
+        // Each look costs CPU on the cores that are being measured.
+        sleep(Duration::from_millis(50));
+        Some(flow(cluster)).filter(|flow| flow["events_in"].as_u64() >= Some(count as u64))
+    };
     wait_until_or_tell(PATIENCE, has_read, || format!("{} of {count}\n{}", flow(cluster), cluster.logs())).0
 }
 
@@ -124,38 +126,50 @@ fn cpu_during(cluster: &Cluster, work: impl FnOnce()) -> Vec<f64> {
     cluster.workers.iter().zip(before).map(|(worker, before)| (worker.cpu() - before).as_secs_f64()).collect()
 }
 
-fn live(workload: &Workload, rate: usize) {
-    let lines = workload.lines(rate * LIVE_SECONDS);
-    let sources: Vec<String> = (0..TOPICS).map(|topic| format!("mqtt_1, topic: \"in/{topic}\"")).collect();
-    let program = workload.reading(&sources) + "    .to(mqtt_1, topic: \"out\")\n";
-    let [one, three] = [1, 3].map(|workers| {
-        let cluster = started(workers);
-        deploy(&cluster, &program, json!({"workers": workers}));
-        cluster.wait_placed(0, "bench", "", PATIENCE);
-        let mut publisher = Publisher::direct(&cluster.broker.uri(), "load");
-        cpu_during(&cluster, || {
-            let began = Instant::now();
-            for (number, line) in lines.lines().enumerate() {
-                sleep(Duration::from_secs_f64(number as f64 / rate as f64).saturating_sub(began.elapsed()));
-                publisher.publish(&format!("in/{}", number % TOPICS), 1, line);
-            }
-            publisher.finish();
-            wait_for_events(&cluster, lines.lines().count());
-        })
-    });
-    let (busiest, all) = (three.iter().copied().fold(0.0, f64::max), three.iter().sum::<f64>());
-    let (name, alone) = (workload.name, one[0]);
-    println!(
-        "{name} live at {rate}/s: alone {alone:.2} s, {three:.2?} s; busiest {:.2}, all {:.2}",
-        busiest / alone,
-        all / alone
-    );
+/// Deploys a workload that reads these topic filters.
+fn subscribed(workload: &Workload, workers: usize, filters: impl Iterator<Item = String>) -> Cluster {
+    let sources: Vec<String> = filters.map(|filter| format!("mqtt_1, topic: \"in/{filter}\"")).collect();
+    let cluster = started(workers);
+    deploy(&cluster, &(workload.reading(&sources) + "    .to(mqtt_1, topic: \"out\")\n"), json!({"workers": workers}));
+    cluster.wait_placed(0, "bench", "", PATIENCE);
+    cluster
 }
 
-/// Returns the events per second from the first tenth of the input to its end.
+fn topics() -> impl Iterator<Item = String> {
+    (0..TOPICS).map(|topic| topic.to_string())
+}
+
+fn publish<'l>(cluster: &Cluster, lines: impl Iterator<Item = &'l str>, rate: usize) {
+    let (mut publisher, began) = (Publisher::direct(&cluster.broker.uri(), "load"), Instant::now());
+    for (number, line) in lines.enumerate() {
+        sleep(Duration::from_secs_f64(number as f64 / rate as f64).saturating_sub(began.elapsed()));
+        publisher.publish(&format!("in/{}", number % TOPICS), 1, line);
+    }
+    publisher.finish();
+}
+
+fn live(workload: &Workload, rate: usize) {
+    let lines = workload.lines(rate * LIVE_SECONDS);
+    let cpu = |cluster: Cluster| {
+        let seconds = cpu_during(&cluster, || {
+            publish(&cluster, lines.lines(), rate);
+            wait_for_events(&cluster, lines.lines().count());
+        });
+        seconds.iter().map(|of| of * 1e6 / lines.lines().count() as f64).collect::<Vec<f64>>()
+    };
+    let three = cpu(subscribed(workload, 3, topics()));
+    let (busiest, all) = (three.iter().copied().fold(0.0, f64::max), three.iter().sum::<f64>());
+    println!("{} live at {rate}/s on 3 workers: {three:.1?} µs per event", workload.name);
+    for (what, filters) in [("the same filters", topics().collect()), ("one wildcard", vec!["+".to_owned()])] {
+        let alone = cpu(subscribed(workload, 1, filters.into_iter()))[0];
+        println!("  1 worker with {what}: {alone:.1} µs; busiest {:.2}, all {:.2}", busiest / alone, all / alone);
+    }
+}
+
+/// Returns the events per second between a tenth and four fifths of the input.
 fn rate(cluster: &Cluster, program: &str, pipeline: Value, count: usize) -> f64 {
     deploy(cluster, program, pipeline);
-    let (first, last) = (wait_for_events(cluster, count / 10), wait_for_events(cluster, count));
+    let (first, last) = (wait_for_events(cluster, count / 10), wait_for_events(cluster, count * 4 / 5));
     delete(cluster);
     let grown = |name: &str| last[name].as_f64().zip(first[name].as_f64()).map_or(0.0, |(last, first)| last - first);
     grown("events_in") / grown("at_ns") * 1e9
@@ -172,7 +186,7 @@ fn files(workload: &Workload, events: usize, rounds: usize) {
     let (cluster, lines) = (started(2), workload.lines(events));
     let count = lines.lines().count();
     let compare = |what: &str, files: usize, cores: [&str; 2], setting: &str| {
-        let program = workload.on_files(&cluster, &lines, files, false);
+        let program = workload.on_files(&cluster, &lines, files, files > 1);
         pin(&cluster, cores);
         let pair = |_| [1, 2].map(|width| rate(&cluster, &program, json!({setting: width, "state": "memory"}), count));
         let mut pairs: Vec<[f64; 2]> = (0..rounds).map(pair).collect();
@@ -185,13 +199,14 @@ fn files(workload: &Workload, events: usize, rounds: usize) {
 }
 
 fn state(workload: &Workload) {
-    let (cluster, lines) = (started(4), workload.lines(400_000));
-    deploy(&cluster, &workload.on_files(&cluster, &lines, 4, true), json!({"workers": 4}));
-    wait_for_events(&cluster, lines.lines().count());
-    // Sizes are measured on request, and reported a little later.
-    flow(&cluster);
-    sleep(Duration::from_secs(1));
-    let workers = flow(&cluster)["spread"]["workers"].take();
+    let (cluster, lines) = (subscribed(workload, 4, topics()), workload.lines(60_000));
+    let lines: Vec<&str> = lines.lines().collect();
+    // Sizes are measured on request, while events arrive.
+    let sample = |part: &[&str]| {
+        publish(&cluster, part.iter().copied(), 5000);
+        flow(&cluster)["spread"]["workers"].take()
+    };
+    let workers = lines[..27_000].chunks(1000).map(sample).fold(Value::Null, |_, last| last);
     let sizes: Vec<f64> = (0..4).filter_map(|member| workers[member]["state_bytes"].as_f64()).collect();
     let largest = sizes.iter().copied().fold(0.0, f64::max) / sizes.iter().sum::<f64>();
     println!("{} state on 4 workers: {sizes:?} bytes; largest {largest:.3}", workload.name);
@@ -209,7 +224,7 @@ fn wide(workload: &Workload, events: usize) {
     let count = lines.lines().count();
     for workers in [1, 2, 4, 8, 16] {
         let cluster = started(workers);
-        let (program, before) = (workload.on_files(&cluster, &lines, workers, false), loopback_bytes());
+        let (program, before) = (workload.on_files(&cluster, &lines, workers, true), loopback_bytes());
         let cpu = cpu_during(&cluster, || {
             deploy(&cluster, &program, json!({"workers": workers, "state": "memory", "worker_affinity": "worker-1"}));
             wait_for_events(&cluster, count);

@@ -44,10 +44,10 @@ pub enum PlantedDefect {
 }
 
 /// SplitMix64.
-struct ScheduleRandom(u64);
+pub(crate) struct ScheduleRandom(pub u64);
 
 impl ScheduleRandom {
-    fn below(&mut self, bound: usize) -> usize {
+    pub fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
         let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94D0_49BB_1331_11EB);

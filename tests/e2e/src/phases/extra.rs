@@ -30,6 +30,7 @@ const PHASES: &[Entry] = &[
     ("Coordinator's Volume Removed", volume_removed),
     ("Workers with State Killed", state::workers_killed),
     ("Everything with State Killed", state::everything_killed),
+    ("One Pipeline on Several Workers", state::several_workers),
 ];
 /// How many need no shared state.
 const FOR_ALL: usize = 8;

@@ -46,11 +46,12 @@ struct Stateful {
 }
 
 impl Stateful {
-    fn deploy(stage: &Stage) -> Stateful {
+    fn deploy(stage: &Stage, workers: usize) -> Stateful {
         let windows = Observer::subscribe(BROKER, "e2e-windows", "state/windows", 1);
         let pairs = Observer::subscribe(BROKER, "e2e-pairs", "state/pairs", 1);
         let sums = sums::program("mqtt_1", "state/readings", "state/windows");
-        let pipelines = json!([{"name": "windows", "source": sums}, {"name": "pairs", "source": PAIRS}]);
+        let pipelines = [("windows", &*sums), ("pairs", PAIRS)]
+            .map(|(name, source)| json!({"name": name, "source": source, "workers": workers}));
         let decider = stage.decider(1);
         let group = json!({"name": "stateful", "pipelines": pipelines});
         let answer = stage.calls.coordinator(decider).post("/api/v1/cluster/pipeline-groups", &group);
@@ -106,7 +107,7 @@ impl Stateful {
 }
 
 pub(super) fn workers_killed(run: &mut Run) -> String {
-    let mut stateful = Stateful::deploy(&run.stage);
+    let mut stateful = Stateful::deploy(&run.stage, 1);
     let stage = &mut run.stage;
     thread::scope(|scope| {
         let workers = stateful.places(stage);
@@ -131,7 +132,7 @@ pub(super) fn workers_killed(run: &mut Run) -> String {
 }
 
 pub(super) fn everything_killed(run: &mut Run) -> String {
-    let mut stateful = Stateful::deploy(&run.stage);
+    let mut stateful = Stateful::deploy(&run.stage, 1);
     // In the middle of a window and of sequences.
     stateful.publish(READINGS / 2 + LATER);
     thread::sleep(SAVED);
@@ -143,4 +144,47 @@ pub(super) fn everything_killed(run: &mut Run) -> String {
     stateful.places(&run.stage);
     stateful.publish(READINGS + 1);
     stateful.judge(&run.stage)
+}
+
+/// Waits until the windows run on these many workers, for which `is_right` holds. Returns them, the primary first.
+fn spread_over(stage: &Stage, count: usize, is_right: impl Fn(&[String]) -> bool) -> Vec<String> {
+    let workers = || {
+        let group =
+            stage.calls.coordinator(stage.decider(1)).get("/api/v1/cluster/pipeline-groups/stateful").ok()?.json();
+        let placement = Some(&group["placements"][0]).filter(|placement| placement["status"] == "running")?;
+        let names = placement["spread"]["workers"].as_array()?.iter().filter_map(|of| of["worker_id"].as_str());
+        Some(names.map(String::from).collect::<Vec<_>>()).filter(|names| names.len() == count && is_right(names))
+    };
+    wait_until(&format!("the windows run on {count} workers"), PATIENCE, workers).0
+}
+
+pub(super) fn several_workers(run: &mut Run) -> String {
+    let mut stateful = Stateful::deploy(&run.stage, 4);
+    let (stage, phase) = (&mut run.stage, run.phase);
+    let mut under_load = |until: u64, fault: &mut dyn FnMut()| {
+        thread::scope(|scope| {
+            scope.spawn(|| stateful.publish(until));
+            thread::sleep(Duration::from_millis(1200));
+            fault();
+        });
+    };
+    let workers = spread_over(stage, 4, |_| true);
+    under_load(READINGS / 3, &mut || {
+        stage.note(phase, &format!("{} killed", workers[1]));
+        stage.docker.kill(&workers[1]);
+        spread_over(stage, 3, |now| !now.contains(&workers[1]));
+    });
+    let (one, other) = (&workers[2], &workers[3]);
+    under_load(READINGS * 2 / 3, &mut || {
+        stage.note(phase, &format!("{one} cut off from {other}"));
+        stage.docker.set_route(one, other, false);
+        spread_over(stage, 2, |now| !(now.contains(one) && now.contains(other)));
+    });
+    under_load(READINGS + 1, &mut || {
+        stage.docker.set_route(one, other, true);
+        stage.docker.start(&workers[1]);
+        spread_over(stage, 4, |_| true);
+    });
+    stage.wait_whole();
+    stateful.judge(stage)
 }

@@ -25,7 +25,7 @@ fn reading(key: &str, v: u64) -> Value {
 fn files_of_a_glob_are_shared_and_a_hot_key_is_named() {
     let append = |folder: &str, values: std::ops::Range<u64>| {
         for file in 0..4 {
-            let key = |v: u64| if v % 3 > 0 { "busy".into() } else { format!("k{}", v % 100) };
+            let key = |v: u64| if v.is_multiple_of(3) { format!("k{}", v % 100) } else { "busy".into() };
             let lines: String =
                 values.clone().filter(|v| v % 4 == file).map(|v| format!("{}\n", reading(&key(v), v))).collect();
             let file = std::fs::OpenOptions::new().create(true).append(true).open(format!("{folder}/in-{file}.jsonl"));

@@ -1,0 +1,269 @@
+//! The sequencer and the checkpoint assembly under random schedules and crashes, with models of the members.
+//!
+//! Every member reads one file of a merged source, and counts the records whose time it owns. Links delay messages at
+//! random. `RAROG_SCHEDULES` is the number of seeds.
+
+use super::assembly::{CheckpointAssembly, CheckpointPart};
+use super::sequencer::{
+    ChunkOrder, ChunkRequest, InputProgress, MemberStatus, Sequencer, SequencerInput, TicketContent,
+};
+use super::shares::{ShareProgress, SourceReport};
+use super::units::{InputUnits, UnitReader};
+use crate::checkpoint::simulation::world::ScheduleRandom;
+use crate::checkpoint::{CompletedState, FileProgress, LivePosition, SourcePosition};
+use rarog_dataflow::batch::IdleClock;
+use rarog_dataflow::clock::NEVER;
+use rarog_dataflow::snapshot::{OperatorState, OperatorStates};
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Instant;
+
+const RECORDS: usize = 20;
+const MAX_STEPS: usize = 100_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Defect {
+    /// A position includes the input that still waits for its ticket.
+    CountsRequestedInput,
+    /// A checkpoint is committed without the part of the last member.
+    OmitsPart,
+    AcknowledgesAtBarrier,
+    /// A chunk moves the source's clock regardless of the other members.
+    IgnoresClockRange,
+    /// A member carries out its orders in another order.
+    ReordersOrders,
+}
+
+enum Upward {
+    Sequencer(SequencerInput),
+    Part(u64, CheckpointPart),
+}
+
+#[derive(Default)]
+struct ModelMember {
+    /// The numbers of records that it has requested tickets for, and cut.
+    requested: usize,
+    cut: usize,
+    has_reported_end: bool,
+    /// The next chunk to process, and its state before that.
+    next_chunk: u64,
+    count: u8,
+    inbox: VecDeque<ChunkOrder>,
+    outbox: VecDeque<Upward>,
+}
+
+#[derive(Clone, Copy)]
+struct ModelChunk {
+    record: Option<i64>,
+    clock: i64,
+    is_barrier: bool,
+}
+
+/// What outlives a crash.
+#[derive(Clone, Default)]
+struct Durable {
+    /// By member.
+    files: Vec<Vec<i64>>,
+    acknowledged: Vec<usize>,
+    /// The last committed checkpoint: its next chunk, and the position and state of each member.
+    checkpoint: (u64, Vec<(usize, u8)>),
+}
+
+struct Run<'d> {
+    durable: &'d mut Durable,
+    defect: Option<Defect>,
+    members: Vec<ModelMember>,
+    sequencer: Sequencer,
+    assembly: CheckpointAssembly,
+    units: InputUnits,
+    chunks: BTreeMap<u64, ModelChunk>,
+    /// The last chunk, once it is cut.
+    last: Option<u64>,
+}
+
+impl Run<'_> {
+    fn resume(durable: &mut Durable, defect: Option<Defect>) -> Result<Run<'_>, String> {
+        let (first, parts) = durable.checkpoint.clone();
+        if parts.iter().zip(&durable.acknowledged).any(|((position, _), acknowledged)| position < acknowledged) {
+            return Err("acknowledged input is not in the checkpoint".into());
+        }
+        let member = |&(cut, count): &(usize, u8)| {
+            let mut member = ModelMember { requested: cut, cut, count, next_chunk: first, ..ModelMember::default() };
+            member.request(Vec::new(), ShareProgress::Reading);
+            member
+        };
+        let mut units = InputUnits::default();
+        (units.members, units.sources) =
+            (parts.len() - usize::from(defect == Some(Defect::OmitsPart)), vec![UnitReader::All]);
+        let (members, sequencer) =
+            (parts.iter().map(member).collect(), Sequencer::new(parts.len(), [true].into_iter(), first, 6));
+        let (assembly, chunks) = Default::default();
+        Ok(Run { durable, defect, members, sequencer, assembly, units, chunks, last: None })
+    }
+
+    fn step(&mut self, random: &mut ScheduleRandom, now: Instant) -> Result<(), String> {
+        let index = random.below(self.members.len());
+        match random.below(20) {
+            0 => self.sequencer.step(0, SequencerInput::Barrier, 0, now),
+            1 => self.sequencer.tick(0, now),
+            2..=4 => self.members[index].read(),
+            5..=9 => self.obey(index),
+            10..=13 => self.process(index)?,
+            _ => match self.members[index].outbox.pop_front() {
+                Some(Upward::Sequencer(input)) => self.sequencer.step(index, input, 0, now),
+                Some(Upward::Part(chunk, part)) if index < self.units.members => self.assemble(chunk, index, part)?,
+                _ => {}
+            },
+        }
+        for (to, order) in std::mem::take(&mut self.sequencer.orders) {
+            if let (0, ChunkOrder::Barrier(chunk)) = (to, &order) {
+                self.assembly.begin(*chunk);
+            }
+            self.members[to].inbox.push_back(order);
+        }
+        Ok(())
+    }
+
+    fn obey(&mut self, index: usize) {
+        let (member, has) = (&mut self.members[index], |defect| self.defect == Some(defect));
+        match if has(Defect::ReordersOrders) { member.inbox.pop_back() } else { member.inbox.pop_front() } {
+            Some(ChunkOrder::Cut(ticket)) => {
+                let mut chunk = ModelChunk { record: None, clock: NEVER, is_barrier: false };
+                match ticket.content {
+                    TicketContent::Input => {
+                        let time = self.durable.files[index][member.cut];
+                        member.cut += 1;
+                        member.tell(SequencerInput::Reached { source: 0, clock: time, records: 1 });
+                        let clock = if has(Defect::IgnoresClockRange) { time - 1 } else { ticket.clocks.apply(time) };
+                        (chunk.record, chunk.clock) = (Some(time), clock);
+                    }
+                    TicketContent::Clock(clock) => chunk.clock = clock,
+                    TicketContent::Time => {}
+                    TicketContent::Barrier => chunk.is_barrier = true,
+                    TicketContent::Last { .. } => (chunk.is_barrier, self.last) = (true, Some(ticket.seq)),
+                }
+                assert!(self.chunks.insert(ticket.seq, chunk).is_none(), "a number is given once");
+            }
+            Some(ChunkOrder::Barrier(chunk)) => {
+                let offset = if has(Defect::CountsRequestedInput) { member.requested } else { member.cut };
+                if has(Defect::AcknowledgesAtBarrier) {
+                    self.durable.acknowledged[index] = offset;
+                }
+                let files =
+                    vec![FileProgress { inode: index as u64, offset: offset as u64, ..FileProgress::default() }];
+                let position = LivePosition {
+                    sources: vec![SourcePosition { files, ..SourcePosition::default() }],
+                    ..LivePosition::default()
+                };
+                member.outbox.push_back(Upward::Part(chunk, CheckpointPart::Position(position, Vec::new())));
+            }
+            _ => {}
+        }
+    }
+
+    fn process(&mut self, index: usize) -> Result<(), String> {
+        let (count, member) = (self.members.len(), &mut self.members[index]);
+        let Some(chunk) = self.chunks.get(&member.next_chunk) else { return Ok(()) };
+        if let Some(time) = chunk.record {
+            // A file that is read alone has the clock of its own records.
+            let clock = self.chunks.range(..member.next_chunk).map(|(_, earlier)| earlier.clock).max();
+            if Some(time) < clock {
+                return Err(format!("the record at {time} is behind the clock"));
+            }
+            member.count += u8::from(time as usize % count == index);
+        }
+        if chunk.is_barrier {
+            let bins = [(index as u8, vec![member.count])].into();
+            let states = OperatorStates::from([(0, OperatorState { bins, ..OperatorState::default() })]);
+            let part = match index {
+                0 => CheckpointPart::OwnState(Box::new(CompletedState { states, ..CompletedState::default() })),
+                _ => CheckpointPart::State(states, Default::default()),
+            };
+            member.outbox.push_back(Upward::Part(member.next_chunk, part));
+        }
+        member.tell(SequencerInput::Completed(member.next_chunk));
+        member.next_chunk += 1;
+        Ok(())
+    }
+
+    /// Commits a checkpoint that is complete, and releases its input.
+    fn assemble(&mut self, chunk: u64, from: usize, part: CheckpointPart) -> Result<(), String> {
+        let Some((position, state)) = self.assembly.add((chunk, from), part, &self.units) else { return Ok(()) };
+        let part = |member: usize| {
+            let file = position.sources[0].files.iter().find(|file| file.inode == member as u64);
+            (
+                file.map_or(0, |file| file.offset as usize),
+                state.states[&0].bins.get(&(member as u8)).map_or(0, |bin| bin[0]),
+            )
+        };
+        let parts: Vec<(usize, u8)> = (0..self.members.len()).map(part).collect();
+        let (read, counted) = parts.iter().fold((0, 0), |sum, part| (sum.0 + part.0, sum.1 + usize::from(part.1)));
+        if read != counted {
+            return Err(format!("a checkpoint has {counted} of {read} records"));
+        }
+        if chunk >= self.durable.checkpoint.0 {
+            self.durable.acknowledged.iter_mut().zip(&parts).for_each(|(known, part)| *known = part.0.max(*known));
+            self.durable.checkpoint = (chunk + 1, parts);
+        }
+        Ok(())
+    }
+}
+
+impl ModelMember {
+    fn tell(&mut self, input: SequencerInput) {
+        self.outbox.push_back(Upward::Sequencer(input));
+    }
+
+    fn request(&mut self, sources: Vec<u32>, progress: ShareProgress) {
+        let reports = vec![Some(SourceReport { mark: IdleClock::Active, clock: None, progress, backlog_end: None })];
+        self.tell(SequencerInput::Request(ChunkRequest {
+            records: sources.len(),
+            sources,
+            reports,
+            is_loading: false,
+        }));
+    }
+
+    fn read(&mut self) {
+        if self.requested < RECORDS.min(self.cut + 2) {
+            self.requested += 1;
+            self.request(vec![0], ShareProgress::Reading);
+        } else if self.cut == RECORDS && !std::mem::replace(&mut self.has_reported_end, true) {
+            self.request(Vec::new(), ShareProgress::Exhausted);
+            self.tell(SequencerInput::Status(MemberStatus { input: InputProgress::Ended, ..MemberStatus::default() }));
+        }
+    }
+}
+
+fn play(seed: u64, defect: Option<Defect>) -> Result<(), String> {
+    let (mut random, now) = (ScheduleRandom(seed), Instant::now());
+    let members = 2 + random.below(3);
+    let mut file = |_| (0..RECORDS).scan(0, |time, _| (*time += random.below(9) as i64, Some(*time)).1).collect();
+    let files = (0..members).map(&mut file).collect();
+    let mut durable = Durable { files, acknowledged: vec![0; members], checkpoint: (0, vec![(0, 0); members]) };
+    for crashes in (0..4).rev() {
+        let steps = if crashes > 0 { random.below(600) } else { MAX_STEPS };
+        let mut run = Run::resume(&mut durable, defect)?;
+        for _ in 0..steps {
+            run.step(&mut random, now)?;
+            if run.last.is_some_and(|last| run.durable.checkpoint.0 > last) {
+                let is_whole = run.durable.acknowledged.iter().all(|count| *count == RECORDS);
+                return if is_whole { Ok(()) } else { Err("it has ended early".into()) };
+            }
+        }
+    }
+    Err("it does not end".into())
+}
+
+#[test]
+fn checkpoints_and_clocks_are_consistent_under_any_schedule() {
+    let seeds = std::env::var("RAROG_SCHEDULES").map_or(300, |count| count.parse().expect("it is a number"));
+    (0..seeds).for_each(|seed| assert_eq!(play(seed, None), Ok(()), "seed {seed}"));
+}
+
+#[test]
+fn planted_defects_are_found() {
+    use Defect::*;
+    for defect in [CountsRequestedInput, OmitsPart, AcknowledgesAtBarrier, IgnoresClockRange, ReordersOrders] {
+        assert!((0..20).any(|seed| play(seed, Some(defect)).is_err()), "{defect:?}");
+    }
+}
