@@ -90,3 +90,16 @@ fn what_is_wrong_in_a_file_is_said_with_its_line() {
     place.rarog("project", &["config", "show", "coordinator"], &[]).exits(2).says(&["'many'"]);
     place.rarog("project", &["ls", "--config", "none.toml"], &[]).exits(2).says(&["none.toml", "no such file"]);
 }
+
+#[test]
+fn workers_for_all_commands_means_threads_of_run() {
+    let place = Place::new("workers", "[all]\nworkers = 3\n", "");
+    let value = |command: &[&str], option: &str| {
+        let shown = place.rarog("project", &[&["config", "show"], command].concat(), &[]).exits(0).stdout;
+        let row = shown.lines().map(|line| line.split_whitespace().collect::<Vec<_>>()).find(|row| row[0] == option);
+        row.map(|row| row[1].to_owned())
+    };
+    assert_eq!(value(&["run", "p.vpl"], "threads").as_deref(), Some("3"));
+    assert_eq!(value(&["deploy", "p.vpl"], "workers").as_deref(), Some("-"));
+    assert_eq!(value(&["rescale", "p", "--replicas", "2"], "workers").as_deref(), Some("-"));
+}

@@ -250,7 +250,7 @@ fn usage_errors_say_what_would_be_right() {
     rarog(&["rnu", HOT]).exits(2).says(&["rnu", "'run'"]);
     rarog(&["run"]).exits(2).says(&["PROGRAM"]);
     rarog(&["run", HOT, "--inptu", "x"]).exits(2).says(&["--input"]);
-    rarog(&["run", HOT, "--input", READINGS, "--workers", "0"]).exits(2).says(&["--workers"]);
+    rarog(&["run", HOT, "--input", READINGS, "--workers", "0"]).exits(2).says(&["--threads"]);
     rarog(&["run", HOT, "--input", READINGS, "--output", "xml"]).exits(2).says(&["jsonl", "pretty", "none"]);
     rarog(&["run", HOT, "--connect-timeout", "5"]).exits(2).says(&["5s"]);
     rarog(&["run", HOT, VISITS, "--input", "-"]).exits(2).says(&["standard input"]);

@@ -105,7 +105,9 @@ fn groups(list: &str) -> Vec<Value> {
         let mut known = ["id", "name", "revision", "sources", "pipelines"].map(|name| group[name].clone());
         // Newer versions say more of each.
         for pipeline in known[4].as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
-            pipeline.retain(|name, _| !matches!(&name[..], "state" | "checkpoint_interval" | "max_state"));
+            pipeline.retain(|name, _| {
+                !matches!(&name[..], "state" | "checkpoint_interval" | "max_state" | "workers" | "threads")
+            });
         }
         [Value::from(known.to_vec()), placements.into()].to_vec().into()
     })

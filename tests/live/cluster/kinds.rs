@@ -217,3 +217,16 @@ fn every_kind_of_state_is_divided_among_more_replicas_and_fewer() {
         }
     });
 }
+
+#[test]
+fn every_kind_of_state_is_divided_among_workers_and_threads() {
+    Comparison::start(&KINDS).disturb(FEW / 2.0, |cluster| {
+        for (at, (workers, threads)) in [(3, 1), (2, 2)].into_iter().enumerate() {
+            let group = group(&KINDS, json!({"workers": workers, "threads": threads}));
+            let answer =
+                cluster.coordinator(0).put("/api/v1/cluster/pipeline-groups/kinds", &group).expect("it answers");
+            assert_eq!(answer.status, 200, "{answer}");
+            StateFault::Death.strike(cluster, at, &KINDS.map(|(kind, _)| kind));
+        }
+    });
+}

@@ -42,7 +42,7 @@ fn groups_of_0_1_0_get_default_settings() {
     });
     let parsed = round_trip::<GroupView>(&group);
     let pipeline = &mut group["pipelines"][0];
-    pipeline["state"] = "checkpointed".into();
+    (pipeline["state"], pipeline["workers"], pipeline["threads"]) = ("checkpointed".into(), 1.into(), 1.into());
     (pipeline["checkpoint_interval"], pipeline["max_state"]) = (Value::Null, Value::Null);
     assert_eq!(parsed, group);
 }

@@ -1,7 +1,11 @@
 //! `RAROG_KILLS` is the number of faults in a row, 6 by default, and `RAROG_PIPELINE_WORKERS` that of workers, 3 by default.
 
 use super::scene::Scene;
-use rarog_mqtt_tests::cluster::Layout;
+use crate::live::cluster::commands::rarog;
+use crate::live::cluster::scene::{name, running, under_load};
+use crate::live::cluster::{PATIENCE, assert_exact};
+use rarog_mqtt_tests::cluster::{Cluster, Layout};
+use std::time::Duration;
 
 fn setting(variable: &str, default: usize) -> usize {
     std::env::var(variable).map_or(default, |text| text.parse().expect("it is a number"))
@@ -44,4 +48,15 @@ fn it_runs_without_coordinators() {
     scene.cluster.coordinators[0].kill();
     (0..3).for_each(|_| scene.wait_for_progress());
     assert_eq!(scene.judge(), 0);
+}
+
+#[test]
+fn stateless_pipeline_loses_nothing_with_its_reader() {
+    let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0]), &[1]);
+    rarog(&cluster, &["rescale", &name(1), "--workers", "2", "--wait"]);
+    let secondary = 1 - cluster.worker(&cluster.wait_placed(0, &name(1), "", PATIENCE).0);
+    let (kill, launch) =
+        (|of: &mut Cluster| of.workers[secondary].kill(), |of: &mut Cluster| of.workers[secondary].launch());
+    under_load(&mut load, &[1], Duration::from_secs(6), &mut cluster, kill, launch);
+    assert_exact(&load, "a secondary killed");
 }

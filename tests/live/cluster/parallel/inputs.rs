@@ -1,8 +1,9 @@
-//! Globs, injected events, backups and skewed keys on several workers.
+//! Globs, injected and untimed events, backups and skewed keys on several workers.
 
 use crate::live::cluster::PATIENCE;
 use crate::live::cluster::commands::rarog;
 use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_or_tell};
+use rarog_mqtt_tests::{Observer, Publisher, Seen};
 use serde_json::{Value, json};
 use std::io::Write;
 
@@ -81,4 +82,48 @@ fn injected_events_get_all_outputs_and_backups_restore() {
     rarog(&cluster, &["rescale", "p", "--workers", "2", "--threads", "2", "--wait"]);
     rarog(&cluster, &["restore", "p", &backup]);
     assert_eq!(inject(100), [Some(101); 20]);
+}
+
+const UNTIMED: &str = r#"
+stream Opened = Open.from(mqtt_1, topic: "open")
+stream Closed = Close.from(mqtt_1, topic: "close")
+stream Counts = Opened.partition_by(k).window(300ms).aggregate(k: k, n: count()).to(mqtt_1, topic: "out/counts")
+stream Forgotten = Opened as o -> not Closed where k == o.k .within(3s).partition_by(k).emit(k: o.k).to(mqtt_1, topic: "out/forgotten")
+stream Totals = Closed.partition_by(k).window(2).aggregate(k: k, n: count()).to(mqtt_1, topic: "out/totals")
+stream Beats = timer(200ms).emit(tick).to(mqtt_1, topic: "out/beats")
+"#;
+
+#[test]
+fn wall_clock_drives_untimed_events_and_memory_state_is_rescaled() {
+    let cluster = Cluster::start(&Layout::independent(1, &[0, 0, 0]).patient());
+    cluster.wait_for_workers(0, 3, PATIENCE);
+    assert_eq!(cluster.register_connector(0, 1).status, 201);
+    let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out/#", 1);
+    let group = json!({"name": "p", "pipelines": [{"name": "p", "source": UNTIMED, "workers": 3, "state": "memory"}]});
+    let answer = cluster.post_decided(0, "/api/v1/cluster/pipeline-groups", &group);
+    assert_eq!(answer.status, 201, "{answer}");
+    cluster.wait_placed(0, "p", "", PATIENCE);
+    let mut publisher = Publisher::connect(&cluster.broker.uri(), "doors");
+    let mut publish = |topic: &str, keys: std::ops::Range<u64>| {
+        keys.for_each(|k| publisher.publish(topic, 1, json!({"k": k}).to_string()))
+    };
+    let assert_keys = |topic: &str, keys: std::ops::Range<u64>| {
+        let of_topic = |seen: &[Seen]| {
+            let mut keys: Vec<u64> =
+                seen.iter().filter(|of| *of.topic == *topic).filter_map(|of| of.json()["k"].as_u64()).collect();
+            keys.sort_unstable();
+            keys
+        };
+        observer.wait_until(PATIENCE, |seen| of_topic(seen).len() >= keys.clone().count());
+        assert_eq!(of_topic(&observer.seen()), Vec::from_iter(keys), "{topic}\n{}", cluster.logs());
+    };
+    publish("open", 0..20);
+    assert_keys("out/counts", 0..20);
+    publish("close", 0..10);
+    assert_keys("out/forgotten", 10..20);
+    rarog(&cluster, &["rescale", "p", "--workers", "2", "--wait"]);
+    publish("close", 0..10);
+    assert_keys("out/totals", 0..10);
+    let ticks: Vec<u64> = observer.seen().iter().filter_map(|of| of.json()["tick"].as_u64()).collect();
+    assert!(ticks.len() > 10 && ticks.iter().copied().eq(0..ticks.len() as u64), "{ticks:?}");
 }

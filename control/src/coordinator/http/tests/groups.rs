@@ -191,6 +191,7 @@ async fn one_pipeline_gets_more_replicas() {
         json!({
             "name": name, "replicas": replicas, "partition_key": key, "worker_affinity": "worker-2", "stateful": false,
             "connectors": ["mqtt_1"], "state": "checkpointed", "checkpoint_interval": null, "max_state": null,
+            "workers": 1, "threads": 1,
         })
     };
     assert_eq!(answer.body["pipelines"], json!([wanted("a", 1, json!(null)), wanted("b", 3, json!("sensor_id"))]));
