@@ -128,7 +128,23 @@ fn is_built(expr: &Expr) -> bool {
         Expr::Convert(ty, _) => !is_simple(ty) && *ty != Type::Any,
         Expr::Call(function, _) => matches!(
             function,
-            Reverse | Push | Pop | Sort | Unique | Set | Keys | Values | RangeFn | MapFn | FilterFn | Split
+            Reverse
+                | Push
+                | Pop
+                | Sort
+                | Unique
+                | Set
+                | Keys
+                | Values
+                | RangeFn
+                | MapFn
+                | FilterFn
+                | Split
+                | ExtractAll
+                | ParseJson
+                | FromBase64
+                | FromHex
+                | Unpack
         ),
         _ => false,
     }
@@ -173,7 +189,7 @@ impl Summary {
         let mut rewrites = 0;
         while let Some(expr) = exprs.pop() {
             summary.builds |= is_built(expr);
-            rewrites += usize::from(matches!(expr, Expr::Call(Builtin::Replace | Builtin::Join | Builtin::Concat, _)));
+            rewrites += usize::from(matches!(expr, Expr::Call(function, _) if lengthens_text(*function)));
             match expr {
                 // A block's statements are not looked at.
                 Expr::Apply(..) => summary.loops = true,
@@ -186,6 +202,11 @@ impl Summary {
         summary.loops |= rewrites > REWRITES;
         summary
     }
+}
+
+fn lengthens_text(function: Builtin) -> bool {
+    use Builtin::*;
+    matches!(function, Replace | Join | Concat | ReplaceMatches | FormatTime | ToJson | ToBase64 | ToHex)
 }
 
 /// Is it a function that applies a lambda to elements?

@@ -71,7 +71,8 @@ fn scan(line: &[u8], in_comment: &mut bool) -> bool {
             }
             quote @ (b'"' | b'\'') => {
                 has_code = true;
-                at = after_string(line, at + 1, quote);
+                let word = line[..at].iter().rev().take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_');
+                at = after_string(line, at + 1, quote, word.eq(b"r"));
             }
             byte => {
                 has_code |= !matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
@@ -82,9 +83,9 @@ fn scan(line: &[u8], in_comment: &mut bool) -> bool {
     has_code
 }
 
-fn after_string(line: &[u8], mut at: usize, quote: u8) -> usize {
+fn after_string(line: &[u8], mut at: usize, quote: u8, is_raw: bool) -> usize {
     while at < line.len() && line[at] != quote {
-        at += if line[at] == b'\\' { 2 } else { 1 };
+        at += if line[at] == b'\\' && !is_raw { 2 } else { 1 };
     }
     at + 1
 }

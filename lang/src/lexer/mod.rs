@@ -50,6 +50,7 @@ impl Lexer<'_> {
                 b'/' if self.peek(1) == Some(b'*') => self.skip_block_comment(),
                 b'"' | b'\'' => self.string(),
                 b'f' if template::starts(&self.text[self.pos..]) => self.template(),
+                b'r' if quoted::starts_raw(&self.text.as_bytes()[self.pos..]) => self.string(),
                 b'@' => self.time(),
                 b'0'..=b'9' => self.number(),
                 b'A'..=b'Z' | b'a'..=b'z' | b'_' => self.word(),
@@ -124,7 +125,7 @@ impl Lexer<'_> {
             }
         }
         if !quoted.closed {
-            let quote = &self.text[self.pos..self.pos + 1];
+            let quote = &self.text[self.pos..].trim_start_matches('r')[..1];
             let help = format!("end it with {quote} on the same line; \\n stands for a line break");
             self.report("E0102", self.pos, self.pos + 1, "unterminated string".into(), &help);
         }

@@ -51,10 +51,18 @@ pub fn scan(text: &str) -> (usize, Result<TokenKind, NumberError>) {
     if tail.is_empty() {
         return (end, check(kind, &text[..end]));
     }
+    if hex_digits(&text[..stop]).is_some() {
+        return (stop, check(TokenKind::Int, &text[..stop]));
+    }
     if kind == TokenKind::Int && unit_ns(tail).is_some() {
         return (stop, duration(&text[..stop]).map(|_| TokenKind::Duration));
     }
     (stop, Err(malformed(&text[..stop], kind, tail)))
+}
+
+fn hex_digits(text: &str) -> Option<&str> {
+    let digits = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X"))?;
+    (!digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(digits)
 }
 
 fn check(kind: TokenKind, text: &str) -> Result<TokenKind, NumberError> {
@@ -81,7 +89,7 @@ fn malformed(text: &str, kind: TokenKind, tail: &str) -> NumberError {
         });
     }
     if text.starts_with('0') && tail.starts_with(['x', 'X', 'b', 'B', 'o', 'O']) {
-        return number("only decimal numbers are supported");
+        return number("numbers are decimal, or hexadecimal as in 0xff");
     }
     let several = tail.bytes().any(|byte| byte.is_ascii_digit());
     NumberError {
@@ -96,7 +104,8 @@ fn malformed(text: &str, kind: TokenKind, tail: &str) -> NumberError {
 
 /// The value of an INT token, up to 2^63; the lexer sees to it that 2^63 stands behind `-`.
 pub fn int(text: &str) -> Result<u64, NumberError> {
-    text.parse().ok().filter(|value| *value <= 1 << 63).ok_or_else(|| int_out_of_range(text))
+    let value = hex_digits(text).map_or_else(|| text.parse(), |digits| u64::from_str_radix(digits, 16));
+    value.ok().filter(|value| *value <= 1 << 63).ok_or_else(|| int_out_of_range(text))
 }
 
 /// E0103 for an integer that has no i64.
@@ -164,7 +173,9 @@ mod tests {
             ("5sec", 4, Err("E0104")),
             ("1h30m", 5, Err("E0104")),
             ("1.5s", 4, Err("E0103")),
-            ("0x1F", 4, Err("E0103")),
+            ("0x1F", 4, Ok(TokenKind::Int)),
+            ("0x1G", 4, Err("E0103")),
+            ("0x8000000000000001", 18, Err("E0103")),
             ("1_000", 5, Err("E0103")),
             ("1e", 2, Err("E0103")),
             ("1e+", 2, Err("E0103")),

@@ -15,16 +15,22 @@ pub struct QuotedText {
     pub bad_escapes: Vec<Range<usize>>,
 }
 
-/// Reads the string at the beginning of `text`, which begins with a quote.
+/// Returns whether `text` begins with a raw string, which has no escapes.
+pub fn starts_raw(text: &[u8]) -> bool {
+    matches!(text, [b'r', b'"' | b'\'', ..])
+}
+
+/// Reads the string at the beginning of `text`, which begins with a quote or a raw string.
 pub fn scan(text: &str) -> QuotedText {
     let bytes = text.as_bytes();
-    let quote = bytes[0];
-    let mut found = QuotedText { end: 1, closed: false, bad_escapes: Vec::new() };
+    let is_raw = starts_raw(bytes);
+    let quote = bytes[usize::from(is_raw)];
+    let mut found = QuotedText { end: 1 + usize::from(is_raw), closed: false, bad_escapes: Vec::new() };
     while let Some(&byte) = bytes.get(found.end) {
         match byte {
             b'\n' => break,
             b'\r' if bytes.get(found.end + 1) == Some(&b'\n') => break,
-            b'\\' => match escape(&text[found.end..]) {
+            b'\\' if !is_raw => match escape(&text[found.end..]) {
                 Escape::Char(_, length) => found.end += length,
                 Escape::Bad(length) => {
                     found.bad_escapes.push(found.end..found.end + length);
@@ -44,6 +50,9 @@ pub fn scan(text: &str) -> QuotedText {
 
 /// The value of a STR token, quotes included; an escape that means nothing stands for itself.
 pub fn value(text: &str) -> String {
+    if starts_raw(text.as_bytes()) {
+        return text[2..(text.len() - 1).max(2)].into();
+    }
     let inner = &text[1..text.len().saturating_sub(1).max(1)];
     let mut value = String::with_capacity(inner.len());
     let mut rest = inner;

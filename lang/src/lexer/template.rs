@@ -88,6 +88,9 @@ fn expression_length(text: &str, depth: u32) -> Option<usize> {
                 1
             }
             b'"' | b'\'' => Some(quoted::scan(&text[at..])).filter(|string| string.closed)?.end,
+            b'r' if quoted::starts_raw(&bytes[at..]) => {
+                Some(quoted::scan(&text[at..])).filter(|string| string.closed)?.end
+            }
             b'f' if starts(&text[at..]) && depth == NESTING_LEVELS => return None,
             b'f' if starts(&text[at..]) => scan_nested(&text[at..], depth + 1).ok()?.1,
             // The whole word, so that a final `f` does not start a template.

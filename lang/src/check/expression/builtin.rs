@@ -25,6 +25,11 @@ pub(super) enum Ask {
     ToInt,
     ToFloat,
     StrOrInt,
+    Time,
+    /// A string or an array of bytes.
+    Bytes,
+    /// A group of a regular expression, by number or name.
+    Group,
     /// `x => e`
     Lambda,
 }
@@ -50,6 +55,9 @@ impl Ask {
             Ask::ToInt => "a number, bool, timestamp or str",
             Ask::ToFloat => "a number, bool or str",
             Ask::StrOrInt => "a str or int (milliseconds)",
+            Ask::Time => "a timestamp",
+            Ask::Bytes => "a str or an array of bytes",
+            Ask::Group => "the number or name of a group",
             Ask::Lambda => "a function x => …",
         }
     }
@@ -71,7 +79,9 @@ impl Ask {
             Ask::Collection => matches!(ty, Array(_) | Map(..) | Record(..)),
             Ask::Container => matches!(ty, Str | Array(_) | Map(..) | Record(..)),
             Ask::Map => matches!(ty, Map(..) | Record(..)),
-            Ask::IntOrStr | Ask::StrOrInt => matches!(ty, Int | Str),
+            Ask::IntOrStr | Ask::StrOrInt | Ask::Group => matches!(ty, Int | Str),
+            Ask::Time => matches!(ty, Time),
+            Ask::Bytes => matches!(ty, Str) || matches!(ty, Array(element) if Ask::Int.accepts(element)),
             Ask::Duration => matches!(ty, Duration),
             Ask::DurationOrTime => matches!(ty, Duration | Time),
             Ask::Comparable => matches!(ty, Int | Float | Str | Time | Duration),
@@ -92,6 +102,9 @@ enum Gives {
     Time,
     Strs,
     Ints,
+    Any,
+    /// An array of unknown elements.
+    Array,
     /// As the first argument.
     Same,
     /// `**`
@@ -123,6 +136,8 @@ pub(super) struct Signature {
     params: &'static [(&'static str, Ask)],
     required: usize,
     more: bool,
+    /// Whether the last parameter is optional, and may be given by name.
+    has_option: bool,
     gives: Gives,
 }
 
@@ -132,11 +147,16 @@ const fn of(
     params: &'static [(&'static str, Ask)],
     gives: Gives,
 ) -> Signature {
-    Signature { names, builtin, params, required: params.len(), more: false, gives }
+    Signature { names, builtin, params, required: params.len(), more: false, has_option: false, gives }
 }
 
 const fn optional(mut signature: Signature, required: usize) -> Signature {
     signature.required = required;
+    signature
+}
+
+const fn with_option(mut signature: Signature) -> Signature {
+    (signature.required, signature.has_option) = (signature.required - 1, true);
     signature
 }
 
@@ -152,6 +172,13 @@ const TEXT: &[(&str, Ask)] = &[("s", Ask::Str)];
 const TWO_TEXTS: &[(&str, Ask)] = &[("s", Ask::Str), ("p", Ask::Str)];
 const COMPARED: &[(&str, Ask)] = &[("a", Ask::Comparable), ("b", Ask::Comparable)];
 const EACH: &[(&str, Ask)] = &[("array", Ask::Array), ("f", Ask::Lambda)];
+const BYTES: &[(&str, Ask)] = &[("bytes", Ask::Bytes)];
+const ZONE: (&str, Ask) = ("time_zone", Ask::Str);
+const IN_ZONE: &[(&str, Ask)] = &[("t", Ask::Time), ZONE];
+const EXTRACTED: &[(&str, Ask)] = &[("s", Ask::Str), ("p", Ask::Str), ("group", Ask::Group)];
+const PADDED: &[(&str, Ask)] = &[("s", Ask::Str), ("width", Ask::Int), ("fill", Ask::Str)];
+const LAT: (&str, Ask) = ("lat", Ask::Number);
+const LON: (&str, Ask) = ("lon", Ask::Number);
 
 const SIGNATURES: &[Signature] = &[
     of(&["abs"], Builtin::Abs, &[("n", Ask::NumberOrDuration)], Gives::Same),
@@ -208,7 +235,7 @@ const SIGNATURES: &[Signature] = &[
     of(&["join"], Builtin::Join, &[("array", Ask::Array), ("sep", Ask::Str)], Gives::Str),
     repeated(of(&["concat"], Builtin::Concat, ANY, Gives::Str)),
     of(&["to_string"], Builtin::ToString, ANY, Gives::Str),
-    of(&["to_int"], Builtin::ToInt, &[("x", Ask::ToInt)], Gives::Int),
+    with_option(of(&["to_int"], Builtin::ToInt, &[("x", Ask::ToInt), ("base", Ask::Int)], Gives::Int)),
     of(&["to_float"], Builtin::ToFloat, &[("x", Ask::ToFloat)], Gives::Float),
     of(&["to_timestamp"], Builtin::ToTimestamp, &[("x", Ask::StrOrInt)], Gives::Time),
     of(&["seconds"], Builtin::Seconds, &[("d", Ask::Duration)], Gives::Float),
@@ -223,6 +250,44 @@ const SIGNATURES: &[Signature] = &[
     of(&["is_map"], Builtin::IsMap, ANY, Gives::Bool),
     repeated(of(&["coalesce"], Builtin::Coalesce, ANY, Gives::OneOf)),
     of(&["if_null"], Builtin::IfNull, &[("a", Ask::Any), ("b", Ask::Any)], Gives::OneOf),
+    with_option(of(&["year"], Builtin::Year, IN_ZONE, Gives::Int)),
+    with_option(of(&["month"], Builtin::Month, IN_ZONE, Gives::Int)),
+    with_option(of(&["day"], Builtin::Day, IN_ZONE, Gives::Int)),
+    with_option(of(&["weekday"], Builtin::Weekday, IN_ZONE, Gives::Int)),
+    with_option(of(&["hour"], Builtin::Hour, IN_ZONE, Gives::Int)),
+    with_option(of(&["minute"], Builtin::Minute, IN_ZONE, Gives::Int)),
+    with_option(of(&["second"], Builtin::Second, IN_ZONE, Gives::Int)),
+    with_option(of(&["format_time"], Builtin::FormatTime, &[("t", Ask::Time), ("format", Ask::Str), ZONE], Gives::Str)),
+    with_option(of(&["parse_time"], Builtin::ParseTime, &[("s", Ask::Str), ("format", Ask::Str), ZONE], Gives::Time)),
+    with_option(of(&["start_of"], Builtin::StartOf, &[("t", Ask::Time), ("unit", Ask::Str), ZONE], Gives::Time)),
+    of(&["matches"], Builtin::Matches, TWO_TEXTS, Gives::Bool),
+    with_option(of(&["extract"], Builtin::Extract, EXTRACTED, Gives::Str)),
+    with_option(of(&["extract_all"], Builtin::ExtractAll, EXTRACTED, Gives::Strs)),
+    of(
+        &["replace_matches"],
+        Builtin::ReplaceMatches,
+        &[("s", Ask::Str), ("p", Ask::Str), ("by", Ask::Str)],
+        Gives::Str,
+    ),
+    of(&["like"], Builtin::Like, TWO_TEXTS, Gives::Bool),
+    of(&["index_of"], Builtin::IndexOf, TWO_TEXTS, Gives::Int),
+    with_option(of(&["pad_left"], Builtin::PadLeft, PADDED, Gives::Str)),
+    with_option(of(&["pad_right"], Builtin::PadRight, PADDED, Gives::Str)),
+    of(&["sha256"], Builtin::Sha256, BYTES, Gives::Str),
+    of(&["parse_json"], Builtin::ParseJson, TEXT, Gives::Any),
+    of(&["to_json"], Builtin::ToJson, ANY, Gives::Str),
+    of(&["from_base64"], Builtin::FromBase64, TEXT, Gives::Ints),
+    of(&["from_hex"], Builtin::FromHex, TEXT, Gives::Ints),
+    of(&["to_base64"], Builtin::ToBase64, BYTES, Gives::Str),
+    of(&["to_hex"], Builtin::ToHex, BYTES, Gives::Str),
+    of(&["unpack"], Builtin::Unpack, &[("bytes", Ask::Array), ("format", Ask::Str)], Gives::Array),
+    of(&["asin"], Builtin::Asin, NUMBER, Gives::Float),
+    of(&["acos"], Builtin::Acos, NUMBER, Gives::Float),
+    of(&["atan"], Builtin::Atan, NUMBER, Gives::Float),
+    of(&["atan2"], Builtin::Atan2, &[("y", Ask::Number), ("x", Ask::Number)], Gives::Float),
+    of(&["distance"], Builtin::Distance, &[LAT, LON, ("lat2", Ask::Number), ("lon2", Ask::Number)], Gives::Float),
+    of(&["in_polygon"], Builtin::InPolygon, &[LAT, LON, ("corners", Ask::Array)], Gives::Bool),
+    of(&["in_network"], Builtin::InNetwork, &[("ip", Ask::Str), ("network", Ask::Str)], Gives::Bool),
 ];
 
 /// The function of this name.
@@ -243,10 +308,33 @@ pub(super) fn names<'n>() -> impl Iterator<Item = &'n str> {
 /// Name and numbers of arguments of each function that takes values only; three arguments stand for any number.
 #[cfg(test)]
 pub(in crate::check) fn signatures() -> impl Iterator<Item = (&'static str, std::ops::RangeInclusive<usize>)> {
-    SIGNATURES.iter().filter(|signature| !signature.takes_lambda()).map(|signature| {
-        let most = if signature.more { 3 } else { signature.params.len() };
-        (signature.names[0], signature.required..=most)
-    })
+    use Builtin::*;
+    // These give null for all but a few strings, or have too many combinations of arguments.
+    let is_special = |of: Builtin| {
+        matches!(
+            of,
+            ParseTime
+                | Sha256
+                | FromBase64
+                | ToBase64
+                | ToHex
+                | StartOf
+                | Matches
+                | Extract
+                | ExtractAll
+                | ReplaceMatches
+                | Unpack
+                | Distance
+                | InPolygon
+                | InNetwork
+        )
+    };
+    SIGNATURES.iter().filter(move |signature| !signature.takes_lambda() && !is_special(signature.builtin)).map(
+        |signature| {
+            let most = if signature.more { 3 } else { signature.params.len() - usize::from(signature.has_option) };
+            (signature.names[0], signature.required..=most)
+        },
+    )
 }
 
 impl Signature {
@@ -255,9 +343,23 @@ impl Signature {
         self.names.iter().all(|name| AggregateFn::named(name).is_none())
     }
 
-    /// `min(x)` and `max(x)` can only be meant as aggregates.
-    pub(super) fn is_aggregate_form(&self, found: usize) -> bool {
-        matches!(self.builtin, Builtin::Min | Builtin::Max) && found == 1
+    /// Returns what `min` or `max` means with so many arguments, if that is the extreme of an array.
+    pub(super) fn of_array(&self, found: usize) -> Option<Builtin> {
+        match (self.builtin, found) {
+            (Builtin::Min, 1) => Some(Builtin::MinOf),
+            (Builtin::Max, 1) => Some(Builtin::MaxOf),
+            _ => None,
+        }
+    }
+
+    /// Returns the name of the parameter that may be given by name.
+    pub(super) fn option(&self) -> Option<&'static str> {
+        self.params.last().filter(|_| self.has_option).map(|(name, _)| *name)
+    }
+
+    /// Returns whether so many arguments include one for each parameter.
+    pub(super) fn is_complete(&self, found: usize) -> bool {
+        found == self.params.len()
     }
 
     /// How many arguments are asked, if `found` are not right.
@@ -299,7 +401,11 @@ impl Signature {
         Ok(match self.gives {
             Gives::Bool => Type::Bool,
             Gives::Int if self.builtin == Builtin::Round && args.len() == 2 => Type::Float,
+            Gives::Int if self.builtin == Builtin::ToInt && args.len() == 2 && !Ask::Str.accepts(&first) => {
+                return Err(("x", "a str".into(), first));
+            }
             Gives::Int => Type::Int,
+            Gives::Any => Type::Any,
             Gives::Float => Type::Float,
             Gives::Str => Type::Str,
             Gives::Time => Type::Time,
@@ -333,7 +439,7 @@ impl Signature {
                 return Err(("x", format!("a value that a {} can contain", types::name(&first)), args[1].clone()));
             }
             Gives::Contains => Type::Bool,
-            Gives::Mapped => types::open_array(),
+            Gives::Mapped | Gives::Array => types::open_array(),
         })
     }
 
@@ -362,7 +468,7 @@ fn is_place_in(place: Option<&Type>, collection: &Type) -> bool {
 }
 
 /// The elements of an array, the values of a map.
-fn element(collection: Type) -> Type {
+pub(super) fn element(collection: Type) -> Type {
     match collection {
         Type::Array(element) => *element,
         Type::Map(_, value) => *value,

@@ -1,7 +1,7 @@
 //! Calls: a lambda bound by `let`; what the scope knows (aggregates, `prev`, …); user functions; built-in functions.
 
 use super::arguments::Parameters;
-use super::builtin::{self, Signature};
+use super::builtin::{self, Ask, Signature};
 use super::{Expressions, Global};
 use crate::ast::{Arg, AstExpr, ExprKind, Ident};
 use crate::check::declared::FnType;
@@ -9,7 +9,7 @@ use crate::check::scope::{Resolution, Scope, TypedExpr};
 use crate::check::types;
 use crate::diagnostic::Diagnostic;
 use crate::plan::MessageProperty;
-use crate::plan::{AggregateFn, Expr};
+use crate::plan::{AggregateFn, Builtin, Expr};
 use crate::span::Span;
 use crate::value::Type;
 use std::sync::Arc;
@@ -77,10 +77,9 @@ impl Expressions<'_> {
             self.refuse_call(self.property_outside(name, args), args, scope)
         } else if let Some(signature) = builtin::find(&name.name) {
             let found = args.len() + usize::from(receiver.is_some());
-            if signature.is_aggregate_form(found) {
-                self.refuse_call(self.aggregate_outside(name), args, scope)
-            } else {
-                self.call_builtin(signature, name, receiver, args, scope)
+            match signature.of_array(found) {
+                Some(function) => self.call_extreme_of_array(function, name, receiver, args, scope),
+                None => self.call_builtin(signature, name, receiver, args, scope),
             }
         } else if UNSUPPORTED.contains(&&*name.name) {
             let problem = Diagnostic::new("E0902", name.span, format!("function {} is not supported yet", name.name));
@@ -135,12 +134,31 @@ impl Expressions<'_> {
     fn aggregate_outside(&self, name: &Ident) -> Diagnostic {
         let message = format!("aggregate {} outside of .aggregate", name.name);
         let problem = Diagnostic::new("E0511", name.span, message);
-        let of_array = match &*name.name {
-            "min" => "; the smallest element of an array is sort(xs)[0]",
-            "max" => "; the largest element of an array is sort(xs)[-1]",
-            _ => "",
+        problem.help(format!("write .aggregate(x: {}(…)) and use x after it", name.name))
+    }
+
+    /// `min(xs)`, `max(xs)`. With anything but an array, the aggregate is meant.
+    fn call_extreme_of_array(
+        &mut self,
+        function: Builtin,
+        name: &Ident,
+        receiver: Option<TypedExpr>,
+        args: &[Arg],
+        scope: &mut dyn Scope,
+    ) -> TypedExpr {
+        let array = match (receiver, args) {
+            (Some(receiver), _) => receiver,
+            (None, [Arg { name: None, value }]) => self.check(value, scope),
+            (None, _) => return self.refuse_call(self.aggregate_outside(name), args, scope),
         };
-        problem.help(format!("write .aggregate(x: {}(…)) and use x after it{of_array}", name.name))
+        if !Ask::Array.accepts(&array.ty) {
+            return self.refuse_call(self.aggregate_outside(name), &[], scope);
+        }
+        let ty = builtin::element(array.ty);
+        if !Ask::Comparable.accepts(&ty) {
+            self.wrong_argument(name, "the elements", Ask::Comparable.name(), &ty);
+        }
+        self.folded(TypedExpr { expr: Expr::Call(function, vec![array.expr]), ty })
     }
 
     fn unknown_function(&self, name: &Ident) -> Diagnostic {
@@ -328,12 +346,21 @@ impl Expressions<'_> {
         args: &[Arg],
         scope: &mut dyn Scope,
     ) -> TypedExpr {
-        if let Some(named) = args.iter().find(|arg| arg.name.is_some()) {
-            let problem = Diagnostic::new("E0304", name.span, format!("{} takes positional arguments", name.name));
-            let named = named.name.as_ref().map_or("", |name| &*name.name);
-            return self.refuse_call(problem.help(format!("leave out `{named}:`")), args, scope);
-        }
         let found = args.len() + usize::from(receiver.is_some());
+        let is_option = |index: usize, named: &str| {
+            index + 1 == args.len() && signature.is_complete(found) && signature.option() == Some(named)
+        };
+        let names = args.iter().enumerate().filter_map(|(index, arg)| Some((index, &*arg.name.as_ref()?.name)));
+        if let Some((_, named)) = names.into_iter().find(|(index, named)| !is_option(*index, named)) {
+            let problem = Diagnostic::new("E0304", name.span, format!("{} takes positional arguments", name.name));
+            let help = match signature.option() {
+                Some(option) => {
+                    format!("only the last argument may be named `{option}:` in {}", signature.usage(&name.name))
+                }
+                None => format!("leave out `{named}:`"),
+            };
+            return self.refuse_call(problem.help(help), args, scope);
+        }
         if let Some(number) = signature.wrong_number(found) {
             let message = format!("{} takes {number}, found {found}", name.name);
             let problem = Diagnostic::new("E0303", name.span, message).help(signature.usage(&name.name));
@@ -351,6 +378,10 @@ impl Expressions<'_> {
             if !ask.accepts(&value.ty) {
                 self.wrong_argument(name, param, ask.name(), &value.ty);
             }
+        }
+        if self.refusals() == refusals {
+            let spans = std::iter::repeat_n(name.span, found - args.len()).chain(args.iter().map(|arg| arg.value.span));
+            self.check_constant_arguments(signature.builtin, &values, &spans.collect::<Vec<_>>());
         }
         let arg_types: Vec<Type> = values.iter().map(|value| value.ty.clone()).collect();
         match signature.result(&arg_types) {

@@ -7,6 +7,7 @@ mod arguments;
 mod builtin;
 mod call;
 mod constant;
+mod constant_arguments;
 mod fold;
 mod frame;
 mod lambda;
@@ -69,6 +70,8 @@ pub struct Expressions<'a> {
     constant_steps: u32,
     /// Steps that folding may still take. What comes behind them is computed where it is used.
     folding_steps: u32,
+    /// The regular expressions so far, or why they are invalid.
+    regexes: HashMap<Arc<str>, Result<regex::Regex, String>>,
 }
 
 /// What [`Expressions`] leaves behind.
@@ -98,6 +101,7 @@ impl<'a> Expressions<'a> {
             known,
             multiplied_bytes: 0,
             constant_steps: CONSTANT_STEPS,
+            regexes: HashMap::new(),
             folding_steps: CONSTANT_STEPS,
         };
         expressions.lower_functions_and_globals();

@@ -1,5 +1,6 @@
 //! Programs and expressions against what the checker says about them: code and the text under the diagnostic.
 
+mod builtins;
 mod declarations;
 mod expressions;
 mod functions;

@@ -13,6 +13,9 @@ const NS_PER_MS: i64 = 1_000_000;
 pub(super) fn call(function: Builtin, args: &mut [Value]) -> Option<Value> {
     match (function, args) {
         (Builtin::ToInt, [value]) => to_int(value).map(Value::Int),
+        (Builtin::ToInt, [Value::Str(text), Value::Int(base @ 2..=36)]) => {
+            from_digits(text, *base as u32).map(Value::Int)
+        }
         (Builtin::ToFloat, [value]) => to_float(value),
         (Builtin::ToTimestamp, [value @ (Value::Str(_) | Value::Int(_))]) => readable_time(value).map(Value::Time),
         (Builtin::Seconds, [Value::Duration(ns)]) => Some(Value::Float(*ns as f64 / 1e9)),
@@ -33,6 +36,15 @@ fn to_int(value: &Value) -> Option<i64> {
         Value::Time(ns) => Some(*ns / NS_PER_MS),
         Value::Str(text) => text.parse().ok(),
         _ => None,
+    }
+}
+
+fn from_digits(text: &str, base: u32) -> Option<i64> {
+    let (sign, digits) = text.split_at(usize::from(text.starts_with(['+', '-'])));
+    let prefixed = digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")).filter(|_| base == 16);
+    match prefixed {
+        Some(digits) if !digits.starts_with(['+', '-']) => i64::from_str_radix(&format!("{sign}{digits}"), base).ok(),
+        _ => i64::from_str_radix(text, base).ok(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Functions of numbers: `abs` to `clamp`.
+//! Functions of numbers: `abs` to `clamp`, and the extremes of arrays.
 
 use crate::ast::BinOp;
 use crate::eval::ops::{binary, comparable, finite, truncated};
@@ -20,13 +20,18 @@ pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
         (Builtin::Pow, [base, exponent]) => Some(binary(BinOp::Pow, base, exponent)),
         (Builtin::Min, args) => extreme(args, Ordering::Less),
         (Builtin::Max, args) => extreme(args, Ordering::Greater),
+        (Builtin::MinOf | Builtin::MaxOf, [Value::Array(items)]) => {
+            let known: Vec<Value> = items.iter().filter(|item| **item != Value::Null).cloned().collect();
+            extreme(&known, if function == Builtin::MinOf { Ordering::Less } else { Ordering::Greater })
+        }
+        (Builtin::Atan2, [y, x]) => Some(finite(float(y)?.atan2(float(x)?))),
         (Builtin::Clamp, [value, low, high]) => clamp(value, low, high),
         (_, [number]) => of_real(function, float(number)?),
         _ => None,
     }
 }
 
-fn float(value: &Value) -> Option<f64> {
+pub(super) fn float(value: &Value) -> Option<f64> {
     match value {
         Value::Int(int) => Some(*int as f64),
         Value::Float(float) => Some(*float),
@@ -43,6 +48,9 @@ fn of_real(function: Builtin, x: f64) -> Option<Value> {
         Builtin::Sin => x.sin(),
         Builtin::Cos => x.cos(),
         Builtin::Tan => x.tan(),
+        Builtin::Asin => x.asin(),
+        Builtin::Acos => x.acos(),
+        Builtin::Atan => x.atan(),
         _ => return None,
     };
     Some(finite(result))

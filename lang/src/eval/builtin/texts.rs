@@ -1,6 +1,6 @@
 //! Functions of texts: `trim` to `to_string`.
 
-use crate::eval::access::{array, characters};
+use crate::eval::access::{RANGE_LEN, array, characters};
 use crate::eval::nesting::{TEXT_BYTES, is_bounded};
 use crate::eval::text::{to_text, write_text};
 use crate::plan::Builtin;
@@ -19,6 +19,13 @@ pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
         (Builtin::Substring, [Value::Str(text), Value::Int(from)]) => Some(substring(text, *from, i64::MAX)),
         (Builtin::Substring, [Value::Str(text), Value::Int(from), Value::Int(to)]) => Some(substring(text, *from, *to)),
         (Builtin::Join, [Value::Array(items), Value::Str(separator)]) => join(items, separator),
+        (Builtin::IndexOf, [Value::Str(text), Value::Str(part)]) => {
+            Some(Value::Int(text[..text.find(&**part)?].chars().count() as i64))
+        }
+        (Builtin::PadLeft | Builtin::PadRight, [Value::Str(text), Value::Int(width), fill @ ..]) => {
+            let padding = padding(text, *width, fill)?;
+            Some(of(if function == Builtin::PadLeft { padding + text } else { format!("{text}{padding}") }))
+        }
         (Builtin::Concat, parts) => join(parts, ""),
         (Builtin::ToString, [Value::Str(text)]) => Some(Value::Str(text.clone())),
         (Builtin::ToString, [value]) => is_bounded(value).then(|| of(to_text(value))),
@@ -28,6 +35,17 @@ pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
 
 fn of(text: impl AsRef<str>) -> Value {
     Value::Str(text.as_ref().into())
+}
+
+/// Returns what a text lacks to be `width` characters long.
+fn padding(text: &str, width: i64, fill: &[Value]) -> Option<String> {
+    let fill = match fill {
+        [] => " ",
+        [Value::Str(fill)] if !fill.is_empty() => fill,
+        _ => return None,
+    };
+    let width = u64::try_from(width).ok().filter(|width| *width <= RANGE_LEN)? as usize;
+    Some(fill.chars().cycle().take(width.saturating_sub(text.chars().count())).collect())
 }
 
 fn split(text: &str, separator: &str) -> Value {

@@ -1,0 +1,124 @@
+//! Checks the patterns, formats and time zones that built-in functions get as constants.
+
+use super::Expressions;
+use crate::check::scope::TypedExpr;
+use crate::diagnostic::Diagnostic;
+use crate::eval::builtin::patterns::{self, REGEX_BYTES, WILDCARD_BYTES};
+use crate::eval::builtin::places::{Network, polygon};
+use crate::eval::builtin::times::{self, CALENDAR_UNITS};
+use crate::eval::builtin::unpack::BinaryLayout;
+use crate::eval::text::to_text;
+use crate::plan::{Builtin, Expr};
+use crate::span::Span;
+use crate::value::Value;
+use jiff::tz::TimeZone;
+use regex::Regex;
+use std::sync::Arc;
+
+/// Compiled sizes of regular expressions, with the constant steps that compiling one of that size costs.
+const REGEX_COSTS: [(usize, u32); 3] = [(64 << 10, 500), (1 << 20, 5000), (REGEX_BYTES, 50_000)];
+const STRFTIME: &str = "formats are those of strftime, such as \"%Y-%m-%d %H:%M:%S\"";
+
+impl Expressions<'_> {
+    /// `spans` has one for each argument.
+    pub(super) fn check_constant_arguments(&mut self, function: Builtin, args: &[TypedExpr], spans: &[Span]) {
+        use Builtin::*;
+        let constant = |index: usize| match &args.get(index)?.expr {
+            Expr::Const(value) if *value != Value::Null => Some(value),
+            _ => None,
+        };
+        let text = |index: usize| if let Value::Str(text) = constant(index)? { Some(text) } else { None };
+        let zone = match function {
+            Year | Month | Day | Weekday | Hour | Minute | Second => Some(1),
+            FormatTime | ParseTime | StartOf => Some(2),
+            _ => None,
+        };
+        if let Some((name, index)) = zone.and_then(|index| Some((text(index)?, index))) {
+            self.time_zone("E0502", name.clone(), spans[index]);
+        }
+        let invalid = |index: usize, message: String, help: &str| {
+            Diagnostic::new("E0309", spans[index], message).help(help.to_owned())
+        };
+        let problem = match (function, text(1)) {
+            (Matches | Extract | ExtractAll | ReplaceMatches, None) => Some(invalid(
+                1,
+                "a regular expression must be a constant string".into(),
+                "use contains or like for patterns from events",
+            )),
+            (Matches | Extract | ExtractAll | ReplaceMatches, Some(pattern)) => {
+                match (self.regex(pattern), constant(2)) {
+                    (Err(why), _) => Some(invalid(
+                        1,
+                        format!("invalid regular expression: {why}"),
+                        "write it as r\"…\"; there are no backreferences or look-around",
+                    )),
+                    (Ok(regex), Some(group))
+                        if function != ReplaceMatches && patterns::group_index(&regex, Some(group)).is_none() =>
+                    {
+                        Some(invalid(
+                            2,
+                            format!("the regular expression has no group {}", to_text(group)),
+                            "groups are in parentheses; 0 is the whole match",
+                        ))
+                    }
+                    (Ok(_), _) => None,
+                }
+            }
+            (Like, Some(pattern)) if pattern.len() > WILDCARD_BYTES => {
+                Some(invalid(1, format!("the pattern is longer than {WILDCARD_BYTES} bytes"), "use matches"))
+            }
+            (FormatTime, Some(format)) => times::format_time(0, format, TimeZone::UTC)
+                .err()
+                .map(|why| invalid(1, format!("invalid time format: {why}"), STRFTIME)),
+            (ParseTime, Some(format)) => {
+                times::reader(format, None).err().map(|why| invalid(1, format!("invalid time format: {why}"), STRFTIME))
+            }
+            (StartOf, Some(unit)) if !CALENDAR_UNITS.contains(&&**unit) => {
+                let problem = Diagnostic::new("E0502", spans[1], format!("unknown calendar unit {unit:?}"));
+                Some(problem.help(format!("the units are {}", CALENDAR_UNITS.join(", "))))
+            }
+            (Unpack, Some(format)) => BinaryLayout::parse(format).err().map(|why| {
+                invalid(
+                    1,
+                    format!("invalid format: {why}"),
+                    "write the byte order, < or >, and codes from x c b B ? h H i I l L q Q e f d s",
+                )
+            }),
+            (InNetwork, Some(network)) if Network::parse(network).is_none() => {
+                Some(invalid(1, format!("invalid network {network:?}"), "write it as \"10.0.0.0/8\" or \"fd00::/8\""))
+            }
+            (InPolygon, _) if constant(2).is_some_and(|corners| polygon(corners).is_none()) => Some(invalid(
+                2,
+                "invalid polygon".into(),
+                "give at least three corners, each as [latitude, longitude] in degrees",
+            )),
+            (ToInt, _) if constant(1).is_some_and(|base| !matches!(base, Value::Int(2..=36))) => {
+                Some(invalid(1, "invalid base".into(), "bases go from 2 to 36"))
+            }
+            _ => None,
+        };
+        problem.into_iter().for_each(|problem| self.report(problem));
+    }
+
+    /// Compiles each distinct pattern once, at the expense of the steps for constants.
+    fn regex(&mut self, pattern: &Arc<str>) -> Result<Regex, String> {
+        if let Some(known) = self.regexes.get(pattern) {
+            return known.clone();
+        }
+        let mut compiled = Err("it is too large".to_owned());
+        for (max_bytes, steps) in REGEX_COSTS {
+            self.constant_steps =
+                self.constant_steps.checked_sub(steps).ok_or("the program has too many, or they are too large")?;
+            compiled = match patterns::compile(pattern, max_bytes) {
+                Err(regex::Error::CompiledTooBig(_)) => continue,
+                // The cause follows a picture of the pattern.
+                result => {
+                    result.map_err(|error| error.to_string().rsplit("error: ").next().unwrap_or_default().to_owned())
+                }
+            };
+            break;
+        }
+        self.regexes.insert(pattern.clone(), compiled.clone());
+        compiled
+    }
+}
