@@ -103,8 +103,8 @@ impl Run<'_> {
     fn step(&mut self, random: &mut ScheduleRandom, now: Instant) -> Result<(), String> {
         let index = random.below(self.members.len());
         match random.below(20) {
-            0 => self.sequencer.step(0, SequencerInput::Barrier, 0, now),
-            1 => self.sequencer.tick(0, now),
+            0 if self.assembly.is_empty() => self.sequencer.step(0, SequencerInput::Barrier, 0, now),
+            0 | 1 => self.sequencer.tick(0, now),
             2..=4 => self.members[index].read(),
             5..=9 => self.obey(index),
             10..=13 => self.process(index)?,

@@ -57,7 +57,7 @@ pub struct OpenPipeline {
     pub ends_at_marker: bool,
     /// By connector, how many messages had come when they were last counted, and since when it was no more.
     arrivals: Mutex<BTreeMap<String, (u64, Instant)>>,
-    membership: Option<Membership>,
+    pub(super) membership: Option<Membership>,
     _letters: Option<FolderLease>,
 }
 

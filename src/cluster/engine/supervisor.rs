@@ -9,7 +9,7 @@
 //! a broker or takes long is done on other threads. Invariant: [`EngineEvent::Stopped`] is sent once, when all
 //! connections are gone.
 
-use super::members;
+use super::members::{self, Membership};
 use super::monitor::{LONG_TURN, OVERDUE};
 use super::open::{GatheredMembers, OpenPipeline, open};
 use super::phase::{self, CONNECT_LIMIT};
@@ -520,6 +520,8 @@ impl PipelineSupervisor {
                 shared.tell(EngineEvent::AtMarker { pipeline: self.pipeline.clone(), epoch: self.epoch });
             }
             if let Some(result) = open.run.ended().filter(|_| !ended) {
+                // A pipeline that has read all its input must not restart when one of its workers leaves.
+                open.membership.iter().for_each(Membership::stop_watching);
                 if let Some(failure) = failure(open, result.err()).await {
                     _ = end(open).await;
                     break Some(failure);

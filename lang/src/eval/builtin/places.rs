@@ -10,7 +10,7 @@ use std::net::IpAddr;
 const EARTH_RADIUS: f64 = 6_371_008.8;
 
 #[derive(Clone, Copy)]
-pub struct Position {
+pub struct GeoPosition {
     lat: f64,
     lon: f64,
 }
@@ -34,15 +34,15 @@ pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
     }
 }
 
-fn position(lat: &Value, lon: &Value) -> Option<Position> {
-    Some(Position {
+fn position(lat: &Value, lon: &Value) -> Option<GeoPosition> {
+    Some(GeoPosition {
         lat: float(lat).filter(|lat| lat.abs() <= 90.0)?,
         lon: float(lon).filter(|lon| lon.abs() <= 360.0)?,
     })
 }
 
 /// Returns `None` unless the value is an array of at least three positions.
-pub fn polygon(value: &Value) -> Option<Vec<Position>> {
+pub fn polygon(value: &Value) -> Option<Vec<GeoPosition>> {
     let corner = |corner: &Value| match corner {
         Value::Array(pair) if pair.len() == 2 => position(&pair[0], &pair[1]),
         _ => None,
@@ -54,14 +54,14 @@ pub fn polygon(value: &Value) -> Option<Vec<Position>> {
 }
 
 /// The haversine formula.
-fn distance(from: Position, to: Position) -> f64 {
+fn distance(from: GeoPosition, to: GeoPosition) -> f64 {
     let haversine = |degrees: f64| (degrees.to_radians() / 2.0).sin().powi(2);
     let across = from.lat.to_radians().cos() * to.lat.to_radians().cos() * haversine(to.lon - from.lon);
     2.0 * EARTH_RADIUS * (haversine(to.lat - from.lat) + across).min(1.0).sqrt().asin()
 }
 
 /// The even-odd rule, with edges that are straight in latitude and longitude. The border is inside.
-fn is_inside(point: Position, corners: &[Position]) -> bool {
+fn is_inside(point: GeoPosition, corners: &[GeoPosition]) -> bool {
     let mut is_inside = false;
     for (from, to) in corners.iter().zip(corners.iter().cycle().skip(1)) {
         let side = (to.lon - from.lon) * (point.lat - from.lat) - (to.lat - from.lat) * (point.lon - from.lon);

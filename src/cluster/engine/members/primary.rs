@@ -35,9 +35,15 @@ pub struct Membership {
     watcher: AbortHandle,
 }
 
+impl Membership {
+    pub fn stop_watching(&self) {
+        self.watcher.abort();
+    }
+}
+
 impl Drop for Membership {
     fn drop(&mut self) {
-        self.watcher.abort();
+        self.stop_watching();
     }
 }
 
