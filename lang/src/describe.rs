@@ -6,8 +6,8 @@ use crate::describe_tables;
 use crate::eval::text::to_text;
 use crate::plan::Payload;
 use crate::plan::{
-    Aggregate, AggregateCall, AggregateMemory, AggregateProperties, AlertPart, Body, Calendar, Capture, Expr, Key,
-    Layout, Node, Op, Period, Plan, Sequence, Subscription, UnOp, Window,
+    Aggregate, AggregateCall, AggregateMemory, AggregateProperties, AlertPart, Body, Builtin, Calendar, Capture, Expr,
+    Key, Layout, Node, Op, Period, Plan, Sequence, Subscription, UnOp, Window,
 };
 use crate::value::Value;
 use std::fmt::Write;
@@ -153,7 +153,7 @@ impl ExprNames<'_> {
                 format!("{}[{}:{}]", self.operand(a), bound(i), bound(j))
             }
             Expr::Member(a, name) => format!("{}.{name}", self.operand(a)),
-            Expr::Call(function, args) => format!("{}({})", format!("{function:?}").to_lowercase(), self.list(args)),
+            Expr::Call(function, args) => format!("{}({})", function_name(*function), self.list(args)),
             Expr::CallFn(function, args) => {
                 let name = self.plan.functions.get(*function as usize).map_or("fn", |function| &function.name);
                 format!("{name}({})", self.list(args))
@@ -445,4 +445,20 @@ fn runs(plan: &Plan, node: &Node, sequence: &Sequence) -> String {
         None => "with no time limit, at most 1000000 keys (max_keys)".to_string(),
     };
     format!("sequence: at most {} open runs {per} (max_runs), {until}", sequence.max_runs)
+}
+
+/// The functions of 0.2.0 are written without underscores, because stored operator ids depend on this text.
+fn function_name(function: Builtin) -> String {
+    let variant = match function {
+        Builtin::MinOf => "Min".into(),
+        Builtin::MaxOf => "Max".into(),
+        _ => format!("{function:?}"),
+    };
+    let has_underscores = function as usize > Builtin::IfNull as usize;
+    let mut name = String::new();
+    for letter in variant.chars() {
+        name.extend((has_underscores && letter.is_ascii_uppercase() && !name.is_empty()).then_some('_'));
+        name.push(letter.to_ascii_lowercase());
+    }
+    name
 }

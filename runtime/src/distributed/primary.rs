@@ -73,6 +73,8 @@ struct PrimaryState {
     secondaries: Vec<SecondaryView>,
     /// The first failure of a secondary or of the link to one.
     cause: Option<MemberError>,
+    /// The first report of an end. Later ones mostly follow from it.
+    first_end: Option<MemberError>,
     /// Whether the secondaries were told to close.
     is_closed: bool,
 }
@@ -80,8 +82,7 @@ struct PrimaryState {
 #[derive(Default)]
 struct SecondaryView {
     report: Option<Box<MemberReport>>,
-    /// Why its dataflow has ended.
-    ended: Option<MemberError>,
+    has_ended: bool,
     is_gone: bool,
 }
 
@@ -102,6 +103,7 @@ impl Primary {
             injected: BTreeMap::new(),
             secondaries: (1..units.members).map(|_| SecondaryView::default()).collect(),
             cause: None,
+            first_end: None,
             is_closed: false,
         };
         Primary { state: Mutex::new(state), changed: Condvar::new(), outboxes: OnceLock::new() }
@@ -276,8 +278,9 @@ impl Primary {
             return;
         }
         // One that has only lost a link to a third is not the cause, even if it then closes this link.
-        let is_cause = secondary.ended.is_none() && (is_gone || matches!(error, MemberError::Failed(_)));
-        secondary.ended.get_or_insert_with(|| error.clone());
+        let is_cause =
+            !std::mem::replace(&mut secondary.has_ended, true) && (is_gone || matches!(error, MemberError::Failed(_)));
+        state.first_end.get_or_insert_with(|| error.clone());
         if is_cause {
             state.cause.get_or_insert(error);
         }
@@ -289,7 +292,7 @@ impl Primary {
 
     pub(super) fn cause(&self) -> Option<MemberError> {
         let state = self.state.lock();
-        state.cause.clone().or_else(|| state.secondaries.iter().find_map(|secondary| secondary.ended.clone()))
+        state.cause.clone().or_else(|| state.first_end.clone())
     }
 
     /// Waits for a condition, until the deadline if there is one.
@@ -303,8 +306,7 @@ impl Primary {
     }
 
     pub(super) fn wait_for_cause(&self) -> Option<MemberError> {
-        let is_known =
-            |state: &PrimaryState| state.cause.is_some() || state.secondaries.iter().all(|of| of.ended.is_some());
+        let is_known = |state: &PrimaryState| state.cause.is_some() || state.secondaries.iter().all(|of| of.has_ended);
         drop(self.wait(Some(Instant::now() + PATIENCE), is_known));
         self.cause()
     }
@@ -313,7 +315,7 @@ impl Primary {
         let is_over = |state: &PrimaryState| {
             let next = state.sequencer.next_chunk();
             let is_confirmed = member.units.has_checkpoints || state.unconfirmed_from.iter().all(|from| *from == next);
-            state.secondaries.iter().any(|of| of.ended.is_some()) || is_confirmed && !state.is_assembling()
+            state.secondaries.iter().any(|of| of.has_ended) || is_confirmed && !state.is_assembling()
         };
         drop(self.wait(deadline, is_over));
     }
