@@ -56,11 +56,11 @@ fn a_pipeline_that_takes_long_for_an_event_is_named() {
     until(|| is_named(alone(&["status"]).stdout));
 }
 
-/// Works on texts of some 10 MB, so that it takes minutes until it looks whether it is to end.
+/// Works on texts of some 10 MB, for more events than any build keeps up with, so that one chunk takes minutes.
 const BUSY: &str = "fn busy(seq: int) -> int:\n    var text = \"reading \" + to_string(seq)\n    for i in 0..20:\n        \
                     text := text + text\n    for i in 0..1000000:\n        \
                     text := replace(replace(text, \"e\", \"a\"), \"a\", \"e\")\n    return len(text)\n\n\
-                    connector load = generator(rate: 1)\nstream Busy = SensorReading\n    .from(load)\n    \
+                    connector load = generator(rate: 1000)\nstream Busy = SensorReading\n    .from(load)\n    \
                     .where(busy(seq) > 0)\n    .emit(seq)\n";
 
 #[test]
