@@ -28,7 +28,7 @@ const LINK_PROTOCOL: &str = "rarog-link";
 /// What an engine needs to compute a pipeline together with other workers.
 #[derive(Clone)]
 pub struct PeerLinks {
-    /// This worker.
+    /// The name of the local worker.
     pub worker: WorkerId,
     /// The other workers that are alive.
     pub peers: watch::Receiver<Vec<PeerWorker>>,

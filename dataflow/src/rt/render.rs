@@ -156,7 +156,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         Ok(OperatorRunner::new(operator, context, numbering, sharing))
     }
 
-    /// The operator of a node and of those that go on with what it gives; which these are.
+    /// Builds the operator of a node and of the successors that are fused with it, and returns which these are.
     fn operator(&self, id: NodeId) -> Result<(Vec<NodeId>, RenderedNode<'scope>), String> {
         let (node, layout, peer) = (&self.shared.plan.nodes[id as usize], self.shared.layout, self.scope.index());
         let inputs = self.inputs(id)?;

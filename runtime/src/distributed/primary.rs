@@ -338,7 +338,6 @@ impl PrimaryState {
     }
 }
 
-/// Queries.
 impl Primary {
     /// Returns whether the status of some member satisfies a condition.
     pub fn any(&self, condition: impl Fn(&MemberStatus) -> bool) -> bool {

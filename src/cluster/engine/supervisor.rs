@@ -378,7 +378,7 @@ impl PipelineSupervisor {
         shared.tell(EngineEvent::Stopped { pipeline: self.pipeline.clone(), epoch: self.epoch });
     }
 
-    /// Asks the coordinators for a new placement, which chooses its workers anew.
+    /// Asks the coordinators for a new placement, which selects its workers again.
     fn request_restart(&self, shared: &EngineShared, reason: String) {
         tracing::warn!(pipeline = %self.pipeline, epoch = self.epoch, reason, "restarting a pipeline on other workers");
         self.say(shared, Phase::Restarting { reason });

@@ -189,8 +189,8 @@ fn change(
 }
 
 /// The pipelines with state that get replicas in another number, or by another key, if all workers know how these go on with it.
-/// Also those whose MQTT sessions are split among workers or joined. A state in memory has no checkpoint that others
-/// could go on with.
+/// Also those whose MQTT sessions are split among workers or joined. A state in memory has no checkpoint to
+/// resume from.
 fn rescaled(
     rest: &RestContext,
     state: &ClusterState,
