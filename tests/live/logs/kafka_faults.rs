@@ -70,6 +70,8 @@ fn fetch_that_cannot_be_used_is_reported_and_repeated() {
     test.write(0..50);
     test.process.wait_for_stderr("authorization failed", PATIENCE);
     assert_eq!(test.wait_for_all(50), 50);
+    // Only the first of consecutive failures is logged.
+    wait_for(true, || test.process.stderr().rsplit("(in): not connected").next().unwrap().contains("(in): connected"));
     test.cluster.request_errors(Api::OffsetCommit, &[Error::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED]);
     test.write(50..60);
     test.process.wait_for_stderr("grant the user Read on the group", PATIENCE);
