@@ -5,7 +5,7 @@
 use crate::model::spec::PipelineSpec;
 use rarog_lang::describe;
 use rarog_lang::plan::{NodeId, Plan, ReplicaDivision, StateDivision};
-use rarog_lang::stable_id::{StableId, stable_ids};
+use rarog_lang::stable_id::{OperatorIdentity, identities, inherit};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -31,6 +31,9 @@ pub struct StatefulOperator {
     pub does: String,
     /// What becomes of its state.
     pub state: StateChange,
+    /// Where the state that is kept differs from what the edited operator would have collected.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 impl StatefulOperator {
@@ -68,22 +71,20 @@ fn division(spec: &PipelineSpec) -> ReplicaDivision<'_> {
 /// An operator with state, and how that is named.
 type NamedOperator = (NodeId, String, String);
 
-/// By stable id, the operators with state.
-fn with_state(plan: &Plan) -> BTreeMap<StableId, NamedOperator> {
-    let nodes = stable_ids(plan).into_iter().zip((0..).zip(&plan.nodes));
-    let told = nodes.filter(|(_, (_, node))| node.op.remembers_records()).map(|(id, (number, node))| {
+/// The operators with state, and their identities.
+fn with_state(plan: &Plan) -> (Vec<NamedOperator>, Vec<OperatorIdentity>) {
+    let nodes = (0..).zip(&plan.nodes).zip(identities(plan));
+    let named = nodes.filter(|((_, node), _)| node.op.remembers_records()).map(|((number, node), identity)| {
         let stream = plan.streams[node.stream as usize].name.to_string();
-        (id, (number, stream, describe::operator(plan, node)))
+        ((number, stream, describe::operator(plan, node)), identity)
     });
-    told.collect()
+    named.unzip()
 }
 
 /// Names the stateful operators that combine records with different values of `field`, which different replicas receive.
 pub fn not_keyed_by(plan: &Plan, field: &str) -> Vec<String> {
-    let mut operators: Vec<_> =
-        with_state(plan).into_values().filter(|(node, ..)| !plan.is_keyed_by(*node, field)).collect();
-    operators.sort();
-    operators.into_iter().map(|(_, stream, does)| format!("{stream}: {does}")).collect()
+    let operators = with_state(plan).0.into_iter().filter(|(node, ..)| !plan.is_keyed_by(*node, field));
+    operators.map(|(_, stream, does)| format!("{stream}: {does}")).collect()
 }
 
 /// The operators with state of a program, then those that are new in another one that takes its place.
@@ -93,11 +94,12 @@ pub fn of_program(old: &Plan, new: &Plan) -> Vec<StatefulOperator> {
 
 /// `divisions`: replicas take the place of others, and go on with their state.
 fn compare(old: &Plan, plan: &Plan, divisions: Option<[ReplicaDivision<'_>; 2]>) -> Vec<StatefulOperator> {
-    let (old, new) = (with_state(old), with_state(plan));
+    let ((old, old_ids), (new, ids)) = (with_state(old), with_state(plan));
     let operator = |(_, stream, does): &NamedOperator, state| StatefulOperator {
         stream: stream.clone(),
         does: does.clone(),
         state,
+        notes: Vec::new(),
     };
     let is_split = |node: NodeId| {
         divisions.is_some_and(|[before, now]| match plan.state_division(node, before, now) {
@@ -105,14 +107,25 @@ fn compare(old: &Plan, plan: &Plan, divisions: Option<[ReplicaDivision<'_>; 2]>)
             StateDivision::Replica { has_keys } => has_keys || before.replicas > now.replicas,
         })
     };
-    let becomes = |id: &StableId| match new.get(id) {
-        None => StateChange::Lost,
-        Some((node, ..)) if is_split(*node) => StateChange::Split,
-        Some(_) => StateChange::Kept,
-    };
-    let before = old.iter().map(|(id, told)| operator(told, becomes(id)));
-    let fresh = new.iter().filter(|(id, _)| !old.contains_key(id)).map(|(_, told)| operator(told, StateChange::New));
-    before.chain(fresh).collect()
+    let (mut heirs, mut fresh) = (BTreeMap::new(), Vec::new());
+    for (named, heir) in new.iter().zip(inherit(&old_ids, &ids)) {
+        match heir {
+            Some(heir) => _ = heirs.insert(heir.from, (named, heir)),
+            None => fresh.push(operator(named, StateChange::New)),
+        }
+    }
+    let mut operators = Vec::new();
+    for (index, before) in old.iter().enumerate() {
+        let Some((now, heir)) = heirs.remove(&index) else {
+            operators.push(operator(before, StateChange::Lost));
+            continue;
+        };
+        let state = if is_split(now.0) { StateChange::Split } else { StateChange::Kept };
+        operators.push(StatefulOperator { notes: heir.notes, ..operator(before, state) });
+        let lost = |does| StatefulOperator { does, ..operator(before, StateChange::Lost) };
+        operators.extend(heir.dropped.into_iter().map(lost));
+    }
+    operators.into_iter().chain(fresh).collect()
 }
 
 #[cfg(test)]
@@ -137,6 +150,17 @@ mod tests {
             assert!(told.contains(&expected), "{expected:?} is not in {told:?}");
         }
         assert_eq!(told.len(), 3, "{told:?}");
+    }
+
+    #[test]
+    fn an_edited_condition_keeps_the_state_with_a_note() {
+        let [old, new] = [1, 2].map(|limit| {
+            let text = format!("stream S = R .where(v > {limit}) .aggregate(n: count()) .emit(n)\n");
+            compile(&text, &CompileOptions::default()).plan.expect("it is right")
+        });
+        let [operator] = &of_program(&old, &new)[..] else { panic!("there is one operator") };
+        assert_eq!(operator.state, StateChange::Kept);
+        assert_eq!(operator.notes, ["the kept values were collected under the old condition"]);
     }
 
     #[test]

@@ -87,7 +87,7 @@ impl NumberedRows {
 }
 
 fn remembers_arrival(op: &Op) -> bool {
-    matches!(op, Op::Window { .. } | Op::Join(_) | Op::Sequence(_))
+    matches!(op, Op::Window { .. } | Op::Join(_) | Op::Sequence(_) | Op::Reorder { .. })
 }
 
 /// The places of the rows of a port.

@@ -135,6 +135,12 @@ impl Watermark {
         others.map(|(_, clock)| *clock).max().filter(|clock| *clock != NEVER)
     }
 
+    /// Returns the highest event time of its sources, up to and including a chunk.
+    pub fn highest_clock(&self, chunk: &Chunk) -> i64 {
+        let clocks = (0..).zip(&self.clocks).filter(|(source, _)| self.reads(*source)).map(|(_, clock)| clock);
+        clocks.chain(chunk.clocks.last().filter(|_| self.reads(chunk.source))).fold(self.floor, |a, b| a.max(*b))
+    }
+
     /// Resumes from a saved watermark. Sources that it does not contain start without a clock.
     pub fn restore(&mut self, saved: SavedWatermark) {
         for (source, clock) in self.clocks.iter_mut().enumerate() {

@@ -346,8 +346,33 @@ pub struct SequenceStep {
     pub monotone: Vec<(bool, Span, Ident)>,
     /// `.within(e)` of a step in `sequence()`, or `within d` of a step in a pattern; the span is the word's.
     pub within: Option<(Span, AstExpr)>,
+    pub clauses: Vec<StepClause>,
     /// The whole step.
     pub span: Span,
+}
+
+/// A clause that says how a step or group repeats, or follows the one before.
+#[derive(Clone, Debug, PartialEq)]
+pub enum StepClause {
+    /// `.until(step)`
+    Until(Ident, Box<SequenceStep>),
+    /// `.times(…)`, `.follows(…)` or `.greedy()`
+    Call(Ident, Vec<Arg>),
+}
+
+impl StepClause {
+    pub const WORDS: [&str; 4] = ["times", "until", "follows", "greedy"];
+
+    pub fn word(&self) -> &Ident {
+        let (StepClause::Until(word, _) | StepClause::Call(word, _)) = self;
+        word
+    }
+}
+
+impl SequenceStep {
+    pub fn is_counted(&self) -> bool {
+        self.clauses.iter().any(|clause| &*clause.word().name == "times")
+    }
 }
 
 /// What a step takes.
@@ -388,7 +413,7 @@ pub enum PatternExprKind {
     And(Vec<PatternExpr>, Option<Ident>),
     /// `a OR b`, `OR(a, b) [as X]`
     Or(Vec<PatternExpr>, Option<Ident>),
-    Step(SequenceStep),
+    Step(Box<SequenceStep>),
 }
 
 /// `[ID:] expr`

@@ -1,7 +1,9 @@
 //! Joins and sequences as text for people: one line each, with the names that the program has for their parts.
 
 use crate::describe::{ExprNames, duration};
-use crate::plan::{Capture, Element, Expr, Join, JoinKind, Node, Op, Plan, SelectionStrategy, Sequence, SequenceEvent};
+use crate::plan::{
+    Capture, Element, Expr, Join, JoinKind, Node, Op, Plan, SelectionStrategy, Sequence, SequenceEvent, StepRules,
+};
 
 /// What the records of an input are called.
 fn source(plan: &Plan, node: &Node, input: u32) -> String {
@@ -60,13 +62,16 @@ pub(crate) fn equality(plan: &Plan, node: &Node, group: &[(u32, Expr)]) -> Strin
 
 /// `sequence: A as a -> B+ as b where … -> not C .within(1m)`
 pub(crate) fn sequence(plan: &Plan, node: &Node, sequence: &Sequence) -> String {
-    let alternatives: Vec<String> = sequence
-        .alternatives
-        .iter()
-        .map(|list| {
-            list.iter().map(|element| self::element(plan, node, sequence, element)).collect::<Vec<_>>().join(" -> ")
-        })
-        .collect();
+    let alternative = |(index, list): (usize, &Vec<Element>)| {
+        let mut steps: Vec<String> = list.iter().map(|element| self::element(plan, node, sequence, element)).collect();
+        for group in sequence.groups.iter().rev().filter(|group| group.alternative == index) {
+            steps[group.elements.start].insert(0, '(');
+            steps[group.elements.end - 1] +=
+                &format!("){}", repetition(plan, node, group.min, group.many, &group.rules));
+        }
+        steps.join(" -> ")
+    };
+    let alternatives: Vec<String> = sequence.alternatives.iter().enumerate().map(alternative).collect();
     let mut text = match alternatives.as_slice() {
         [only] => only.clone(),
         several => several.iter().map(|list| format!("({list})")).collect::<Vec<_>>().join(" OR "),
@@ -105,14 +110,32 @@ fn element(plan: &Plan, node: &Node, sequence: &Sequence, element: &Element) -> 
     }
 }
 
+/// The quantifier and clauses of a step or group.
+fn repetition(plan: &Plan, node: &Node, min: u32, many: bool, rules: &StepRules) -> String {
+    let mut text = match (min, many, rules.max) {
+        (_, _, Some(max)) if max == min => format!(".times({min})"),
+        (_, _, Some(max)) => format!(".times({min}..={max})"),
+        (0, false, _) => "?".into(),
+        (0, true, _) => "*".into(),
+        (1, true, _) => "+".into(),
+        (_, true, _) => format!(".times(min: {min})"),
+        _ => String::new(),
+    };
+    let follows = rules.follows.map(|strategy| format!("{:?}", strategy.name()));
+    let repeats = rules.repeats.map(|strategy| format!("repeats: {:?}", strategy.name()));
+    let contiguity: Vec<String> = follows.into_iter().chain(repeats).collect();
+    text.extend((!contiguity.is_empty()).then(|| format!(".follows({})", contiguity.join(", "))));
+    text.extend(rules.is_greedy.then_some(".greedy()"));
+    if let Op::Sequence(sequence) = &node.op {
+        let until = |index: &u32| event(plan, node, sequence, &sequence.untils[*index as usize], false);
+        text.extend(rules.until.iter().map(|index| format!(".until({})", until(index))));
+    }
+    text
+}
+
 fn event(plan: &Plan, node: &Node, sequence: &Sequence, event: &SequenceEvent, captured: bool) -> String {
     let mut text = source(plan, node, event.input);
-    text += match (event.min, event.many) {
-        (0, false) => "?",
-        (0, true) => "*",
-        (_, true) => "+",
-        _ => "",
-    };
+    text += &repetition(plan, node, event.min, event.many, &event.rules);
     let names = names(plan, node, event.input);
     let equalities =
         event.equalities.iter().map(|(own, other)| format!("{} == {}", names.expr(own), names.expr(other)));

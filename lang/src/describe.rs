@@ -6,8 +6,8 @@ use crate::describe_tables;
 use crate::eval::text::to_text;
 use crate::plan::Payload;
 use crate::plan::{
-    Aggregate, AggregateCall, AggregateMemory, AggregateProperties, AlertPart, Body, Builtin, Calendar, Capture, Expr,
-    Key, Layout, Node, Op, Period, Plan, Sequence, Subscription, UnOp, Window,
+    Aggregate, AggregateCall, AggregateFn, AggregateMemory, AggregateProperties, AlertPart, Body, Builtin, Calendar,
+    Capture, Expr, Key, Layout, Node, Op, Period, Plan, Remember, Sequence, Subscription, UnOp, Window,
 };
 use crate::value::Value;
 use std::fmt::Write;
@@ -34,7 +34,7 @@ pub struct ExprNames<'n> {
     pub layout: Option<&'n Layout>,
     /// The enclosing aggregate and its keys.
     pub aggregate: Option<(&'n Aggregate, &'n [Key])>,
-    /// The enclosing join or sequence.
+    /// The enclosing join, sequence or `.remember`.
     pub parts: Option<&'n Node>,
 }
 
@@ -118,7 +118,11 @@ impl ExprNames<'_> {
         match expr {
             Expr::Const(value) => constant(value),
             Expr::Column(column) => self.column(*column),
-            Expr::Of(place, column) => format!("{}.{}", self.part(*place), self.part_column(*place, *column)),
+            Expr::Of(place, column) => match self.parts.map(|node| &node.op) {
+                Some(Op::Remember(of)) if *place == Remember::ITEMS => of.items[*column as usize].0.to_string(),
+                Some(Op::Remember(of)) => format!("prev({})", self.expr(&of.previous[*column as usize])),
+                _ => format!("{}.{}", self.part(*place), self.part_column(*place, *column)),
+            },
             Expr::Local(slot) => format!("local {slot}"),
             Expr::Record => "the record".into(),
             Expr::EventTime => "event_time()".into(),
@@ -169,16 +173,35 @@ impl ExprNames<'_> {
 
     /// Formats a call of an aggregate function.
     pub fn aggregate_call(&self, call: &AggregateCall) -> String {
-        let argument = call.argument.as_ref().map_or(String::new(), |argument| self.expr(argument));
+        use AggregateFn::{FirstWhere, LastWhere, TimeAvg};
+        let is_packed = call.function.ranks() || matches!(call.function, TimeAvg | FirstWhere | LastWhere);
+        let (argument, filter) = match &call.argument {
+            Some(Expr::If(filter, value, _)) if is_packed => {
+                (Some(&**value), format!(", where: {}", self.expr(filter)))
+            }
+            argument => (argument.as_ref(), String::new()),
+        };
+        let argument = match argument {
+            Some(Expr::Array(parts)) if call.function.ranks() => self.list(&[parts[1].clone(), parts[0].clone()]),
+            Some(Expr::Array(parts)) if is_packed => self.list(&parts[parts.len() - 1..]),
+            argument => argument.map_or(String::new(), |argument| self.expr(argument)),
+        };
         let AggregateProperties { names, parameter, .. } = call.function.properties();
         let constant = parameter.map_or(String::new(), |parameter| format!(", {}", parameter.value));
-        format!("{}({argument}{constant})", names[0])
+        format!("{}({argument}{constant}{filter})", names[0])
     }
 }
 
+/// Formats an optional duration as a further argument.
+fn named_duration(name: &str, ns: Option<i64>) -> String {
+    ns.map(|ns| format!(", {name}: {}", duration(ns))).unwrap_or_default()
+}
+
 /// Formats the bounds of a window.
-pub fn window(window: &Window) -> String {
+fn window(window: &Window, names: &ExprNames) -> String {
     match window {
+        Window::LimitedSession { gap, max } => format!("session: {}, max: {}", duration(*gap), duration(*max)),
+        Window::WhileSame { value, max } => format!("while_same: {}{}", names.expr(value), named_duration("max", *max)),
         Window::Time { size, slide } => period(Period::Time { size: *size, slide: *slide }),
         Window::Session { gap } => format!("session: {}", duration(*gap)),
         Window::Count { size, slide } if size == slide => size.to_string(),
@@ -274,10 +297,13 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
             format!(".select({}){event}", items(&names, exprs))
         }
         Op::Retype(event) => format!("as {event}"),
-        Op::Window { window: bounds, key, aggregate, .. } => {
+        Op::Window { window: bounds, key, aggregate, empty, .. } => {
             let aggregate = aggregate.as_ref().map_or(String::new(), |aggregate| of_aggregate(aggregate, key));
-            format!("{}.window({}) {aggregate}", keys(&names, key), window(bounds)).trim_end().to_string()
+            let bounds = window(bounds, &names) + &named_duration("empty", *empty);
+            format!("{}.window({bounds}) {aggregate}", keys(&names, key)).trim_end().to_string()
         }
+        Op::Remember(of) => remember(of, &ExprNames { parts: Some(node), ..names }),
+        Op::Reorder { key } => format!("{}in order of time", keys(&names, key)),
         Op::AggregateReleased { key, aggregate } | Op::AggregateRunning { key, aggregate } => {
             format!("{}{}", keys(&names, key), of_aggregate(aggregate, key))
         }
@@ -320,6 +346,12 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
     }
 }
 
+fn remember(remember: &Remember, names: &ExprNames) -> String {
+    let items: Vec<_> = remember.items.iter().map(|(name, item)| format!("{name}: {}", names.expr(item))).collect();
+    let ttl = remember.ttl.map(|ttl| format!(" .ttl({})", duration(ttl))).unwrap_or_default();
+    format!("{}.remember({}){ttl}", keys(names, &remember.key), items.join(", "))
+}
+
 fn per(key: &[Key], names: &ExprNames) -> String {
     match key {
         [] => "once for the whole stream".into(),
@@ -344,13 +376,30 @@ pub fn state(plan: &Plan, node: &Node) -> Option<String> {
     let names = ExprNames { plan, layout: input_layout(plan, node), aggregate: None, parts: None };
     let stream = &plan.streams.get(node.stream as usize)?.name;
     let what = match &node.op {
-        Op::Window { window: bounds, key, aggregate, allowed_lateness, .. } => {
+        Op::Window { window: bounds, key, aggregate, allowed_lateness, empty, .. } => {
             let content = match aggregate {
                 Some(aggregate) => grows(aggregate).unwrap_or("partial results of constant size"),
                 None => "every record of the window, until it is released",
             };
             let until = held(bounds, delay(plan, node), *allowed_lateness);
-            format!(".window({}) {}: {content}; {until}", window(bounds), per(key, &names))
+            let after = match empty {
+                _ if node.op.is_time_window() && aggregate.as_ref().is_some_and(Aggregate::holds_values) => {
+                    "; the last value of every key, at most 1000000 (max_keys)".into()
+                }
+                Some(empty) => format!("; each key until it has been silent for {}", duration(*empty)),
+                None => String::new(),
+            };
+            format!(".window({}) {}: {content}; {until}{after}", window(bounds, &names), per(key, &names))
+        }
+        Op::Remember(Remember { key, ttl, .. }) => {
+            let until = match ttl {
+                Some(ttl) => format!("until the key has been silent for {}", duration(*ttl)),
+                None => "kept indefinitely, at most 1000000 keys (max_keys)".into(),
+            };
+            format!(".remember {}: the values that prev reads, {until}", per(key, &names))
+        }
+        Op::Reorder { .. } => {
+            format!("out_of_order: the records of the last {}, to sort them by time", duration(delay(plan, node)))
         }
         Op::AggregateRunning { key, .. } => {
             format!(
@@ -414,7 +463,9 @@ fn held(bounds: &Window, delay: i64, lateness: i64) -> String {
     match bounds {
         Window::Time { size, slide } => timed(Period::Time { size: *size, slide: *slide }),
         Window::Calendar(calendar) => timed(calendar.period),
-        Window::Session { gap } => {
+        Window::WhileSame { max: Some(max), .. } => format!("until the value changes, at most {}", duration(*max)),
+        Window::WhileSame { max: None, .. } => "until the value changes; at most 1000000 keys (max_keys)".into(),
+        Window::Session { gap } | Window::LimitedSession { gap, .. } => {
             format!("for each open session, freed when the watermark is {} past its last record", duration(*gap))
         }
         Window::Count { size, slide } if size == slide => {

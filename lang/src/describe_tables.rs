@@ -76,11 +76,12 @@ pub fn lookup(plan: &Plan, node: &Node, lookup: &Lookup) -> String {
     let residual =
         |residual: &Expr| format!("; if {}", over(plan, plan.layouts.get(node.layout as usize)).expr(residual));
     let residual = lookup.residual.as_ref().map(residual).unwrap_or_default();
-    format!(
-        ".lookup({}, key: {key}{residual}{})",
-        name(plan, node.inputs[1]),
-        if lookup.outer { "; outer" } else { "" }
-    )
+    let rows = match lookup.search.as_deref() {
+        None => format!("key: {key}"),
+        Some([]) => "all rows are tested".into(),
+        Some(fields) => format!("all rows, indexed by {}", fields.join(", ")),
+    };
+    format!(".lookup({}, {rows}{residual}{})", name(plan, node.inputs[1]), if lookup.outer { "; outer" } else { "" })
 }
 
 /// `T.changes()`

@@ -17,12 +17,16 @@ mod key_clock;
 mod operator;
 mod payload;
 mod placing;
+mod remember;
+mod step_graph;
+mod step_rules;
 mod subscription;
 mod table;
 mod window;
 
 pub use aggregate_function::{
-    AggregateFn, AggregateMemory, AggregateName, AggregateParameter, AggregateProperties, ParameterKind,
+    AccumulatorKind, AggregateFn, AggregateMemory, AggregateName, AggregateParameter, AggregateProperties,
+    ParameterKind,
 };
 pub use division::{ReplicaDivision, StateDivision};
 pub use join_key::{EquivalenceClass, equivalence_classes, join_key};
@@ -34,6 +38,9 @@ pub use operator::{
 pub(crate) use payload::emit_before;
 pub use payload::{Payload, PayloadFormat, RowShape};
 pub use placing::result_producers;
+pub use remember::Remember;
+pub use step_graph::{StateTrigger, StepCandidate, StepGraph, StepState};
+pub use step_rules::{Ending, StepGroup, StepRules};
 pub use subscription::{
     ComputedTime, Input, MessageForm, MessageFormat, MessageProperty, Subscription, UntypedMessage,
 };
@@ -287,12 +294,41 @@ pub struct Aggregate {
     pub items: Vec<Expr>,
 }
 
+impl Aggregate {
+    /// Returns one call for each accumulator, and the accumulator of each call. Calls such as `sum(x)` and `avg(x)` share
+    /// one. Checkpoints store accumulators in this order.
+    pub fn accumulators(&self) -> (Vec<&AggregateCall>, Vec<usize>) {
+        let (mut first, mut of_calls): (Vec<&AggregateCall>, _) = (Vec::new(), Vec::new());
+        for call in &self.calls {
+            let shares = |other: &&AggregateCall| {
+                other.function.accumulator() == call.function.accumulator() && other.argument == call.argument
+            };
+            of_calls.push(first.iter().position(shares).unwrap_or_else(|| {
+                first.push(call);
+                first.len() - 1
+            }));
+        }
+        (first, of_calls)
+    }
+
+    /// Returns whether a value counts beyond its own window, as for `time_avg`.
+    pub fn holds_values(&self) -> bool {
+        self.calls.iter().any(|call| call.function == AggregateFn::TimeAvg)
+    }
+}
+
 /// A call of an aggregate function.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AggregateCall {
     pub function: AggregateFn,
-    /// The argument, evaluated on the input layout. `None` for `count()`.
+    /// The argument, evaluated on the input layout. `None` for `count()`. It is null for records that fail `where:`.
     pub argument: Option<Expr>,
+}
+
+impl AggregateCall {
+    /// The call from which a window with `empty:` learns when a key was last active.
+    pub const LATEST_TIME: AggregateCall =
+        AggregateCall { function: AggregateFn::Max, argument: Some(Expr::EventTime) };
 }
 
 /// A windowed join of streams.
@@ -331,6 +367,12 @@ pub struct Sequence {
     pub alternatives: Vec<Vec<Element>>,
     /// Negated events, `.not(N where …)`.
     pub nots: Vec<SequenceEvent>,
+    /// Elements that repeat or are skipped as a whole. A group precedes those that it contains.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<StepGroup>,
+    /// The events of all `.until` clauses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub untils: Vec<SequenceEvent>,
     /// Storage for captured records.
     pub slots: Vec<Slot>,
     /// Partition keys in source order.
@@ -442,10 +484,12 @@ pub struct SequenceEvent {
     /// A second slot for the record, if this is an OR member with its own alias in addition to the group's.
     #[serde(default)]
     pub member: Option<MemberSlot>,
-    /// Minimum number of records: 0 or 1.
+    /// Minimum number of records.
     pub min: u32,
-    /// Whether the step can match more than one record.
+    /// Whether this is a Kleene step.
     pub many: bool,
+    #[serde(default, skip_serializing_if = "StepRules::is_default")]
+    pub rules: StepRules,
     /// The part of the condition that reads only the candidate record ([`Expr::Column`]).
     pub filter: Option<Expr>,
     /// Equalities between a value of the candidate record ([`Expr::Column`]) and a previously captured value
@@ -524,7 +568,8 @@ pub enum Expr {
     Const(Value),
     /// A column of the layout.
     Column(u32),
-    /// A column of the record of an input (join) or of the last captured record of a slot (sequence).
+    /// A column of the record of an input (join) or of the last captured record of a slot (sequence), or a value of a
+    /// [`Remember`].
     Of(u32, u32),
     /// A slot of the frame (parameter, local, lambda parameter). An expression outside a function has a frame, too.
     Local(u32),

@@ -17,6 +17,11 @@ impl Expr {
         found.into_inner()
     }
 
+    /// Returns whether it reads the record as a map.
+    pub fn reads_record(&self) -> bool {
+        self.map(&|part| matches!(part, Expr::Record).then_some(Expr::EventTime)) != *self
+    }
+
     /// A copy in which every part for which `replace` has an answer is replaced by it. Captures of sequences are kept.
     pub fn map(&self, replace: Replace) -> Expr {
         if let Some(replaced) = replace(self) {

@@ -139,6 +139,9 @@ pub struct RunArgs {
     /// Store checkpoints in this directory, and resume from the latest one
     #[arg(long, value_name = "DIR")]
     pub checkpoint_dir: Option<PathBuf>,
+    /// Refuse to start if an edit of the program would lose state that is in the checkpoint
+    #[arg(long, requires = "checkpoint_dir", conflicts_with = "forget")]
+    pub keep_state: bool,
     /// Interval between checkpoints [default: 1s live, 10s with --input]
     #[arg(long, value_name = "D", value_parser = duration, requires = "checkpoint_dir")]
     pub checkpoint_interval: Option<Duration>,
@@ -231,6 +234,7 @@ impl From<SimulateArgs> for RunArgs {
             name: None,
             forget: false,
             checkpoint_dir: None,
+            keep_state: false,
             checkpoint_interval: None,
             checkpoint_cut: false,
             connect_timeout: None,

@@ -73,6 +73,7 @@ fn checkpoints(args: &RunArgs, interval: Duration) -> Option<CheckpointSettings>
         dir: args.checkpoint_dir.clone()?,
         interval: args.checkpoint_interval.unwrap_or(interval),
         forget: args.forget,
+        keep_state: args.keep_state,
         cut: args.checkpoint_cut,
     })
 }

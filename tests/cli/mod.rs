@@ -13,6 +13,7 @@ mod demo;
 #[cfg(target_os = "linux")]
 mod disk;
 mod documents;
+mod edits;
 mod example;
 mod files;
 mod front_end;

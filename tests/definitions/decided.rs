@@ -69,7 +69,7 @@ fn order_behind(stream: &Stream, reads_loose: bool, reads_released: bool, shuffl
                 }
                 keyed = true;
             }
-            Op::Distinct(..) | Op::Limit(_) if loose => return None,
+            Op::Distinct(..) | Op::Limit(_) | Op::Remember(..) if loose => return None,
             Op::Window(Window::Count { .. }) if loose => return None,
             Op::Window(_) => {
                 windowed = true;
@@ -105,6 +105,8 @@ fn is_order_free(item: &Item) -> bool {
     fn free(value: &Ex) -> bool {
         match value {
             Ex::Agg(Agg::First | Agg::Last | Agg::Ema(_) | Agg::Collect, _) => false,
+            Ex::Ranked(..) => false,
+            Ex::Filtered(call, _) => free(call),
             Ex::Agg(Agg::TopK(_), Some(argument)) => !looks_differ(argument),
             Ex::Bin(_, left, right) => free(left) && free(right),
             Ex::If(condition, yes, no) => free(condition) && free(yes) && free(no),

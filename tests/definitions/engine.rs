@@ -64,9 +64,8 @@ pub fn prepare(text: &str) -> Result<Compiled, Refused> {
     Err(Refused::Wrong(said.collect()))
 }
 
-/// Does the program compare values of known types that do not fit (E0301)? The generator does not follow types.
-pub fn is_ill_typed(text: &str) -> bool {
-    compile(text, &CompileOptions::default()).diagnostics.iter().any(|problem| problem.code == "E0301")
+pub fn has_error(text: &str, codes: &[&str]) -> bool {
+    compile(text, &CompileOptions::default()).diagnostics.iter().any(|problem| codes.contains(&problem.code))
 }
 
 /// Chunks of lines as an intake.

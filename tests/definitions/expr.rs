@@ -25,6 +25,12 @@ pub enum Ex {
     If(Box<Ex>, Box<Ex>, Box<Ex>),
     /// An aggregate function: over a window's content, over what a Kleene step has captured.
     Agg(Agg, Option<Box<Ex>>),
+    /// `max_by(x, by)` and the like
+    Ranked(Ranking, Box<Ex>, Box<Ex>),
+    /// An aggregate function and its `where:`.
+    Filtered(Box<Ex>, Box<Ex>),
+    /// `prev(e)` in `.remember`
+    Before(Box<Ex>),
     /// `b.first.f`
     First(String, String),
     /// `b.len`
@@ -37,6 +43,13 @@ pub enum Ex {
     Call(Func, Vec<Ex>),
     /// `event_time()`, `event_time(a)`
     EventTime(Option<String>),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Ranking {
+    Max,
+    Min,
+    Top(usize),
 }
 
 /// Functions.
@@ -83,6 +96,7 @@ pub enum Agg {
     CountDistinct,
     DistinctCount,
     CountOfDistinct,
+    ApproxCountDistinct,
     Collect,
     TopK(i64),
     Percentile(f64),
@@ -112,6 +126,15 @@ pub trait Scope {
     fn aggregate(&self, _agg: Agg, _argument: Option<&Ex>) -> V {
         V::Null
     }
+    fn ranked(&self, _ranking: Ranking, _value: &Ex, _by: &Ex) -> V {
+        V::Null
+    }
+    fn filtered(&self, _call: &Ex, _condition: &Ex) -> V {
+        V::Null
+    }
+    fn before(&self, _value: &Ex) -> V {
+        V::Null
+    }
 }
 
 /// Is it true? Nothing else passes.
@@ -139,6 +162,9 @@ impl Ex {
             Ex::Bin(op, left, right) => binary(*op, left.eval(scope), right.eval(scope)),
             Ex::If(condition, yes, no) => if holds(condition, scope) { yes } else { no }.eval(scope),
             Ex::Agg(agg, argument) => scope.aggregate(*agg, argument.as_deref()),
+            Ex::Ranked(ranking, value, by) => scope.ranked(*ranking, value, by),
+            Ex::Filtered(call, condition) => scope.filtered(call, condition),
+            Ex::Before(value) => scope.before(value),
             Ex::First(alias, field) => scope.elements(alias).first().map_or(V::Null, |first| first.name(field)),
             Ex::Len(alias) => V::Int(scope.elements(alias).len() as i64),
             Ex::At(alias, index, field) => {
@@ -266,6 +292,15 @@ impl fmt::Display for Ex {
             Ex::Bin(op, left, right) => write!(f, "({left} {} {right})", op.text()),
             Ex::If(condition, yes, no) => write!(f, "(if {condition} then {yes} else {no})"),
             Ex::Agg(agg, argument) => agg.write(f, argument.as_deref()),
+            Ex::Ranked(Ranking::Max, value, by) => write!(f, "max_by({value}, {by})"),
+            Ex::Ranked(Ranking::Min, value, by) => write!(f, "min_by({value}, {by})"),
+            Ex::Ranked(Ranking::Top(k), value, by) => write!(f, "top_by({value}, {by}, {k})"),
+            Ex::Filtered(call, condition) => {
+                let call = call.to_string();
+                let comma = if call == "count()" { "" } else { ", " };
+                write!(f, "{}{comma}where: {condition})", &call[..call.len() - 1])
+            }
+            Ex::Before(value) => write!(f, "prev({value})"),
             Ex::First(alias, field) => write!(f, "{alias}.first.{field}"),
             Ex::Len(alias) => write!(f, "{alias}.len"),
             Ex::At(alias, index, field) => write!(f, "{alias}[{index}].{field}"),
@@ -318,6 +353,7 @@ impl Agg {
             Agg::CountDistinct => "count_distinct",
             Agg::DistinctCount => "distinct_count",
             Agg::CountOfDistinct => "count(distinct",
+            Agg::ApproxCountDistinct => "approx_count_distinct",
             Agg::Collect => "collect",
             Agg::TopK(_) => "top_k",
             Agg::Percentile(_) => "percentile",

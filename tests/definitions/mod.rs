@@ -11,6 +11,7 @@ mod case;
 #[allow(dead_code, reason = "the golden cases need more of it")]
 #[path = "../../src/cases/compare.rs"]
 mod compare;
+mod continuous;
 mod decided;
 mod define;
 mod engine;
@@ -54,6 +55,21 @@ fn joins() {
 #[test]
 fn sequences() {
     run::area(Area::Sequences, 550);
+}
+
+#[test]
+fn steps() {
+    run::area(Area::Steps, 400);
+}
+
+#[test]
+fn remember() {
+    run::area(Area::Remember, 300);
+}
+
+#[test]
+fn continuous_windows() {
+    continuous::all(200);
 }
 
 #[test]

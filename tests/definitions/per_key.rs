@@ -11,11 +11,15 @@ use crate::definitions::value::{MILLI, SECOND};
 use std::collections::BTreeMap;
 
 /// Programs, `W` being what is said of the watermark. None of them depends on the order of records with one time.
-const PROGRAMS_BY_KEY: [&str; 10] = [
+const PROGRAMS_BY_KEY: [&str; 14] = [
     "stream S = A W .partition_by(k) .window(4s) .aggregate(n: count(), s: sum(v)) .emit(k, n, s)",
     "stream S = A W .where(v > 3) .partition_by(k) .window(6s, sliding: 2s) .aggregate(n: count(), s: sum(v)) .emit(k, n, s)",
     "stream S = A W .partition_by(k) .allowed_lateness(3s) .window(4s) .aggregate(n: count()) .emit(k, n)",
     "stream S = A W .partition_by(k) .window(session: 3s) .aggregate(n: count(), s: sum(v)) .emit(k, n, s)",
+    "stream S = A W .partition_by(k) .remember(total: (prev(total) ?? 0) + v) .emit(k, v, total)",
+    "stream S = A W .partition_by(k) .window(while_same: v > 4, max: 3s) .aggregate(n: count(), m: time_avg(v)) .emit(k, n, m)",
+    "stream S = A W .partition_by(k) .window(4s) .aggregate(m: time_avg(v), top: max_by(v, v)) .emit(k, m, top)",
+    "stream S = not B -> A.times(2) as a .within(4s) .partition_by(k) W .emit(k, v: a.v)",
     "stream S = A as a -> B as b .within(5s) .partition_by(k) W .emit(k, v: a.v, w: b.v)",
     "stream S = A as a -> not B .within(4s) .partition_by(k) W .emit(k, v: a.v)",
     "stream S = join(A as a, B as b) .on(a.k == b.k) .window(3s) W .emit(k: a.k, v: a.v, w: b.v)",
@@ -28,15 +32,15 @@ const PROGRAMS_BY_KEY: [&str; 10] = [
 ];
 
 /// A record: type, key, time in ms, number.
-type Reading = (&'static str, usize, i64, i64);
+pub type Reading = (&'static str, usize, i64, i64);
 
 const EVENTS: &str = "event A:\n    k: str\n    v: int\nevent B:\n    k: str\n    v: int\n";
 const KEYS: usize = 5;
 const HOUR: i64 = 3600 * SECOND / MILLI;
 /// So late that numbers are read as ms.
-const BEGIN: i64 = 475_000 * HOUR;
+pub const BEGIN: i64 = 475_000 * HOUR;
 
-fn lines(readings: &[Reading]) -> String {
+pub fn lines(readings: &[Reading]) -> String {
     let line =
         |(of, key, time, v): &Reading| format!("{{\"event_type\":\"{of}\",\"ts\":{time},\"k\":\"{key}\",\"v\":{v}}}\n");
     readings.iter().map(line).collect()
@@ -59,7 +63,7 @@ fn readings(random: &mut Random) -> Vec<Reading> {
 }
 
 /// Outputs in any order, and the number of late records.
-fn run(program: &str, readings: &[Reading], setting: Setting) -> (Vec<String>, usize) {
+pub fn run(program: &str, readings: &[Reading], setting: Setting) -> (Vec<String>, usize) {
     let compiled = engine::prepare(&format!("{EVENTS}{program}\n"));
     let compiled = compiled.unwrap_or_else(|refused| match refused {
         engine::Refused::Wrong(why) => panic!("{program}\n{why}"),
@@ -72,7 +76,7 @@ fn run(program: &str, readings: &[Reading], setting: Setting) -> (Vec<String>, u
 }
 
 /// Outputs and the number of late records are the same.
-fn agree(found: &(Vec<String>, usize), expected: &(Vec<String>, usize), about: &str) {
+pub fn agree(found: &(Vec<String>, usize), expected: &(Vec<String>, usize), about: &str) {
     let missing = |from: &[String], of: &[String]| -> Vec<String> {
         of.iter().filter(|line| !from.contains(line)).cloned().collect()
     };

@@ -4,6 +4,7 @@
 
 use crate::definitions::expr::Ex;
 use crate::definitions::zones::Zone;
+use std::ops::Range;
 
 #[derive(Clone, Debug, Default)]
 pub struct Program {
@@ -85,6 +86,8 @@ pub struct Join {
 pub struct Sequence {
     /// Alternatives of a top-level OR.
     pub alternatives: Vec<Vec<Element>>,
+    /// They do not nest.
+    pub groups: Vec<Group>,
     /// `.not(N where …)`
     pub nots: Vec<Step>,
     /// `partition by`
@@ -99,6 +102,24 @@ pub struct Sequence {
     pub max_runs: Option<usize>,
     /// `.after_match(…)`
     pub skip: Option<Skip>,
+}
+
+/// `(A -> B)+`: consecutive elements of an alternative.
+#[derive(Clone, Debug)]
+pub struct Group {
+    pub alternative: usize,
+    pub elements: Range<usize>,
+    pub times: Times,
+    pub clauses: Clauses,
+}
+
+/// `.follows`, `.greedy` and `.until`
+#[derive(Clone, Debug, Default)]
+pub struct Clauses {
+    pub follows: Option<Mode>,
+    pub repeats: Option<Mode>,
+    pub greedy: bool,
+    pub until: Option<Box<Step>>,
 }
 
 /// Where the next match may begin.
@@ -146,6 +167,30 @@ pub enum Times {
     Optional,
     Plus,
     Star,
+    /// `.times(min: a, max: b)`
+    Counted(usize, Option<usize>),
+}
+
+impl Times {
+    pub fn min(self) -> usize {
+        match self {
+            Times::Once | Times::Plus => 1,
+            Times::Optional | Times::Star => 0,
+            Times::Counted(min, _) => min,
+        }
+    }
+
+    pub fn max(self) -> usize {
+        match self {
+            Times::Once | Times::Optional => 1,
+            Times::Plus | Times::Star => usize::MAX,
+            Times::Counted(_, max) => max.unwrap_or(usize::MAX),
+        }
+    }
+
+    pub fn repeats(self) -> bool {
+        !matches!(self, Times::Once | Times::Optional)
+    }
 }
 
 /// What takes one record.
@@ -162,6 +207,7 @@ pub struct Step {
     pub within: Option<i64>,
     /// `.increasing(f)` (true), `.decreasing(f)`
     pub monotone: Option<(bool, String)>,
+    pub clauses: Clauses,
 }
 
 impl Step {
@@ -172,7 +218,7 @@ impl Step {
 
     /// Does it take several?
     pub fn many(&self) -> bool {
-        matches!(self.times, Times::Plus | Times::Star)
+        self.times.repeats()
     }
 }
 
@@ -233,6 +279,8 @@ pub enum Op {
     Process(Vec<Vec<Item>>),
     /// `.distinct(e…, within: d)`
     Distinct(Vec<Ex>, Option<i64>),
+    /// `.remember(items)`, with `.ttl(d)`
+    Remember(Vec<Item>, Option<i64>),
     /// `.limit(n)`
     Limit(usize),
     /// `.watermark(out_of_order: d)`
@@ -288,9 +336,20 @@ impl Stream {
 }
 
 impl Sequence {
-    /// All steps, those of `.not` included.
+    /// All steps, those of `.not` and `.until` included.
     pub fn steps(&self) -> impl Iterator<Item = &Step> {
-        self.alternatives.iter().flatten().flat_map(Element::steps).chain(&self.nots)
+        let untils = self.clauses().filter_map(|clauses| clauses.until.as_deref());
+        self.alternatives.iter().flatten().flat_map(Element::steps).chain(&self.nots).chain(untils)
+    }
+
+    pub fn clauses(&self) -> impl Iterator<Item = &Clauses> {
+        let of_steps = self.alternatives.iter().flatten().flat_map(Element::steps).map(|step| &step.clauses);
+        of_steps.chain(self.groups.iter().map(|group| &group.clauses))
+    }
+
+    /// Returns the group that an element is part of.
+    pub fn group(&self, alternative: usize, element: usize) -> Option<&Group> {
+        self.groups.iter().find(|group| group.alternative == alternative && group.elements.contains(&element))
     }
 }
 

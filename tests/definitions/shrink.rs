@@ -4,7 +4,7 @@ use crate::definitions::case::{Case, Verdict};
 use crate::definitions::decided::is_decided;
 use crate::definitions::engine::Setting;
 use crate::definitions::expr::{Ex, Op as Binary};
-use crate::definitions::program::{Join, Kept, Mode, Op, Sequence, Source, Step, Times};
+use crate::definitions::program::{Clauses, Join, Kept, Mode, Op, Sequence, Source, Step, Times};
 
 /// The smallest case found that still differs.
 pub fn shrink(case: &Case, settings: &[Setting]) -> Case {
@@ -109,6 +109,7 @@ fn simpler_ops(op: &Op) -> Vec<Op> {
             (0..emits.len()).map(|only| Op::Process(vec![emits[only].clone()])).filter(|_| emits.len() > 1).collect()
         }
         Op::PartitionBy(keys) => without(keys).into_iter().map(Op::PartitionBy).collect(),
+        Op::Remember(items, ttl) => without(items).into_iter().map(|items| Op::Remember(items, *ttl)).collect(),
         Op::Aggregate(items) => without(items).into_iter().map(Op::Aggregate).collect(),
         _ => Vec::new(),
     }
@@ -183,12 +184,17 @@ fn simpler_sequences(sequence: &Sequence) -> Vec<Sequence> {
     with(&|sequence| sequence.within = None);
     with(&|sequence| drop(sequence.keys.pop()));
     with(&|sequence| drop(sequence.nots.pop()));
+    with(&|sequence| sequence.skip = None);
+    for group in 0..sequence.groups.len() {
+        with(&|sequence| drop(sequence.groups.remove(group)));
+        with(&|sequence| sequence.groups[group].clauses = Clauses::default());
+    }
     for alternative in 0..sequence.alternatives.len() {
-        if sequence.alternatives.len() > 1 {
+        if sequence.alternatives.len() > 1 && sequence.groups.is_empty() {
             with(&|sequence| drop(sequence.alternatives.remove(alternative)));
         }
         for element in 0..sequence.alternatives[alternative].len() {
-            if sequence.alternatives[alternative].len() > 1 {
+            if sequence.alternatives[alternative].len() > 1 && sequence.groups.is_empty() {
                 with(&|sequence| drop(sequence.alternatives[alternative].remove(element)));
             }
             let steps = sequence.alternatives[alternative][element].steps().len();
@@ -200,6 +206,7 @@ fn simpler_sequences(sequence: &Sequence) -> Vec<Sequence> {
                 with(&|sequence| of(sequence, &|step| step.monotone = None));
                 with(&|sequence| of(sequence, &|step| step.within = None));
                 with(&|sequence| of(sequence, &|step| step.times = Times::Once));
+                with(&|sequence| of(sequence, &|step| step.clauses = Clauses::default()));
                 if steps > 2 {
                     with(&|sequence| sequence.alternatives[alternative][element].remove(step));
                 }

@@ -1,7 +1,7 @@
 //! Programs as VPL.
 
 use crate::definitions::expr::Ex;
-use crate::definitions::program::{Calendar, Period, Times, Window};
+use crate::definitions::program::{Calendar, Clauses, Period, Times, Window};
 use crate::definitions::program::{
     Element, FieldType, Input, Item, Join, Kept, Mode, Op, Program, Sequence, Skip, Source, Step, Stream,
 };
@@ -87,16 +87,28 @@ fn join_text(join: &Join) -> String {
 
 /// Operators are put behind the steps; several alternatives are a pattern expression.
 fn sequence_text(sequence: &Sequence) -> String {
-    let chain = |elements: &[Element], arrow: &str| elements.iter().map(element).collect::<Vec<_>>().join(arrow);
+    let chain = |alternative: usize, arrow: &str| {
+        let grouped = |(index, of): (usize, &Element)| match sequence.group(alternative, index) {
+            None => element(of),
+            Some(group) => {
+                let open = if index == group.elements.start { "(" } else { "" };
+                let close = format!("){}{}", times(group.times), clauses(&group.clauses));
+                format!("{open}{}{}", element(of), if index + 1 == group.elements.end { &close } else { "" })
+            }
+        };
+        sequence.alternatives[alternative].iter().enumerate().map(grouped).collect::<Vec<_>>().join(arrow)
+    };
     let limited = sequence.steps().any(|step| step.within.is_some());
     let mut text = match &sequence.alternatives[..] {
         [elements] if limited => {
             format!("sequence({})", elements.iter().map(named_step).collect::<Vec<_>>().join(", "))
         }
-        [elements] if !matches!(elements[0], Element::Or(..) | Element::And(..)) => chain(elements, "\n    -> "),
+        [elements] if elements.len() > 1 && !matches!(elements[0], Element::Or(..) | Element::And(..)) => {
+            chain(0, "\n    -> ")
+        }
         alternatives => {
-            let of = |elements: &Vec<Element>| format!("SEQ({})", chain(elements, ", "));
-            alternatives.iter().map(of).collect::<Vec<_>>().join(" OR ")
+            let of = |index| format!("SEQ({})", chain(index, if sequence.groups.is_empty() { ", " } else { " -> " }));
+            (0..alternatives.len()).map(of).collect::<Vec<_>>().join(" OR ")
         }
     };
     let mut op = |name: &str, argument: String| text.push_str(&format!("\n    .{name}({argument})"));
@@ -144,19 +156,35 @@ fn named_step(element: &Element) -> String {
     format!("{}: {}{within}", event.slot(), step(&Step { alias: None, ..event.clone() }))
 }
 
+fn times(times: Times) -> String {
+    match times {
+        Times::Once => String::new(),
+        Times::Optional => "?".into(),
+        Times::Plus => "+".into(),
+        Times::Star => "*".into(),
+        Times::Counted(min, None) => format!(".times(min: {min})"),
+        Times::Counted(min, Some(max)) if min == max => format!(".times({min})"),
+        Times::Counted(min, Some(max)) => format!(".times({min}..={max})"),
+    }
+}
+
+fn clauses(clauses: &Clauses) -> String {
+    let name = |mode: Mode| format!("\"{mode:?}\"").to_lowercase();
+    let repeats = clauses.repeats.map(|mode| format!("repeats: {}", name(mode)));
+    let contiguity = clauses.follows.map(name).into_iter().chain(repeats).collect::<Vec<_>>().join(", ");
+    let follows = if contiguity.is_empty() { contiguity } else { format!(" .follows({contiguity})") };
+    let until = clauses.until.as_ref().map_or(String::new(), |until| format!(" .until({})", step(until)));
+    format!("{follows}{until}{}", if clauses.greedy { " .greedy()" } else { "" })
+}
+
 fn step(step: &Step) -> String {
-    let sign = match step.times {
-        Times::Once => "",
-        Times::Optional => "?",
-        Times::Plus => "+",
-        Times::Star => "*",
-    };
+    let sign = times(step.times);
     let alias = step.alias.as_ref().map_or(String::new(), |alias| format!(" as {alias}"));
     let monotone = step
         .monotone
         .as_ref()
         .map_or(String::new(), |(up, field)| format!(".{}({field})", if *up { "increasing" } else { "decreasing" }));
-    format!("{}{sign}{}{alias}{monotone}", step.of, condition(step.condition.as_ref()))
+    format!("{}{sign}{}{alias}{monotone}{}", step.of, condition(step.condition.as_ref()), clauses(&step.clauses))
 }
 
 fn operator(op: &Op) -> String {
@@ -174,6 +202,8 @@ fn operator(op: &Op) -> String {
             let within = within.map(|within| format!("within: {}", span_text(within)));
             format!(".distinct({})", by.iter().map(Ex::to_string).chain(within).collect::<Vec<_>>().join(", "))
         }
+        Op::Remember(list, None) => format!(".remember({})", named_items(list)),
+        Op::Remember(list, Some(ttl)) => format!(".remember({}) .ttl({})", named_items(list), span_text(*ttl)),
         Op::Limit(count) => format!(".limit({count})"),
         Op::OutOfOrder(d) => format!(".watermark(out_of_order: {})", span_text(*d)),
         Op::AllowedLateness(d) => format!(".allowed_lateness({})", span_text(*d)),

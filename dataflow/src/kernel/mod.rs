@@ -32,6 +32,7 @@ use node::KernelNode;
 use rarog_lang::eval::interpreter::Evaluator;
 use rarog_lang::plan::{Expr, Function, Layout};
 use rarog_lang::value::Value;
+pub use row::RowRecord;
 use scope::{Mask, RowScope};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

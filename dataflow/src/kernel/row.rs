@@ -11,15 +11,20 @@ use rarog_lang::value::Value;
 use std::sync::Arc;
 
 /// A row of a batch as the interpreter reads it.
-struct RowRecord<'r> {
-    rows: &'r Rows,
-    layout: &'r Layout,
-    row: usize,
+pub struct RowRecord<'r> {
+    pub rows: &'r Rows,
+    pub layout: &'r Layout,
+    pub row: usize,
+    /// The values of [`Expr::Of`], by part.
+    pub parts: &'r [&'r [Value]],
 }
 
 impl RecordAccess for RowRecord<'_> {
     fn column(&self, column: u32) -> Value {
         self.rows.columns[column as usize].get(self.row)
+    }
+    fn of(&self, part: u32, index: u32) -> Value {
+        self.parts.get(part as usize).and_then(|values| values.get(index as usize)).cloned().unwrap_or_default()
     }
     fn record(&self) -> Value {
         match &self.rows.whole {
@@ -43,7 +48,7 @@ impl RecordAccess for RowRecord<'_> {
 
 /// Values of an expression over the rows of a scope.
 pub fn eval(expr: &Expr, scope: &RowScope, run: &mut Evaluation) -> Column {
-    let mut record = RowRecord { rows: scope.rows, layout: run.layout, row: 0 };
+    let mut record = RowRecord { rows: scope.rows, layout: run.layout, row: 0, parts: &[] };
     let mut values = Vec::with_capacity(scope.len());
     for index in 0..scope.len() {
         let row = scope.row(index);

@@ -3,11 +3,13 @@
 
 use super::key::{KeyColumns, KeyTable, SavedKey};
 use super::numbers::{Compensated, Moments, Sum};
+use super::sketch::Sketch;
 use super::sparse::Moved;
 use crate::column::{Column, Prim};
+use crate::key_hash::hash_value;
 use rarog_lang::eval::ops::finite;
 use rarog_lang::eval::order::{KeyValue, compare};
-use rarog_lang::plan::AggregateFn;
+use rarog_lang::plan::{AccumulatorKind, AggregateFn};
 use rarog_lang::value::Value;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -18,45 +20,6 @@ use std::ops::Range;
 
 /// Order of a record inside a window: event time (0 where only arrival counts), then arrival.
 pub type Rank = (i64, u64, u64);
-
-/// What a call keeps; calls of one kind over one argument share their state (`sum(x)` and `avg(x)`).
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum AccumulatorKind {
-    /// `count()`, `count(x)`
-    Count,
-    /// `sum`, `avg`
-    Sum,
-    /// `min` (false), `max` (true)
-    Extreme(bool),
-    /// `variance`, `stddev`
-    Moments,
-    /// `first` (false), `last` (true)
-    Edge(bool),
-    /// `count_distinct`
-    Distinct,
-    /// `collect`, `top_k`
-    Values,
-    /// `ema`, `percentile`
-    Numbers,
-}
-
-impl AccumulatorKind {
-    /// What a function keeps.
-    pub fn of(function: AggregateFn) -> AccumulatorKind {
-        match function {
-            AggregateFn::Count | AggregateFn::CountValues => AccumulatorKind::Count,
-            AggregateFn::Sum | AggregateFn::Avg => AccumulatorKind::Sum,
-            AggregateFn::Min => AccumulatorKind::Extreme(false),
-            AggregateFn::Max => AccumulatorKind::Extreme(true),
-            AggregateFn::Variance | AggregateFn::Stddev => AccumulatorKind::Moments,
-            AggregateFn::First => AccumulatorKind::Edge(false),
-            AggregateFn::Last => AccumulatorKind::Edge(true),
-            AggregateFn::CountDistinct => AccumulatorKind::Distinct,
-            AggregateFn::Collect | AggregateFn::TopK(_) => AccumulatorKind::Values,
-            AggregateFn::Ema(_) | AggregateFn::Percentile(_) => AccumulatorKind::Numbers,
-        }
-    }
-}
 
 /// Best number, text, timestamp and duration.
 pub type Best = [Option<Value>; 4];
@@ -73,8 +36,9 @@ pub enum Accumulators {
     Edge(bool, Vec<Option<(Rank, Value)>>),
     /// Distinct values.
     Distinct(Vec<KeyTable>),
-    /// Values; only numbers if true.
-    Values(bool, Vec<Vec<(Rank, Value)>>),
+    /// All values, or those that this kind selects. A ranking is kept in order.
+    Values(AccumulatorKind, Vec<Vec<(Rank, Value)>>),
+    Sketch(Vec<Sketch>),
 }
 
 fn number(value: &Value) -> Option<f64> {
@@ -93,6 +57,8 @@ pub enum Argument {
     Column(Column),
     /// Its values as keys, for `count_distinct`.
     Keys(KeyColumns, Column),
+    /// Each value in an array of its own, or null for a record that does not count.
+    Wrapped(Column),
 }
 
 impl Argument {
@@ -103,6 +69,7 @@ impl Argument {
                 let rows = column.len();
                 Argument::Keys(KeyColumns::new(vec![column.clone()], rows), column)
             }
+            AccumulatorKind::EdgeWhere(_) => Argument::Wrapped(column),
             _ => Argument::Column(column),
         }
     }
@@ -125,6 +92,8 @@ pub enum SavedAccumulator<'s> {
     Distinct(Vec<SavedKey>),
     /// [`Accumulators::Values`]
     Values(Cow<'s, [(Rank, Value)]>),
+    /// [`Accumulators::Sketch`]
+    Sketch(Cow<'s, Sketch>),
 }
 
 #[inline]
@@ -140,10 +109,13 @@ impl Accumulators {
             AccumulatorKind::Sum => Accumulators::Sum(Vec::new()),
             AccumulatorKind::Extreme(max) => Accumulators::Extreme(max, Vec::new()),
             AccumulatorKind::Moments => Accumulators::Moments(Vec::new()),
-            AccumulatorKind::Edge(last) => Accumulators::Edge(last, Vec::new()),
+            AccumulatorKind::Edge(last) | AccumulatorKind::EdgeWhere(last) => Accumulators::Edge(last, Vec::new()),
             AccumulatorKind::Distinct => Accumulators::Distinct(Vec::new()),
-            AccumulatorKind::Values => Accumulators::Values(false, Vec::new()),
-            AccumulatorKind::Numbers => Accumulators::Values(true, Vec::new()),
+            AccumulatorKind::Sketch => Accumulators::Sketch(Vec::new()),
+            AccumulatorKind::Values
+            | AccumulatorKind::Numbers
+            | AccumulatorKind::Ranking { .. }
+            | AccumulatorKind::TimedNumbers => Accumulators::Values(kind, Vec::new()),
         }
     }
 
@@ -157,6 +129,7 @@ impl Accumulators {
             Accumulators::Edge(_, all) => resize(all, slots, None),
             Accumulators::Distinct(all) => all.resize_with(slots, KeyTable::default),
             Accumulators::Values(_, all) => resize(all, slots, Vec::new()),
+            Accumulators::Sketch(all) => resize(all, slots, Sketch::default()),
         }
     }
 
@@ -170,6 +143,7 @@ impl Accumulators {
             Accumulators::Edge(_, all) => all[slot] = None,
             Accumulators::Distinct(all) => all[slot] = KeyTable::default(),
             Accumulators::Values(_, all) => all[slot] = Vec::new(),
+            Accumulators::Sketch(all) => all[slot] = Sketch::default(),
         }
     }
 
@@ -183,6 +157,7 @@ impl Accumulators {
             Accumulators::Edge(_, all) => moved.keep(all),
             Accumulators::Distinct(all) => moved.keep(all),
             Accumulators::Values(_, all) => moved.keep(all),
+            Accumulators::Sketch(all) => moved.keep(all),
         }
     }
 
@@ -199,6 +174,7 @@ impl Accumulators {
                 SavedAccumulator::Distinct(table.used().into_iter().map(|key| table.saved(key)).collect())
             }
             Accumulators::Values(_, all) => SavedAccumulator::Values(Cow::Borrowed(&all[slot])),
+            Accumulators::Sketch(all) => SavedAccumulator::Sketch(Cow::Borrowed(&all[slot])),
         }
     }
 
@@ -215,6 +191,7 @@ impl Accumulators {
                 keys.into_iter().for_each(|key| _ = all[slot].restore(key));
             }
             (Accumulators::Values(_, all), SavedAccumulator::Values(values)) => all[slot] = values.into_owned(),
+            (Accumulators::Sketch(all), SavedAccumulator::Sketch(sketch)) => all[slot] = sketch.into_owned(),
             // Every state by its name, so that the compiler asks for a new one above.
             (
                 Accumulators::Count(_)
@@ -223,6 +200,7 @@ impl Accumulators {
                 | Accumulators::Moments(_)
                 | Accumulators::Edge(..)
                 | Accumulators::Distinct(_)
+                | Accumulators::Sketch(_)
                 | Accumulators::Values(..),
                 _,
             ) => return false,
@@ -290,6 +268,11 @@ impl Accumulators {
                     extreme_int(*max, &mut all[slot], ints.values[row]);
                 }
             }
+            (state, Argument::Wrapped(column)) => {
+                if let Value::Array(wrapped) = column.get(row) {
+                    state.add_value(slot, wrapped[0].clone(), rank(row));
+                }
+            }
             (state, Argument::Column(column) | Argument::Keys(_, column)) => {
                 state.add_value(slot, column.get(row), rank(row));
             }
@@ -312,11 +295,18 @@ impl Accumulators {
                     all[slot].add(number);
                 }
             }
-            Accumulators::Values(numbers, all) => {
-                if !*numbers || number(&value).is_some() {
-                    all[slot].push((rank, value));
+            Accumulators::Values(kind, all) => match (*kind, pair(&value)) {
+                (AccumulatorKind::Ranking { largest, k }, Some((by, _))) if *by != Value::Null => {
+                    rank_pair((largest, k), &mut all[slot], (rank, value));
                 }
-            }
+                (AccumulatorKind::TimedNumbers, Some((Value::Time(time), value))) if number(value).is_some() => {
+                    all[slot].push(((*time, rank.1, rank.2), value.clone()));
+                }
+                (AccumulatorKind::Values, _) => all[slot].push((rank, value)),
+                (AccumulatorKind::Numbers, _) if number(&value).is_some() => all[slot].push((rank, value)),
+                _ => {}
+            },
+            Accumulators::Sketch(all) => all[slot].add(hash_value(&value)),
             Accumulators::Distinct(_) => unreachable!("distinct values come as keys"),
         }
     }
@@ -357,12 +347,47 @@ impl Accumulators {
                     (0..more[from].slots()).for_each(|key| _ = all[slot].slot_of(&more[from], key));
                 }
             }
-            Accumulators::Values(_, all) => {
-                if let Accumulators::Values(_, more) = other {
-                    all[slot].extend(more[from].iter().cloned());
+            Accumulators::Values(kind, all) => match (*kind, other) {
+                (AccumulatorKind::Ranking { largest, k }, Accumulators::Values(_, more)) => {
+                    more[from].iter().for_each(|pair| rank_pair((largest, k), &mut all[slot], pair.clone()));
+                }
+                (_, Accumulators::Values(_, more)) => all[slot].extend(more[from].iter().cloned()),
+                _ => {}
+            },
+            Accumulators::Sketch(all) => {
+                if let Accumulators::Sketch(more) = other {
+                    all[slot].merge(&more[from]);
                 }
             }
         }
+    }
+
+    /// For `time_avg`, sets a group to the value of another group that holds at `time`. Returns whether there is one.
+    pub fn hold(&mut self, slot: usize, (other, from): (&Accumulators, usize), time: i64) -> bool {
+        let (Accumulators::Values(AccumulatorKind::TimedNumbers, all), Accumulators::Values(_, values)) = (self, other)
+        else {
+            return false;
+        };
+        let earlier = values[from].iter().filter(|(rank, _)| rank.0 <= time);
+        // It precedes the values of the same time that the next window has itself.
+        all[slot] =
+            Vec::from_iter(earlier.max_by_key(|(rank, _)| *rank).map(|(rank, of)| ((rank.0, 0, 0), of.clone())));
+        !all[slot].is_empty()
+    }
+
+    /// The value of `time_avg` over a group, for the window with these bounds.
+    pub fn time_average(&self, slot: usize, (start, end): (i64, i64)) -> Value {
+        let Accumulators::Values(_, all) = self else { return Value::Null };
+        let mut ordered: Vec<&(Rank, Value)> = all[slot].iter().collect();
+        ordered.sort_by_key(|(rank, _)| *rank);
+        let time = |place: usize| ordered.get(place).map_or(end, |(rank, _)| rank.0.min(end).max(start));
+        let (mut sum, total) = (Compensated::default(), end.abs_diff(time(0)) as f64);
+        let numbers = ordered.iter().filter_map(|(_, value)| number(value));
+        if total == 0.0 {
+            return numbers.into_iter().next_back().map_or(Value::Null, finite);
+        }
+        numbers.enumerate().for_each(|(place, number)| sum.add(number * time(place + 1).abs_diff(time(place)) as f64));
+        finite(sum.value() / total)
     }
 
     /// The value of a function over a group.
@@ -375,6 +400,10 @@ impl Accumulators {
             (Accumulators::Moments(all), function) => all[slot].variance(function == AggregateFn::Stddev),
             (Accumulators::Edge(_, all), _) => all[slot].as_ref().map_or(Value::Null, |(_, value)| value.clone()),
             (Accumulators::Distinct(all), _) => Value::Int(all[slot].len() as i64),
+            (Accumulators::Sketch(all), _) => Value::Int(all[slot].estimate()),
+            (Accumulators::Values(AccumulatorKind::Ranking { .. }, all), function) => {
+                ranked(function, all[slot].iter().filter_map(|(_, value)| Some(pair(value)?.1.clone())))
+            }
             (Accumulators::Values(_, all), function) => from_values(function, &all[slot]),
         }
     }
@@ -382,10 +411,34 @@ impl Accumulators {
 
 /// The value of a function other than `count_distinct` over these values, in this order.
 pub fn aggregate_of(function: AggregateFn, values: impl Iterator<Item = Value>) -> Value {
-    let mut state = Accumulators::new(AccumulatorKind::of(function));
+    let mut state = Accumulators::new(function.accumulator());
     state.grow(1);
     values.zip(0..).for_each(|(value, place)| state.add_value(0, value, (0, place, 0)));
     state.result(function, 0)
+}
+
+/// Returns the two elements of an argument such as `[by, x]`.
+pub fn pair(value: &Value) -> Option<(&Value, &Value)> {
+    let Value::Array(parts) = value else { return None };
+    parts.first().zip(parts.get(1))
+}
+
+/// Inserts a pair into a ranking of at most `k`. Among equals, the earlier record comes first.
+fn rank_pair((largest, k): (bool, u64), ranking: &mut Vec<(Rank, Value)>, new: (Rank, Value)) {
+    let precedes = |(rank, value): &(Rank, Value)| {
+        let order = pair(value).zip(pair(&new.1)).map_or(Ordering::Equal, |(old, new)| compare(old.0, new.0));
+        if largest { order.reverse() } else { order }.then(rank.cmp(&new.0)).is_le()
+    };
+    let place = ranking.partition_point(precedes);
+    if (place as u64) < k {
+        ranking.truncate(usize::try_from(k - 1).unwrap_or(usize::MAX));
+        ranking.insert(place, new);
+    }
+}
+
+/// The value of `max_by`, `min_by` or `top_by`, given the values of its ranking.
+pub fn ranked(function: AggregateFn, mut values: impl Iterator<Item = Value>) -> Value {
+    if let AggregateFn::TopBy(_) = function { array(values) } else { values.next().unwrap_or_default() }
 }
 
 fn edge(last: bool, edge: &mut Option<(Rank, Value)>, value: Value, rank: Rank) {
@@ -449,6 +502,9 @@ fn from_values(function: AggregateFn, values: &[(Rank, Value)]) -> Value {
         AggregateFn::Count | AggregateFn::CountValues | AggregateFn::CountDistinct => Value::Null,
         AggregateFn::Sum | AggregateFn::Avg | AggregateFn::Variance | AggregateFn::Stddev => Value::Null,
         AggregateFn::Min | AggregateFn::Max | AggregateFn::First | AggregateFn::Last => Value::Null,
+        AggregateFn::FirstWhere | AggregateFn::LastWhere | AggregateFn::ApproxCountDistinct => Value::Null,
+        // These have results of their own.
+        AggregateFn::MaxBy | AggregateFn::MinBy | AggregateFn::TopBy(_) | AggregateFn::TimeAvg => Value::Null,
     }
 }
 

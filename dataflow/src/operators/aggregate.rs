@@ -8,16 +8,16 @@
 //! ```
 
 use super::OperatorContext;
-use super::accumulator::{AccumulatorKind, Accumulators, Argument, Rank, SavedAccumulator};
+use super::accumulator::{Accumulators, Argument, Rank, SavedAccumulator};
 use super::key::partition_text;
 use super::sparse::{Moved, Sparse};
 use crate::batch::{Chunk, EventTypes, Released, Rows, phase};
 use crate::column::{Column, Prim, from_values};
 use crate::kernel::Kernel;
 use crate::result_rank::ResultRank;
-use crate::snapshot::SnapshotError;
+use crate::snapshot::{SnapshotError, SnapshotReader};
 use rarog_lang::eval::interpreter::revision;
-use rarog_lang::plan::{Aggregate, AggregateFn, ColumnDef, Expr, Layout};
+use rarog_lang::plan::{AccumulatorKind, Aggregate, AggregateCall, AggregateFn, ColumnDef, Expr, Layout};
 use rarog_lang::value::{Type, Value};
 use std::ops::Range;
 use std::sync::Arc;
@@ -45,20 +45,12 @@ impl AggregateCalls {
     /// Compiles an aggregate over the node's input, whose groups have `keys` keys.
     pub fn new(aggregate: &Aggregate, keys: usize, context: &OperatorContext) -> AggregateCalls {
         let layout = context.input_layout(0);
-        let mut specs: Vec<(AccumulatorKind, &Option<Expr>)> = Vec::new();
-        let mut calls = Vec::new();
-        for call in &aggregate.calls {
-            let spec = (AccumulatorKind::of(call.function), &call.argument);
-            let known = specs.iter().position(|other| *other == spec);
-            let state = known.unwrap_or_else(|| {
-                specs.push(spec);
-                specs.len() - 1
-            });
-            calls.push((call.function, state));
-        }
+        let (specs, states_of_calls) = aggregate.accumulators();
+        let calls: Vec<_> = aggregate.calls.iter().map(|call| call.function).zip(states_of_calls).collect();
         let compile = |expr: &Expr, layout| context.kernel(expr, layout);
-        let states =
-            specs.iter().map(|(kind, expr)| (*kind, expr.as_ref().map(|expr| compile(expr, layout)))).collect();
+        let state =
+            |call: &AggregateCall| (call.function.accumulator(), call.argument.as_ref().map(|of| compile(of, layout)));
+        let states = specs.into_iter().map(state).collect();
         let shape = ResultLayout { calls: calls.len() as u32, keys: keys as u32 };
         let synthetic = shape.layout();
         let items = aggregate.items.iter().map(|item| compile(&shape.lower(item), &synthetic)).collect();
@@ -73,8 +65,20 @@ impl AggregateCalls {
     /// Does the price of merging two groups not depend on how much they have seen?
     pub fn merge_cheaply(&self) -> bool {
         self.states.iter().all(|(kind, _)| {
-            !matches!(kind, AccumulatorKind::Distinct | AccumulatorKind::Values | AccumulatorKind::Numbers)
+            use AccumulatorKind::{Distinct, Numbers, TimedNumbers, Values};
+            !matches!(kind, Distinct | Values | Numbers | TimedNumbers)
         })
+    }
+
+    /// See [`Aggregate::holds_values`].
+    pub fn holds_values(&self) -> bool {
+        self.states.iter().any(|(kind, _)| *kind == AccumulatorKind::TimedNumbers)
+    }
+
+    /// The value of a call that needs no window bounds.
+    pub fn result(&self, call: usize, groups: &Groups, slot: usize) -> Value {
+        let (function, state) = self.calls[call];
+        groups.states[state].result(function, slot)
     }
 
     /// Arguments over a batch; records whose evaluation ran into a limit are reported.
@@ -149,15 +153,32 @@ impl Groups {
         self.states.iter().map(|states| states.saved(slot)).collect()
     }
 
-    /// Takes over what a group of the same calls had seen.
-    pub fn restore(&mut self, slot: usize, saved: Vec<SavedAccumulator<'_>>) -> Result<(), SnapshotError> {
+    /// Restores a group that has seen nothing. Accumulators that an edit has added stay empty.
+    pub fn restore(
+        &mut self,
+        slot: usize,
+        saved: Vec<SavedAccumulator<'_>>,
+        from: &SnapshotReader<'_>,
+    ) -> Result<(), SnapshotError> {
         self.grow(slot + 1);
-        let fits = saved.len() == self.states.len();
-        let mut pairs = self.states.iter_mut().zip(saved);
-        if fits && pairs.all(|(states, saved)| states.restore(slot, saved)) {
-            return Ok(());
-        }
-        Err(SnapshotError::Misfit("it was written for different aggregate functions".into()))
+        let states = self.states.iter_mut();
+        let fits = match from.accumulators() {
+            None => saved.len() == states.len() && states.zip(saved).all(|(states, saved)| states.restore(slot, saved)),
+            Some(places) => {
+                let mut saved: Vec<_> = saved.into_iter().map(Some).collect();
+                let mut kept = states.zip(places).filter_map(|(states, place)| Some((states, (*place)? as usize)));
+                let mut take = |place: usize| saved.get_mut(place)?.take();
+                kept.all(|(states, place)| take(place).is_some_and(|saved| states.restore(slot, saved)))
+            }
+        };
+        fits.then_some(())
+            .ok_or_else(|| SnapshotError::Misfit("it was written for different aggregate functions".into()))
+    }
+
+    /// Sets a group to the values of another one that `time_avg` carries past `time`. Returns whether there are any.
+    pub fn hold(&mut self, slot: usize, (other, from): (&Groups, usize), time: i64) -> bool {
+        let states = self.states.iter_mut().zip(&other.states);
+        states.fold(false, |holds, (states, other)| states.hold(slot, (other, from), time) | holds)
     }
 
     /// Adds rows, the i-th to the group in `slots[i]`.
@@ -287,7 +308,11 @@ impl AggregateResults {
         self.time.push(group.time);
         self.rank.push(group.rank);
         for (column, (function, state)) in self.calls.iter_mut().zip(&calls.calls) {
-            column.push(group.groups.states[*state].result(*function, group.slot));
+            let states = &group.groups.states[*state];
+            column.push(match (function, group.window) {
+                (AggregateFn::TimeAvg, Some(window)) => states.time_average(group.slot, (window.start, window.end)),
+                _ => states.result(*function, group.slot),
+            });
         }
         for (column, value) in self.keys.iter_mut().zip(group.key) {
             column.push(value.clone());

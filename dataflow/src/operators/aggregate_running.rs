@@ -45,7 +45,7 @@ impl Operator for AggregateRunning {
         from.replaced(|id| _ = self.table.forget(id, None))?;
         from.each(|(key, states)| {
             let slot = self.table.restore(key);
-            self.groups.restore(slot, states)
+            self.groups.restore(slot, states, from)
         })?;
         self.table.go_on_since(from.goes_on_since());
         Ok(())

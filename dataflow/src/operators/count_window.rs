@@ -259,11 +259,16 @@ impl CountPane {
 }
 
 impl CountWindow {
-    fn restore_pane(&self, saved: SavedPane<'_>, realign: &ColumnAlignment) -> Result<CountPane, SnapshotError> {
+    fn restore_pane(
+        &self,
+        saved: SavedPane<'_>,
+        realign: &ColumnAlignment,
+        from: &SnapshotReader<'_>,
+    ) -> Result<CountPane, SnapshotError> {
         let SavedPane { count, key, min, max, states, records } = saved;
         let mut groups = self.calls.as_ref().map(group);
         if let (Some(groups), Some(states)) = (&mut groups, states) {
-            groups.restore(0, states)?;
+            groups.restore(0, states, from)?;
         }
         let mut records: Vec<_> = records.into_owned().into_iter().map(|held| realign.held(held)).collect();
         // Up to 0.2.0, records were stored with time 0. The closest time in their pane stands in for it.
@@ -296,7 +301,7 @@ impl Operator for CountWindow {
         from.each(|(key, seen, panes): (SavedKey, u64, Vec<SavedPane<'_>>)| {
             let slot = self.table.restore(key);
             self.contents.resize_with(self.table.slots(), KeyPanes::default);
-            let panes = panes.into_iter().map(|pane| self.restore_pane(pane, &realign));
+            let panes = panes.into_iter().map(|pane| self.restore_pane(pane, &realign, from));
             self.contents[slot] = KeyPanes { panes: panes.collect::<Result<_, _>>()?, seen, prefix: None };
             Ok(())
         })?;

@@ -217,7 +217,7 @@ impl KeyTable {
     }
 
     #[inline]
-    fn find(&self, columns: &KeyColumns, row: usize) -> Option<usize> {
+    pub fn find(&self, columns: &KeyColumns, row: usize) -> Option<usize> {
         let hash = columns.hashes[row];
         let same = |slot: &u32| {
             let entry = &self.entries[*slot as usize];

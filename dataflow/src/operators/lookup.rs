@@ -5,6 +5,7 @@
 
 use super::extended::extended;
 use super::key::KeyColumns;
+use super::row_search::RowSearch;
 use super::waiting_records::WaitingRecords;
 use super::window_rows::{ColumnAlignment, held_columns};
 use super::{Operator, OperatorContext};
@@ -26,7 +27,7 @@ pub struct Lookup {
     plan: plan::Lookup,
     key: Vec<Kernel>,
     residual: Option<Kernel>,
-    waiting: WaitingRecords,
+    waiting: WaitingRecords<()>,
     watermark: Watermark,
     /// Has it said that a record is older than what the table remembers?
     has_warned: bool,
@@ -68,14 +69,14 @@ impl Lookup {
                     // Numbers identify entries of the state, so those of different processes must not collide.
                     let number = chunk.seq << 30 | u64::from(row) << 6 | layout.process as u64;
                     let number = (layout.processes > 1).then_some(number);
-                    self.waiting.hold(&rows, row as usize, keys.hashes[row as usize], number);
+                    self.waiting.hold(&rows, row as usize, keys.hashes[row as usize], (number, ()));
                 }
                 rows.select(&late)
             }
             rows => rows,
         };
         let reached = progress.reached();
-        let released = self.waiting.release(context.input_layout(0).columns.len(), |time| {
+        let released = self.waiting.release(context.input_layout(0).columns.len(), |(time, ..)| {
             let passed = i128::from(time) + 1;
             match by_watermark {
                 _ if is_loading => None,
@@ -88,13 +89,12 @@ impl Lookup {
 
     fn look_up(&mut self, chunk: &Chunk, rows: Rows, table: &TableRows, context: &OperatorContext) -> Option<Rows> {
         let keys: Vec<Column> = self.key.iter_mut().map(|part| context.eval(part, chunk, &rows)).collect();
+        if let Some((fields, residual)) = self.plan.search.as_deref().map(|fields| (fields, self.residual.as_mut())) {
+            let search = RowSearch { lookup: &self.plan, chunk, table, context };
+            return search.rows(&rows, (fields, &KeyColumns::new(keys, rows.len())), residual);
+        }
         let keys = PackedRows::of(&keys, rows.len(), CellForm::Key);
-        // Records released ahead of the chunk preceded the rows that it backdates.
-        let before_chunk = chunk.seq.checked_sub(1).filter(|_| table.is_backdated_by(chunk.seq));
-        let at = |row: usize| match (rows.pos[row], before_chunk) {
-            (phase::TIMER, Some(previous)) => ((previous, u32::MAX), rows.time[row]),
-            (pos, _) => ((chunk.seq, (pos >> phase::BITS) as u32), rows.time[row]),
-        };
+        let at = moments(chunk, &rows, table);
         // Of the records for which `counts` is true: those that have a row, and all records with what they have got.
         let with_rows = |counts: Option<&dyn Fn(usize) -> bool>| {
             table.look_up(&keys, at, |mut found| {
@@ -148,6 +148,16 @@ impl Lookup {
             to_text(&time)
         );
         context.shared.host.log("warn", text);
+    }
+}
+
+/// Returns for each row the record after which it reads the table, and its event time.
+pub(super) fn moments(chunk: &Chunk, rows: &Rows, table: &TableRows) -> impl Fn(usize) -> ((u64, u32), i64) + Copy {
+    // Records released ahead of the chunk preceded the rows that it backdates.
+    let before_chunk = chunk.seq.checked_sub(1).filter(|_| table.is_backdated_by(chunk.seq));
+    move |row: usize| match (rows.pos[row], before_chunk) {
+        (phase::TIMER, Some(previous)) => ((previous, u32::MAX), rows.time[row]),
+        (pos, _) => ((chunk.seq, (pos >> phase::BITS) as u32), rows.time[row]),
     }
 }
 

@@ -12,6 +12,8 @@ use crate::table::SharedTable;
 use grid::Grid;
 use rarog_lang::eval::interpreter::{CALL_DEPTH, Evaluator, eval_steps};
 use rarog_lang::plan::{ClockTerm, Expr, Function, Layout, Node, NodeId, Op, Plan, Window};
+use segment_window::{SegmentBounds, SegmentWindow};
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 mod accumulator;
@@ -25,9 +27,11 @@ pub(crate) mod changed_keys;
 mod changed_queue;
 mod changes;
 mod clock_mover;
+mod continuity;
 mod count_window;
 mod distinct;
 mod enrich;
+mod expiring_keys;
 mod extended;
 mod filter;
 mod grid;
@@ -45,10 +49,15 @@ mod print;
 mod process;
 mod project;
 mod released_filter;
+mod remember;
+mod reorder;
 mod retype;
 mod rewrite_round;
+mod row_search;
+mod segment_window;
 mod sequence;
 mod session_window;
+mod sketch;
 mod sliding_window;
 mod sparse;
 mod table;
@@ -88,6 +97,8 @@ pub struct OperatorContext {
     placing: placing::Placing,
     /// Whether this is a window whose released records go on to an aggregate, and so keep their own time.
     feeds_aggregate: bool,
+    /// Shared by the operators of all keys that have their own clocks.
+    automaton: OnceCell<Result<Arc<sequence::Automaton>, String>>,
 }
 
 /// The number of source clocks and what drives them.
@@ -106,7 +117,16 @@ impl OperatorContext {
         let functions = shared.plan.functions.clone().into();
         let placing = placing::Placing::of(&shared.plan, node);
         let feeds_aggregate = window_rows::feeds_aggregate(&shared.plan, node);
-        OperatorContext { shared, node, functions, clock_mode, late, placing, feeds_aggregate }
+        OperatorContext {
+            shared,
+            node,
+            functions,
+            clock_mode,
+            late,
+            placing,
+            feeds_aggregate,
+            automaton: OnceCell::new(),
+        }
     }
 
     /// Compiles an expression for records of this layout. Its evaluation is cancelled when the run ends.
@@ -406,6 +426,8 @@ fn build_operator(context: &OperatorContext) -> Result<Box<dyn Operator + Send>,
         Op::Lookup(lookup) => Box::new(lookup::Lookup::new(lookup, context)),
         Op::Changes(changes) => Box::new(changes::TableChanges::new(changes, context)),
         Op::Enrich(enrich) => Box::new(enrich::Enrich::new(enrich, context)),
+        Op::Remember(remember) => Box::new(remember::Remember::new(remember, context)),
+        Op::Reorder { key } => Box::new(reorder::Reorder::new(key, context)),
         Op::View(_) | Op::Input(_) | Op::Late { .. } => {
             return Err(format!("operator {} of the plan cannot run in this build", context.node));
         }
@@ -413,7 +435,7 @@ fn build_operator(context: &OperatorContext) -> Result<Box<dyn Operator + Send>,
 }
 
 fn build_window(op: &Op, context: &OperatorContext) -> Result<Box<dyn Operator + Send>, String> {
-    let Op::Window { window, key, aggregate, allowed_lateness, releases_again } = op else {
+    let Op::Window { window, key, aggregate, allowed_lateness, releases_again, empty } = op else {
         return Err(format!("operator {} of the plan is not a window", context.node));
     };
     let aggregate = aggregate.as_ref();
@@ -423,16 +445,26 @@ fn build_window(op: &Op, context: &OperatorContext) -> Result<Box<dyn Operator +
         Window::Session { gap } => {
             return Ok(Box::new(session_window::SessionWindow::new(*gap, key, aggregate, context)));
         }
+        Window::LimitedSession { gap, max } => {
+            let bounds = SegmentBounds { gap: Some(*gap), max: Some(*max) };
+            return Ok(Box::new(SegmentWindow::new((bounds, None), key, aggregate, context)));
+        }
+        Window::WhileSame { value, max } => {
+            let bounds = SegmentBounds { gap: None, max: *max };
+            return Ok(Box::new(SegmentWindow::new((bounds, Some(value)), key, aggregate, context)));
+        }
         Window::Count { size, slide } => {
             return Ok(Box::new(count_window::CountWindow::new(*size, *slide, key, aggregate, context)));
         }
     };
     let lateness = *allowed_lateness;
     Ok(match aggregate {
-        Some(aggregate) if grid.tumbles() && lateness == 0 => {
+        Some(aggregate) if grid.tumbles() && lateness == 0 && empty.is_none() && !aggregate.holds_values() => {
             Box::new(time_window::TimeWindow::new(grid, key, aggregate, context))
         }
-        Some(aggregate) => Box::new(sliding_window::SlidingWindow::new(grid, lateness, key, aggregate, context)),
+        Some(aggregate) => {
+            Box::new(sliding_window::SlidingWindow::new(grid, (lateness, *empty), key, aggregate, context))
+        }
         None => Box::new(time_release::TimeRelease::new(grid, lateness, *releases_again, key, context)),
     })
 }

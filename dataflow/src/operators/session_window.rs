@@ -327,7 +327,7 @@ impl SessionWindow {
         &mut self,
         slot: usize,
         (before, saved): (i64, SavedSession<'_>),
-        realign: &ColumnAlignment,
+        (realign, from): (&ColumnAlignment, &SnapshotReader<'_>),
     ) -> Result<(), SnapshotError> {
         let index = self.open[slot].partition_point(|session| session.last < saved.last);
         self.begin(slot, index, saved.last, saved.began, saved.key);
@@ -335,7 +335,7 @@ impl SessionWindow {
         (session.first, session.before) = (saved.first, before);
         session.records = saved.records.into_owned().into_iter().map(|held| realign.held(held)).collect();
         match (&mut self.states, saved.states) {
-            (Some(states), Some(saved)) => states.groups.restore(session.id as usize, saved),
+            (Some(states), Some(saved)) => states.groups.restore(session.id as usize, saved, from),
             _ => Ok(()),
         }
     }
@@ -375,7 +375,7 @@ impl Operator for SessionWindow {
             SavedKeySessions::Open(key, sessions) => {
                 let slot = self.table.restore(key);
                 self.open.resize_with(self.table.slots(), VecDeque::new);
-                sessions.into_iter().try_for_each(|saved| self.restore_session(slot, saved, &realign))
+                sessions.into_iter().try_for_each(|saved| self.restore_session(slot, saved, (&realign, from)))
             }
             // The watermark says which ones are not known any more.
             SavedKeySessions::Closed(_, end) if i128::from(end) < forgotten => Ok(()),

@@ -1,4 +1,4 @@
-//! Time windows that overlap, or are corrected, with an aggregate.
+//! Time windows with an aggregate that overlap, are corrected, or have a [`Continuity`].
 //!
 //! A record is added once, to its pane; a window is the merge of its panes. Where states merge at a constant price, a window
 //! costs a few merges however many panes it has: time is cut into blocks as long as a window, a window is what is left of
@@ -14,17 +14,19 @@
 
 use super::accumulator::SavedAccumulator;
 use super::aggregate::{AggregateCalls, AggregateResults, GroupPool, GroupResult, Groups};
+use super::continuity::{Continuity, SavedContinuity};
 use super::grid::{Grid, clamp};
 use super::key::KeyEvaluator;
 use super::panes::{Pane, PaneRecord, Panes, SavedPanes};
 use super::window_input::WindowInput;
-use super::{Operator, OperatorContext};
+use super::{MAX_KEYS, Operator, OperatorContext};
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
 use crate::clock::{Progress, Watermark, WatermarkSpan};
 use crate::result_rank::{self, ResultRank};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_lang::plan::{Aggregate, Key};
+use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -64,6 +66,9 @@ pub struct SlidingWindow {
     scratch: Groups,
     /// Are prefixes and rests kept?
     prepares: bool,
+    continuity: Option<Continuity>,
+    /// Empty windows that start later give no result: the end of the input is no silence.
+    horizon: i64,
     slots: Vec<u32>,
 }
 
@@ -84,10 +89,10 @@ fn pane_record(input: &WindowInput, row: usize) -> PaneRecord {
 }
 
 impl SlidingWindow {
-    /// Lateness in ns.
+    /// Lateness and `empty:` in ns.
     pub fn new(
         grid: Grid,
-        lateness: i64,
+        (lateness, empty): (i64, Option<i64>),
         key: &[Key],
         aggregate: &Aggregate,
         context: &OperatorContext,
@@ -105,26 +110,43 @@ impl SlidingWindow {
             merged: GroupPool::new(calls.groups()),
             scratch,
             prepares: grid.panes() > MERGED_AT_ONCE && calls.merge_cheaply(),
+            continuity: Continuity::new(&grid, empty, aggregate, &calls),
+            horizon: i64::MAX,
             slots: Vec::new(),
             calls,
             grid,
         }
     }
 
+    /// End of the next window that fires.
+    fn next(&self) -> Option<i128> {
+        self.panes.next().into_iter().chain(self.continuity.as_ref().and_then(Continuity::next)).min()
+    }
+
+    /// Fires the window with this end for the keys that have records in it.
+    fn fire_panes(&mut self, end: i128, pos: u64, results: &mut AggregateResults) {
+        for slot in self.panes.reported(end) {
+            let slot = slot as usize;
+            if self.prepares {
+                self.prepare(slot, end);
+            }
+            let cause = FiringCause { pos, rank: None, revision: 0, prepared: self.prepares };
+            self.report((slot, end), &cause, results);
+        }
+        let SlidingWindow { panes, parts, merged, .. } = self;
+        panes.fired(end, |_, part| free(part, parts, merged));
+    }
+
     /// Fires every window whose end w has reached.
     fn fire(&mut self, w: i128, progress: &Progress, results: &mut AggregateResults) {
-        while let Some(end) = self.panes.next().filter(|end| *end <= w) {
+        while let Some(end) = self.next().filter(|end| *end <= w) {
             let pos = (progress.reaches(end) as u64) << phase::BITS | phase::FIRED;
-            for slot in self.panes.reported(end) {
-                let slot = slot as usize;
-                if self.prepares {
-                    self.prepare(slot, end);
-                }
-                let cause = FiringCause { pos, rank: None, revision: 0, prepared: self.prepares };
-                self.report((slot, end), &cause, results);
+            if self.panes.next() == Some(end) {
+                self.fire_panes(end, pos, results);
             }
-            let SlidingWindow { panes, parts, merged, .. } = self;
-            panes.fired(end, |_, part| free(part, parts, merged));
+            if let Some(continuity) = &mut self.continuity {
+                continuity.report_empty((end, self.horizon, pos), &self.calls, results);
+            }
         }
         let SlidingWindow { panes, parts, merged, prefixes, .. } = self;
         panes.free(w, |slot, part| {
@@ -209,7 +231,11 @@ impl SlidingWindow {
         };
         let time = clamp(end);
         let window = Some(Released { revision: cause.revision, ..Released::first(clamp(start), time) });
-        results.push(&self.calls, cause.pos, &GroupResult { key: &first.key, groups, slot: group, window, time, rank });
+        let result = GroupResult { key: &first.key, groups, slot: group, window, time, rank };
+        match &mut self.continuity {
+            Some(of) => of.report((&self.panes.keys, slot, end), (cause.pos, result), (&self.calls, results)),
+            None => results.push(&self.calls, cause.pos, &result),
+        }
     }
 
     /// Adds the rows from `first` on that no window fires before. Gives the first row that was not taken.
@@ -222,7 +248,7 @@ impl SlidingWindow {
     ) -> usize {
         let reaches = |next: Option<i128>| next.map_or(usize::MAX, |next| input.progress.reaches(next));
         let rows = input.rows;
-        let mut reached = reaches(self.panes.next());
+        let mut reached = reaches(self.next());
         let mut row = first;
         while row < rows.len() && input.index(row) <= reached {
             let w = input.progress.before(input.index(row)).into();
@@ -242,7 +268,7 @@ impl SlidingWindow {
                 self.add(input, row..end, start, w);
                 row = end;
             }
-            reached = reached.min(reaches(self.panes.next()));
+            reached = reached.min(reaches(self.next()));
         }
         row
     }
@@ -290,6 +316,7 @@ impl SlidingWindow {
 
     /// Gives back what a flood of keys or panes has left, behind a chunk of so many records.
     fn give_back(&mut self, records: usize) {
+        self.continuity.iter_mut().for_each(|continuity| continuity.give_back(records));
         if let Some(moved) = self.panes.give_back(records) {
             moved.keep(&mut self.prefixes);
         }
@@ -335,6 +362,40 @@ fn free(part: PaneSlots, parts: &mut GroupPool, merged: &mut GroupPool) {
 /// States of a group as they are written down.
 type SavedAccumulators<'s> = Vec<SavedAccumulator<'s>>;
 
+/// The panes of a key, and its prefix.
+type SavedKeyPanes<'s> = (SavedPanes<SavedAccumulators<'s>>, Option<(i128, i128, SavedAccumulators<'s>)>);
+
+/// An entry of a window that has a [`Continuity`]. Other windows store bare [`SavedKeyPanes`].
+#[derive(Serialize, Deserialize)]
+enum ContinuedEntry<'s> {
+    Panes(SavedKeyPanes<'s>),
+    Continuity(SavedContinuity<'s>),
+}
+
+impl SlidingWindow {
+    fn restore_key(
+        &mut self,
+        (key, prefix): SavedKeyPanes<'_>,
+        from: &SnapshotReader<'_>,
+    ) -> Result<(), SnapshotError> {
+        let (key, panes, fired) = key;
+        let mut parts = Vec::with_capacity(panes.len());
+        for Pane { start, key, earliest, began, is_overtaken, state } in panes {
+            let slot = self.parts.take();
+            self.parts.groups_mut().restore(slot, state, from)?;
+            parts.push(Pane { start, key, earliest, began, is_overtaken, state: PaneSlots { slot, rest: None } });
+        }
+        let slot = self.panes.restore((key, parts, fired), self.watermark.now().into());
+        // After an edit that adds `collect`, for example, the prefix would no longer be kept up to date.
+        let Some((block, until, states)) = prefix.filter(|_| self.prepares) else { return Ok(()) };
+        let merged = self.merged.take();
+        self.merged.groups_mut().restore(merged, states, from)?;
+        self.prefixes.resize_with(self.prefixes.len().max(slot + 1), || None);
+        self.prefixes[slot] = Some(BlockPrefix { block, until, slot: merged });
+        Ok(())
+    }
+}
+
 impl Operator for SlidingWindow {
     fn state_version(&self) -> Option<u32> {
         Some(2)
@@ -342,37 +403,33 @@ impl Operator for SlidingWindow {
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {
         into.common(&self.watermark.saved());
+        let continued = self.continuity.as_mut().map(|continuity| continuity.take_changed(into));
         // Rests of blocks are made again as they were: nothing has come into their panes since.
         for slot in self.panes.keys.take_changed(into, None) {
             let key = self.panes.saved(slot, |part| self.parts.groups().saved(part.slot));
             let prefix = self.prefixes.get(slot).and_then(Option::as_ref);
             let prefix = prefix.map(|it| (it.block, it.until, self.merged.groups().saved(it.slot)));
-            into.entry(self.panes.keys.id(slot), &(key, prefix));
+            match continued {
+                Some(_) => into.entry(self.panes.keys.id(slot), &ContinuedEntry::Panes((key, prefix))),
+                None => into.entry(self.panes.keys.id(slot), &(key, prefix)),
+            }
         }
+        continued.into_iter().flatten().for_each(|(id, entry)| into.entry(id, &ContinuedEntry::Continuity(entry)));
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {
         self.watermark.restore(from.common()?);
-        let w = self.watermark.now().into();
-        from.each(
-            |(key, prefix): (SavedPanes<SavedAccumulators<'_>>, Option<(i128, i128, SavedAccumulators<'_>)>)| {
-                let (key, panes, fired) = key;
-                let mut parts = Vec::with_capacity(panes.len());
-                for Pane { start, key, earliest, began, is_overtaken, state } in panes {
-                    let slot = self.parts.take();
-                    self.parts.groups_mut().restore(slot, state)?;
-                    let state = PaneSlots { slot, rest: None };
-                    parts.push(Pane { start, key, earliest, began, is_overtaken, state });
-                }
-                let slot = self.panes.restore((key, parts, fired), w);
-                let Some((block, until, states)) = prefix else { return Ok(()) };
-                let merged = self.merged.take();
-                self.merged.groups_mut().restore(merged, states)?;
-                self.prefixes.resize_with(self.prefixes.len().max(slot + 1), || None);
-                self.prefixes[slot] = Some(BlockPrefix { block, until, slot: merged });
-                Ok(())
-            },
-        )?;
+        match self.continuity.take() {
+            None => from.each(|saved| self.restore_key(saved, from))?,
+            Some(mut continuity) => {
+                from.each(|entry| match entry {
+                    ContinuedEntry::Panes(saved) => self.restore_key(saved, from),
+                    ContinuedEntry::Continuity(saved) => continuity.restore(saved, from),
+                })?;
+                continuity.go_on_since(from.goes_on_since());
+                self.continuity = Some(continuity);
+            }
+        }
         self.panes.keys.go_on_since(from.goes_on_since());
         Ok(())
     }
@@ -393,10 +450,20 @@ impl Operator for SlidingWindow {
                 row = self.add_until_fire(&input, row, &mut results, context);
             }
         }
+        if chunk.end {
+            // The operator of a key with its own clock is told only the key's watermark.
+            let lag = context.plan().key_clock(context.node).map_or(0, |(_, clock)| clock.out_of_order);
+            self.horizon = watermark.highest_clock(chunk).saturating_add(lag);
+        }
         self.fire(progress.reached(), &progress, &mut results);
         self.watermark.pass(chunk);
         self.give_back(rows.as_ref().map_or(0, Rows::len));
-        results.rows(&mut self.calls, chunk, context)
+        let results = results.rows(&mut self.calls, chunk, context);
+        let Some(continuity) = &self.continuity else { return results };
+        if continuity.keys() > MAX_KEYS && self.calls.holds_values() {
+            context.too_many_keys("time_avg", "use a key with fewer distinct values, or a session window");
+        }
+        results.map(Rows::sorted)
     }
 
     fn open(&self) -> u64 {
@@ -404,7 +471,8 @@ impl Operator for SlidingWindow {
     }
 
     fn due(&mut self) -> Option<i128> {
-        self.panes.due()
+        let continuity = self.continuity.as_ref().filter(|continuity| continuity.keys() > 0);
+        self.panes.due().into_iter().chain(continuity.map(|of| of.next().unwrap_or(i128::MAX))).min()
     }
 
     fn rewind(&mut self, watermark: i64) {

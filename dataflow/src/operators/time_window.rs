@@ -158,7 +158,7 @@ impl Operator for TimeWindow {
             let empty = || WindowGroups { keys: KeyTable::default(), groups: self.calls.groups() };
             let content = self.windows.entry(start).or_insert_with(empty);
             let slot = content.keys.restore(key);
-            content.groups.restore(slot, states)
+            content.groups.restore(slot, states, from)
         })?;
         self.windows.values_mut().for_each(|content| content.keys.go_on_since(from.goes_on_since()));
         Ok(())

@@ -1,76 +1,103 @@
-//! Records that a lookup holds until their rows have had time to come.
+//! Records that are held until the watermark passes them, in order of time.
 
 use super::changed_keys::ChangedKeys;
 use super::window_rows::{ColumnAlignment, WindowRecord};
 use crate::batch::{Released, Rows};
 use crate::result_rank::ResultRank;
 use crate::snapshot::{EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::sync::Arc;
 
+/// Orders records that have the same time and number. `()` is not stored at all.
+pub trait TieBreaker: Copy + Default + Serialize + DeserializeOwned {
+    fn order(self) -> u64;
+}
+
+impl TieBreaker for () {
+    fn order(self) -> u64 {
+        0
+    }
+}
+
+impl TieBreaker for u64 {
+    fn order(self) -> u64 {
+        self
+    }
+}
+
 #[derive(Serialize, Deserialize)]
-struct UnansweredRecord {
+struct UnansweredRecord<T> {
     /// Its rank is its time, its number among all that have waited, and the hash of its key.
     record: WindowRecord,
     released: Option<Released>,
+    tie: T,
 }
 
-impl UnansweredRecord {
+impl<T: TieBreaker> UnansweredRecord<T> {
     fn id(&self) -> EntryId {
-        let (time, check, hash) = self.record.rank;
+        let (time, number, hash) = self.record.rank;
+        let check = number ^ self.tie.order().wrapping_mul(0x9E37_79B9_7F4A_7C15);
         EntryId { hash, check }.within(time.into())
     }
 }
 
 #[derive(Default)]
-pub struct WaitingRecords {
-    slots: Vec<Option<UnansweredRecord>>,
+pub struct WaitingRecords<T> {
+    slots: Vec<Option<UnansweredRecord<T>>>,
     free: Vec<usize>,
-    /// Time, number and slot.
-    order: BinaryHeap<Reverse<(i64, u64, usize)>>,
+    /// Time, number, tie breaker and slot.
+    order: BinaryHeap<Reverse<(i64, u64, u64, usize)>>,
     /// The number of the next one.
     next: u64,
     changed: ChangedKeys,
 }
 
-impl WaitingRecords {
+impl<T: TieBreaker> WaitingRecords<T> {
     /// How many there are.
     pub fn count(&self) -> usize {
         self.order.len()
     }
 
-    /// Holds a row whose key has this hash. Its number is the next one, unless one is given.
-    pub fn hold(&mut self, rows: &Rows, row: usize, hash: u64, number: Option<u64>) {
-        let record = WindowRecord::of(rows, row, (rows.time[row], number.unwrap_or(self.next), hash));
-        self.insert(UnansweredRecord { record, released: rows.released.as_ref().map(|all| all[row]) });
+    /// The time of the earliest.
+    pub fn first(&self) -> Option<i64> {
+        self.order.peek().map(|Reverse((time, ..))| *time)
     }
 
-    fn insert(&mut self, waiting: UnansweredRecord) {
+    /// Holds a row whose key has this hash. Its number is the next one, unless one is given.
+    pub fn hold(&mut self, rows: &Rows, row: usize, hash: u64, (number, tie): (Option<u64>, T)) {
+        let record = WindowRecord::of(rows, row, (rows.time[row], number.unwrap_or(self.next), hash));
+        self.insert(UnansweredRecord { record, released: rows.released.as_ref().map(|all| all[row]), tie });
+    }
+
+    fn insert(&mut self, waiting: UnansweredRecord<T>) {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
             self.slots.len() - 1
         });
         let (time, number, _) = waiting.record.rank;
         self.next = self.next.max(number.saturating_add(1));
-        self.order.push(Reverse((time, number, slot)));
+        self.order.push(Reverse((time, number, waiting.tie.order(), slot)));
         self.slots[slot] = Some(waiting);
         self.changed.touch(slot);
     }
 
-    /// Lets the earliest go on, with so many columns, as long as `pos` has a position for their times.
-    pub fn release(&mut self, columns: usize, pos: impl Fn(i64) -> Option<u64>) -> Option<Rows> {
+    /// Lets the earliest go on, with so many columns, as long as `pos` has a position for their time, number and tie breaker.
+    pub fn release(&mut self, columns: usize, pos: impl Fn((i64, u64, u64)) -> Option<u64>) -> Option<Rows> {
         let (mut records, mut positions, mut released, mut ranks) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        while let Some(&Reverse((time, number, slot))) = self.order.peek()
-            && let Some(pos) = pos(time)
+        while let Some(&Reverse((time, number, tie, slot))) = self.order.peek()
+            && let Some(pos) = pos((time, number, tie))
         {
             self.order.pop();
             self.free.push(slot);
             let waiting = self.slots[slot].take().expect("what is in order has a slot");
             self.changed.remove(|| waiting.id());
             positions.push(pos);
-            ranks.push(ResultRank::fired(number, 0, 0));
+            let mut rank = ResultRank::fired(number, 0, 0);
+            rank.parts[2] = tie;
+            ranks.push(rank);
             released.push(waiting.released);
             records.push(waiting.record);
         }
@@ -96,8 +123,8 @@ impl WaitingRecords {
         columns: &ColumnAlignment,
         is_same: bool,
     ) -> Result<(), SnapshotError> {
-        from.each(|UnansweredRecord { record, released }| {
-            self.insert(UnansweredRecord { record: columns.held(record), released });
+        from.each(|UnansweredRecord { record, released, tie }| {
+            self.insert(UnansweredRecord { record: columns.held(record), released, tie });
             Ok(())
         })?;
         self.changed.go_on_since(from.goes_on_since().filter(|_| is_same));

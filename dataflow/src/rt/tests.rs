@@ -41,6 +41,7 @@ fn plan(out_of_order: i64) -> Plan {
         aggregate: Some(aggregate),
         allowed_lateness: 0,
         releases_again: false,
+        empty: None,
     };
     Plan {
         version: PLAN_VERSION,

@@ -198,7 +198,7 @@ fn merged(snapshots: &[StateView<'_>]) -> Result<OperatorState, SnapshotError> {
     };
     let bins = bins.into_iter().filter(|(_, bytes)| !bytes.is_empty()).collect();
     let StateView { version, common, since, .. } = newest;
-    Ok(OperatorState { version: *version, common: common.to_vec(), bins, since: *since, is_partial: false })
+    Ok(OperatorState { version: *version, common: common.to_vec(), bins, since: *since, ..OperatorState::default() })
 }
 
 /// An operator's part in snapshots from one on, oldest first.
@@ -248,7 +248,8 @@ where
         let changes = latest(&of_operator(snapshots, operator, known + 1))?;
         let bins = changes.into_iter().map(|(bin, entries)| (bin, entries.changes())).collect();
         let StateView { version, common, since, .. } = newest;
-        let changes = StateChanges(OperatorState { version, common: common.to_vec(), bins, since, is_partial: false });
+        let changes =
+            StateChanges(OperatorState { version, common: common.to_vec(), bins, since, ..OperatorState::default() });
         Ok((operator.clone(), LaterState::Changes(changes)))
     };
     newest.iter().map(state).collect()
@@ -273,6 +274,7 @@ mod tests {
             bins: [(0, bytes)].into(),
             since: Some(since),
             is_partial: false,
+            accumulators: None,
         }
     }
 

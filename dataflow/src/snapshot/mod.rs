@@ -234,6 +234,11 @@ impl<'s> SnapshotReader<'s> {
         self.state.since
     }
 
+    /// See [`OperatorState::accumulators`].
+    pub fn accumulators(&self) -> Option<&'s [Option<u32>]> {
+        self.state.accumulators.as_deref()
+    }
+
     /// Returns the format version of the state.
     pub fn version(&self) -> u32 {
         self.state.version

@@ -21,6 +21,8 @@ pub struct OperatorState {
     pub since: Option<u64>,
     /// Whether state is missing that a later snapshot will contain. A partial state cannot be restored.
     pub is_partial: bool,
+    /// Set if an edit has changed the operator's aggregate: for each accumulator, its index in the stored groups.
+    pub accumulators: Option<Vec<Option<u32>>>,
 }
 
 /// The parts of a state: the common part under `None`, and each bin under its number.

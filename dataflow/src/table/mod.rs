@@ -17,6 +17,7 @@ pub(crate) mod packed;
 mod pages;
 mod query;
 pub(crate) mod row_format;
+mod row_index;
 mod saved;
 mod store;
 mod undo_log;
@@ -34,6 +35,7 @@ use packed::{Packed, PackedRows};
 use parking_lot::RwLock;
 use rarog_lang::plan::{LookupWait, NodeId, Op, Plan, Table};
 use row_format::RowFormat;
+use row_index::RowIndexes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use store::{RowStore, SharedStore};
@@ -70,6 +72,7 @@ pub(crate) struct TableRows {
     store: SharedStore,
     versions: Versions,
     undo_log: UndoLog,
+    indexes: RowIndexes,
     /// The field of its records that is their event time, unless that is part of the key.
     time_field: Option<Arc<str>>,
     /// `timestamp: null`
@@ -107,6 +110,9 @@ impl TableRows {
             store: store::open(plan.group.as_ref(), name),
             versions: Versions::new(table.ttl),
             undo_log: UndoLog::default(),
+            indexes: RowIndexes::new(
+                readers().filter_map(|op| if let Op::Lookup(of) = op { of.search.clone() } else { None }),
+            ),
             time_field: time_field.filter(|name| table.key.iter().all(|part| part.name != *name)),
             by_arrival: input.is_some_and(|input| input.by_arrival),
             key_kinds: KeyKinds::default(),
@@ -185,7 +191,10 @@ impl TableRows {
             self.unread.remove(&chunk);
             self.backdating.remove(&chunk);
             let mut store = self.store.write();
-            self.undo_log.forget(chunk, |slot, row| release(&mut store, slot, row));
+            self.undo_log.forget(chunk, |slot, row| {
+                self.indexes.count((&store, &self.format), slot, row, -1);
+                release(&mut store, slot, row);
+            });
         }
         changes
     }

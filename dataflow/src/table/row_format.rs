@@ -24,7 +24,7 @@ impl RowFormat {
     }
 
     /// What finds a field in rows.
-    fn field(&self, name: &str) -> impl Fn(&[u8]) -> &[u8] {
+    pub(super) fn field(&self, name: &str) -> impl Fn(&[u8]) -> &[u8] {
         let place = self.fields.iter().position(|field| **field == *name);
         move |row| match place {
             Some(place) => cell(row, place),

@@ -57,6 +57,7 @@ impl TableRows {
             let has_it = |slot| self.versions.at_or_before(slot, time(slot)).is_some_and(|of| of.time == time(slot));
             let slot = store.keys.find_by(gone.hash, has_it);
             let old = self.versions.set(slot, Version { time: time(slot), row: NONE });
+            self.indexes.count((&store, &self.format), slot, old, -1);
             release(&mut store, slot, old);
         })?;
         let is_same = saved.format == self.format;
@@ -69,7 +70,10 @@ impl TableRows {
             let mut store = self.store.write();
             let (slot, version) = acquired(&mut store, version);
             self.key_kinds.note(store.keys.get(slot));
-            release(&mut store, slot, self.versions.set(slot, version));
+            let old = self.versions.set(slot, version);
+            self.indexes.count((&store, &self.format), slot, version.row, 1);
+            self.indexes.count((&store, &self.format), slot, old, -1);
+            release(&mut store, slot, old);
             Ok(())
         })?;
         self.versions.go_on_since(from.goes_on_since().filter(|_| is_same));

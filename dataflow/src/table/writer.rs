@@ -345,6 +345,7 @@ impl TableWriter<'_> {
     fn set(&mut self, pos: u64, slot: u32, version: Version) {
         let newest = self.rows.versions.newest(slot);
         let old = Version { row: self.rows.versions.set(slot, version), ..version };
+        self.rows.indexes.count((self.store, &self.rows.format), slot, version.row, 1);
         if version.row == NONE {
             self.rows.versions.note_gone(|| saved::id(self.store.keys.get(slot), version.time));
         }

@@ -15,7 +15,7 @@ use random::{Lines, lines, many_legs, waves};
 use run::{Part, run};
 
 /// Programs, at least one for each operator that has state, with and without keys and aggregates.
-const PROGRAMS: [(&str, &str); 27] = [
+const PROGRAMS: [(&str, &str); 32] = [
     ("limit", "stream S = A .limit(7) .emit(v: v)"),
     (
         "running",
@@ -102,6 +102,26 @@ const PROGRAMS: [(&str, &str); 27] = [
     (
         "by clocks of keys",
         "stream S = A .watermark(out_of_order: 2s, idle: 5s, per: k) .partition_by(k) .window(5s) .aggregate(n: count(), t: sum(v)) .emit(k: k, n: n, t: t)\nstream T = A as a -> B as b .within(6s) .partition_by(k) .watermark(out_of_order: 2s, per: k) .emit(k: k, a: a.v, b: b.v)\nstream U = A .watermark(per: k) .partition_by(k) .window(session: 3s) .aggregate(n: count()) .emit(k: k, n: n)",
+    ),
+    (
+        "remembered",
+        "stream S = A .partition_by(k) .remember(d: v - prev(v), n: (prev(n) ?? 0) + 1) .ttl(9s) .emit(k, d, n)\nstream T = A .watermark(out_of_order: 5s) .partition_by(k) .remember(b: prev(s)) .emit(k, s, b)",
+    ),
+    (
+        "continuous windows",
+        "stream S = A .partition_by(k) .window(4s, sliding: 2s, empty: 9s) .aggregate(n: count(), m: round(time_avg(v), 3)) .emit(k, n, m)\nstream T = A .partition_by(k) .window(while_same: s, max: 5s) .aggregate(n: count(), c: collect(v)) .emit(k, n, c)\nstream U = A .partition_by(k) .window(session: 3s, max: 6s) .emit(k, v)",
+    ),
+    (
+        "ranked",
+        "stream S = A .partition_by(k) .window(9s, sliding: 1s) .aggregate(t: top_by(s, v, 2), l: min_by(v, s), d: approx_count_distinct(v, where: v > 4)) .emit(k, t, l, d)",
+    ),
+    (
+        "groups",
+        "stream S = not B where v > 15 -> B -> (A as a -> A.times(1..=2).until(B) as b)+ -> B .within(12s) .emit(a: collect(a.v), b: collect(b.v))",
+    ),
+    (
+        "all rows",
+        "table T = A .key(k) .delete_when(s == \"x\") .ttl(9s)\nstream S = B .lookup(T as t, on: t.s == s and t.v > v, all: true) .emit(v, t)",
     ),
     (
         "tables that forget",
@@ -229,13 +249,18 @@ cut! {
     absences: "absences",
     patterns: "patterns",
     by_clocks_of_keys: "by clocks of keys",
+    remembered: "remembered",
+    continuous_windows: "continuous windows",
+    ranked: "ranked",
+    groups: "groups",
+    all_rows: "all rows",
     tables_that_forget: "tables that forget",
     compacted_changes: "compacted changes",
     tables_of_streams: "tables of streams",
 }
 
 /// Programs that keep the records of each key apart.
-const BY_KEY: [(&str, &str); 11] = [
+const BY_KEY: [(&str, &str); 13] = [
     (
         "tumbling",
         "stream S = A .partition_by(k) .window(10s) .aggregate(n: count(), t: sum(v)) .emit(k: k, n: n, t: t)",
@@ -261,6 +286,14 @@ const BY_KEY: [(&str, &str); 11] = [
     (
         "sequences",
         "stream S = A as a -> B where v > a.v as b .within(20s) .partition_by(k) .emit(k: k, a: a.v, b: b.v)\nstream T = A as a -> not B .within(6s) .partition_by(k) .emit(k: k, a: a.v)",
+    ),
+    (
+        "remembered",
+        "stream S = A .partition_by(k) .remember(d: v - prev(v), n: (prev(n) ?? 0) + 1) .ttl(9s) .emit(k, d, n)\nstream T = A .watermark(out_of_order: 5s) .partition_by(k) .remember(b: prev(s)) .emit(k, s, b)",
+    ),
+    (
+        "continuous windows",
+        "stream S = A .partition_by(k) .window(4s, sliding: 2s, empty: 9s) .aggregate(n: count(), m: round(time_avg(v), 3)) .emit(k, n, m)\nstream T = A .partition_by(k) .window(while_same: s, max: 5s) .aggregate(n: count(), c: collect(v)) .emit(k, n, c)\nstream U = A .partition_by(k) .window(session: 3s, max: 6s) .emit(k, v)",
     ),
     (
         "results of results",

@@ -107,9 +107,9 @@ pub fn range_array(range: Option<RangeInclusive<i64>>) -> Value {
     }
 }
 
-/// `value in from..to` without making the array: what [`super::ops::contains`] says of it.
+/// `value in from..to` without making the array, so the range may have any length.
 pub fn range_contains(value: &Value, range: Option<RangeInclusive<i64>>) -> Value {
-    let Some(range) = range.filter(|range| range_len(range) <= RANGE_LEN) else { return Value::Null };
+    let Some(range) = range else { return Value::Null };
     match value {
         Value::Null => Value::Null,
         Value::Int(int) => Value::Bool(range.contains(int)),
@@ -221,7 +221,9 @@ mod tests {
         fn membership_needs_no_array(from in -5_i64..5, to in -5_i64..5, included: bool, half in -12_i64..12) {
             let bounds = || range(&Value::Int(from), &Value::Int(to), included);
             for value in [Value::Int(half), Value::Float(half as f64 / 2.0), Value::Null, text("1")] {
-                prop_assert_eq!(range_contains(&value, bounds()), contains(&value, &range_array(bounds())));
+                if bounds().is_none_or(|range| range_len(&range) <= RANGE_LEN) {
+                    prop_assert_eq!(range_contains(&value, bounds()), contains(&value, &range_array(bounds())));
+                }
             }
         }
 

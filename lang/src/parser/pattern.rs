@@ -109,7 +109,7 @@ impl Parser<'_> {
     fn plain_step(&mut self) -> ParseResult<Box<PatternExpr>> {
         let step = self.step(StepContext::Pattern)?;
         let span = step.span;
-        Ok(Box::new(PatternExpr { kind: PatternExprKind::Step(*step), span }))
+        Ok(Box::new(PatternExpr { kind: PatternExprKind::Step(step), span }))
     }
 
     /// `( pexpr {, pexpr} [,] )` behind a word, and the alias of an `AND` or `OR`.
@@ -153,9 +153,9 @@ impl Parser<'_> {
 /// What a group without anything of its own contains, or the group as a step.
 fn unwrapped(step: Box<SequenceStep>) -> Box<PatternExpr> {
     let span = step.span;
-    let plain = step.quantifier.is_none() && !step.negated;
+    let plain = step.quantifier.is_none() && !step.negated && step.clauses.is_empty();
     let SequenceStep { target: StepTarget::Group(group), alias, .. } = *step else {
-        return Box::new(PatternExpr { kind: PatternExprKind::Step(*step), span });
+        return Box::new(PatternExpr { kind: PatternExprKind::Step(step), span });
     };
     let kind = match (plain, alias, group.kind) {
         (true, None, kind) => kind,
@@ -163,7 +163,7 @@ fn unwrapped(step: Box<SequenceStep>) -> Box<PatternExpr> {
         (true, alias, PatternExprKind::And(members, None)) => PatternExprKind::And(members, alias),
         (_, alias, kind) => {
             let target = StepTarget::Group(PatternExpr { kind, span: group.span }.into());
-            PatternExprKind::Step(SequenceStep { target, alias, ..*step })
+            PatternExprKind::Step(Box::new(SequenceStep { target, alias, ..*step }))
         }
     };
     Box::new(PatternExpr { kind, span })

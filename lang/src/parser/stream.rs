@@ -5,7 +5,7 @@ use super::expr::ChainLength;
 use super::notes::{Begins, Glue};
 use crate::ast::{
     Arg, AstExpr, AstOp, ChainKind, ExprKind, Ident, InputClause, JoinKind, PatternExpr, PatternExprKind, Quantifier,
-    SequenceStep, StepTarget, StreamDecl, StreamSource,
+    SequenceStep, StepClause, StepTarget, StreamDecl, StreamSource,
 };
 use crate::diagnostic::Diagnostic;
 use crate::lexer::TokenKind;
@@ -358,10 +358,31 @@ impl Parser<'_> {
                 TokenKind::Dot if !is_group && matches!(self.word_at(1), "increasing" | "decreasing") => {
                     self.monotone(step)?
                 }
+                TokenKind::Dot if StepClause::WORDS.contains(&self.word_at(1)) => self.clause(step)?,
                 TokenKind::Dot if place == StepContext::Sequence => self.sequence_limit(step)?,
                 _ => return Ok(()),
             }
         }
+    }
+
+    fn clause(&mut self, step: &mut SequenceStep) -> ParseResult<()> {
+        let is_bare = step.conditions.is_empty() && step.alias.is_none();
+        self.glue(if is_bare { Glue::Tight } else { Glue::Apart });
+        self.bump();
+        let word = self.any_name("a clause")?;
+        if &*word.name != "until" {
+            let is_count = &*word.name == "times";
+            step.clauses.push(StepClause::Call(word, self.args()?));
+            return if is_count { self.quantifier(step) } else { Ok(()) };
+        }
+        self.glue(Glue::Call);
+        let end = self.bracketed(TokenKind::OpenParen, "`(`", |p| {
+            let end = p.step(StepContext::Chain)?;
+            p.expect(TokenKind::CloseParen, "`)`")?;
+            Ok(end)
+        })?;
+        step.clauses.push(StepClause::Until(word, end));
+        Ok(())
     }
 
     /// Does `within DUR ->` come, in a pattern, or `within DUR` and another suffix? At its end it limits the pattern.
@@ -423,11 +444,12 @@ fn bare(target: StepTarget, span: Span) -> SequenceStep {
         alias: None,
         monotone: Vec::new(),
         within: None,
+        clauses: Vec::new(),
         span,
     }
 }
 
 fn doubly_negated(inner: Box<SequenceStep>) -> Box<SequenceStep> {
     let span = inner.span;
-    Box::new(bare(StepTarget::Group(PatternExpr { kind: PatternExprKind::Step(*inner), span }.into()), span))
+    Box::new(bare(StepTarget::Group(PatternExpr { kind: PatternExprKind::Step(inner), span }.into()), span))
 }

@@ -3,7 +3,7 @@
 use super::{Element, Node, NodeId, Op, Plan};
 
 impl Op {
-    /// Returns whether the operator emits a match at a deadline unless an event cancels it.
+    /// Returns whether the operator emits a match because an event has not occurred.
     fn detects_absence(&self) -> bool {
         let Op::Sequence(sequence) = self else { return false };
         let can_be_open_at_deadline = |element: &&Element| match element {
@@ -11,10 +11,18 @@ impl Op {
             Element::Event(event) => event.min == 0 || event.many,
             Element::And(_) | Element::Or(_) => false,
         };
+        if sequence.starts_with_absence() {
+            return true;
+        }
         let mut last_steps =
             sequence.alternatives.iter().flat_map(|steps| steps.iter().rev().take_while(can_be_open_at_deadline));
+        let has_guards = || {
+            let is_absence = |element: &Element| matches!(element, Element::Absence(_));
+            !sequence.nots.is_empty() || sequence.alternatives.iter().flatten().any(is_absence)
+        };
         sequence.within.is_some()
-            && last_steps.any(|step| matches!(step, Element::Absence(_)) || !sequence.nots.is_empty())
+            && (last_steps.any(|step| matches!(step, Element::Absence(_)) || !sequence.nots.is_empty())
+                || !sequence.groups.is_empty() && has_guards())
     }
 }
 

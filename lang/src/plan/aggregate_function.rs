@@ -29,6 +29,46 @@ pub enum AggregateFn {
     TopK(u64),
     /// `percentile(x, q)` and its synonyms, with 0 ≤ q ≤ 1.
     Percentile(f64),
+    /// `max_by(x, by)`. Like the next two, it has the argument `[by, x]`.
+    MaxBy,
+    MinBy,
+    /// `top_by(x, by, k)`
+    TopBy(u64),
+    ApproxCountDistinct,
+    /// `time_avg(x)`, with the argument `[event_time(), x]`.
+    TimeAvg,
+    /// `first(x, where: …)`, with the argument `[x]`, because a null `x` counts.
+    FirstWhere,
+    LastWhere,
+}
+
+/// The state that a call keeps for each group. Stored lineages contain the names of the variants.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum AccumulatorKind {
+    /// `count()`, `count(x)`
+    Count,
+    /// `sum`, `avg`
+    Sum,
+    /// `min` (false), `max` (true)
+    Extreme(bool),
+    /// `variance`, `stddev`
+    Moments,
+    /// `first` (false), `last` (true)
+    Edge(bool),
+    /// The same with `where:`.
+    EdgeWhere(bool),
+    /// `count_distinct`
+    Distinct,
+    /// `collect`, `top_k`
+    Values,
+    /// `ema`, `percentile`
+    Numbers,
+    /// The `k` pairs with the largest or smallest first element.
+    Ranking { largest: bool, k: u64 },
+    /// `approx_count_distinct`
+    Sketch,
+    /// `time_avg`
+    TimedNumbers,
 }
 
 /// The static properties of an aggregate function.
@@ -66,7 +106,7 @@ pub enum ParameterKind {
 /// The state that an aggregate function keeps per group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AggregateMemory {
-    /// A few bytes, regardless of the number of records.
+    /// Bounded, regardless of the number of records.
     Constant,
     /// Each value once.
     DistinctValues,
@@ -96,7 +136,7 @@ pub struct AggregateName {
 }
 
 /// One of each that programs can name, in the order in which people are told of them.
-const FUNCTIONS: [AggregateFn; 14] = [
+const FUNCTIONS: [AggregateFn; 19] = [
     AggregateFn::Count,
     AggregateFn::Sum,
     AggregateFn::Avg,
@@ -111,6 +151,11 @@ const FUNCTIONS: [AggregateFn; 14] = [
     AggregateFn::Collect,
     AggregateFn::TopK(1),
     AggregateFn::Percentile(0.5),
+    AggregateFn::MaxBy,
+    AggregateFn::MinBy,
+    AggregateFn::TopBy(1),
+    AggregateFn::ApproxCountDistinct,
+    AggregateFn::TimeAvg,
 ];
 
 const SHORTHANDS: [(&str, AggregateFn); 4] = [
@@ -134,8 +179,8 @@ impl AggregateFn {
             AggregateFn::Max => (&["max"], None, Constant, false, Argument),
             AggregateFn::Variance => (&["variance"], None, Constant, false, Float),
             AggregateFn::Stddev => (&["stddev"], None, Constant, false, Float),
-            AggregateFn::First => (&["first"], None, Constant, false, Argument),
-            AggregateFn::Last => (&["last"], None, Constant, false, Argument),
+            AggregateFn::First | AggregateFn::FirstWhere => (&["first"], None, Constant, false, Argument),
+            AggregateFn::Last | AggregateFn::LastWhere => (&["last"], None, Constant, false, Argument),
             AggregateFn::Ema(n) => {
                 let of = |n| AggregateFn::Ema(n as f64);
                 (&["ema"], parameter("n", Count(of), true, n), Values, false, Float)
@@ -148,8 +193,40 @@ impl AggregateFn {
             AggregateFn::Percentile(q) => {
                 (&["percentile"], parameter("q", Share(AggregateFn::Percentile), false, q), Values, true, Float)
             }
+            AggregateFn::MaxBy => (&["max_by"], None, Constant, false, Argument),
+            AggregateFn::MinBy => (&["min_by"], None, Constant, false, Argument),
+            AggregateFn::TopBy(k) => {
+                (&["top_by"], parameter("k", Count(AggregateFn::TopBy), false, k), Constant, false, Arguments)
+            }
+            AggregateFn::ApproxCountDistinct => (&["approx_count_distinct"], None, Constant, false, Int),
+            AggregateFn::TimeAvg => (&["time_avg"], None, Values, true, Float),
         };
         AggregateProperties { names, parameter, memory, needs_window, result }
+    }
+
+    pub fn accumulator(self) -> AccumulatorKind {
+        match self {
+            AggregateFn::Count | AggregateFn::CountValues => AccumulatorKind::Count,
+            AggregateFn::Sum | AggregateFn::Avg => AccumulatorKind::Sum,
+            AggregateFn::Min | AggregateFn::Max => AccumulatorKind::Extreme(self == AggregateFn::Max),
+            AggregateFn::Variance | AggregateFn::Stddev => AccumulatorKind::Moments,
+            AggregateFn::First | AggregateFn::Last => AccumulatorKind::Edge(self == AggregateFn::Last),
+            AggregateFn::FirstWhere => AccumulatorKind::EdgeWhere(false),
+            AggregateFn::LastWhere => AccumulatorKind::EdgeWhere(true),
+            AggregateFn::CountDistinct => AccumulatorKind::Distinct,
+            AggregateFn::Collect | AggregateFn::TopK(_) => AccumulatorKind::Values,
+            AggregateFn::Ema(_) | AggregateFn::Percentile(_) => AccumulatorKind::Numbers,
+            AggregateFn::MaxBy => AccumulatorKind::Ranking { largest: true, k: 1 },
+            AggregateFn::MinBy => AccumulatorKind::Ranking { largest: false, k: 1 },
+            AggregateFn::TopBy(k) => AccumulatorKind::Ranking { largest: true, k },
+            AggregateFn::ApproxCountDistinct => AccumulatorKind::Sketch,
+            AggregateFn::TimeAvg => AccumulatorKind::TimedNumbers,
+        }
+    }
+
+    /// Returns whether it has a `by` argument.
+    pub fn ranks(self) -> bool {
+        matches!(self.accumulator(), AccumulatorKind::Ranking { .. })
     }
 
     /// All names that programs can call.

@@ -5,8 +5,8 @@
 
 use super::Payload;
 use super::{
-    Aggregate, AlertPart, Branch, Changes, Enrich, Expr, InputId, Join, Key, Lookup, LookupWait, Sequence, SequenceKey,
-    StreamId, Table, View, Window, join_key,
+    Aggregate, AlertPart, Branch, Changes, Enrich, Expr, InputId, Join, Key, Lookup, LookupWait, Remember, Sequence,
+    SequenceKey, StreamId, Table, View, Window, join_key,
 };
 use crate::value::Value;
 use serde::{Deserialize, Serialize};
@@ -54,6 +54,9 @@ pub enum Op {
         /// Whether a late record releases the whole window again, so that a downstream aggregate can recompute it.
         /// Otherwise a window without a fused aggregate releases only the late record.
         releases_again: bool,
+        /// `empty:`: for how long after its last record a key gets results for empty windows, in ns.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        empty: Option<i64>,
     },
     /// An aggregate that is not fused with its window, because other operators lie between them or its key differs.
     /// Emits one record per released window and key.
@@ -154,6 +157,12 @@ pub enum Op {
     /// `changes`, `every`
     Changes(Changes),
     Enrich(Enrich),
+    Remember(Remember),
+    /// Holds each record until the watermark reaches its time, so that the next operator gets them in order of time.
+    Reorder {
+        /// The key of that operator.
+        key: Vec<Key>,
+    },
 }
 
 /// A part of the topic template of a sink.
@@ -212,6 +221,8 @@ pub enum OperatorKind {
     Lookup,
     Changes,
     Enrich,
+    Remember,
+    Reorder,
 }
 
 /// The kind of state that an operator keeps between records.
@@ -343,7 +354,8 @@ impl Op {
             // What it holds is computed anew from its tables.
             Op::View(_) => (Kind::View, Stateless, Single, Timeless, Direct, OfRecord),
             Op::Lookup(lookup) => {
-                let order = if lookup.wait == LookupWait::Watermark { Numbered } else { Direct };
+                let order =
+                    if lookup.wait == LookupWait::Watermark || lookup.search.is_some() { Numbered } else { Direct };
                 (Kind::Lookup, Records, Single, Versions, order, OfInput)
             }
             Op::Changes(Changes { every: None, .. }) => {
@@ -351,6 +363,13 @@ impl Op {
             }
             Op::Changes(_) => (Kind::Changes, Records, Single, Versions, Fired, OfRecord),
             Op::Enrich(_) => (Kind::Enrich, Stateless, Single, Timeless, Direct, OfInput),
+            Op::Remember(Remember { key, ttl, .. }) => {
+                let time = if ttl.is_some() { Forgets } else { Timeless };
+                (Kind::Remember, Records, PartitionKey::Fields(key).distribution(), time, Direct, OfInput)
+            }
+            Op::Reorder { key } => {
+                (Kind::Reorder, Records, PartitionKey::Fields(key).distribution(), Fires, Fired, OfInput)
+            }
         };
         OperatorProperties { kind, state, distribution, time, order, event }
     }
@@ -420,6 +439,8 @@ impl OperatorKind {
             OperatorKind::Lookup => "lookup",
             OperatorKind::Changes => "changes",
             OperatorKind::Enrich => "enrich",
+            OperatorKind::Remember => "remember",
+            OperatorKind::Reorder => "reorder",
         }
     }
 
@@ -432,6 +453,7 @@ impl OperatorKind {
             OperatorKind::Source | OperatorKind::Timer | OperatorKind::Select | OperatorKind::Window => false,
             OperatorKind::Aggregate | OperatorKind::Process | OperatorKind::Log | OperatorKind::Sink => false,
             OperatorKind::Join | OperatorKind::Pattern | OperatorKind::Late => false,
+            OperatorKind::Remember | OperatorKind::Reorder => false,
         }
     }
 }

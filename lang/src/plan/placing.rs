@@ -12,15 +12,13 @@ impl Op {
 
     /// Returns whether this is a time or session window.
     pub fn produces_window_results(&self) -> bool {
-        self.is_time_window() || matches!(self, Op::Window { window: Window::Session { .. }, .. })
+        self.is_time_window() || matches!(self, Op::Window { window, .. } if window.is_session())
     }
 
     /// Returns whether the operator emits a record only when the watermark is past its timestamp, rather than at it.
     pub fn emits_after_watermark(&self) -> bool {
-        matches!(
-            self,
-            Op::Window { window: Window::Session { .. }, .. } | Op::Lookup(Lookup { wait: LookupWait::Watermark, .. })
-        )
+        matches!(self, Op::Window { window, .. } if window.is_session())
+            || matches!(self, Op::Lookup(Lookup { wait: LookupWait::Watermark, .. }))
     }
 }
 
@@ -37,7 +35,7 @@ impl Node {
             Op::Merge(_) | Op::Filter(_) | Op::Project { .. } | Op::Retype(_) | Op::Enrich(_) => &self.inputs,
             Op::AggregateReleased { .. } | Op::ReleasedFilter(_) | Op::Distinct { .. } | Op::Limit(_) => &self.inputs,
             Op::Process { .. } | Op::Print(_) | Op::Log { .. } | Op::Alert { .. } | Op::Send { .. } => &self.inputs,
-            Op::Emit | Op::Lookup(_) => self.record_inputs(),
+            Op::Emit | Op::Lookup(_) | Op::Remember(_) | Op::Reorder { .. } => self.record_inputs(),
             Op::Window { .. } | Op::AggregateRunning { .. } | Op::Join(_) | Op::Sequence(_) => &[],
             Op::Input(_) | Op::Timer { .. } | Op::Late { .. } | Op::Table(_) | Op::View(_) | Op::Changes(_) => &[],
         }

@@ -7,7 +7,7 @@
 //! ```
 //! Readers access the rows of a table directly. The columns of its node exist only for pipeline inspection.
 
-use super::{Aggregate, Expr, InputId, JoinKind, Key, LayoutId, Node, NodeId, Op, Plan, Subscription};
+use super::{Aggregate, Expr, InputId, JoinKind, Key, LayoutId, Node, NodeId, Op, Plan, Remember, Subscription};
 use crate::value::{Type, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -123,6 +123,8 @@ pub enum ColumnSource {
     Key,
     /// An index into [`Enrich::fields`] followed by [`ENRICH_FIELDS`].
     Answer(u32),
+    /// An index into [`Remember::items`].
+    Item(u32),
 }
 
 impl ColumnSource {
@@ -130,7 +132,7 @@ impl ColumnSource {
     pub fn row(&self) -> Option<u32> {
         match self {
             ColumnSource::Field(row, _) | ColumnSource::Row(row) | ColumnSource::KeyPart(row, _) => Some(*row),
-            ColumnSource::Input(_) | ColumnSource::Key | ColumnSource::Answer(_) => None,
+            ColumnSource::Input(_) | ColumnSource::Key | ColumnSource::Answer(_) | ColumnSource::Item(_) => None,
         }
     }
 }
@@ -149,6 +151,10 @@ pub struct ColumnSources {
 pub struct Lookup {
     /// An expression for each part of the table's key, evaluated on the first input's layout.
     pub key: Vec<Expr>,
+    /// Set if any number of rows can match. `key` then has the values of these row fields instead, which may be none, and
+    /// `residual` is the whole condition.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub search: Option<Vec<Arc<str>>>,
     /// The rest of the `on:` condition, evaluated on the node's own layout.
     pub residual: Option<Expr>,
     /// Whether records without a matching row are kept.
@@ -233,6 +239,7 @@ impl Op {
         match self {
             Op::Lookup(Lookup { columns, .. })
             | Op::Changes(Changes { columns, .. })
+            | Op::Remember(Remember { columns, .. })
             | Op::Enrich(Enrich { columns, .. }) => Some(columns),
             _ => None,
         }

@@ -1,5 +1,6 @@
 //! Window bounds (docs/language.md, "Windows").
 
+use super::Expr;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -18,6 +19,16 @@ pub enum Window {
     },
     /// Time windows aligned to a calendar period, a time zone or an offset.
     Calendar(Calendar),
+    /// Sessions that also end `max` after their first record.
+    LimitedSession { gap: i64, max: i64 },
+    /// Consecutive records that have the same value, for at most `max`.
+    WhileSame { value: Expr, max: Option<i64> },
+}
+
+impl Window {
+    pub fn is_session(&self) -> bool {
+        matches!(self, Window::Session { .. } | Window::LimitedSession { .. })
+    }
 }
 
 /// The alignment of time windows.

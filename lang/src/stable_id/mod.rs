@@ -12,9 +12,13 @@
 //! Invariant: if two ids are equal, the state of one operator is valid for the other. The hash input spells variants by
 //! name, so adding an operator kind changes no id.
 
+mod lineage;
+
+pub use lineage::{Inheritance, Lineage, OperatorIdentity, identities, inherit};
+
 use crate::hash::hash128;
 use crate::plan::{
-    Aggregate, Element, Expr, Join, Key, NodeId, Op, Plan, Sequence, SequenceEvent, Subscription, TimeNotation,
+    Aggregate, Element, Expr, Join, Key, NodeId, Op, Plan, Sequence, SequenceEvent, Subscription, TimeNotation, Window,
 };
 use crate::value::Value;
 use serde::{Deserialize, Serialize};
@@ -34,7 +38,7 @@ impl std::fmt::Display for StableId {
 
 /// The id of each node of a plan.
 pub fn stable_ids(plan: &Plan) -> Vec<StableId> {
-    let mut known = IdTable { plan, nodes: Vec::new(), columns: Vec::new() };
+    let mut known = IdTable { plan, is_loose: false, nodes: Vec::new(), columns: Vec::new() };
     let mut seen: HashMap<StableId, u32> = HashMap::new();
     for node in 0..plan.nodes.len() as NodeId {
         if let Some(input) = known.takes_all_subscribed(node) {
@@ -62,6 +66,8 @@ fn of_text(text: &str) -> StableId {
 /// What is known of the nodes before one.
 struct IdTable<'p> {
     plan: &'p Plan,
+    /// Whether these are the ids of [lineages](Lineage), which ignore the calls of aggregates.
+    is_loose: bool,
     nodes: Vec<StableId>,
     /// By node, the id of each column of its layout.
     columns: Vec<Vec<StableId>>,
@@ -101,6 +107,11 @@ impl IdTable<'_> {
         }
         let mut content = self.begin(&of.inputs);
         content.op(&of.op);
+        if self.is_loose {
+            let inputs = of.inputs.iter().map(|input| &self.plan.nodes[*input as usize]);
+            let streams = inputs.filter(|input| !matches!(input.op, Op::Input(_)) && input.stream != of.stream);
+            streams.for_each(|input| content.add(&self.plan.streams[input.stream as usize].name));
+        }
         if let Some((clock, operator)) = self.plan.key_clock(node) {
             content.add(&("clock per key", operator.out_of_order, operator.idle));
             for (input, column) in &self.plan.key_clocks[clock].columns {
@@ -141,6 +152,10 @@ impl IdTable<'_> {
                 let mut content = self.begin(&of.inputs);
                 if let Some((keys, aggregate)) = keys {
                     content.aggregate(keys, aggregate);
+                    if let Some(item) = items.get(index).filter(|_| self.is_loose) {
+                        content.item(item, aggregate);
+                        return content.finish();
+                    }
                 }
                 match items.get(index) {
                     Some(item) => content.expr(item, 0),
@@ -156,7 +171,7 @@ impl IdTable<'_> {
         };
         match &of.op {
             Op::Project { items, .. } => by_item(items, None),
-            Op::Table(_) | Op::View(_) | Op::Lookup(_) | Op::Changes(_) | Op::Enrich(_) => {
+            Op::Table(_) | Op::View(_) | Op::Lookup(_) | Op::Changes(_) | Op::Enrich(_) | Op::Remember(_) => {
                 let passed = |index: usize| {
                     Some(self.columns[of.inputs[0] as usize][of.op.passed_column(index as u32)? as usize])
                 };
@@ -170,7 +185,7 @@ impl IdTable<'_> {
             }
             Op::Join(_) | Op::Sequence(_) | Op::Late { .. } => (0..layout.columns.len()).map(own).collect(),
             Op::Filter(_) | Op::Retype(_) | Op::Window { .. } | Op::Distinct { .. } | Op::Limit(_) => passed(),
-            Op::ReleasedFilter(_) | Op::Print(_) | Op::Log { .. } => passed(),
+            Op::ReleasedFilter(_) | Op::Print(_) | Op::Log { .. } | Op::Reorder { .. } => passed(),
             Op::Alert { .. } | Op::Send { .. } | Op::Emit => passed(),
         }
     }
@@ -254,6 +269,10 @@ impl IdText<'_> {
 
     fn aggregate(&mut self, key: &[Key], aggregate: &Aggregate) {
         self.key(key);
+        if self.known.is_loose {
+            // The state has another layout with `time_avg`.
+            return self.add(&("aggregate", aggregate.holds_values()));
+        }
         for call in &aggregate.calls {
             self.add(&call.function);
             self.exprs(&call.argument, 0);
@@ -288,8 +307,12 @@ impl IdText<'_> {
             }
             Op::Project { .. } => self.add(&"project"),
             Op::Retype(_) => self.add(&"retype"),
-            Op::Window { window, key, aggregate, allowed_lateness, releases_again: _ } => {
-                self.add(&("window", window, allowed_lateness));
+            Op::Window { window, key, aggregate, allowed_lateness, releases_again: _, empty } => {
+                match window {
+                    Window::WhileSame { value, max } => self.add(&("while same", self.named(value, Some(0)), max)),
+                    _ => self.add(&("window", window, allowed_lateness)),
+                }
+                empty.iter().for_each(|empty| self.add(&("empty", empty)));
                 match aggregate {
                     Some(aggregate) => self.aggregate(key, aggregate),
                     None => self.key(key),
@@ -315,12 +338,22 @@ impl IdText<'_> {
                     false => self.exprs(by, 0),
                 }
             }
+            Op::Remember(remember) => {
+                self.add(&("remember", remember.items.len()));
+                self.key(&remember.key);
+                self.exprs(remember.items.iter().map(|(_, item)| item).chain(&remember.previous), 0);
+            }
+            Op::Reorder { key } => {
+                self.add(&"reorder");
+                self.key(key);
+            }
             Op::Limit(n) => self.add(&("limit", n)),
             Op::Join(join) => self.join(join),
             // A table goes by its name, and a view holds nothing of its own.
             Op::Table(_) | Op::View(_) => self.add(&"table"),
             Op::Lookup(lookup) => {
                 self.add(&("lookup", lookup.outer));
+                lookup.search.iter().for_each(|fields| self.add(fields));
                 self.exprs(&lookup.key, 0);
             }
             Op::Changes(changes) => self.add(&("changes", changes.every, changes.snapshots)),
@@ -389,6 +422,8 @@ impl IdText<'_> {
             }
         }
         sequence.nots.iter().for_each(|event| self.event("not", event));
+        sequence.untils.iter().for_each(|event| self.event("until", event));
+        sequence.groups.iter().for_each(|group| self.add(group));
         for key in &sequence.key {
             self.add(&"key");
             key.values.iter().enumerate().for_each(|(port, value)| self.expr(value, port));
@@ -398,6 +433,9 @@ impl IdText<'_> {
     fn event(&mut self, role: &str, event: &SequenceEvent) {
         let SequenceEvent { input, slot, min, many, within, monotone, .. } = event;
         self.add(&(role, input, slot, min, many, within, monotone));
+        if !event.rules.is_default() {
+            self.add(&event.rules);
+        }
         let port = *input as usize;
         let pairs = event.equalities.iter().flat_map(|(a, b)| [a, b]);
         self.exprs(event.filter.iter().chain(pairs).chain(&event.condition), port);

@@ -365,7 +365,7 @@ mod tests {
         };
         let id = StableId(1, 2);
         let (stream, does) = ("S".into(), "window".into());
-        let operator = OperatorManifest { id, stream, does, version: 1, parts: format::parts(&state) };
+        let operator = OperatorManifest { id, lineage: None, stream, does, version: 1, parts: format::parts(&state) };
         let manifest = Manifest {
             format: crate::checkpoint::manifest::FORMAT,
             build: "test".into(),

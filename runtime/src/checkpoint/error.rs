@@ -68,6 +68,13 @@ pub enum CheckpointError {
     OtherKeyHash { build: String },
     #[error("the checkpoint of {pipeline} has the impossible chunk number {chunk}")]
     ChunkOutOfRange { pipeline: String, chunk: u64 },
+    /// Holds one line for each state that the program has no use for.
+    #[error(
+        "{pipeline} was not started, because state would be lost:\n  {}\nundo the edit, or run without --keep-state to \
+         accept the loss",
+        dropped.join("\n  ")
+    )]
+    WouldLoseState { pipeline: String, dropped: Vec<String> },
     /// The operators have rejected their states.
     #[error("{0}")]
     Operators(String),

@@ -3,7 +3,7 @@
 use rarog_connectors::partitioned::PartitionPosition;
 use rarog_dataflow::codec::CodecState;
 use rarog_dataflow::text::TextForm;
-use rarog_lang::stable_id::StableId;
+use rarog_lang::stable_id::{Lineage, StableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -222,6 +222,9 @@ pub struct OutputPosition {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct OperatorManifest {
     pub id: StableId,
+    /// Finds its successor in an edited program. Version 0.2.0 did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<Lineage>,
     /// The stream that defines it.
     pub stream: String,
     /// A description for the user.

@@ -90,6 +90,8 @@ pub struct CheckpointSettings {
     pub interval: Duration,
     /// Delete the stored checkpoints and start from the beginning.
     pub forget: bool,
+    /// Refuse to start if the program has no use for some of the stored state.
+    pub keep_state: bool,
     /// For tests: take a checkpoint after each chunk, and exit the process after the first one is stored.
     pub cut: bool,
 }
@@ -181,6 +183,10 @@ impl Checkpoints {
                 None
             }
             Some(checkpoint) => {
+                let dropped = program.fit(&checkpoint.manifest.operators).dropped;
+                if settings.keep_state && !dropped.is_empty() {
+                    return Err(CheckpointError::WouldLoseState { pipeline: pipeline.into(), dropped });
+                }
                 incarnation = checkpoint.manifest.incarnation;
                 Some(resume(&program, checkpoint, pipeline, reporter)?)
             }

@@ -87,7 +87,7 @@ pub(super) fn divide(
     manifest.outputs.clear();
     manifest.input = InputPosition::Live(positions(&old, leader, new)?);
     let before = ReplicaDivision { replicas: old.len(), field: new.field_before };
-    let nodes: BTreeMap<NodeId, StableId> = program.operators.iter().map(|(node, of)| (*node, of.id)).collect();
+    let (nodes, edited) = stored_ids(&program, &mut old);
     // State that only one replica has is complete whatever the key was, as after a key that no record has.
     let undivided: BTreeSet<NodeId> = nodes.keys().copied().filter(|node| holders(&old, nodes[node]) == 1).collect();
     let divided = |node: NodeId| {
@@ -117,7 +117,7 @@ pub(super) fn divide(
             state.bins.clone_from(&first.bins);
         } else {
             for (_, part) in found.values() {
-                if part.version != first.version {
+                if (part.version, &part.accumulators) != (first.version, &first.accumulators) {
                     return Err(CheckpointError::MixedVersions { operator: what(description) });
                 }
                 let is_its =
@@ -128,6 +128,9 @@ pub(super) fn divide(
             }
         }
         let (version, parts) = (state.version, format::parts(&state));
+        // An operator that was moved to another time has written its state anew, with its present accumulators.
+        let is_rewritten = state.accumulators.take().is_none() && edited.contains(&node);
+        let description = if is_rewritten { &program.operators[&node] } else { description };
         manifest.operators.push(OperatorManifest { version, parts, ..description.clone() });
         states.push(state);
     }
@@ -145,6 +148,19 @@ pub(super) fn divide(
         format!("the state of some replicas is lost, because it cannot be redistributed: {}", lost.join("; "))
     });
     Ok(Some((checkpoint, note)))
+}
+
+/// Returns the id under which the state of each operator is stored, and the operators whose accumulators were edited.
+fn stored_ids(program: &StatefulProgram, old: &mut OldReplicas) -> (BTreeMap<NodeId, StableId>, BTreeSet<NodeId>) {
+    let (mut ids, mut edited) = (BTreeMap::new(), BTreeSet::new());
+    for Checkpoint { manifest, states, .. } in old.values_mut() {
+        for (node, heir) in program.heirs(&manifest.operators) {
+            ids.insert(node, manifest.operators[heir.from].id);
+            edited.extend(heir.accumulators.is_some().then_some(node));
+            states[heir.from].accumulators = heir.accumulators;
+        }
+    }
+    (ids, edited)
 }
 
 /// What several replicas have left to send, for one: no two outputs have the same number then, and no client has sent them.

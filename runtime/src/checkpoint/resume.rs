@@ -1,15 +1,15 @@
 //! Matches the states in a checkpoint to the operators of a program.
 //!
 //! The program may have been edited. An operator gets the state with its stable id, regardless of its node number and
-//! stream name. All other operators and states are reported.
+//! stream name, or else the state with its lineage. All other operators and states are reported.
 
 use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::format::Checkpoint;
 use crate::checkpoint::manifest::OperatorManifest;
-use rarog_dataflow::snapshot::{OperatorStates, hash_check};
+use rarog_dataflow::snapshot::{OperatorState, OperatorStates, hash_check};
 use rarog_lang::describe;
 use rarog_lang::plan::{NodeId, Plan};
-use rarog_lang::stable_id::{StableId, stable_ids};
+use rarog_lang::stable_id::{Inheritance, StableId, identities, inherit};
 use std::collections::BTreeMap;
 
 /// Which states were kept, started empty or dropped.
@@ -41,66 +41,64 @@ pub struct StatefulProgram {
 
 impl StatefulProgram {
     pub fn of(plan: &Plan) -> StatefulProgram {
-        let ids = stable_ids(plan);
-        let operator = |(node, id): (usize, &StableId)| {
-            let of = &plan.nodes[node];
-            let stream = plan.streams[of.stream as usize].name.to_string();
-            let does = describe::operator(plan, of);
-            of.op
-                .has_state()
-                .then(|| (node as NodeId, OperatorManifest { id: *id, stream, does, version: 0, parts: Vec::new() }))
-        };
-        let operators = ids.iter().enumerate().filter_map(operator).collect();
-        let mut sorted: Vec<String> = ids.iter().map(StableId::to_string).collect();
+        let ids = identities(plan);
+        let mut sorted: Vec<String> = ids.iter().map(|(id, _)| id.to_string()).collect();
+        let with_state = (0..).zip(&plan.nodes).zip(ids).filter(|((_, node), _)| node.op.has_state());
+        let operators = with_state.map(|((number, node), (id, lineage))| {
+            let (stream, does) = (plan.streams[node.stream as usize].name.to_string(), describe::operator(plan, node));
+            (number, OperatorManifest { id, lineage, stream, does, version: 0, parts: Vec::new() })
+        });
+        let operators = operators.collect();
         sorted.sort();
         let (high, low) = rarog_lang::hash::hash128(sorted.concat().as_bytes());
         StatefulProgram { id: StableId(high, low), operators }
     }
 
+    /// Returns the operators that continue with the state of a stored one.
+    pub fn heirs(&self, stored: &[OperatorManifest]) -> BTreeMap<NodeId, Inheritance> {
+        let identity = |operator: &OperatorManifest| (operator.id, operator.lineage.clone());
+        let (old, new): (Vec<_>, Vec<_>) =
+            (stored.iter().map(identity).collect(), self.operators.values().map(identity).collect());
+        self.operators.keys().zip(inherit(&old, &new)).filter_map(|(node, found)| Some((*node, found?))).collect()
+    }
+
     /// Compares this program with the operators of a checkpoint.
     pub fn fit(&self, stored: &[OperatorManifest]) -> StateFit {
-        let has = |id: &StableId| stored.iter().any(|operator| operator.id == *id);
-        let (kept, new): (Vec<_>, Vec<_>) = self.operators.values().partition(|operator| has(&operator.id));
-        let is_dropped = |stored: &&OperatorManifest| kept.iter().all(|operator| operator.id != stored.id);
-        let dropped = stored.iter().filter(is_dropped).map(what).collect();
-        StateFit { kept: kept.into_iter().map(what).collect(), new: new.into_iter().map(what).collect(), dropped }
+        let (heirs, mut fit) = (self.heirs(stored), StateFit::default());
+        let mut orphans: BTreeMap<usize, &OperatorManifest> = stored.iter().enumerate().collect();
+        for (node, operator) in &self.operators {
+            let Some(Inheritance { from, notes, dropped, .. }) = heirs.get(node) else {
+                fit.new.push(what(operator));
+                continue;
+            };
+            orphans.remove(from);
+            fit.kept.push([&[what(operator)], &notes[..]].concat().join("; "));
+            fit.dropped.extend(dropped.iter().map(|call| format!("stream {}: {call}", operator.stream)));
+        }
+        fit.dropped.extend(orphans.into_values().map(what));
+        fit
     }
 
     /// Assigns the states of a checkpoint to this program's operators.
     pub fn take_over(&self, checkpoint: Checkpoint) -> Result<(OperatorStates, ResumeReport), CheckpointError> {
-        let Checkpoint { manifest, states, .. } = checkpoint;
+        let Checkpoint { manifest, mut states, .. } = checkpoint;
         if manifest.key_hash != hash_check() {
             return Err(CheckpointError::OtherKeyHash { build: manifest.build });
         }
-        let mut stored: BTreeMap<StableId, _> = manifest
-            .operators
-            .into_iter()
-            .zip(states)
-            .map(|(operator, state)| (operator.id, (operator, state)))
-            .collect();
-        let (mut taken, mut lines, of_program) = (OperatorStates::new(), Vec::new(), self.operators.len());
-        let changed = manifest.program != self.id;
-        for (node, operator) in &self.operators {
-            let what = what(operator);
-            match stored.remove(&operator.id) {
-                Some((_, state)) => {
-                    taken.insert(*node, state);
-                    if changed {
-                        lines.push(format!("kept: {what}"));
-                    }
-                }
-                None => lines.push(format!("new, starts without state: {what}")),
-            }
-        }
-        for (operator, _) in stored.values() {
-            lines.push(format!("dropped with its state: {}", what(operator)));
-        }
+        let take = |(node, Inheritance { from, accumulators, .. })| {
+            Some((node, OperatorState { accumulators, ..std::mem::take(states.get_mut(from)?) }))
+        };
+        let taken = self.heirs(&manifest.operators).into_iter().filter_map(take).collect();
+        let (StateFit { kept, new, dropped }, changed) = (self.fit(&manifest.operators), manifest.program != self.id);
+        let mut lines: Vec<String> = kept.iter().filter(|_| changed).map(|what| format!("kept: {what}")).collect();
+        lines.extend(new.iter().map(|what| format!("new, starts without state: {what}")));
+        lines.extend(dropped.iter().map(|what| format!("dropped with its state: {what}")));
         if changed {
             let some = if lines.is_empty() { "; it has no stateful operators" } else { "" };
             lines.insert(0, format!("the program has changed since the checkpoint{some}"));
         }
-        let brief = (changed && !lines.is_empty()).then(|| {
-            let (kept, new, dropped) = (taken.len(), of_program - taken.len(), stored.len());
+        let brief = changed.then(|| {
+            let (kept, new, dropped) = (kept.len(), new.len(), dropped.len());
             format!("the program has changed; stateful operators: {kept} kept, {new} new, {dropped} dropped")
         });
         Ok((taken, ResumeReport { lines, brief }))

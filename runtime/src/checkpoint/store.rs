@@ -161,6 +161,7 @@ mod tests {
         };
         let operator = OperatorManifest {
             id: StableId(1, 2),
+            lineage: None,
             stream: "S".into(),
             does: "window".into(),
             version: 1,

@@ -337,6 +337,7 @@ mod tests {
             aggregate: None,
             allowed_lateness,
             releases_again: false,
+            empty: None,
         };
         let time = Window::Time { size: 5, slide: 5 };
         let revision = ColumnDef { name: "_revision".into(), ty: Type::Int, keep_null: false, hidden: false };

@@ -139,22 +139,27 @@ struct SentState {
     bins: Vec<(u8, Bytes)>,
     since: Option<u64>,
     is_partial: bool,
+    accumulators: Option<Vec<Option<u32>>>,
 }
 
 impl SentStates {
     pub fn of(states: OperatorStates) -> SentStates {
-        let sent = |(node, OperatorState { version, common, bins, since, is_partial }): (NodeId, OperatorState)| {
+        let sent = |(node, OperatorState { version, common, bins, since, is_partial, accumulators }): (
+            NodeId,
+            OperatorState,
+        )| {
             let bins = bins.into_iter().map(|(bin, bytes)| (bin, bytes.into())).collect();
-            (node, SentState { version, common: common.into(), bins, since, is_partial })
+            (node, SentState { version, common: common.into(), bins, since, is_partial, accumulators })
         };
         SentStates(states.into_iter().map(sent).collect())
     }
 
     pub fn into_states(self) -> OperatorStates {
-        let state = |(node, SentState { version, common, bins, since, is_partial }): (NodeId, SentState)| {
-            let bins = bins.into_iter().map(|(bin, bytes)| (bin, bytes.into())).collect();
-            (node, OperatorState { version, common: common.into(), bins, since, is_partial })
-        };
+        let state =
+            |(node, SentState { version, common, bins, since, is_partial, accumulators }): (NodeId, SentState)| {
+                let bins = bins.into_iter().map(|(bin, bytes)| (bin, bytes.into())).collect();
+                (node, OperatorState { version, common: common.into(), bins, since, is_partial, accumulators })
+            };
         self.0.into_iter().map(state).collect()
     }
 }

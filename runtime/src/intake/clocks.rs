@@ -480,7 +480,14 @@ mod tests {
 
     fn window() -> Option<Op> {
         let window = Window::Time { size: SECOND, slide: SECOND };
-        Some(Op::Window { window, key: vec![], aggregate: None, allowed_lateness: 0, releases_again: false })
+        Some(Op::Window {
+            window,
+            key: vec![],
+            aggregate: None,
+            allowed_lateness: 0,
+            releases_again: false,
+            empty: None,
+        })
     }
 
     #[test]
@@ -633,8 +640,14 @@ mod tests {
         let start = Instant::now();
         assert_eq!(clocks(None, &[1], start).next_tick(0, start + seconds(100)), None);
         let count = Window::Count { size: 5, slide: 5 };
-        let count =
-            Op::Window { window: count, key: vec![], aggregate: None, allowed_lateness: 0, releases_again: false };
+        let count = Op::Window {
+            window: count,
+            key: vec![],
+            aggregate: None,
+            allowed_lateness: 0,
+            releases_again: false,
+            empty: None,
+        };
         assert_eq!(clocks(Some(count), &[1], start).next_tick(0, start + seconds(100)), None);
     }
 

@@ -86,7 +86,7 @@ fn of_operator(operator: &StatefulOperator, style: Style) -> String {
         }
         StateChange::New => "is new and starts without state".into(),
     };
-    format!("{} {state}", operator.name())
+    [&[format!("{} {state}", operator.name())], &operator.notes[..]].concat().join("; ")
 }
 
 fn of_pipeline(pipeline: &PipelineDiff, style: Style) -> String {

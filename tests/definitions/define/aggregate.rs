@@ -1,7 +1,7 @@
 //! Aggregates over a list of records: section 9, literally.
 
 use super::key;
-use crate::definitions::expr::{Agg, Ex, Scope};
+use crate::definitions::expr::{Agg, Ex, Ranking, Scope, holds};
 use crate::definitions::program::Item;
 use crate::definitions::record::Rec;
 use crate::definitions::value::{V, finite};
@@ -26,6 +26,24 @@ impl Scope for Content<'_> {
         let values: Vec<V> = self.records.iter().map(value).collect();
         if argument.is_none() { V::Int(self.records.len() as i64) } else { compute(agg, &values) }
     }
+
+    fn ranked(&self, ranking: Ranking, value: &Ex, by: &Ex) -> V {
+        let mut records: Vec<&Rec> = self.records.iter().filter(|record| !by.eval(*record).is_null()).collect();
+        records.sort_by(|a, b| match ranking {
+            Ranking::Min => by.eval(*a).order(&by.eval(*b)),
+            Ranking::Max | Ranking::Top(_) => by.eval(*b).order(&by.eval(*a)),
+        });
+        let mut values = records.into_iter().map(|record| value.eval(record));
+        match ranking {
+            Ranking::Top(k) => V::Array(values.take(k).collect()),
+            Ranking::Max | Ranking::Min => values.next().unwrap_or(V::Null),
+        }
+    }
+
+    fn filtered(&self, call: &Ex, condition: &Ex) -> V {
+        let records: Vec<Rec> = self.records.iter().filter(|record| holds(condition, *record)).cloned().collect();
+        call.eval(&Content { records: &records, ..*self })
+    }
 }
 
 /// The result record of some records with one key: keys, items, `_partition`, `_revision`.
@@ -42,7 +60,15 @@ pub fn result(items: &[Item], records: &[Rec], time: i64) -> Rec {
         set(&mut fields, "_revision", V::Int(first.revision));
     }
     let is_result = first.is_result && first.bounds.is_some();
-    Rec { time, fields, bounds: first.bounds, is_result, revision: first.revision, ..Rec::default() }
+    Rec {
+        time,
+        fields,
+        keys: first.keys.clone(),
+        bounds: first.bounds,
+        is_result,
+        revision: first.revision,
+        ..Rec::default()
+    }
 }
 
 /// Adds items: null is left out unless it is written as `null`.
@@ -90,7 +116,9 @@ pub fn compute(agg: Agg, values: &[V]) -> V {
         Agg::First => values.first().cloned().unwrap_or(V::Null),
         Agg::Last => values.last().cloned().unwrap_or(V::Null),
         Agg::Ema(span) => ema(&numbers, span.unwrap_or(12)),
-        Agg::CountDistinct | Agg::DistinctCount | Agg::CountOfDistinct => V::Int(counted(&present).len() as i64),
+        Agg::CountDistinct | Agg::DistinctCount | Agg::CountOfDistinct | Agg::ApproxCountDistinct => {
+            V::Int(counted(&present).len() as i64)
+        }
         Agg::Collect => V::Array(present.into_iter().cloned().collect()),
         Agg::TopK(k) => top(&present, k),
         Agg::Percentile(q) => percentile(numbers, if q > 1.0 { q / 100.0 } else { q }),

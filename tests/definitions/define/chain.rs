@@ -3,6 +3,7 @@
 use super::aggregate;
 use super::join::Joined;
 use super::key;
+use super::remember::Remembering;
 use super::sequence::Matching;
 use super::window::{Taken, Windowed};
 use crate::definitions::expr::{Ex, holds};
@@ -45,6 +46,9 @@ enum Stage<'p> {
     /// Names and values of keys.
     Keys(&'p [Item]),
     Window(Windowed),
+    /// The records that wait for the watermark.
+    Reorder(Vec<Rec>),
+    Remember(Remembering<'p>),
     /// Per release of the window before it, or running: all records so far.
     Aggregate {
         items: &'p [Item],
@@ -71,7 +75,7 @@ struct Passed {
 
 impl<'p> Chain<'p> {
     /// A stream that has seen nothing.
-    pub fn new(stream: &'p Stream, reads_sessions: bool) -> Chain<'p> {
+    pub fn new(stream: &'p Stream, reads_sessions: bool, is_delayed: bool) -> Chain<'p> {
         let front = match &stream.source {
             Source::One(_) | Source::Late(_) => Front::Pass,
             Source::Merge(inputs) => Front::Merge(inputs),
@@ -79,7 +83,7 @@ impl<'p> Chain<'p> {
             Source::Sequence(sequence) => Front::Sequence(Box::new(Matching::new(sequence))),
         };
         let (outputs, late) = (Vec::new(), Vec::new());
-        let stages = stages(stream, reads_sessions);
+        let stages = stages(stream, reads_sessions, is_delayed);
         Chain { front, stages, outputs, late, before: super::BEFORE, is_firing: false, fired_up_to: super::BEFORE }
     }
 
@@ -144,7 +148,11 @@ impl<'p> Chain<'p> {
         // What a join or sequence gives now is judged before w moves past it.
         let mut results = self.through(matched, 0, before);
         for index in 0..self.stages.len() {
-            if let Stage::Window(window) = &mut self.stages[index] {
+            if let Stage::Reorder(waiting) = &mut self.stages[index] {
+                let mut released: Vec<Rec> = waiting.extract_if(.., |record| i128::from(record.time) <= w).collect();
+                released.sort_by_key(|record| record.time);
+                results.extend(self.through(released, index + 1, before));
+            } else if let Stage::Window(window) = &mut self.stages[index] {
                 let released = window.fire(w);
                 results.extend(self.through(released, index + 1, w));
             }
@@ -190,6 +198,12 @@ impl<'p> Chain<'p> {
                     }
                     released
                 }
+                Stage::Reorder(waiting) => {
+                    self.late.extend(records.extract_if(.., |record| i128::from(record.time) < w));
+                    waiting.extend(records);
+                    Vec::new()
+                }
+                Stage::Remember(state) => records.into_iter().map(|record| state.take(record, self.before)).collect(),
                 Stage::Aggregate { items, running: None } => aggregate_releases(items, records),
                 Stage::Aggregate { items, running: Some(all) } => {
                     records.into_iter().map(|record| aggregate_running(items, all, record)).collect()
@@ -214,10 +228,15 @@ impl<'p> Chain<'p> {
     }
 }
 
-fn stages(stream: &Stream, reads_sessions: bool) -> Vec<Stage<'_>> {
+fn stages(stream: &Stream, reads_sessions: bool, is_delayed: bool) -> Vec<Stage<'_>> {
     let (mut stages, mut windowed) = (Vec::new(), false);
     for op in &stream.ops {
+        let is_ordered = stages.iter().any(|stage| matches!(stage, Stage::Window(_) | Stage::Reorder(_)));
+        if matches!(op, Op::Remember(..)) && is_delayed && !is_ordered {
+            stages.push(Stage::Reorder(Vec::new()));
+        }
         stages.push(match op {
+            Op::Remember(items, ttl) => Stage::Remember(Remembering::new(items, *ttl)),
             Op::Where(condition, _) => Stage::Where(condition),
             Op::Select(items) => Stage::Project(items, None),
             Op::Emit(event, items) => Stage::Project(items, Some(event.as_ref().unwrap_or(&stream.name).clone())),

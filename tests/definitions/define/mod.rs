@@ -12,7 +12,9 @@ mod bounds;
 pub mod chain;
 pub mod join;
 pub mod key;
+mod remember;
 pub mod sequence;
+mod steps;
 pub mod window;
 
 use crate::definitions::events::Event;
@@ -66,7 +68,8 @@ struct Run<'p> {
 
 /// Runs a program; `None`: it takes too long.
 pub fn run(program: &Program, events: &[Event]) -> Option<Outcome> {
-    let chains = program.streams.iter().map(|stream| Chain::new(stream, reads_sessions(program, stream))).collect();
+    let chain = |stream| Chain::new(stream, reads_sessions(program, stream), is_delayed(program, stream));
+    let chains = program.streams.iter().map(chain).collect();
     let mut run = Run { program, chains, outcome: Outcome::default(), clock: BEFORE };
     for event in events {
         run.direct(&event.of, declared(program, event));
@@ -79,6 +82,12 @@ pub fn run(program: &Program, events: &[Event]) -> Option<Outcome> {
     run.clock = END;
     run.fire();
     (!run.chains.iter().any(Chain::is_lost)).then_some(run.outcome)
+}
+
+/// Whether the stream or one that it reads has an `out_of_order`.
+fn is_delayed(program: &Program, stream: &Stream) -> bool {
+    let mut producers = program.streams.iter().filter(|other| stream.reads().contains(&other.name.as_str()));
+    stream.out_of_order() > 0 || producers.any(|producer| is_delayed(program, producer))
 }
 
 /// Whether results of sessions reach the stream, directly or rolled up by time windows.

@@ -1,8 +1,9 @@
 //! Sequences and patterns: section 10, rule by rule. Every run is looked at for every event.
 
 use super::key;
+use super::steps::{Candidate, Iteration, Loop, Place, Scan, scan};
 use crate::definitions::expr::{Agg, Ex, Scope, holds};
-use crate::definitions::program::{Element, Mode, Sequence, Skip, Step, Times};
+use crate::definitions::program::{Element, Mode, Sequence, Skip, Step};
 use crate::definitions::record::{Part, Rec, alias_of};
 use crate::definitions::value::V;
 use std::rc::Rc;
@@ -24,15 +25,21 @@ struct Capture {
     element: usize,
     member: usize,
     event: Arrived,
+    /// Whether a leading `not` forbids a match that ends with it.
+    is_too_soon: bool,
 }
 
 #[derive(Clone)]
 struct Run {
     alternative: usize,
-    position: usize,
+    place: Place,
     captures: Vec<Capture>,
-    /// With `.each()`: the events that did not cancel it, each with its position at that time.
-    survived: Vec<(usize, Arrived)>,
+    /// The number of its captures before its latest iteration of a group.
+    before_iteration: usize,
+    /// Whether its last capture emitted a match.
+    is_reported: bool,
+    /// With `.each()`: the events that did not cancel it, each with its place at that time.
+    survived: Vec<(Place, Arrived)>,
     key: Vec<V>,
     deadline: i128,
     /// When it was opened or copied, on the clock of steps.
@@ -46,11 +53,11 @@ struct Reported {
     step: u64,
 }
 
-/// What a run looks for.
-struct Scan<'p> {
-    guards: Vec<&'p Step>,
-    candidates: Vec<usize>,
-    may_end: bool,
+impl Run {
+    fn without_iteration(&self, drops: bool) -> Run {
+        let kept = if drops { self.before_iteration } else { self.captures.len() };
+        Run { captures: self.captures[..kept].to_vec(), ..self.clone() }
+    }
 }
 
 /// A sequence that runs.
@@ -66,13 +73,30 @@ pub struct Matching<'p> {
     matches: Vec<Rec>,
     /// By key, the number of the last event that its matches have used up.
     used: Vec<(Vec<V>, u64)>,
+    /// The events that matched a leading `not`: key, alternative and time.
+    absences: Vec<(Vec<V>, usize, i64)>,
+    /// While an event is taken, `step` before it.
+    step_before: u64,
 }
 
 impl<'p> Matching<'p> {
     /// No runs.
     pub fn new(sequence: &'p Sequence) -> Matching<'p> {
         let (waiting, runs, reported, matches) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        Matching { sequence, waiting, arrived: 0, taken: 0, runs, reported, step: 0, matches, used: Vec::new() }
+        let (used, absences, step_before) = (Vec::new(), Vec::new(), u64::MAX);
+        Matching {
+            sequence,
+            waiting,
+            arrived: 0,
+            taken: 0,
+            runs,
+            reported,
+            step: 0,
+            matches,
+            used,
+            absences,
+            step_before,
+        }
     }
 
     /// Is the event with this number used up for the key?
@@ -139,18 +163,32 @@ impl<'p> Matching<'p> {
             if !self.is_alive(&run) {
                 continue;
             }
-            let may_end = self.scan(&run).may_end && self.sequence.mode != Mode::Any;
-            if may_end && !self.matches_per_element(&run) {
-                self.complete(&run, run.deadline as i64);
-            }
+            self.end(&run, run.deadline as i64);
+        }
+    }
+
+    /// A run ends without capturing an event.
+    fn end(&mut self, run: &Run, time: i64) {
+        let scan = self.scan(run);
+        let emits_at_once = self.matches_per_element(run) || self.sequence.mode == Mode::Any && scan.only_forks();
+        if scan.is_accepting && !run.is_reported && !emits_at_once {
+            self.complete(&run.without_iteration(scan.drops), time);
         }
     }
 
     fn event(&mut self, x: Arrived) {
         self.end_before(x.record.time.into());
         let key: Vec<V> = self.sequence.keys.iter().map(|name| x.record.field(name)).collect();
+        self.step_before = self.step;
         let in_leading_and = self.continue_runs(&x, &key);
         self.open_runs(&x, &key, in_leading_and);
+        self.step_before = u64::MAX;
+        for (alternative, elements) in self.sequence.alternatives.iter().enumerate() {
+            let run = self.new_run(alternative, &x, &key);
+            if elements[..run.place.element].iter().any(|absence| self.takes(&run, &absence.steps()[0], None, &x)) {
+                self.absences.push((key.clone(), alternative, x.record.time));
+            }
+        }
         let runs = std::mem::take(&mut self.runs);
         self.runs = runs.into_iter().filter(|run| self.is_alive(run)).collect();
         let most = self.sequence.max_runs.unwrap_or(MAX_RUNS);
@@ -174,21 +212,13 @@ impl<'p> Matching<'p> {
                 self.runs.push(run);
                 continue;
             }
-            if self.cancels(&run, x) {
+            if !self.watch(&mut run, x) {
                 continue;
             }
             if self.sequence.each {
-                run.survived.push((run.position, x.clone()));
+                run.survived.push((run.place.clone(), x.clone()));
             }
-            let scan = self.scan(&run);
-            let takers: Vec<(usize, usize)> = scan
-                .candidates
-                .iter()
-                .rev()
-                .filter_map(|element| Some((*element, self.member_for(&run, *element, x)?)))
-                .collect();
-            in_leading_and |= takers.first().is_some_and(|(element, _)| *element == 0 && self.is_and(&run, 0));
-            self.continue_run(run, x, &takers, scan.may_end);
+            in_leading_and |= self.continue_run(run, x);
         }
         in_leading_and
     }
@@ -199,75 +229,146 @@ impl<'p> Matching<'p> {
         guards.any(|guard| self.takes(run, guard, None, x))
     }
 
-    fn continue_run(&mut self, run: Run, x: &Arrived, takers: &[(usize, usize)], may_end: bool) {
-        if self.sequence.mode == Mode::Any {
-            for taker in takers {
-                if !self.is_alive(&run) {
-                    return;
-                }
-                let mut copy = run.clone();
+    /// Applies guards and `.until`. Returns whether the run is still open.
+    fn watch(&mut self, run: &mut Run, x: &Arrived) -> bool {
+        while !self.cancels(run, x) {
+            let scan = self.scan(run);
+            if let Some((closed, _)) = scan.untils.iter().find(|(_, until)| self.takes(run, until, None, x)) {
+                run.place.closed.push(*closed);
+            } else if scan.commits.iter().any(|absence| self.takes(run, absence, None, x)) {
+                run.place.iteration.iter_mut().for_each(|iteration| iteration.is_optional = false);
+            } else {
+                return true;
+            }
+            if self.scan(run).is_final() {
+                self.end(run, x.record.time);
+                break;
+            }
+        }
+        false
+    }
+
+    /// Tries the candidates. Returns whether a leading AND has captured x.
+    fn continue_run(&mut self, mut run: Run, x: &Arrived) -> bool {
+        let (mut taken, mut chosen) = (None, None);
+        for candidate in self.scan(&run).candidates {
+            let forks = candidate.mode == Mode::Any;
+            if taken == Some(candidate.element) || chosen.is_some() && !forks {
+                continue;
+            }
+            let Some(member) = self.member_for(&run.without_iteration(candidate.drops), candidate.element, x) else {
+                continue;
+            };
+            taken = Some(candidate.element);
+            if forks {
                 self.step += 1;
-                copy.created = self.step;
-                self.capture(copy, *taker, x);
+                let iteration = candidate.iteration.map(|of| Iteration { is_optional: false, ..of });
+                self.capture(
+                    Run { created: self.step, ..run.clone() },
+                    (Candidate { iteration, ..candidate }, member),
+                    x,
+                );
+            } else {
+                chosen = Some((candidate, member));
             }
-            self.runs.push(run);
-            return;
-        }
-        match takers.first() {
-            Some(taker) => self.capture(run, *taker, x),
-            None if self.sequence.mode == Mode::Strict => {
-                if may_end && !self.matches_per_element(&run) {
-                    self.complete(&run, x.record.time);
-                }
+            if !self.is_alive(&run) {
+                return false;
             }
-            None => self.runs.push(run),
+            if candidate.is_greedy {
+                break;
+            }
         }
+        let in_leading_and = chosen.is_some_and(|(candidate, _)| candidate.element == 0 && self.is_and(&run, 0));
+        match chosen {
+            Some(chosen) => self.capture(run, chosen, x),
+            None => {
+                run.place.has_skipped = true;
+                if self.scan(&run).is_final() { self.end(&run, x.record.time) } else { self.runs.push(run) }
+            }
+        }
+        in_leading_and
     }
 
     /// The run takes x; it goes on unless that completes it.
-    fn capture(&mut self, mut run: Run, (element, member): (usize, usize), x: &Arrived) {
-        let elements = &self.sequence.alternatives[run.alternative];
-        run.captures.push(Capture { element, member, event: x.clone() });
-        let stays = match &elements[element] {
-            Element::Event(step) => step.many(),
-            Element::And(members) => {
-                let filled = |member: usize| run.captures.iter().any(|c| c.element == element && c.member == member);
-                !(0..members.len()).all(filled)
-            }
-            Element::Or(..) | Element::Absence(_) => false,
-        };
-        run.position = if stays { element } else { element + 1 };
-        let time = x.record.time;
-        if run.position == elements.len() {
-            self.complete(&run, time);
-            return;
+    fn capture(&mut self, run: Run, (candidate, member): (Candidate, usize), x: &Arrived) {
+        let (mut run, element, time) = (run.without_iteration(candidate.drops), candidate.element, x.record.time);
+        if candidate.opens {
+            run.before_iteration = run.captures.len();
         }
-        let last = element + 1 == elements.len();
-        let many = matches!(&elements[element], Element::Event(step) if step.many());
-        if last && many && (self.sequence.mode == Mode::Any || self.matches_per_element(&run)) {
+        let forbids = |(key, alternative, at): &(Vec<V>, usize, i64)| {
+            key::same(key, &run.key) && *alternative == run.alternative && Some(time - at) <= self.sequence.within
+        };
+        run.captures.push(Capture {
+            element,
+            member,
+            event: x.clone(),
+            is_too_soon: self.absences.iter().any(forbids),
+        });
+        let (stays, count) = match &self.sequence.alternatives[run.alternative][element] {
+            Element::Event(step) => (candidate.count + 1 < step.times.max(), candidate.count + 1),
+            Element::And(members) => (run.captures.iter().filter(|c| c.element == element).count() < members.len(), 0),
+            Element::Or(..) | Element::Absence(_) => (false, 0),
+        };
+        let opened = self.sequence.group(run.alternative, element).filter(|_| candidate.opens);
+        run.place.closed.retain(|(Loop::Step(at) | Loop::Group(at))| {
+            *at > element && !opened.is_some_and(|group| group.elements.contains(at))
+        });
+        (run.place.element, run.place.count) = if stays { (element, count) } else { (element + 1, 0) };
+        (run.place.iteration, run.place.has_skipped) = (candidate.iteration, false);
+        let scan = self.scan(&run);
+        let is_match = scan.is_accepting && !scan.drops;
+        if is_match && scan.is_final() {
+            return self.complete(&run, time);
+        }
+        let is_trailing = self.trailing_loop(run.alternative).is_some_and(|first| element >= first);
+        run.is_reported = is_match && is_trailing && (self.sequence.each || scan.only_forks());
+        if run.is_reported {
             self.report(&run, None, time);
         }
         self.runs.push(run);
     }
 
+    fn new_run(&self, alternative: usize, x: &Arrived, key: &[V]) -> Run {
+        let is_absence = |element: &&Element| matches!(element, Element::Absence(_));
+        let element = self.sequence.alternatives[alternative].iter().take_while(is_absence).count();
+        Run {
+            alternative,
+            place: Place { element, ..Place::default() },
+            captures: Vec::new(),
+            before_iteration: 0,
+            is_reported: false,
+            survived: Vec::new(),
+            key: key.to_vec(),
+            deadline: self.sequence.within.map_or(i128::MAX, |within| i128::from(x.record.time) + i128::from(within)),
+            created: 0,
+        }
+    }
+
     /// Rule 3.
     fn open_runs(&mut self, x: &Arrived, key: &[V], in_leading_and: bool) {
         for alternative in 0..self.sequence.alternatives.len() {
-            if self.is_used(key, x.number) {
-                break;
-            }
-            self.step += 1;
-            let deadline = match self.sequence.within {
-                Some(within) => i128::from(x.record.time) + i128::from(within),
-                None => i128::MAX,
-            };
-            let (captures, survived, key) = (Vec::new(), Vec::new(), key.to_vec());
-            let run = Run { alternative, position: 0, captures, survived, key, deadline, created: self.step };
-            if in_leading_and && self.is_and(&run, 0) {
-                continue;
-            }
-            if let Some(member) = self.member_for(&run, 0, x) {
-                self.capture(run, (0, member), x);
+            let run = self.new_run(alternative, x, key);
+            let Scan { mut candidates, untils, .. } = self.scan(&run);
+            candidates.sort_by_key(|candidate| candidate.element);
+            for candidate in candidates {
+                let own = [Some(Loop::Step(candidate.element)), candidate.iteration.map(|of| Loop::Group(of.element))];
+                if self.is_used(key, x.number)
+                    || in_leading_and && self.is_and(&run, candidate.element)
+                    || untils.iter().any(|(of, until)| own.contains(&Some(*of)) && self.takes(&run, until, None, x))
+                {
+                    continue;
+                }
+                let Some(member) = self.member_for(&run, candidate.element, x) else { continue };
+                self.step += 1;
+                let iteration = candidate.iteration.map(|of| Iteration { is_optional: false, ..of });
+                self.capture(
+                    Run { created: self.step, ..run.clone() },
+                    (Candidate { iteration, ..candidate }, member),
+                    x,
+                );
+                if candidate.is_greedy {
+                    break;
+                }
             }
         }
     }
@@ -276,32 +377,8 @@ impl<'p> Matching<'p> {
         matches!(self.sequence.alternatives[run.alternative][element], Element::And(_))
     }
 
-    /// What the run looks for from its position on.
     fn scan(&self, run: &Run) -> Scan<'p> {
-        let elements = &self.sequence.alternatives[run.alternative];
-        let mut scan = Scan { guards: Vec::new(), candidates: Vec::new(), may_end: false };
-        for (index, element) in elements.iter().enumerate().skip(run.position) {
-            let step = match element {
-                Element::Absence(step) => {
-                    scan.guards.push(step);
-                    continue;
-                }
-                Element::Event(step) => Some(step),
-                Element::And(_) | Element::Or(..) => None,
-            };
-            scan.candidates.push(index);
-            let captured = run.captures.iter().any(|capture| capture.element == index);
-            let passes = step.is_some_and(|step| match step.times {
-                Times::Once => false,
-                Times::Optional | Times::Star => true,
-                Times::Plus => captured,
-            });
-            if !passes {
-                return scan;
-            }
-        }
-        scan.may_end = true;
-        scan
+        scan(self.sequence, run.alternative, &run.place)
     }
 
     /// The member of an element that takes x.
@@ -367,20 +444,27 @@ impl<'p> Matching<'p> {
         parts
     }
 
-    /// `.each()` with a Kleene element that ends the list.
+    /// The first element of the last step or group, if that is or contains a loop.
+    fn trailing_loop(&self, alternative: usize) -> Option<usize> {
+        let elements = &self.sequence.alternatives[alternative];
+        let group = self.sequence.group(alternative, elements.len() - 1);
+        let first = group.map_or(elements.len() - 1, |group| group.elements.start);
+        (group.is_some_and(|group| group.times.repeats()) || last_kleene(elements) >= Some(first)).then_some(first)
+    }
+
     fn matches_per_element(&self, run: &Run) -> bool {
-        let elements = &self.sequence.alternatives[run.alternative];
-        self.sequence.each && last_kleene(elements) == Some(elements.len() - 1)
+        self.sequence.each && self.trailing_loop(run.alternative).is_some()
     }
 
     /// A run is complete: one match, or with `.each()` one per element.
     fn complete(&mut self, run: &Run, time: i64) {
         let elements = &self.sequence.alternatives[run.alternative];
         if self.sequence.each
+            && !self.matches_per_element(run)
             && let Some(kleene) = last_kleene(elements)
         {
             let count = run.captures.iter().filter(|capture| capture.element == kleene).count();
-            let lengths = if count == 0 { 0..=0 } else { 1..=count };
+            let lengths = if count == 0 { 0..=0 } else { elements[kleene].steps()[0].times.min().max(1)..=count };
             for length in lengths {
                 if self.is_alive(run) && self.prefix_matches(run, kleene, length) {
                     self.report(run, Some(length), time);
@@ -388,13 +472,21 @@ impl<'p> Matching<'p> {
             }
             return;
         }
-        let has_kleene = self.sequence.alternatives.iter().any(|elements| last_kleene(elements).is_some());
-        let contains = self.sequence.mode == Mode::Next && !self.sequence.each && has_kleene;
+        if self.ends_too_soon(run, None) {
+            return;
+        }
+        let has_loop = self.sequence.alternatives.iter().any(|elements| last_kleene(elements).is_some())
+            || self.sequence.groups.iter().any(|group| group.times.repeats());
+        let forks = self.sequence.clauses().any(|of| [of.follows, of.repeats].contains(&Some(Mode::Any)));
+        let contains = self.sequence.mode == Mode::Next && !self.sequence.each && has_loop && !forks;
+        let has_optional_start =
+            self.scan(&self.new_run(run.alternative, &run.captures[0].event, &[])).candidates.len() > 1;
+        let since = if has_optional_start { run.created.min(self.step_before) } else { run.created };
         self.step += 1;
         let events: Vec<u64> = run.captures.iter().map(|capture| capture.event.number).collect();
         let covers = |other: &Reported| {
             key::same(&other.key, &run.key)
-                && other.step > run.created
+                && other.step > since
                 && events.iter().all(|event| other.events.contains(event))
         };
         if contains && self.reported.iter().any(covers) {
@@ -410,9 +502,9 @@ impl<'p> Matching<'p> {
         let last = run.captures.iter().filter(|capture| capture.element == kleene).take(length).last();
         let Some(end) = last.map(|capture| capture.event.number) else { return true };
         let kept = || run.captures.iter().filter(|capture| capture.element != kleene || capture.event.number <= end);
-        run.survived.iter().filter(|(_, x)| x.number > end).all(|(position, x)| {
+        run.survived.iter().filter(|(_, x)| x.number > end).all(|(place, x)| {
             let captures = kept().filter(|capture| capture.event.number < x.number).cloned().collect();
-            let prefix = Run { position: *position, captures, survived: Vec::new(), key: run.key.clone(), ..*run };
+            let prefix = Run { place: place.clone(), captures, survived: Vec::new(), key: run.key.clone(), ..*run };
             let matches = |capture: &Capture| {
                 self.takes(&prefix, &elements[capture.element].steps()[capture.member], Some(capture.element), x)
             };
@@ -420,8 +512,18 @@ impl<'p> Matching<'p> {
         })
     }
 
+    fn ends_too_soon(&self, run: &Run, length: Option<usize>) -> bool {
+        let (kleene, last) = (last_kleene(&self.sequence.alternatives[run.alternative]), run.captures.last());
+        let is_cut = length.is_some() && last.map(|capture| capture.element) == kleene;
+        let prefix = run.captures.iter().filter(|capture| Some(capture.element) == kleene).take(length.unwrap_or(0));
+        if is_cut { prefix.last() } else { last }.is_some_and(|capture| capture.is_too_soon)
+    }
+
     /// Puts a match out.
     fn report(&mut self, run: &Run, length: Option<usize>, time: i64) {
+        if self.ends_too_soon(run, length) {
+            return;
+        }
         let parts = self.parts(run, length.unwrap_or(usize::MAX));
         let start = run.captures[0].event.record.time;
         let record = Rec {

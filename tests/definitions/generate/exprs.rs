@@ -1,7 +1,7 @@
 //! Random expressions over the fields of a record.
 
 use super::{Maker, Readable};
-use crate::definitions::expr::{Agg, Ex, Func, Op};
+use crate::definitions::expr::{Agg, Ex, Func, Op, Ranking};
 use crate::definitions::program::Item;
 use crate::definitions::value::V;
 
@@ -122,7 +122,11 @@ impl Maker<'_> {
     pub(super) fn aggregates(&mut self, of: &Readable, keys: &[Item], windowed: bool) -> Vec<Item> {
         let mut items = vec![Item { name: "nc".into(), value: Ex::Agg(Agg::Count, None) }];
         for index in 0..1 + self.random.below(4) {
-            let (letter, value) = self.aggregate(of, windowed);
+            let (letter, mut value) =
+                if self.random.once_in(8) { self.ranked(of) } else { self.aggregate(of, windowed) };
+            if self.random.once_in(8) {
+                value = Ex::Filtered(Box::new(value), Box::new(self.condition(of, 1)));
+            }
             items.push(Item { name: format!("{letter}{index}"), value });
         }
         if self.random.once_in(4) {
@@ -145,6 +149,13 @@ impl Maker<'_> {
             self.random.shuffle(&mut items);
         }
         unique(items)
+    }
+
+    fn ranked(&mut self, of: &Readable) -> (&'static str, Ex) {
+        let [value, by] = ["kvns", "kvnns"].map(|letters| self.field(of, letters).map_or(Ex::int(1), Ex::Name));
+        let top = Ranking::Top(1 + self.random.below(3));
+        let (letter, ranking) = self.random.pick(&[("k", Ranking::Max), ("k", Ranking::Min), ("a", top)]);
+        (letter, Ex::Ranked(ranking, Box::new(value), Box::new(by)))
     }
 
     /// An aggregate, and the kind of its value.
@@ -174,7 +185,7 @@ impl Maker<'_> {
             11 => ("k", Agg::Last, any),
             12 => ("v", Agg::Ema(self.random.pick(&[None, Some(1), Some(3)])), number),
             13 => ("n", Agg::CountDistinct, any),
-            14 => ("n", Agg::DistinctCount, any),
+            14 => ("n", self.random.pick(&[Agg::DistinctCount, Agg::ApproxCountDistinct]), any),
             15 => ("n", Agg::CountOfDistinct, any),
             16 | 17 => ("v", Agg::Sum, any),
             18 => ("a", Agg::Collect, any),

@@ -8,13 +8,15 @@ mod joins;
 mod late;
 mod merges;
 mod pace;
+mod remember;
 mod rollups;
 mod sequences;
+mod steps;
 mod windows;
 
 use crate::definitions::case::Case;
 use crate::definitions::decided::is_decided;
-use crate::definitions::engine::{Setting, is_ill_typed};
+use crate::definitions::engine::{Setting, has_error};
 use crate::definitions::program::{FieldType, Program, Source, Stream};
 use crate::definitions::random::Random;
 use crate::definitions::text::vpl;
@@ -31,6 +33,10 @@ pub enum Area {
     Joins,
     /// Sequences and patterns, and windows over them.
     Sequences,
+    /// Sequences with counts, contiguity per step, `.until` and groups.
+    Steps,
+    /// `.remember`, before and after windows.
+    Remember,
     /// Streams that part and meet again in merges.
     Merges,
     /// Windows over the results of windows, also merged with events, and the order of their results.
@@ -78,7 +84,9 @@ pub fn case(area: Area, seed: u64) -> Case {
     loop {
         let pace = Pace::pick(area, &mut random);
         let program = program(area, pace, &mut random);
-        if is_decided(&program) && !is_ill_typed(&vpl(&program)) {
+        // The generator does not follow types, nor which clauses of steps contradict each other.
+        let unforeseen: &[&str] = if area == Area::Steps { &["E0301", "E0403", "E0405", "E0905"] } else { &["E0301"] };
+        if is_decided(&program) && !has_error(&vpl(&program), unforeseen) {
             let (events, format) = events::make(&mut random, &program, pace);
             let mut case = Case { program, events, format };
             // Joins of joins have many more rows than there are events.
@@ -116,6 +124,7 @@ fn program(area: Area, pace: Pace, random: &mut Random) -> Program {
     let count = match area {
         Area::Merges => 3 + maker.random.below(4),
         Area::Rollups => 2 + maker.random.below(3),
+        Area::Steps => 1,
         Area::Keys => 2 + maker.random.below(2),
         Area::Late => 3 + maker.random.below(2),
         _ => 1 + maker.random.below(3),
@@ -125,6 +134,8 @@ fn program(area: Area, pace: Pace, random: &mut Random) -> Program {
         let (stream, fields) = match area {
             Area::Joins if index == 0 || maker.random.once_in(2) => maker.joined_stream(name),
             Area::Sequences if index == 0 || maker.random.once_in(2) => maker.sequence_stream(name),
+            Area::Steps => maker.sequence_stream(name),
+            Area::Remember if index + 1 == count || maker.random.once_in(2) => maker.remembering_stream(name),
             Area::Merges if index + 1 < count && !maker.random.once_in(4) => maker.plain_stream(name),
             Area::Merges if !maker.random.once_in(8) => maker.positional_stream(name),
             Area::Rollups if index > 0 && maker.random.once_in(3) => maker.ordered_rollup(name),

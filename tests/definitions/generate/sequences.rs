@@ -1,16 +1,16 @@
 //! Sequences and patterns: every kind of element, every strategy.
 
-use super::{Maker, Readable};
+use super::{Area, Maker, Readable};
 use crate::definitions::expr::{Agg, Ex, Op as Binary};
-use crate::definitions::program::{Element, Item, Mode, Op, Sequence, Skip, Source, Step, Stream, Times};
+use crate::definitions::program::{Clauses, Element, Item, Mode, Op, Sequence, Skip, Source, Step, Stream, Times};
 use crate::definitions::value::SECOND;
 
 /// What has an alias already.
 #[derive(Clone)]
-struct Named {
+pub(super) struct Named {
     alias: String,
     of: Readable,
-    many: bool,
+    pub many: bool,
 }
 
 impl Maker<'_> {
@@ -20,21 +20,25 @@ impl Maker<'_> {
             mode: self.random.pick(&[Mode::Next, Mode::Next, Mode::Strict, Mode::Any]),
             ..Sequence::default()
         };
-        let mut named = Vec::new();
+        let (mut named, has_clauses) = (Vec::new(), self.area == Area::Steps);
+        if has_clauses && self.random.once_in(2) {
+            sequence.mode = Mode::Next;
+        }
         let kleene = self.random.once_in(2);
-        let prefixes = kleene && sequence.mode != Mode::Any && self.random.once_in(3);
+        let prefixes = !has_clauses && kleene && sequence.mode != Mode::Any && self.random.once_in(3);
         let alternatives = if self.random.once_in(6) { 2 } else { 1 };
         let mut per_alternative = Vec::new();
         for _ in 0..alternatives {
             let before = named.len();
             let elements = match prefixes {
+                _ if has_clauses => self.elements_with_clauses(&mut sequence, &mut named),
                 true => self.steps_after_kleene(sequence.mode, &mut named),
                 false => self.elements(sequence.mode, kleene, &mut named),
             };
             per_alternative.push(before..named.len());
             sequence.alternatives.push(elements);
         }
-        if self.random.once_in(4) {
+        if !has_clauses && self.random.once_in(4) {
             self.limit_steps(&mut sequence);
         }
         if self.random.once_in(6) {
@@ -53,6 +57,9 @@ impl Maker<'_> {
         sequence.each = prefixes || has_kleene && sequence.mode != Mode::Any && self.random.once_in(4);
         if self.random.once_in(8) {
             sequence.max_runs = Some(1 + self.random.below(3));
+        } else if has_clauses {
+            // Forks multiply the runs with every event.
+            sequence.max_runs = Some(60);
         }
         if self.random.once_in(4) {
             let alias = self.random.pick(&named).alias;
@@ -64,7 +71,7 @@ impl Maker<'_> {
             });
         }
         let needed = sequence.mode == Mode::Any || sequence.alternatives.iter().any(|elements| needs_within(elements));
-        if needed || !self.random.once_in(3) {
+        if needed || has_clauses || !self.random.once_in(3) {
             sequence.within = Some(self.random.pick(&[1, 2, 3, 5, 10, 30]) * SECOND);
         }
         let items = self.match_items(&named);
@@ -149,9 +156,9 @@ impl Maker<'_> {
         elements
     }
 
-    fn step(&mut self, times: Times, before: &[Named], named: &mut Vec<Named>) -> Step {
+    pub(super) fn step(&mut self, times: Times, before: &[Named], named: &mut Vec<Named>) -> Step {
         let of = self.readable();
-        let many = matches!(times, Times::Plus | Times::Star);
+        let many = times.repeats();
         let alias = format!("e{}", named.len());
         let own = many.then_some(alias.as_str());
         let condition = self.random.once_in(2).then(|| self.step_condition(&of, before, own));
@@ -160,14 +167,22 @@ impl Maker<'_> {
             _ => None,
         };
         named.push(Named { alias: alias.clone(), of: of.clone(), many });
-        Step { of: of.name, alias: Some(alias), times, condition, within: None, monotone }
+        Step { of: of.name, alias: Some(alias), times, condition, within: None, monotone, clauses: Clauses::default() }
     }
 
     /// A step that is to be absent.
-    fn guard(&mut self, before: &[Named]) -> Step {
+    pub(super) fn guard(&mut self, before: &[Named]) -> Step {
         let of = self.readable();
         let condition = self.random.once_in(2).then(|| self.step_condition(&of, before, None));
-        Step { of: of.name, alias: None, times: Times::Once, condition, within: None, monotone: None }
+        Step {
+            of: of.name,
+            alias: None,
+            times: Times::Once,
+            condition,
+            within: None,
+            monotone: None,
+            clauses: Clauses::default(),
+        }
     }
 
     fn group(&mut self, and: bool, before: &[Named], named: &mut Vec<Named>) -> Element {

@@ -70,7 +70,7 @@ impl Maker<'_> {
     }
 
     /// One type or stream, or a merge of several.
-    fn merged_source(&mut self) -> (Source, Readable) {
+    pub(super) fn merged_source(&mut self) -> (Source, Readable) {
         let first = self.readable();
         if !self.random.once_in(3) {
             return (Source::One(first.name.clone()), first);
@@ -103,7 +103,7 @@ impl Maker<'_> {
     }
 
     /// What stands before the window.
-    fn filters(&mut self, ops: &mut Vec<Op>, of: &mut Readable) {
+    pub(super) fn filters(&mut self, ops: &mut Vec<Op>, of: &mut Readable) {
         if self.random.once_in(3) {
             ops.push(Op::Where(self.condition(of, 2), false));
         }

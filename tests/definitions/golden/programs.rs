@@ -2,7 +2,7 @@
 
 use super::expressions;
 use crate::definitions::expr::{Ex, Op as Binary};
-use crate::definitions::program::{Calendar, Period, Times, Window};
+use crate::definitions::program::{Calendar, Clauses, Period, Times, Window};
 use crate::definitions::program::{
     Element, FieldType, Input, Item, Join, Kept, Mode, Op, Program, Sequence, Source, Step, Stream,
 };
@@ -112,7 +112,7 @@ fn from_step(first: &ast::SequenceStep, patterns: &[&PatternDecl], ops: &mut Vec
             return Some(Source::Sequence(found));
         }
         // `.where` of the record reads the record by its type or alias: no part of it, so the fields themselves.
-        return first.conditions.is_empty().then(|| Source::One(name.name.to_string()));
+        return (first.conditions.is_empty() && first.clauses.is_empty()).then(|| Source::One(name.name.to_string()));
     }
     let mut elements = vec![element(first, true)?];
     let arrow = ops.iter().rposition(|op| matches!(op, ast::AstOp::Then(..)))?;
@@ -266,7 +266,7 @@ fn pattern_element(tree: &PatternExpr, first: bool) -> Option<Element> {
 
 fn element(tree: &ast::SequenceStep, first: bool) -> Option<Element> {
     if let StepTarget::Group(group) = &tree.target {
-        let plain = tree.quantifier.is_none() && !tree.negated && tree.alias.is_none();
+        let plain = tree.quantifier.is_none() && tree.clauses.is_empty() && !tree.negated && tree.alias.is_none();
         return if plain { pattern_element(group, first) } else { None };
     }
     let step = step(tree, first)?;
@@ -274,7 +274,7 @@ fn element(tree: &ast::SequenceStep, first: bool) -> Option<Element> {
 }
 
 fn step(tree: &ast::SequenceStep, first: bool) -> Option<Step> {
-    let StepTarget::Name(of) = &tree.target else { return None };
+    let (StepTarget::Name(of), []) = (&tree.target, &tree.clauses[..]) else { return None };
     let times = match tree.quantifier {
         Some((Quantifier::Plus, _)) => Times::Plus,
         Some((Quantifier::Star, _)) => Times::Star,
@@ -294,6 +294,7 @@ fn step(tree: &ast::SequenceStep, first: bool) -> Option<Step> {
         condition: conjunction(&tree.conditions)?,
         within,
         monotone: tree.monotone.first().map(|(up, _, field)| (*up, field.name.to_string())),
+        clauses: Clauses::default(),
     })
 }
 
@@ -361,6 +362,9 @@ fn calendar(arguments: &[Arg]) -> Option<Calendar> {
 }
 
 fn window(arguments: &[Arg]) -> Option<Window> {
+    if ["empty", "max"].into_iter().any(|name| argument(arguments, Some(name)).is_some()) {
+        return None;
+    }
     if ["calendar", "time_zone", "offset"].into_iter().any(|name| argument(arguments, Some(name)).is_some()) {
         return calendar(arguments).map(Window::Calendar);
     }

@@ -77,10 +77,12 @@ impl PerKey {
     ) -> Result<(), SnapshotError> {
         let mut sources: Vec<SavedSourceTime> = from.common()?;
         let version = version_of_operators(from.version()).ok_or(SnapshotError::Damaged)?;
+        let template =
+            OperatorState { version, accumulators: from.accumulators().map(Vec::from), ..Default::default() };
         match from.version() & !0xffff {
-            WHOLE => from.each(|saved| self.restore_key(saved, version, context)),
+            WHOLE => from.each(|saved| self.restore_key(saved, &template, context)),
             _ => from.each_of_all(|entry: ChangedEntry, is_own| match entry {
-                ChangedEntry::Operator(saved) if is_own => self.restore_key(saved, version, context),
+                ChangedEntry::Operator(saved) if is_own => self.restore_key(saved, &template, context),
                 ChangedEntry::Operator(_) => Ok(()),
                 ChangedEntry::Clock(source, key, clock) => {
                     let (.., keys) = sources.get_mut(source as usize).ok_or(SnapshotError::Damaged)?;
@@ -102,12 +104,12 @@ impl PerKey {
     fn restore_key(
         &mut self,
         (key, watermark, parts): SavedKeyOperator,
-        version: u32,
+        template: &OperatorState,
         context: &OperatorContext,
     ) -> Result<(), SnapshotError> {
         let mut operator = None;
         if let Some(parts) = parts {
-            let mut state = OperatorState { version, ..OperatorState::default() };
+            let mut state = template.clone();
             parts.into_iter().try_for_each(|(bin, bytes)| state.add_part(bin, bytes))?;
             let mut fresh = build_operator(context).map_err(SnapshotError::Misfit)?;
             fresh.restore(&SnapshotReader::new(&state, 0, 1), context)?;

@@ -1,6 +1,6 @@
 //! One record and the runs of its key: guards, candidates last to first, captures, and the alternatives that it opens.
 
-use super::automaton::{Candidate, Transition};
+use super::automaton::{AutomatonState, Candidate};
 use super::buffer::NONE;
 use super::engine::{IncomingRecord, MatchEnd, SequenceEngine, began};
 use super::index::place;
@@ -8,7 +8,7 @@ use super::predicate::{has_value, is_beyond};
 use super::runs::NewRun;
 use crate::operators::OperatorContext;
 use rarog_lang::eval::text::to_text;
-use rarog_lang::plan::{Expr, Note, SelectionStrategy};
+use rarog_lang::plan::{Expr, Note};
 use std::sync::Arc;
 
 impl SequenceEngine {
@@ -17,7 +17,7 @@ impl SequenceEngine {
         self.touched.clear();
         let (port, mask) = (incoming.batch.port, incoming.mask());
         let (automaton, runs) = (incoming.automaton, &self.store.runs);
-        let strict = automaton.mode == SelectionStrategy::Strict;
+        let strict = automaton.is_strict;
         let wanted = |run: u32| strict || automaton.states[runs.get(run).state as usize].wants[port] & mask != 0;
         if strict || automaton.by_partition[port] & mask != 0 {
             self.touched.extend(runs.of_partition(partition).filter(|&run| wanted(run)));
@@ -57,146 +57,195 @@ impl SequenceEngine {
             && taker.predicate.holds(&tried, &mut self.interpreter)
     }
 
-    /// Steps 2a to 2d for one run.
+    /// Step 2 of the matching algorithm for one run.
     pub(super) fn advance(&mut self, run: u32, incoming: &IncomingRecord, context: &OperatorContext) {
-        let automaton = incoming.automaton;
-        let at = self.store.runs.get(run);
-        let (state, filled) = (&automaton.states[at.state as usize], at.filled);
-        if state.guards.iter().any(|&guard| self.takes(guard, Some(run), incoming)) {
-            self.store.end(run);
-            return;
-        }
+        let Some(state) = self.watch(run, incoming) else { return };
         if let Some(tests) = &state.prefix_tests {
             self.test_guards(run, tests, incoming);
         }
         // Of an OR one member takes the record, in copies, too.
-        let mut taken = None;
+        let (mut taken, mut chosen) = (None, None);
         for candidate in &state.candidates {
-            if taken == Some(candidate.element)
-                || candidate.member.is_some_and(|member| member.bit & filled != 0)
-                || !self.takes(candidate.taker, Some(run), incoming)
-            {
+            let step = &candidate.step;
+            if taken == Some(step.element) || chosen.is_some() && !step.forks || !self.fits(candidate, run, incoming) {
                 continue;
             }
-            taken = Some(candidate.element);
+            taken = Some(step.element);
             self.captured_by_lead |= candidate.leads;
-            if automaton.mode != SelectionStrategy::Any {
-                if let Some(tests) = &state.prefix_tests {
-                    self.test_capture(run, tests, candidate.taker, incoming);
-                }
-                return self.go_on(run, candidate, incoming, context);
-            }
-            self.moment += 1;
-            let generation = self.store.runs.get(run).generation;
-            let copy = self.store.runs.copy(run, self.moment, &mut self.store.buffer);
-            self.go_on(copy, candidate, incoming, context);
-            if !self.store.runs.is(run, generation) {
+            if !step.forks {
+                chosen = Some(candidate);
+            } else if !self.fork(run, candidate, incoming, context) {
                 return;
             }
-        }
-        if automaton.mode == SelectionStrategy::Strict {
-            match state.may_end {
-                true => self.end_all(run, incoming, SequenceEngine::report_end),
-                false => self.store.end(run),
+            if !incoming.automaton.forks || step.is_greedy {
+                break;
             }
         }
+        if let Some(candidate) = chosen {
+            if let Some(tests) = &state.prefix_tests {
+                self.test_capture(run, tests, candidate.taker, incoming);
+            }
+            self.go_on(run, candidate, incoming, context);
+        } else if let Some(next) = state.on_skip {
+            self.switch(run, next, incoming);
+        }
+    }
+
+    /// Applies guards and switches. Returns the run's state after that, unless it has ended.
+    #[inline]
+    fn watch<'a>(&mut self, run: u32, incoming: &IncomingRecord<'a>) -> Option<&'a AutomatonState> {
+        loop {
+            let state = &incoming.automaton.states[self.store.runs.get(run).state as usize];
+            if state.guards.iter().any(|&guard| self.takes(guard, Some(run), incoming)) {
+                self.store.end(run);
+                return None;
+            }
+            let Some(&(_, next)) = state.switches.iter().find(|(taker, _)| self.takes(*taker, Some(run), incoming))
+            else {
+                return Some(state);
+            };
+            if !self.switch(run, next, incoming) {
+                return None;
+            }
+        }
+    }
+
+    #[inline]
+    fn fits(&mut self, candidate: &Candidate, run: u32, incoming: &IncomingRecord) -> bool {
+        match candidate.step.drops {
+            Some(group) => self.takes_without((candidate.taker, group), run, incoming),
+            None if candidate.member.is_some_and(|member| member.bit & self.store.runs.get(run).filled != 0) => false,
+            None => self.takes(candidate.taker, Some(run), incoming),
+        }
+    }
+
+    /// A copy of the run captures the record. Returns whether the run itself is still open.
+    fn fork(&mut self, run: u32, candidate: &Candidate, incoming: &IncomingRecord, context: &OperatorContext) -> bool {
+        self.moment += 1;
+        let generation = self.store.runs.get(run).generation;
+        let copy = self.store.runs.copy(run, self.moment, &mut self.store.buffer);
+        self.go_on(copy, candidate, incoming, context);
+        self.store.runs.is(run, generation)
+    }
+
+    /// Moves a run to another state without a capture. Returns whether it is still open.
+    fn switch(&mut self, run: u32, next: u32, incoming: &IncomingRecord) -> bool {
+        let state = &incoming.automaton.states[next as usize];
+        if !state.is_final {
+            self.store.runs.get_mut(run).state = next;
+            self.store.list(run, usize::MAX, incoming.automaton, &mut self.interpreter);
+        } else if state.reports {
+            state.drops.into_iter().for_each(|group| self.drop_iteration(run, group));
+            self.end_all(run, incoming);
+        } else {
+            self.store.end(run);
+        }
+        !state.is_final
     }
 
     /// A run captures the record.
     fn go_on(&mut self, run: u32, candidate: &Candidate, incoming: &IncomingRecord, context: &OperatorContext) {
         let automaton = incoming.automaton;
-        let taker = &automaton.takers[candidate.taker];
+        let (taker, step) = (&automaton.takers[candidate.taker], &candidate.step);
+        step.drops.into_iter().for_each(|group| self.drop_iteration(run, group));
         for note in &taker.notes {
             self.say(note, run, incoming, context);
         }
         self.store.capture(run, taker, incoming, self.event);
+        step.opens.iter().for_each(|group| self.begin_iteration(run, *group, incoming));
+        automaton.absence_slot.into_iter().for_each(|slot| self.mark_if_too_soon(run, slot, incoming));
         let at = self.store.runs.get_mut(run);
-        let next = match candidate.member {
+        let (next, emits) = match candidate.member {
             Some(member) if at.filled | member.bit != member.all => {
                 at.filled |= member.bit;
-                Transition::State(member.unfinished)
+                (Some(member.unfinished), false)
             }
             _ => {
                 at.filled = 0;
-                candidate.next
+                (step.next, step.emits)
             }
         };
-        match next {
-            Transition::Past => self.end_all(run, incoming, SequenceEngine::complete),
-            Transition::State(state) => {
-                at.state = state;
-                if self.store.follow(run, taker.into.slot, automaton) {
-                    return;
-                }
-                if !automaton.signatures.is_empty() {
-                    self.store.list(run, taker.into.slot, automaton, &mut self.interpreter);
-                }
-                let alternative = automaton.states[state as usize].alternative;
-                let at_once =
-                    automaton.mode == SelectionStrategy::Any || automaton.alternatives[alternative].each.is_some();
-                if candidate.trailing && at_once {
-                    let end = MatchEnd { time: incoming.time(), pos: incoming.pos(), began: began(incoming) };
-                    let partition = self.store.runs.get(run).partition;
-                    self.report(run, &end);
-                    self.end_used_up(partition);
-                }
-            }
+        let Some(state) = next else { return self.end_all(run, incoming) };
+        at.state = state;
+        if self.store.follow(run, taker.into.slot, automaton) {
+            return;
+        }
+        if !automaton.signatures.is_empty() {
+            self.store.list(run, taker.into.slot, automaton, &mut self.interpreter);
+        }
+        if emits {
+            let end = MatchEnd { time: incoming.time(), pos: incoming.pos(), began: began(incoming) };
+            let partition = self.store.runs.get(run).partition;
+            self.report(run, &end);
+            self.end_used_up(partition);
         }
     }
 
     /// A run and those that follow it end with a match, the oldest first.
-    fn end_all(&mut self, run: u32, incoming: &IncomingRecord, report: fn(&mut SequenceEngine, u32, &MatchEnd)) {
+    fn end_all(&mut self, run: u32, incoming: &IncomingRecord) {
         let end = MatchEnd { time: incoming.time(), pos: incoming.pos(), began: began(incoming) };
         let partition = self.store.runs.get(run).partition;
-        report(self, run, &end);
+        self.complete(run, &end);
         let mut last = run;
         while let Some((next, since)) = self.store.hand_over(last, incoming.automaton) {
             last = next;
             if !self.is_part_of_last(next, &incoming.automaton.states[since as usize].ahead) {
-                report(self, next, &end);
+                self.complete(next, &end);
             }
         }
         self.store.end(last);
         self.end_used_up(partition);
     }
 
-    /// Step 3: each alternative whose first element takes the record opens a run. Gives the partition, if there is one now.
+    /// Step 3: each step that can come first and takes the record opens a run. Gives the partition, if there is one now.
     pub(super) fn begin(
         &mut self,
-        known: Option<u32>,
+        mut partition: Option<u32>,
         incoming: &IncomingRecord,
         context: &OperatorContext,
     ) -> Option<u32> {
         let automaton = incoming.automaton;
-        let mut partition = known;
         for alternative in &automaton.alternatives {
-            if self.used_up >= self.event {
-                break;
+            let mut taken = None;
+            for candidate in &automaton.states[alternative.first as usize].candidates {
+                let step = &candidate.step;
+                if self.used_up >= self.event
+                    || taken == Some(step.element)
+                    || candidate.leads && self.captured_by_lead
+                    || !self.takes(candidate.taker, None, incoming)
+                    || step.unless.iter().any(|until| self.takes(automaton.untils[*until as usize], None, incoming))
+                {
+                    continue;
+                }
+                taken = Some(step.element);
+                let run = self.open_run(&mut partition, alternative.first, incoming);
+                self.go_on(run, candidate, incoming, context);
+                if step.is_greedy {
+                    break;
+                }
             }
-            if alternative.leads_with_and && self.captured_by_lead {
-                continue;
-            }
-            let opens = alternative.opens.iter().find(|candidate| self.takes(candidate.taker, None, incoming));
-            let Some(candidate) = opens else { continue };
-            let (keys, row, runs) = (&incoming.batch.keys, incoming.row, &mut self.store.runs);
-            let partition = *partition.get_or_insert_with(|| runs.add_partition(keys.hashes[row], keys.values(row)));
-            let shared = &runs.partition(partition).key;
-            let own = keys.varies().then(|| keys.like(row, shared)).filter(|key| !Arc::ptr_eq(key, shared));
-            self.moment += 1;
-            let new = NewRun {
-                creation: self.moment,
-                began: began(incoming),
-                time: incoming.time(),
-                state: alternative.first,
-                partition,
-                key: own.map(Box::new),
-            };
-            let run = runs.add(new);
-            runs.touch(partition);
-            self.set_deadline(run);
-            self.go_on(run, candidate, incoming, context);
         }
         partition
+    }
+
+    #[inline]
+    fn open_run(&mut self, partition: &mut Option<u32>, state: u32, incoming: &IncomingRecord) -> u32 {
+        let (keys, row, runs) = (&incoming.batch.keys, incoming.row, &mut self.store.runs);
+        let partition = *partition.get_or_insert_with(|| runs.add_partition(keys.hashes[row], keys.values(row)));
+        let shared = &runs.partition(partition).key;
+        let key = keys.varies().then(|| keys.like(row, shared)).filter(|key| !Arc::ptr_eq(key, shared)).map(Box::new);
+        self.moment += 1;
+        let run = runs.add(NewRun {
+            creation: self.moment,
+            began: began(incoming),
+            time: incoming.time(),
+            state,
+            partition,
+            key,
+        });
+        runs.touch(partition);
+        self.set_deadline(run);
+        run
     }
 
     fn say(&mut self, note: &Note, run: u32, incoming: &IncomingRecord, context: &OperatorContext) {

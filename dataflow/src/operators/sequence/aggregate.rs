@@ -2,11 +2,10 @@
 //!
 //! Counts and sums of a column come with the chain; the others go over it.
 
-use super::automaton::events_of;
 use super::run_view::{OneOf, RunView};
 use crate::column::from_values;
-use crate::operators::accumulator::{AccumulatorKind, Accumulators, Argument};
-use rarog_lang::plan::{AggregateCall, AggregateFn, Capture, Expr, Note, Sequence, SequenceEvent};
+use crate::operators::accumulator::{Accumulators, Argument};
+use rarog_lang::plan::{AggregateCall, AggregateFn, Capture, Element, Expr, Note, Sequence, SequenceEvent};
 use rarog_lang::value::Value;
 use std::cell::RefCell;
 
@@ -30,7 +29,7 @@ pub fn aggregate(call: &AggregateCall, slot: usize, run: &RunView) -> Value {
         return if call.function == AggregateFn::Sum { sum.value() } else { sum.mean() };
     }
     let records = run.buffer.records(slot, chain);
-    let kind = AccumulatorKind::of(call.function);
+    let kind = call.function.accumulator();
     let argument = match &call.argument {
         None => Argument::None,
         Some(argument) => {
@@ -53,8 +52,8 @@ pub fn summed(sequence: &Sequence) -> Vec<Vec<u32>> {
     let found = RefCell::new(vec![Vec::new(); sequence.slots.len()]);
     let look = |expr: &Expr| look_for_sums(expr, &found);
     sequence.items.iter().for_each(look);
-    let elements = sequence.alternatives.iter().flatten().flat_map(events_of);
-    elements.chain(&sequence.nots).for_each(|event| exprs_of(event).for_each(look));
+    let elements = sequence.alternatives.iter().flatten().flat_map(Element::events);
+    elements.chain(&sequence.nots).chain(&sequence.untils).for_each(|event| exprs_of(event).for_each(look));
     found.into_inner()
 }
 

@@ -1,10 +1,5 @@
-//! A sequence compiled once: what can take a record, and for each state of a run which of these are tried.
+//! A sequence compiled once: what can take a record, and for each state of its [`StepGraph`] which of these are tried.
 //!
-//! ```text
-//! A -> B? -> not X -> C      state   guards   candidates (last to first)   may end
-//!                            after A   X        C, B                        no
-//!                            after B   X        C                           no
-//! ```
 //! Invariant: a state says all that the position of a run decides; a run itself keeps only which members of an unfinished
 //! AND are filled.
 
@@ -13,6 +8,7 @@ use super::predicate::{Predicate, slots_of};
 use super::prefixes::{PrefixStep, PrefixTests, probes_prefixes};
 use rarog_lang::limits::AND_MEMBERS;
 use rarog_lang::plan::{Element, Expr, MatchSkip, Note, SelectionStrategy, Sequence, SequenceEvent};
+use rarog_lang::plan::{StateTrigger, StepCandidate, StepGraph, StepState};
 
 /// Takers of one input that have a bit of their own in the mask of a record; those beyond share the last one.
 const BITS: u32 = 64;
@@ -76,15 +72,6 @@ pub struct RunSignature {
     pub slots: Vec<usize>,
 }
 
-/// Where a run goes when a candidate has taken a record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Transition {
-    /// To this state.
-    State(u32),
-    /// Past the end of the list.
-    Past,
-}
-
 /// A member of an AND.
 #[derive(Clone, Copy)]
 pub struct AndMember {
@@ -96,33 +83,30 @@ pub struct AndMember {
 }
 
 /// A candidate of a state.
-#[derive(Clone, Copy)]
 pub struct Candidate {
     /// Index into [`Automaton::takers`].
     pub taker: usize,
-    /// Index of its element in the alternative.
-    pub element: usize,
-    /// Where the run goes.
-    pub next: Transition,
     /// It is a member of an AND.
     pub member: Option<AndMember>,
-    /// Is that AND the first element?
+    /// Can that AND start a run?
     pub leads: bool,
-    /// Is it a Kleene element that ends its list?
-    pub trailing: bool,
+    pub step: StepCandidate,
 }
 
-/// What a run waits for.
+/// What a run waits for. See [`StepState`].
 #[derive(Default)]
 pub struct AutomatonState {
     pub alternative: usize,
     /// Takers that end it: every `.not` and the active guards.
     pub guards: Vec<usize>,
-    /// Last to first.
+    /// Takers that lead to another state.
+    pub switches: Vec<(usize, u32)>,
     pub candidates: Vec<Candidate>,
-    /// Does the scan reach the end of the list?
-    pub may_end: bool,
-    /// By port: bits of guards and candidates.
+    pub on_skip: Option<u32>,
+    pub is_final: bool,
+    pub reports: bool,
+    pub drops: Option<usize>,
+    /// By port: bits of guards, switches and candidates.
     pub wants: Vec<u64>,
     /// Signatures under which a run in this state is listed, ascending.
     pub signatures: Vec<usize>,
@@ -132,14 +116,14 @@ pub struct AutomatonState {
 }
 
 pub struct Alternative {
-    /// A run before its first capture.
+    /// The state of a run before its first capture.
     pub first: u32,
-    /// What its first element is tried with; `next` and `member` as in a state.
-    pub opens: Vec<Candidate>,
-    /// Is the first element an AND?
-    pub leads_with_and: bool,
-    /// `.each()`: slot of the last Kleene element, and whether it ends the list.
-    pub each: Option<(usize, bool)>,
+    /// Can several of its steps start a run?
+    pub has_optional_start: bool,
+    /// The takers of its leading `not` steps.
+    pub absences: Vec<usize>,
+    /// The Kleene step whose prefixes `.each()` reports when a run completes.
+    pub prefixes: Option<PrefixStep>,
 }
 
 /// The whole.
@@ -164,10 +148,20 @@ pub struct Automaton {
     pub by_lookup: Vec<Vec<(u64, RunLookup)>>,
     /// By port: bits of takers with which an alternative opens.
     pub opening: Vec<u64>,
-    pub mode: SelectionStrategy,
+    /// The takers of [`Sequence::untils`].
+    pub untils: Vec<usize>,
+    /// The number of the plan's slots. One follows for each group, with the first record of its latest iteration, and
+    /// then [`Automaton::absence_slot`].
+    pub slots: usize,
+    /// The slot for the records that were captured too soon after the event of a leading `not`, if there is one.
+    pub absence_slot: Option<usize>,
+    /// Does it matter to some runs that they skip a record?
+    pub is_strict: bool,
+    /// Are runs ever copied?
+    pub forks: bool,
     /// Is a match that another one contains left out?
     pub contains: bool,
-    /// Can a run match at its deadline?
+    /// Can a run match without capturing a record, as at its deadline?
     pub ends_at_deadline: bool,
     /// ns
     pub within: Option<i64>,
@@ -177,15 +171,11 @@ pub struct Automaton {
     pub skip: Option<MatchSkip>,
 }
 
-/// Where a position's states begin in [`Automaton::states`]: without a capture of its own, then with one.
-fn state_of(first: usize, position: usize, captured: bool) -> u32 {
-    (first + 2 * position + usize::from(captured)) as u32
-}
-
 impl Automaton {
     /// Compiles a sequence whose node reads `ports` inputs; `same[p]` is the port that stands for p.
     pub fn new(sequence: &Sequence, same: &[usize]) -> Result<Automaton, String> {
-        let ports = same.len();
+        let (ports, forks) = (same.len(), sequence.uses(SelectionStrategy::Any));
+        let graph = StepGraph::of(sequence).ok_or("the sequence has too many states")?;
         let mut automaton = Automaton {
             takers: Vec::new(),
             states: Vec::new(),
@@ -197,27 +187,38 @@ impl Automaton {
             by_partition: vec![0; ports],
             by_lookup: vec![Vec::new(); ports],
             opening: vec![0; ports],
-            mode: sequence.mode,
-            contains: sequence.mode == SelectionStrategy::Next && !sequence.each && has_kleene(sequence),
-            ends_at_deadline: false,
+            untils: Vec::new(),
+            slots: sequence.slots.len(),
+            absence_slot: sequence.starts_with_absence().then_some(sequence.slots.len() + sequence.groups.len()),
+            is_strict: sequence.uses(SelectionStrategy::Strict),
+            forks,
+            contains: sequence.mode == SelectionStrategy::Next && !forks && !sequence.each && sequence.has_loops(),
+            ends_at_deadline: graph.states.iter().any(|state| state.reports),
             within: sequence.within,
             max_runs: usize::try_from(sequence.max_runs).unwrap_or(usize::MAX),
             skip: sequence.skip,
         };
         // In strict mode every record of a key looks at all of its runs; so does one that a `.not` without equality takes.
-        let looked_up = |keyed: bool| (sequence.mode != SelectionStrategy::Strict).then_some(keyed);
+        // With groups, the values that a step compares depend on whether it drops an iteration.
+        let has_index = !automaton.is_strict && sequence.groups.is_empty();
+        let looked_up = |keyed: bool| has_index.then_some(keyed);
         let keyed = !sequence.key.is_empty();
         let not = |event: &SequenceEvent| {
             automaton.taker(sequence, event, same, looked_up(true).filter(|_| !probes_prefixes(sequence, event)))
         };
         let nots: Vec<usize> = sequence.nots.iter().map(not).collect();
-        for (index, elements) in sequence.alternatives.iter().enumerate() {
-            let takers = automaton.takers_of(sequence, elements, same, looked_up(keyed))?;
-            automaton.alternative(sequence, index, &takers, &nots);
+        automaton.untils =
+            sequence.untils.iter().map(|of| automaton.taker(sequence, of, same, looked_up(keyed))).collect();
+        let of_alternative = |elements: &Vec<Element>| automaton.takers_of(sequence, elements, same, looked_up(keyed));
+        let takers: Vec<_> = sequence.alternatives.iter().map(of_alternative).collect::<Result<_, _>>()?;
+        for state in &graph.states {
+            let first = &graph.states[graph.starts[state.alternative] as usize];
+            let state = automaton.state(sequence, (state, first), &takers[state.alternative], &nots);
+            automaton.states.push(state);
         }
-        automaton.ends_at_deadline = sequence.mode != SelectionStrategy::Any
-            && sequence.within.is_some()
-            && automaton.states.iter().any(|state| state.may_end);
+        for (index, first) in graph.starts.into_iter().enumerate() {
+            automaton.add_alternative(sequence, first, &takers[index]);
+        }
         Ok(automaton)
     }
 
@@ -234,7 +235,7 @@ impl Automaton {
             let single = matches!(element, Element::Event(SequenceEvent { many: false, .. }) | Element::Or(_));
             let scans = matches!(element, Element::Absence(guard) if probes_prefixes(sequence, guard));
             let lookup = lookup.filter(|_| (index > 0 || !single) && !scans);
-            let events = events_of(element);
+            let events = element.events();
             if matches!(element, Element::And(_)) && events.len() > AND_MEMBERS {
                 return Err(format!("an AND has {} members, more than {AND_MEMBERS}", events.len()));
             }
@@ -302,46 +303,61 @@ impl Automaton {
         Some(RunLookup { signature, probe })
     }
 
-    fn alternative(&mut self, sequence: &Sequence, index: usize, takers: &[Vec<usize>], nots: &[usize]) {
-        let (elements, first) = (&sequence.alternatives[index], self.states.len());
-        let cut = PrefixStep::of(sequence, elements);
-        for position in 0..elements.len() {
-            for captured in [false, true] {
-                let mut state = scan(elements, takers, first, position, captured);
-                state.alternative = index;
-                state.guards.splice(0..0, nots.iter().copied());
-                // Nothing has to find runs where none can be: before the first capture, or in an element that takes one.
-                let occupied = if captured { stays(&elements[position]) } else { position > 0 };
-                let passed = position + usize::from(captured && !occupied);
-                let ahead = elements[passed..].iter().filter(|element| !matches!(element, Element::Absence(_)));
-                let slots = |event: &SequenceEvent| [Some(event.slot), event.member.as_ref().map(|member| member.slot)];
-                state.ahead = ahead.flat_map(events_of).flat_map(slots).flatten().map(|slot| slot as usize).collect();
-                if occupied {
-                    self.finish(&mut state);
-                    state.prefix_tests = cut.and_then(|cut| cut.tests(&state, position, &self.takers)).map(Box::new);
-                }
-                self.states.push(state);
-            }
-        }
-        let opens = candidates(elements, takers, first, 0);
-        for candidate in &opens {
-            let taker = &self.takers[candidate.taker];
-            self.opening[taker.port] |= taker.bit;
-        }
-        let kleene = |element: &Element| matches!(element, Element::Event(event) if event.many);
-        let last = elements.iter().rposition(kleene).filter(|_| sequence.each);
-        let each = last.and_then(|last| {
-            let slot = takers[last].first().map(|&taker| self.takers[taker].into.slot)?;
-            Some((slot, last + 1 == elements.len()))
+    /// `first` is the state in which the alternative's runs start.
+    fn state(
+        &mut self,
+        sequence: &Sequence,
+        (of, first): (&StepState, &StepState),
+        takers: &[Vec<usize>],
+        nots: &[usize],
+    ) -> AutomatonState {
+        let switch = |&(trigger, state): &(StateTrigger, u32)| match trigger {
+            StateTrigger::Until(until) => (self.untils[until as usize], state),
+            StateTrigger::Absence(element) => (takers[element][0], state),
+        };
+        let mut state = AutomatonState {
+            alternative: of.alternative,
+            guards: nots.iter().chain(of.guards.iter().flat_map(|element| &takers[*element])).copied().collect(),
+            switches: of.switches.iter().map(switch).collect(),
+            candidates: of.candidates.iter().flat_map(|step| candidates(step, first, &takers[step.element])).collect(),
+            on_skip: of.on_skip,
+            is_final: of.is_final,
+            reports: of.reports,
+            drops: of.drops,
+            ..AutomatonState::default()
+        };
+        let Some(position) = of.element else { return state };
+        let elements = &sequence.alternatives[of.alternative];
+        let ahead = elements[position..].iter().filter(|element| !matches!(element, Element::Absence(_)));
+        let slots = |event: &SequenceEvent| [Some(event.slot), event.member.as_ref().map(|member| member.slot)];
+        state.ahead = ahead.flat_map(Element::events).flat_map(slots).flatten().map(|slot| slot as usize).collect();
+        self.finish(&mut state);
+        let cut = PrefixStep::of(sequence, of.alternative);
+        state.prefix_tests = cut.and_then(|cut| cut.tests(&state, position, &self.takers)).map(Box::new);
+        state
+    }
+
+    fn add_alternative(&mut self, sequence: &Sequence, first: u32, takers: &[Vec<usize>]) {
+        let (index, opens) = (self.alternatives.len(), &self.states[first as usize].candidates);
+        opens.iter().map(|of| &self.takers[of.taker]).for_each(|taker| self.opening[taker.port] |= taker.bit);
+        self.alternatives.push(Alternative {
+            first,
+            has_optional_start: opens.iter().any(|of| of.step.element != opens[0].step.element),
+            absences: takers[..sequence.leading_absences(index)].concat(),
+            prefixes: PrefixStep::of(sequence, index),
         });
-        let leads_with_and = matches!(elements.first(), Some(Element::And(_)));
-        self.alternatives.push(Alternative { first: state_of(first, 0, false), opens, leads_with_and, each });
+    }
+
+    /// The number of slots after those of the plan.
+    pub fn hidden_slots(sequence: &Sequence) -> usize {
+        sequence.groups.len() + usize::from(sequence.starts_with_absence())
     }
 
     /// What follows from the guards and candidates of a state.
     fn finish(&mut self, state: &mut AutomatonState) {
         state.wants = vec![0; self.filters.len()];
-        for taker in state.guards.iter().copied().chain(state.candidates.iter().map(|candidate| candidate.taker)) {
+        let watched = state.guards.iter().copied().chain(state.switches.iter().map(|(taker, _)| *taker));
+        for taker in watched.chain(state.candidates.iter().map(|candidate| candidate.taker)) {
             let Taker { port, bit, lookup, .. } = self.takers[taker];
             state.wants[port] |= bit;
             let Some(lookup) = lookup else {
@@ -358,75 +374,19 @@ impl Automaton {
     }
 }
 
-/// What an element takes records with, or guards against them.
-pub fn events_of(element: &Element) -> &[SequenceEvent] {
-    match element {
-        Element::Event(event) | Element::Absence(event) => std::slice::from_ref(event),
-        Element::And(events) | Element::Or(events) => events,
-    }
-}
-
-/// The candidates that the element at `position` is.
-fn candidates(elements: &[Element], takers: &[Vec<usize>], first: usize, position: usize) -> Vec<Candidate> {
-    let past = position + 1 == elements.len();
-    let after = if past { Transition::Past } else { Transition::State(state_of(first, position + 1, false)) };
-    let stay = state_of(first, position, true);
-    let single =
-        |taker: usize| Candidate { taker, element: position, next: after, member: None, leads: false, trailing: false };
-    match &elements[position] {
-        Element::Absence(_) => Vec::new(),
-        Element::Event(event) if event.many => takers[position]
-            .iter()
-            .map(|&taker| Candidate { next: Transition::State(stay), trailing: past, ..single(taker) })
-            .collect(),
-        Element::Event(_) | Element::Or(_) => takers[position].iter().map(|&taker| single(taker)).collect(),
-        Element::And(members) => {
-            let all = u64::MAX >> (AND_MEMBERS - members.len().max(1));
-            let member = |(index, &taker): (usize, &usize)| Candidate {
-                member: Some(AndMember { bit: 1 << index, all, unfinished: stay }),
-                leads: position == 0,
-                ..single(taker)
-            };
-            takers[position].iter().enumerate().map(member).collect()
-        }
-    }
-}
-
-/// What a run at `position` waits for; `captured`: the element there has captured a record.
-fn scan(elements: &[Element], takers: &[Vec<usize>], first: usize, position: usize, captured: bool) -> AutomatonState {
-    let mut state = AutomatonState { may_end: true, ..AutomatonState::default() };
-    let mut tried = Vec::new();
-    for (index, element) in elements.iter().enumerate().skip(position) {
-        if let Element::Absence(_) = element {
-            state.guards.extend(&takers[index]);
-            continue;
-        }
-        tried.push(candidates(elements, takers, first, index));
-        let passed = match element {
-            Element::Event(event) => event.min == 0 || event.many && captured && index == position,
-            _ => false,
-        };
-        if !passed {
-            state.may_end = false;
-            break;
-        }
-    }
-    state.candidates = tried.into_iter().rev().flatten().collect();
-    state
-}
-
-/// Does a run stay at an element that has captured a record?
-fn stays(element: &Element) -> bool {
-    matches!(element, Element::Event(SequenceEvent { many: true, .. }) | Element::And(_))
+/// Returns a candidate for each member of a step.
+fn candidates(step: &StepCandidate, first: &StepState, takers: &[usize]) -> Vec<Candidate> {
+    let all = u64::MAX >> AND_MEMBERS.saturating_sub(takers.len().max(1));
+    let leads = step.unfinished.is_some() && first.candidates.iter().any(|opens| opens.element == step.element);
+    let candidate = |(index, &taker): (usize, &usize)| {
+        let member = step.unfinished.map(|unfinished| AndMember { bit: 1 << index, all, unfinished });
+        Candidate { taker, member, leads, step: step.clone() }
+    };
+    takers.iter().enumerate().map(candidate).collect()
 }
 
 /// The key that is a column of an input.
 fn key_of(sequence: &Sequence, input: u32, column: Option<u32>) -> Option<usize> {
     let column = Expr::Column(column?);
     sequence.key.iter().position(|key| key.values[input as usize] == column)
-}
-
-fn has_kleene(sequence: &Sequence) -> bool {
-    let kleene = |element: &Element| matches!(element, Element::Event(event) if event.many);
-    sequence.alternatives.iter().flatten().any(kleene)
 }

@@ -1,7 +1,8 @@
 //! The state of a sequence and what one record does to it: who ends, who goes on, who begins, and how many may stay.
 
+use super::absences::LatestAbsences;
 use super::aggregate;
-use super::automaton::{Automaton, Taker, events_of};
+use super::automaton::{Automaton, Taker};
 use super::buffer::{CaptureBuffer, NONE, SlotShape};
 use super::matches::{MatchItems, MatchPosition, ReportedMatch};
 use super::predicate::SequenceInterpreter;
@@ -13,8 +14,9 @@ use super::waited::WaitedRecords;
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Rows};
 use crate::clock::{FOREVER, Progress};
+use crate::operators::expiring_keys::ExpiringKeys;
 use crate::operators::{MAX_KEYS, OperatorContext};
-use rarog_lang::plan::{Element, SelectionStrategy, Sequence, SequenceEvent};
+use rarog_lang::plan::{Element, Sequence, SequenceEvent};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -97,11 +99,15 @@ pub struct SequenceEngine {
     /// Numbers of the records of the last match that was looked for in others, ascending.
     compared: Vec<u64>,
     pub(super) waited: WaitedRecords,
+    /// For a sequence with leading `not` steps.
+    pub(super) absences: Option<ExpiringKeys<LatestAbsences>>,
+    /// The value of `moment` before the record that is being taken.
+    moment_before: u64,
 }
 
 impl SequenceEngine {
     /// No runs.
-    pub fn new(sequence: &Sequence, automaton: Automaton, context: &OperatorContext) -> SequenceEngine {
+    pub fn new(sequence: &Sequence, automaton: Arc<Automaton>, context: &OperatorContext) -> SequenceEngine {
         let summed = aggregate::summed(sequence);
         let has_kleene = sequence.slots.iter().any(|slot| slot.many);
         let shapes = sequence.slots.iter().zip(summed).enumerate().map(|(index, (slot, summed))| SlotShape {
@@ -110,6 +116,8 @@ impl SequenceEngine {
             shared: has_kleene && !has_beginnings_alone(sequence, index as u32),
             summed,
         });
+        let hidden = |_| SlotShape { columns: 0, whole: false, shared: false, summed: Vec::new() };
+        let shapes = shapes.chain((0..Automaton::hidden_slots(sequence)).map(hidden));
         let buffer = CaptureBuffer::new(&shapes.collect::<Vec<_>>());
         let layouts = (0..context.node().inputs.len()).map(|port| context.input_layout(port).clone()).collect();
         let interpreter = || context.evaluator();
@@ -126,7 +134,9 @@ impl SequenceEngine {
             captured_by_lead: false,
             compared: Vec::new(),
             waited: WaitedRecords::default(),
-            automaton: Arc::new(automaton),
+            absences: automaton.absence_slot.map(|_| ExpiringKeys::new(sequence.within.map(|of| of.saturating_add(1)))),
+            moment_before: u64::MAX,
+            automaton,
         }
     }
 
@@ -146,6 +156,7 @@ impl SequenceEngine {
         self.event += 1;
         self.used_up = 0;
         self.captured_by_lead = false;
+        self.moment_before = self.moment;
         let batch = incoming.batch;
         let mut partition = self.store.runs.find(&batch.keys, incoming.row);
         if let Some(partition) = partition {
@@ -165,6 +176,10 @@ impl SequenceEngine {
         }
         if let Some(partition) = partition {
             self.tidy(partition, context);
+        }
+        self.moment_before = u64::MAX;
+        if self.absences.is_some() {
+            self.note_absences(incoming);
         }
         if self.interpreter.limit_hit() || self.store.inner.borrow().limit_hit() {
             self.interpreter.reset();
@@ -256,9 +271,9 @@ impl SequenceEngine {
     /// When the next run ends at its deadline.
     pub fn due(&mut self) -> Option<i64> {
         while let Some(first) = self.deadlines.front() {
-            let is_open = match self.automaton.mode {
-                SelectionStrategy::Any => self.copies_over(first.partition, first.time).next().is_some(),
-                SelectionStrategy::Next | SelectionStrategy::Strict => self.store.runs.is(first.run, first.generation),
+            let is_open = match self.automaton.forks {
+                true => self.copies_over(first.partition, first.time).next().is_some(),
+                false => self.store.runs.is(first.run, first.generation),
             };
             if is_open {
                 return Some(first.time.saturating_add(1));
@@ -275,8 +290,8 @@ impl SequenceEngine {
                 return;
             }
             self.deadlines.pop_front();
-            if self.automaton.mode == SelectionStrategy::Any {
-                self.expire_copies(first.partition, first.time);
+            if self.automaton.forks {
+                self.expire_copies(first.partition, first.time, progress);
             } else if self.store.runs.is(first.run, first.generation) {
                 self.end_at_deadline(first.run, first.time, progress);
             }
@@ -290,13 +305,13 @@ impl SequenceEngine {
         self.store.runs.of_partition(partition).filter(is_over)
     }
 
-    /// Copies began when their first run did; they and it end without a match.
-    fn expire_copies(&mut self, partition: u32, time: i64) {
-        let over: Vec<u32> = self.copies_over(partition, time).collect();
-        over.iter().for_each(|&run| self.store.end(run));
-        self.store.runs.touch(partition);
-        if !over.is_empty() && self.store.runs.partition(partition).runs == 0 {
-            self.store.runs.remove_partition(partition);
+    /// Copies began when their first run did, and have no deadlines of their own.
+    fn expire_copies(&mut self, partition: u32, time: i64, progress: &Progress) {
+        let over = self.copies_over(partition, time).map(|run| (run, self.store.runs.get(run).generation));
+        for (run, generation) in over.collect::<Vec<_>>() {
+            if self.store.runs.is(run, generation) {
+                self.end_at_deadline(run, time, progress);
+            }
         }
     }
 
@@ -304,11 +319,13 @@ impl SequenceEngine {
         let partition = self.store.runs.get(run).partition;
         self.store.runs.touch(partition);
         let at = self.store.runs.get(run);
-        let (may_end, began) = (self.automaton.states[at.state as usize].may_end, at.began.at_deadline());
+        let (state, began) = (&self.automaton.states[at.state as usize], at.began.at_deadline());
+        let (reports, drops) = (state.reports, state.drops);
         self.used_up = 0;
-        if may_end && !self.is_cancelled(run, time, progress) {
+        if reports && !self.is_cancelled(run, time, progress) {
             let pos = reached(progress, time.saturating_add(1), 0);
-            self.report_end(run, &MatchEnd { time, pos, began });
+            drops.into_iter().for_each(|group| self.drop_iteration(run, group));
+            self.complete(run, &MatchEnd { time, pos, began });
         }
         self.end_one(run);
         self.end_used_up(partition);
@@ -318,27 +335,18 @@ impl SequenceEngine {
         }
     }
 
-    /// A run that may end does so, if it still has something to report: what a Kleene element that ends the list gave is
-    /// reported already with `.each()`.
-    pub(super) fn report_end(&mut self, run: u32, end: &MatchEnd) {
-        let alternative = self.automaton.states[self.store.runs.get(run).state as usize].alternative;
-        if !matches!(self.automaton.alternatives[alternative].each, Some((_, true))) {
-            self.complete(run, end);
-        }
-    }
-
     /// Reports a run that is complete: one match, or one for each element.
     pub(super) fn complete(&mut self, run: u32, end: &MatchEnd) {
         let alternative = self.automaton.states[self.store.runs.get(run).state as usize].alternative;
-        match self.automaton.alternatives[alternative].each {
-            Some((slot, false)) => self.report_prefixes(run, slot, end),
-            Some((_, true)) | None => self.report(run, end),
+        match self.automaton.alternatives[alternative].prefixes {
+            Some(step) => self.report_prefixes(run, step, end),
+            None => self.report(run, end),
         }
     }
 
     /// Reports what a run has captured, unless a reported match contains it.
     pub(super) fn report(&mut self, run: u32, &MatchEnd { time, pos, began }: &MatchEnd) {
-        if self.automaton.contains && self.is_contained(run) {
+        if self.ends_too_soon(run) || self.automaton.contains && self.is_contained(run) {
             return;
         }
         self.ordinal = if self.ordinal.0 == began { (began, self.ordinal.1 + 1) } else { (began, 0) };
@@ -352,13 +360,16 @@ impl SequenceEngine {
     fn is_contained(&mut self, run: u32) -> bool {
         let mut events = std::mem::take(&mut self.compared);
         events.clear();
-        let slots = 0..self.store.buffer.slots();
+        let slots = 0..self.automaton.slots;
         slots.for_each(|slot| events.extend(self.store.events(run, slot)));
         events.sort_unstable();
         // A member of a group has its record in two slots.
         events.dedup();
         let at = self.store.runs.get(run);
-        let (partition, creation) = (at.partition, at.creation);
+        let alternative = &self.automaton.alternatives[self.automaton.states[at.state as usize].alternative];
+        // A record can complete a run, and then match by itself with the optional steps left out.
+        let creation = if alternative.has_optional_start { at.creation.min(self.moment_before) } else { at.creation };
+        let partition = at.partition;
         let reported = &mut self.store.runs.partition_mut(partition).reported;
         let while_open = reported.iter().rev().take_while(|reported| reported.moment > creation);
         let is_contained = while_open.into_iter().any(|reported| reported.contains(&events));
@@ -385,13 +396,14 @@ fn has_beginnings_alone(sequence: &Sequence, slot: u32) -> bool {
         |event: &SequenceEvent| event.slot == slot || event.member.as_ref().is_some_and(|member| member.slot == slot);
     let captures = |element: &Element| match element {
         Element::Absence(_) => false,
-        element => events_of(element).iter().any(is_into),
+        element => element.events().iter().any(is_into),
     };
     let begins = |first: &Element| matches!(first, Element::Event(event) if !event.many);
-    sequence.alternatives.iter().all(|elements| match elements.split_first() {
-        Some((first, rest)) => !rest.iter().any(captures) && (begins(first) || !captures(first)),
-        None => true,
-    })
+    sequence.groups.is_empty()
+        && sequence.alternatives.iter().all(|elements| match elements.split_first() {
+            Some((first, rest)) => !rest.iter().any(captures) && (begins(first) || !captures(first)),
+            None => true,
+        })
 }
 
 /// Where a record stands among all of the run.

@@ -12,7 +12,7 @@
 //! A follower keeps its own captures in the slots that its state had behind it when it began to follow. In the others it has
 //! at most the first record, which is one of the leader's: [`CaptureChain::last`] is [`NONE`] there.
 
-use super::automaton::{Automaton, AutomatonState, events_of};
+use super::automaton::{Automaton, AutomatonState};
 use super::buffer::{CaptureChain, NONE};
 use super::store::RunStore;
 use rarog_lang::plan::{Capture, Element, Expr, SelectionStrategy, Sequence, SequenceEvent};
@@ -33,14 +33,14 @@ pub struct RunTraits {
 impl RunTraits {
     /// What the conditions of a sequence read; `None`: every run goes its own way.
     pub fn of(sequence: &Sequence) -> Option<RunTraits> {
-        let is_kleene = |element: &Element| matches!(element, Element::Event(event) if event.many);
-        let has_kleene = sequence.alternatives.iter().flatten().any(is_kleene);
-        if !has_kleene || sequence.each || sequence.mode == SelectionStrategy::Any || sequence.skip.is_some() {
+        let has_hidden_slots = Automaton::hidden_slots(sequence) > 0;
+        let forks = sequence.uses(SelectionStrategy::Any);
+        if !sequence.has_loops() || sequence.each || forks || sequence.skip.is_some() || has_hidden_slots {
             return None;
         }
         let (traits, is_own) = (RefCell::new(RunTraits::default()), Cell::new(false));
-        let elements = sequence.alternatives.iter().flatten().flat_map(events_of);
-        for event in elements.chain(&sequence.nots) {
+        let elements = sequence.alternatives.iter().flatten().flat_map(Element::events);
+        for event in elements.chain(&sequence.nots).chain(&sequence.untils) {
             // What is printed of a captured record is printed for each run.
             is_own.set(is_own.get() || !event.notes.is_empty());
             traits.borrow_mut().read(event);

@@ -8,6 +8,7 @@
 //! Invariant: records are taken in order of (t, arrival) and never before w has reached their time, so that the clock and
 //! the position of a record alone decide what it does, whatever the batches and the number of peers.
 
+mod absences;
 mod advance;
 mod aggregate;
 mod automaton;
@@ -15,6 +16,7 @@ mod buffer;
 mod engine;
 mod followers;
 mod index;
+mod iterations;
 mod look_ahead;
 mod matches;
 mod predicate;
@@ -35,7 +37,7 @@ use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{Progress, Watermark, WatermarkSpan};
 use crate::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWriter};
-use automaton::Automaton;
+pub use automaton::Automaton;
 use engine::{IncomingRecord, SequenceEngine};
 use rarog_lang::plan::{Op, Sequence as Plan};
 use record_queue::{EventBatch, RecordQueue};
@@ -59,7 +61,7 @@ impl Sequence {
         let inputs = &context.node().inputs;
         let first = |node: &u32| inputs.iter().position(|other| other == node).unwrap_or(0);
         let same: Vec<usize> = inputs.iter().map(first).collect();
-        let automaton = Automaton::new(sequence, &same)?;
+        let automaton = context.automaton.get_or_init(|| Automaton::new(sequence, &same).map(Arc::new)).clone()?;
         Ok(Sequence {
             queue: RecordQueue::new(sequence, &automaton, context),
             engine: SequenceEngine::new(sequence, automaton, context),
@@ -87,6 +89,7 @@ impl Sequence {
         (fresh.engine.moment, fresh.engine.event) = (self.engine.moment, self.engine.event);
         fresh.engine.store.runs.replace_all(&mut self.engine.store.runs);
         fresh.engine.waited = std::mem::take(&mut self.engine.waited);
+        std::mem::swap(&mut fresh.engine.absences, &mut self.engine.absences);
         self.engine = fresh.engine;
         Ok(())
     }
@@ -147,7 +150,9 @@ impl Operator for Sequence {
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
         into.common(&(self.watermark.saved(), saved::columns(context)));
+        let absences = saved::changed_absences(&mut self.engine, into);
         saved::write_runs(&mut self.engine, into);
+        absences.iter().for_each(|(id, entry)| into.entry(*id, entry));
         saved::write_waiting(&mut self.queue, &self.engine.waited, self.watermark.now(), into);
     }
 
@@ -174,6 +179,7 @@ impl Operator for Sequence {
         self.take(&batches, chunk, &progress, context);
         self.engine.expire(progress.last(), &progress);
         self.watermark.pass(chunk);
+        self.engine.absences.iter_mut().for_each(|absences| absences.expire(self.watermark.now(), records));
         self.engine.waited.pass(self.watermark.now());
         self.ended |= chunk.end;
         let matches = self.engine.rows(chunk, context);
@@ -188,7 +194,8 @@ impl Operator for Sequence {
     }
 
     fn due(&mut self) -> Option<i128> {
-        self.queue.first().into_iter().chain(self.engine.due()).min().map(i128::from)
+        let absences = self.engine.absences.as_ref().and_then(|absences| absences.due());
+        self.queue.first().into_iter().chain(self.engine.due()).map(i128::from).chain(absences).min()
     }
 
     fn rewind(&mut self, watermark: i64) {

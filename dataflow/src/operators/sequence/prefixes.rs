@@ -19,6 +19,9 @@ pub struct PrefixStep {
     /// Index of its element in the alternative.
     pub element: usize,
     pub slot: usize,
+    /// The length of the shortest prefix.
+    pub min: usize,
+    is_bounded: bool,
 }
 
 /// The guards and candidates of a state that can have another outcome for a prefix than for the whole run.
@@ -32,23 +35,26 @@ pub struct PrefixTests {
 
 impl PrefixStep {
     /// Returns `None` without `.each()`, and for a trailing Kleene step, which emits each prefix immediately.
-    pub fn of(sequence: &Sequence, elements: &[Element]) -> Option<PrefixStep> {
+    pub fn of(sequence: &Sequence, alternative: usize) -> Option<PrefixStep> {
         let kleene = |(element, step): (usize, &Element)| match step {
-            Element::Event(event) if event.many => Some(PrefixStep { element, slot: event.slot as usize }),
+            Element::Event(event) if event.many => {
+                let (slot, min, is_bounded) = (event.slot as usize, event.min as usize, event.rules.max.is_some());
+                Some(PrefixStep { element, slot, min, is_bounded })
+            }
             _ => None,
         };
-        let last = elements.iter().enumerate().rev().find_map(kleene)?;
-        (sequence.each && last.element + 1 < elements.len()).then_some(last)
+        let last = sequence.alternatives[alternative].iter().enumerate().rev().find_map(kleene)?;
+        (sequence.each && sequence.trailing_loop(alternative).is_none()).then_some(last)
     }
 
     /// Returns the tests of a state at `position`, if it needs any.
     pub fn tests(self, state: &AutomatonState, position: usize, takers: &[Taker]) -> Option<PrefixTests> {
-        let is_latest = position == self.element;
+        let is_latest = position == self.element || self.is_bounded && position == self.element + 1;
         let depends = |taker: &usize| {
             let Taker { reads, within, .. } = &takers[*taker];
             reads.contains(&self.slot) || is_latest && within.is_some()
         };
-        let later = state.candidates.iter().filter(|candidate| candidate.element > self.element);
+        let later = state.candidates.iter().filter(|candidate| candidate.step.element > self.element);
         let candidates: Vec<usize> = later.map(|candidate| candidate.taker).filter(depends).collect();
         let guards: Vec<usize> = state.guards.iter().copied().filter(depends).collect();
         let is_needed = position >= self.element && !(guards.is_empty() && candidates.is_empty());
@@ -60,7 +66,7 @@ impl PrefixStep {
 pub fn probes_prefixes(sequence: &Sequence, guard: &SequenceEvent) -> bool {
     let captured: Vec<Expr> = guard.equalities.iter().map(|(_, captured)| captured.clone()).collect();
     let slots = slots_of(&captured);
-    let mut steps = sequence.alternatives.iter().filter_map(|elements| PrefixStep::of(sequence, elements));
+    let mut steps = (0..sequence.alternatives.len()).filter_map(|alternative| PrefixStep::of(sequence, alternative));
     steps.any(|step| slots.contains(&step.slot))
 }
 
@@ -102,13 +108,13 @@ impl SequenceEngine {
     }
 
     /// Reports one match for each prefix that is not excluded, or one match if the step is empty.
-    pub(super) fn report_prefixes(&mut self, run: u32, slot: usize, end: &MatchEnd) {
+    pub(super) fn report_prefixes(&mut self, run: u32, PrefixStep { slot, min, .. }: PrefixStep, end: &MatchEnd) {
         let whole = self.store.runs.chains(run)[slot];
         let records = self.store.buffer.records(slot, whole);
         if records.is_empty() {
             return self.report(run, end);
         }
-        for node in records {
+        for node in records.into_iter().skip(min.saturating_sub(1)) {
             if self.store.buffer.is_excluded(slot, node) {
                 continue;
             }

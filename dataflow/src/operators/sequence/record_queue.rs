@@ -19,7 +19,7 @@ use crate::operators::changed_batches::{WrittenBatch, take_changed};
 use crate::operators::key::{KeyColumns, KeyEvaluator};
 use crate::snapshot::SnapshotWriter;
 use crate::whole::Whole;
-use rarog_lang::plan::{SelectionStrategy, Sequence};
+use rarog_lang::plan::Sequence;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -109,7 +109,7 @@ impl RecordQueue {
                     .collect(),
             });
         }
-        let (arrival_order, strict) = (context.arrival_order(), sequence.mode == SelectionStrategy::Strict);
+        let (arrival_order, strict) = (context.arrival_order(), automaton.is_strict);
         let (waiting, kept, free) = Default::default();
         RecordQueue { ports, arrival_order, taken_over: 0, strict, waiting, kept, free }
     }

@@ -4,6 +4,8 @@
 //! Invariant: what is read names its columns, so that a program that reads more or fewer fields elsewhere goes on with it.
 //! Places of runs and nodes, the index and deadlines follow from the rest and are made anew.
 
+use super::absences::LatestAbsences;
+use super::automaton::Automaton;
 use super::buffer::{CaptureBuffer, CaptureChain, NONE};
 use super::engine::SequenceEngine;
 use super::matches::ReportedMatch;
@@ -16,6 +18,7 @@ use crate::batch::{EventTypes, Released, Rows};
 use crate::column::from_values;
 use crate::key_hash::hash_values;
 use crate::operators::OperatorContext;
+use crate::operators::expiring_keys::SavedExpiringKey;
 use crate::snapshot::{EntryId, SnapshotError, SnapshotReader, SnapshotWriter, bin};
 use crate::whole::Whole;
 use rarog_lang::plan::{ColumnDef, Op};
@@ -33,7 +36,7 @@ type ColumnNames = Vec<Arc<str>>;
 pub type SavedColumns = (Vec<ColumnNames>, Vec<ColumnNames>);
 
 #[derive(Serialize, Deserialize)]
-enum SavedEntry {
+pub enum SavedEntry {
     Partition {
         key: Arc<[Value]>,
         runs: Vec<SavedRun>,
@@ -48,10 +51,11 @@ enum SavedEntry {
     },
     /// Records that came together and waited when this was written.
     Batch(Vec<SavedRecord>),
+    Absences(SavedExpiringKey<LatestAbsences>),
 }
 
 #[derive(Serialize, Deserialize)]
-struct SavedRun {
+pub struct SavedRun {
     creation: u64,
     began: Arrival,
     start: i64,
@@ -65,7 +69,7 @@ struct SavedRun {
 
 /// A run that follows another one.
 #[derive(Serialize, Deserialize)]
-struct SavedFollower {
+pub struct SavedFollower {
     creation: u64,
     began: Arrival,
     start: i64,
@@ -92,7 +96,7 @@ struct SavedCapture {
 }
 
 #[derive(Serialize, Deserialize)]
-struct SavedRecord {
+pub struct SavedRecord {
     port: u32,
     seq: u64,
     /// Its position, and above 64 bits its number there.
@@ -112,7 +116,10 @@ fn names(columns: &[ColumnDef]) -> ColumnNames {
 pub fn columns(context: &OperatorContext) -> SavedColumns {
     let ports = (0..context.node().inputs.len()).map(|port| names(&context.input_layout(port).columns));
     let slots = match &context.node().op {
-        Op::Sequence(sequence) => sequence.slots.iter().map(|slot| names(&slot.columns)).collect(),
+        Op::Sequence(sequence) => {
+            let hidden = std::iter::repeat_n(ColumnNames::new(), Automaton::hidden_slots(sequence));
+            sequence.slots.iter().map(|slot| names(&slot.columns)).chain(hidden).collect()
+        }
         _ => Vec::new(),
     };
     (ports.collect(), slots)
@@ -131,6 +138,12 @@ fn places(then: &[ColumnNames], now: &[ColumnNames]) -> Vec<Vec<Option<usize>>> 
 
 fn value(values: &[Value], place: Option<usize>) -> Value {
     place.and_then(|place| values.get(place).cloned()).unwrap_or_default()
+}
+
+/// Writes the tombstones for the events of leading `not` steps, and returns their entries.
+pub fn changed_absences(engine: &mut SequenceEngine, into: &mut SnapshotWriter) -> Vec<(EntryId, SavedEntry)> {
+    let changed = engine.absences.iter_mut().flat_map(|absences| absences.take_changed(into));
+    changed.map(|(id, (key, active, times))| (id, SavedEntry::Absences((key, active, times.clone())))).collect()
 }
 
 /// Writes runs, by partition.
@@ -266,6 +279,10 @@ pub fn read(
                 records.into_iter().filter(|record| record.time > w).for_each(&mut wait);
                 return Ok(());
             }
+            SavedEntry::Absences(saved) => {
+                engine.absences.as_mut().ok_or(SnapshotError::Damaged)?.restore(saved);
+                return Ok(());
+            }
             SavedEntry::Partition { key, runs, reported } => {
                 (key, runs.into_iter().map(|run| (run, Vec::new())).collect(), reported)
             }
@@ -291,6 +308,7 @@ pub fn read(
     })?;
     engine.store.buffer.read_state(false);
     engine.store.runs.go_on_since(from.goes_on_since());
+    engine.absences.iter_mut().for_each(|absences| absences.go_on_since(from.goes_on_since()));
     engine.sort_deadlines();
     for ((port, seq), records) in waiting {
         let places = ports.get(port).ok_or(SnapshotError::Damaged)?;

@@ -9,7 +9,7 @@ use rarog_lang::plan::MatchSkip;
 impl SequenceEngine {
     /// Number of the first record of a run.
     fn first_event(&self, run: u32) -> u64 {
-        let chains = self.store.runs.chains(run).iter().enumerate();
+        let chains = self.store.runs.chains(run)[..self.automaton.slots].iter().enumerate();
         let first = chains.filter_map(|(slot, chain)| self.store.buffer.event(slot, chain.first));
         first.min().unwrap_or(u64::MAX)
     }
@@ -17,7 +17,7 @@ impl SequenceEngine {
     /// Notes what a run has used up that matches.
     pub(super) fn use_up(&mut self, run: u32) {
         let Some(skip) = self.automaton.skip else { return };
-        let (chains, buffer) = (self.store.runs.chains(run), &self.store.buffer);
+        let (chains, buffer) = (&self.store.runs.chains(run)[..self.automaton.slots], &self.store.buffer);
         // A match may begin again at this record.
         let before = |slot: u32, node: u32| buffer.event(slot as usize, node).map_or(0, |event| event - 1);
         let until = match skip {

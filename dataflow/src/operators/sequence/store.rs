@@ -109,6 +109,19 @@ impl RunStore {
         self.runs.partition_mut(partition).captured += 1;
     }
 
+    /// Appends a record to a slot that has no columns.
+    pub fn mark(&mut self, run: u32, slot: usize, incoming: &IncomingRecord, event: u64) {
+        self.capture_into(run, &TakerSlot { slot, columns: Vec::new(), keys: Vec::new() }, incoming, event);
+    }
+
+    /// Replaces a run's chain with a prefix of it.
+    pub fn cut(&mut self, run: u32, slot: usize, prefix: CaptureChain) {
+        self.buffer.share(slot, prefix.last);
+        let gone = self.buffer.release(slot, std::mem::replace(self.runs.chain_mut(run, slot), prefix).last);
+        let partition = self.runs.get(run).partition;
+        self.runs.partition_mut(partition).captured -= gone as u32;
+    }
+
     /// Numbers of the records that a run has captured in a slot.
     pub fn events(&self, run: u32, slot: usize) -> impl Iterator<Item = u64> + '_ {
         let records = self.buffer.records(slot, self.runs.chains(run)[slot]);

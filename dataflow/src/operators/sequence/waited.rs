@@ -39,7 +39,7 @@ impl WaitedRecords {
         if self.arrivals.is_empty() || !automaton.ends_at_deadline {
             return;
         }
-        let guards = automaton.states.iter().filter(|state| state.may_end).flat_map(|state| &state.guards);
+        let guards = automaton.states.iter().filter(|state| state.reports).flat_map(|state| &state.guards);
         let guards: BTreeSet<usize> = guards.copied().filter(|of| automaton.takers[*of].port == batch.port).collect();
         let mut rows = Vec::new();
         for row in (0..batch.rows.len()).filter(|row| self.arrivals.contains(&batch.rows.time[*row])) {

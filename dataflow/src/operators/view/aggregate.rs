@@ -10,19 +10,20 @@
 
 use super::collections::{CapturedUpdates, NestedWorker, Pair, PairInput, Pairs, Round, capture, map};
 use super::memory::{ViewMemory, row_bytes};
+use super::ranking::Rankings;
 use super::totals::Totals;
 use super::{Deltas, ViewTurn};
 use crate::column::{Column, from_values};
 use crate::kernel::Kernel;
 use crate::key_hash::hash_bytes;
 use crate::operators::OperatorContext;
-use crate::operators::accumulator::{AccumulatorKind, aggregate_of};
+use crate::operators::accumulator::aggregate_of;
 use crate::table::packed::{CellForm, Packed, PackedRows, cell, compare_cells, unpack, unpack_key};
 use differential_dataflow::AsCollection;
 use differential_dataflow::input::InputSession;
 use differential_dataflow::operators::{CountTotal, ThresholdTotal};
 use foldhash::fast::FixedState;
-use rarog_lang::plan::{Aggregate, AggregateFn, Key, Layout};
+use rarog_lang::plan::{AccumulatorKind, Aggregate, AggregateFn, Key, Layout};
 use rarog_lang::value::{Type, Value};
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -46,6 +47,7 @@ pub struct ViewAggregate {
     distinct: PairInput,
     extremes: PairInput,
     values: PairInput,
+    rankings: Rankings,
     counted: CapturedUpdates<(Packed, Totals)>,
     reduced: CapturedUpdates<Pair>,
     /// The results of the calls, for each group that has rows.
@@ -62,10 +64,7 @@ enum PartialResult {
 
 /// Does `reduce` compute it?
 fn is_reduced(function: AggregateFn) -> bool {
-    matches!(
-        AccumulatorKind::of(function),
-        AccumulatorKind::Extreme(_) | AccumulatorKind::Values | AccumulatorKind::Numbers
-    )
+    matches!(function.accumulator(), AccumulatorKind::Extreme(_) | AccumulatorKind::Values | AccumulatorKind::Numbers)
 }
 
 fn is_extreme(function: &AggregateFn) -> bool {
@@ -126,6 +125,7 @@ impl ViewAggregate {
             distinct: PairInput::new(),
             extremes: PairInput::new(),
             values: PairInput::new(),
+            rankings: Rankings::default(),
             counted: CapturedUpdates::default(),
             reduced: CapturedUpdates::default(),
             groups: HashMap::default(),
@@ -193,6 +193,10 @@ impl ViewAggregate {
         {
             let (input, form, levels) = match function {
                 AggregateFn::CountDistinct => (&mut self.distinct, CellForm::Key, 0),
+                _ if function.ranks() => {
+                    self.rankings.update((time, count), (group.into(), call as usize), function, &value);
+                    continue;
+                }
                 _ if is_extreme(&function) => (&mut self.extremes, CellForm::Exact, LEVELS),
                 _ if is_reduced(function) => (&mut self.values, CellForm::Exact, 0),
                 _ => {
@@ -219,6 +223,9 @@ impl ViewAggregate {
             ((time, group.into()), count, PartialResult::Call(call as usize, value))
         });
         let mut results: Vec<_> = counted.chain(reduced).collect();
+        self.memory.hold(self.rankings.apply(&self.functions, |time, (group, call), value| {
+            results.push(((time, group), 1, PartialResult::Call(call, Packed::of(&value, CellForm::Exact))));
+        }));
         // What goes, before what comes in its place.
         results.sort_unstable_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)));
         let (mut updates, mut columns) = (Vec::new(), vec![Vec::new(); self.functions.len() + self.keys.len()]);
@@ -252,7 +259,8 @@ impl ViewAggregate {
                 (false, PartialResult::Totals(_)) => has_rows = false,
                 (true, PartialResult::Totals(totals)) => {
                     has_rows = true;
-                    for (call, &function) in (0..).zip(&*self.functions).filter(|(_, function)| !is_reduced(**function))
+                    for (call, &function) in
+                        (0..).zip(&*self.functions).filter(|(_, of)| !is_reduced(**of) && !of.ranks())
                     {
                         calls[call as usize] =
                             totals.result(if function == AggregateFn::Count { ROWS } else { call }, function);

@@ -12,6 +12,7 @@ mod collections;
 mod input;
 mod join;
 mod memory;
+mod ranking;
 mod totals;
 
 use super::{OperatorContext, StatelessOperator};

@@ -9,7 +9,7 @@ pub type Contents = BTreeMap<Vec<Option<i64>>, Value>;
 pub type Definition = fn(&Rows) -> Contents;
 
 /// `TOTALS` stands for these items over `x`.
-pub const TOTALS: &str = ".aggregate(n: count(), c: count(x), s: sum(x) ?? 0, mean: avg(x * 0.25), lo: min(x), hi: max(x), d: count_distinct(x), xs: collect(x))";
+pub const TOTALS: &str = ".aggregate(n: count(), c: count(x), s: sum(x) ?? 0, mean: avg(x * 0.25), lo: min(x), hi: max(x), d: count_distinct(x), xs: collect(x), top: top_by(x, x / 2, 2), low: min_by(x, x / 2), big: count(where: x > 3))";
 
 /// They are called `V0`, `V1`, …; others may read the first.
 pub const VIEWS: [(&str, Definition); 14] = [
@@ -83,9 +83,12 @@ fn totals(rows: impl Iterator<Item = (Option<i64>, Option<i64>)>) -> Contents {
         xs.sort_unstable();
         let (sum, distinct) = (xs.iter().sum::<i64>(), xs.iter().collect::<BTreeSet<_>>().len());
         let mean = sum as f64 * 0.25 / xs.len() as f64;
+        let (mut top, big) = (xs.clone(), xs.iter().filter(|x| **x > 3).count());
+        top.sort_by_key(|x| -(x / 2));
+        top.truncate(2);
         (
             vec![g],
-            json!({"g": g, "n": own().count(), "c": xs.len(), "s": sum, "mean": mean, "lo": xs.first(), "hi": xs.last(), "d": distinct, "xs": xs}),
+            json!({"g": g, "n": own().count(), "c": xs.len(), "s": sum, "mean": mean, "lo": xs.first(), "hi": xs.last(), "d": distinct, "xs": xs, "top": top, "low": xs.first(), "big": big}),
         )
     };
     rows.iter().map(row).collect()

@@ -20,6 +20,17 @@ const UNSUPPORTED: [&str; 9] = ["now", "timestamp", "zip", "flatten", "format", 
 /// What other systems write around the size of a window.
 const WINDOWS_ELSEWHERE: [&str; 6] = ["tumbling", "tumble", "sliding", "hopping", "hop", "session"];
 
+/// Shows how to write a function that other engines have for the values of earlier records.
+pub fn earlier_value_help(name: &str) -> Option<String> {
+    let item = match name.to_ascii_lowercase().as_str() {
+        "lag" | "prev" | "previous" => "before: prev(x)",
+        "changed" | "had_changed" | "changed_col" => "is_new: prev(x) is null or x != prev(x)",
+        "latest" => "known: x ?? prev(known)",
+        _ => return None,
+    };
+    Some(format!("earlier records are read with prev inside .remember: .partition_by(key) .remember({item})"))
+}
+
 impl Expressions<'_> {
     /// `receiver.name(args)`, as far as the scope knows the function.
     pub(super) fn scope_method(
@@ -165,6 +176,9 @@ impl Expressions<'_> {
         let problem = Diagnostic::new("E0205", name.span, format!("unknown function {}", name.name));
         if WINDOWS_ELSEWHERE.contains(&name.name.to_ascii_lowercase().as_str()) {
             return problem.help("windows are .window(5m), .window(5m, sliding: 1m), .window(session: 30s)");
+        }
+        if let Some(help) = earlier_value_help(&name.name) {
+            return problem.help(help);
         }
         let known = || builtin::names().map(Arc::from).chain(self.declared.names_of_functions()).collect();
         match self.did_you_mean::<Arc<str>>(&name.name, known) {

@@ -20,7 +20,9 @@ impl Expressions<'_> {
         let mut evaluator = Evaluator::new([]).with_steps(self.folding_steps);
         let (value, steps) = evaluator.eval_counted(&typed.expr, &EmptyRecord);
         self.folding_steps = steps;
-        let is_constant = !evaluator.limit_hit() && is_within(&value, FOLDED_SIZE);
+        // A range that is too long to be a value can still follow `in`.
+        let is_long_range = matches!(typed.expr, Expr::Range(..)) && value == Value::Null;
+        let is_constant = !evaluator.limit_hit() && !is_long_range && is_within(&value, FOLDED_SIZE);
         if is_constant { TypedExpr { expr: Expr::Const(value), ty: typed.ty } } else { typed }
     }
 

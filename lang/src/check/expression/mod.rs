@@ -20,6 +20,7 @@ pub(super) use builtin::signatures;
 
 pub use arguments::{BoundArgs, Parameters};
 pub(super) use builtin::is_function;
+pub use call::earlier_value_help;
 pub use constant::Constant;
 pub(super) use fold::is_within;
 pub use frame::Frame;

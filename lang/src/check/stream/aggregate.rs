@@ -1,54 +1,18 @@
 //! The scope of an aggregate's items: aggregate functions over the records, and outside of them keys, window bounds and
 //! constants.
 
+use super::aggregate_call::{BoundCall, arity, find, is_filter};
 use super::record::{RecordScope, StreamRecord, window_bound};
-use crate::ast::{Arg, AstExpr, ExprKind, Ident};
-use crate::check::expression::{Expressions, Parameters};
+use crate::ast::{Arg, AstExpr, Ident};
+use crate::check::expression::{Expressions, earlier_value_help};
 use crate::check::scope::{Object, Resolution, Scope, TypedExpr};
 use crate::check::suggestion::did_you_mean;
 use crate::check::types;
 use crate::diagnostic::Diagnostic;
-use crate::plan::{AggregateCall, AggregateFn, AggregateName, Expr, Key, ParameterKind};
+use crate::plan::{AggregateCall, AggregateFn, AggregateName, Expr, Key};
 use crate::span::Span;
-use crate::value::{Type, Value};
+use crate::value::Type;
 use std::sync::Arc;
-
-/// The aggregate function that a call is, unless it is the function of that name (`min(a, b)`).
-fn find(name: &str, args: usize) -> Option<AggregateName> {
-    let is_function = matches!(name, "min" | "max") && args > 1;
-    AggregateFn::named(name).filter(|_| !is_function)
-}
-
-/// Is a call with so many arguments one of an aggregate function?
-pub(super) fn is_aggregate(name: &str, args: usize) -> bool {
-    find(name, args).is_some()
-}
-
-/// A call of an aggregate function outside of `.aggregate`, and its argument.
-pub(super) fn call_of(
-    name: &Ident,
-    args: &[Arg],
-    expressions: &mut Expressions,
-) -> Option<(AggregateFn, Option<AstExpr>)> {
-    let called = find(&name.name, args.len())?;
-    if !bind(called, name, args, expressions) {
-        return None;
-    }
-    let argument = args.first().map(|arg| &arg.value);
-    let distinct = argument.and_then(|value| distinct_argument(name, value));
-    let function = function(called, distinct.is_some(), args, expressions)?;
-    Some((function, distinct.or(argument).cloned()))
-}
-
-/// Are there as many arguments as it takes?
-fn bind(called: AggregateName, name: &Ident, args: &[Arg], expressions: &mut Expressions) -> bool {
-    let parameter = called.function.properties().parameter.filter(|_| !called.is_shorthand);
-    let names = ["x", parameter.map_or("", |parameter| parameter.name)];
-    let names = &names[..1 + usize::from(parameter.is_some())];
-    let takes_records = called.function == AggregateFn::Count;
-    let required = usize::from(!takes_records) + usize::from(parameter.is_some_and(|parameter| !parameter.optional));
-    expressions.bind(name, Parameters { names, positional: names.len(), required, given: 0 }, args).ok
-}
 
 /// The scope of `.aggregate(items)`.
 pub(super) struct AggregateScope<'s> {
@@ -107,15 +71,15 @@ impl<'s> AggregateScope<'s> {
         args: &[Arg],
         expressions: &mut Expressions,
     ) -> Resolution {
-        if let Some(named) = args.iter().find_map(|arg| arg.name.as_ref()) {
+        let named = args.iter().filter(|arg| !is_filter(arg)).find_map(|arg| arg.name.as_ref());
+        if let Some(named) = named.filter(|_| !called.function.ranks()) {
             let problem = Diagnostic::new("E0304", name.span, format!("{} takes positional arguments", name.name));
             expressions.report(problem.help(format!("leave out `{}:`", named.name)));
             return Resolution::Refused;
         }
-        if !bind(called, name, args, expressions) {
-            return Resolution::Refused;
-        }
-        if self.is_view && matches!(called.function, AggregateFn::First | AggregateFn::Last | AggregateFn::Ema(_)) {
+        let Some(call) = BoundCall::new(called, name, args, expressions) else { return Resolution::Refused };
+        use AggregateFn::{Ema, First, Last, TimeAvg};
+        if self.is_view && matches!(called.function, First | Last | Ema(_) | TimeAvg) {
             let problem =
                 Diagnostic::new("E0704", name.span, format!("{} needs an order, and rows have none", name.name));
             expressions.report(problem.help("use min, max or avg"));
@@ -126,40 +90,27 @@ impl<'s> AggregateScope<'s> {
             expressions.report(problem.help("it keeps every value; put .window(…) before .aggregate"));
             return Resolution::Refused;
         }
-        let refusals = expressions.refusals();
-        let (argument, distinct) = match args.first() {
-            Some(arg) => {
-                let distinct = distinct_argument(name, &arg.value);
-                (Some(self.argument(distinct.unwrap_or(&arg.value), expressions)), distinct.is_some())
-            }
-            None => (None, false),
-        };
-        let function = function(called, distinct, args, expressions);
-        let (Some(function), true) = (function, expressions.refusals() == refusals) else { return Resolution::Refused };
-        if let Some(argument) = &argument {
-            super::in_vain::warn_of_argument_type(function, name, &argument.ty, expressions);
+        self.inside = true;
+        let checked = call.check(name, self, expressions);
+        self.inside = false;
+        let Some((mut call, ty)) = checked else { return Resolution::Refused };
+        // Records are added up as they come, when nobody has called the lambda yet.
+        if call.argument.as_ref().is_some_and(|argument| !argument.outer_locals().is_empty()) {
+            let message =
+                "a lambda parameter cannot be used inside an aggregate function, which reads only the records";
+            let problem = Diagnostic::new("E0207", args[0].value.span, message);
+            expressions.report(problem.help("aggregate first: sum(v) * k"));
+            return Resolution::Refused;
         }
-        let ty = function.result_type(argument.as_ref().map_or(&Type::Any, |argument| &argument.ty));
-        let call = AggregateCall { function, argument: argument.map(|argument| argument.expr) };
+        // A sketch cannot forget a row, and the view holds all rows anyway.
+        if self.is_view && call.function == AggregateFn::ApproxCountDistinct {
+            call.function = AggregateFn::CountDistinct;
+        }
         let place = self.calls.iter().position(|known| *known == call).unwrap_or_else(|| {
             self.calls.push(call);
             self.calls.len() - 1
         });
         Resolution::Value(TypedExpr { expr: Expr::Aggregate(u32::try_from(place).unwrap_or(u32::MAX)), ty })
-    }
-
-    fn argument(&mut self, value: &AstExpr, expressions: &mut Expressions) -> TypedExpr {
-        self.inside = true;
-        let argument = expressions.check(value, self);
-        self.inside = false;
-        // Records are added up as they come, when nobody has called the lambda yet.
-        if !argument.expr.outer_locals().is_empty() {
-            let message =
-                "a lambda parameter cannot be used inside an aggregate function, which reads only the records";
-            expressions.report(Diagnostic::new("E0207", value.span, message).help("aggregate first: sum(v) * k"));
-            return expressions.refused();
-        }
-        argument
     }
 
     /// A call inside of an aggregate's argument that looks like an aggregate: E0509, unless it is the function on arrays.
@@ -180,46 +131,6 @@ impl<'s> AggregateScope<'s> {
         expressions.report(problem.help("aggregate in one stream, and aggregate its results in a second one"));
         Some(Resolution::Refused)
     }
-}
-
-/// `x` of `count(distinct(x))`
-fn distinct_argument<'e>(name: &Ident, value: &'e AstExpr) -> Option<&'e AstExpr> {
-    match &value.kind {
-        ExprKind::Call(inner, args) if &*name.name == "count" && &*inner.name == "distinct" && args.len() == 1 => {
-            Some(&args[0].value)
-        }
-        _ => None,
-    }
-}
-
-/// The function with its constant.
-fn function(called: AggregateName, distinct: bool, args: &[Arg], expressions: &mut Expressions) -> Option<AggregateFn> {
-    if called.function == AggregateFn::Count {
-        return Some(match args {
-            _ if distinct => AggregateFn::CountDistinct,
-            [] => AggregateFn::Count,
-            _ => AggregateFn::CountValues,
-        });
-    }
-    let parameter = called.function.properties().parameter;
-    let (Some(parameter), Some(constant)) = (parameter, args.get(1)) else { return Some(called.function) };
-    Some(match parameter.kind {
-        ParameterKind::Count(of) => of(expressions.positive_integer(parameter.name, &constant.value)?),
-        ParameterKind::Share(of) => of(share(parameter.name, &constant.value, expressions)?),
-    })
-}
-
-/// A share of 0 to 1, or a percentage above that.
-fn share(name: &str, value: &AstExpr, expressions: &mut Expressions) -> Option<f64> {
-    expressions.asked(name, value, "a number from 0 to 100", "0.95 and 95 are the same", |value| {
-        let q = match value {
-            Value::Int(int) => *int as f64,
-            Value::Float(float) => *float,
-            _ => return None,
-        };
-        let share = if q > 1.0 { q / 100.0 } else { q };
-        (0.0..=1.0).contains(&share).then_some(share)
-    })
 }
 
 impl Scope for AggregateScope<'_> {
@@ -269,7 +180,7 @@ impl Scope for AggregateScope<'_> {
         if expressions.declared().function(&name.name).is_some() {
             return None;
         }
-        if let Some(called) = find(&name.name, args.len()) {
+        if let Some(called) = find(&name.name, arity(args)) {
             return match self.inside {
                 true => self.nested(name, args, expressions),
                 false => Some(self.aggregate(called, name, args, expressions)),
@@ -278,7 +189,7 @@ impl Scope for AggregateScope<'_> {
         if self.inside {
             return self.records.call(name, args, span, expressions);
         }
-        if expressions.knows_function(&name.name) {
+        if expressions.knows_function(&name.name) || earlier_value_help(&name.name).is_some() {
             return None;
         }
         let problem = Diagnostic::new("E0503", name.span, format!("unknown aggregate function {}", name.name));

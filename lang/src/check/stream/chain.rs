@@ -6,7 +6,7 @@ use super::match_shape::{MatchKind, REVISION};
 use super::record::{RecordScope, StreamRecord};
 use super::shape::RecordShape;
 use super::table::KnownTables;
-use crate::ast::{Arg, AstExpr, AstOp, ExprKind, Ident, StreamDecl};
+use crate::ast::{Arg, AstExpr, AstOp, ExprKind, Ident, StepClause, StreamDecl};
 use crate::check::expression::{BoundArgs, Expressions, Parameters};
 use crate::check::scope::TypedExpr;
 use crate::check::suggestion::did_you_mean;
@@ -96,7 +96,11 @@ pub(super) struct Chain<'c, 'a> {
     pub corrects: bool,
     /// Which of [`MATCH_BOUNDS`] are read behind the operator that is being read: with the last one that reads them.
     bounds: Vec<(&'static str, usize)>,
-    given: HashSet<Arc<str>>,
+    pub given: HashSet<Arc<str>>,
+    /// Whether a stream that it reads has an `out_of_order`.
+    pub inherits_delay: bool,
+    /// The `.remember` nodes that no `.ttl` has followed yet.
+    pub remembers: Vec<NodeId>,
     /// Index of the operator that is being read.
     at: usize,
 }
@@ -118,7 +122,7 @@ const UNSUPPORTED: [&str; 13] = [
     "subsets",
 ];
 
-const OPERATORS: [&str; 25] = [
+const OPERATORS: [&str; 27] = [
     "from",
     "to",
     "where",
@@ -144,6 +148,8 @@ const OPERATORS: [&str; 25] = [
     "pattern",
     "lookup",
     "enrich",
+    "remember",
+    "ttl",
 ];
 
 /// Operators that have their place elsewhere, and what that looks like.
@@ -151,7 +157,7 @@ const OF_TABLES: [(&str, &str); 8] = [
     ("key", "table T = MyEvent .key(id)"),
     ("delete_when", "table T = MyEvent .key(id) .delete_when(gone)"),
     ("clear_when", "table T = MyEvent .key(id) .clear_when(op == \"t\")"),
-    ("ttl", "table T = MyEvent .key(id) .ttl(1d)"),
+    ("ttl", "table T = MyEvent .key(id) .ttl(1d), or .remember(…) .ttl(1d)"),
     ("history", "table T = MyEvent .key(id) .history(1h)"),
     ("group_by", "view V = MyTable .group_by(site) .aggregate(n: count()); a stream has .partition_by"),
     ("changes", "stream S = MyTable.changes()"),
@@ -212,6 +218,8 @@ impl<'c, 'a> Chain<'c, 'a> {
             has_emit: false,
             has_output: false,
             processed: false,
+            inherits_delay: clock.iter().any(|term| term.delay > 0),
+            remembers: Vec::new(),
             clock,
             joined: false,
             vague: is_vague(&ast.ops[super::changes::head(ast, tables).len()..]),
@@ -273,6 +281,7 @@ impl<'c, 'a> Chain<'c, 'a> {
         }
         self.drop_partition();
         self.check_lateness();
+        self.check_continuity();
     }
 
     fn check_lateness(&mut self) {
@@ -291,7 +300,7 @@ impl<'c, 'a> Chain<'c, 'a> {
                     }
                 }
             }
-            Some((_, Some(Window::Session { .. }))) => {
+            Some((_, Some(window))) if window.is_session() => {
                 let message = "allowed_lateness on sessions is not supported yet";
                 self.expressions.report(Diagnostic::new("E0906", word, message).help("raise out_of_order instead"));
             }
@@ -328,12 +337,18 @@ impl<'c, 'a> Chain<'c, 'a> {
         self.ast.ops[self.at + 1..].iter().any(|op| matches!(op, AstOp::Call(name, _) if &*name.name == wanted))
     }
 
+    /// Returns whether a later operator keeps its state per key.
+    pub(super) fn follows_keyed(&self) -> bool {
+        ["window", "aggregate", "remember"].into_iter().any(|keyed| self.follows(keyed))
+    }
+
     /// W0503, unless something has used the keys.
     pub(super) fn drop_partition(&mut self) {
         let Some(partition) = self.partition.take() else { return };
         if !partition.used && !self.vague {
             let problem = Diagnostic::new("W0503", partition.word, "partition_by has no effect");
-            self.expressions.report(problem.help("it applies to a window, an aggregate or a sequence after it"));
+            self.expressions
+                .report(problem.help("it applies to a window, an aggregate, a sequence or .remember after it"));
         }
     }
 
@@ -376,6 +391,9 @@ impl<'c, 'a> Chain<'c, 'a> {
     }
 
     fn operator(&mut self, word: &Ident, args: &[Arg]) {
+        if &*word.name == "ttl" && self.given.contains("remember") {
+            return self.ttl(word, args);
+        }
         if let Some((name, example)) = OF_TABLES.iter().find(|(name, _)| **name == *word.name) {
             let problem = Diagnostic::new("E0404", word.span, format!(".{name} is not allowed here"));
             self.expressions.report(problem.help(format!("use it like this: {example}")));
@@ -405,8 +423,14 @@ impl<'c, 'a> Chain<'c, 'a> {
             "on" => self.on(word, args),
             "lookup" => self.lookup(word, args),
             "enrich" => self.enrich(word, args),
+            "remember" => self.remember(word, args),
             "pattern" => self.condition_on_window(word, args),
             name if OF_SEQUENCES.contains(&name) => self.sequence_only(word),
+            name if StepClause::WORDS.contains(&name) => {
+                let problem = Diagnostic::new("E0404", word.span, format!(".{name} is not allowed here"));
+                self.expressions.report(problem.help("it directly follows a step of a sequence: A.times(3) -> B"));
+                self.forget();
+            }
             name if UNSUPPORTED.contains(&name) => {
                 let message = format!("operator .{name} is not supported yet");
                 self.expressions.report(Diagnostic::new("E0901", word.span, message));

@@ -48,10 +48,18 @@ pub(super) struct DraftElement<'e> {
     pub members: Vec<DraftMember<'e>>,
     /// Alias of an OR.
     pub alias: Option<&'e Ident>,
+    /// The groups that start with it, outermost first, each with its number of elements.
+    pub opens: Vec<(&'e SequenceStep, usize)>,
+    /// Whether it is part of a group that repeats.
+    pub is_in_loop: bool,
     pub span: Span,
 }
 
-impl DraftElement<'_> {
+impl<'e> DraftElement<'e> {
+    fn new(kind: ElementKind, members: Vec<DraftMember<'e>>, alias: Option<&'e Ident>, span: Span) -> Self {
+        DraftElement { kind, members, alias, opens: Vec::new(), is_in_loop: false, span }
+    }
+
     /// The quantifier, if it is a single event; `all X` is `X+`, but on the first step each X on its own.
     pub fn quantifier(&self, first: bool) -> Option<Quantifier> {
         let member = self.members.first().filter(|_| self.kind == ElementKind::Event)?;
@@ -61,7 +69,9 @@ impl DraftElement<'_> {
 
     /// Does it take several events?
     pub fn repeats(&self, first: bool) -> bool {
-        matches!(self.quantifier(first), Some(Quantifier::Plus | Quantifier::Star))
+        self.is_in_loop && self.kind != ElementKind::Absence
+            || matches!(self.quantifier(first), Some(Quantifier::Plus | Quantifier::Star))
+            || self.kind == ElementKind::Event && self.members.iter().any(|member| member.step.is_counted())
     }
 }
 
@@ -82,7 +92,7 @@ impl<'e> DraftElements<'e> {
         let mut elements = DraftElements::default();
         match &stream.source {
             StreamSource::Sequence(_, steps) => {
-                let list = steps.iter().filter_map(|(alias, step)| elements.step(step, Some(alias))).collect();
+                let list = steps.iter().flat_map(|(alias, step)| elements.step(step, Some(alias))).collect();
                 elements.alternatives.push(list);
             }
             StreamSource::Pattern(pattern) => elements.pattern(pattern),
@@ -90,7 +100,7 @@ impl<'e> DraftElements<'e> {
                 Some(pattern) => elements.pattern(pattern),
                 None => {
                     let first = elements.step(step, None);
-                    elements.alternatives.push(first.into_iter().collect());
+                    elements.alternatives.push(first);
                 }
             },
             _ => {}
@@ -162,7 +172,7 @@ impl<'e> DraftElements<'e> {
             PatternExprKind::Seq(parts) => parts.iter().flat_map(|part| self.list(part)).collect(),
             PatternExprKind::And(members, alias) => self.group(ElementKind::And, members, alias.as_ref(), pattern.span),
             PatternExprKind::Or(members, alias) => self.group(ElementKind::Or, members, alias.as_ref(), pattern.span),
-            PatternExprKind::Step(step) => self.step(step, None).into_iter().collect(),
+            PatternExprKind::Step(step) => self.step(step, None),
         }
     }
 
@@ -189,40 +199,37 @@ impl<'e> DraftElements<'e> {
                 _ => self.problems.push(not_yet("a group member other than a plain event", member.span)),
             }
         }
-        vec![DraftElement { kind, members: steps, alias, span }]
+        vec![DraftElement::new(kind, steps, alias, span)]
     }
 
-    fn step(&mut self, step: &'e SequenceStep, own_alias: Option<&'e Ident>) -> Option<DraftElement<'e>> {
+    fn step(&mut self, step: &'e SequenceStep, own_alias: Option<&'e Ident>) -> Vec<DraftElement<'e>> {
         let alias = own_alias.or(step.alias.as_ref());
-        match &step.target {
+        let group = match &step.target {
             StepTarget::Name(name) => {
                 let kind = if step.negated { ElementKind::Absence } else { ElementKind::Event };
-                let member = DraftMember::new(step, name, alias);
-                Some(DraftElement { kind, members: vec![member], alias: None, span: step.span })
+                return vec![DraftElement::new(kind, vec![DraftMember::new(step, name, alias)], None, step.span)];
             }
-            StepTarget::Group(group) => {
-                if let Some((_, span)) = step.quantifier {
-                    self.problems.push(not_yet("a quantifier on a group", span));
-                }
-                if step.negated {
-                    return self.absence(step, group, alias);
-                }
-                let mut inner = self.list(group);
-                if inner.len() > 1 {
-                    self.problems.push(not_yet("a sequence inside a group", step.span));
-                }
-                inner.truncate(1);
-                inner.pop().map(|mut element| {
-                    match element.kind {
-                        ElementKind::And | ElementKind::Or => element.alias = element.alias.or(alias),
-                        ElementKind::Event | ElementKind::Absence => {
-                            element.members.iter_mut().for_each(|member| member.alias = member.alias.or(alias));
-                        }
-                    }
-                    element
-                })
+            StepTarget::Group(group) if step.negated => return Vec::from_iter(self.absence(step, group, alias)),
+            StepTarget::Group(group) => group,
+        };
+        let mut inner = self.list(group);
+        match (&mut inner[..], alias) {
+            ([element], _) if matches!(element.kind, ElementKind::And | ElementKind::Or) => {
+                element.alias = element.alias.or(alias);
             }
+            ([element], _) => element.members.iter_mut().for_each(|member| member.alias = member.alias.or(alias)),
+            (_, Some(alias)) => {
+                self.problems.push(not_yet("an alias for several steps", alias.span).help("give each step an alias"));
+            }
+            (_, None) => {}
         }
+        let repeats = step.is_counted() || matches!(step.quantifier, Some((Quantifier::Plus | Quantifier::Star, _)));
+        inner.iter_mut().for_each(|element| element.is_in_loop |= repeats);
+        let count = inner.len();
+        if let Some(first) = inner.first_mut().filter(|_| step.quantifier.is_some() || !step.clauses.is_empty()) {
+            first.opens.insert(0, (step, count));
+        }
+        inner
     }
 }
 
@@ -235,8 +242,9 @@ impl<'e> DraftElements<'e> {
         alias: Option<&'e Ident>,
     ) -> Option<DraftElement<'e>> {
         let mut inner = self.list(group);
-        match (inner.pop(), inner.is_empty()) {
-            (Some(mut only), true) if only.kind == ElementKind::Event => {
+        let is_bare = step.quantifier.is_none() && step.clauses.is_empty();
+        match (inner.pop(), inner.is_empty() && is_bare) {
+            (Some(mut only), true) if only.kind == ElementKind::Event && only.opens.is_empty() => {
                 for member in &mut only.members {
                     member.more.extend(&step.conditions);
                     member.alias = member.alias.or(alias);
@@ -251,17 +259,20 @@ impl<'e> DraftElements<'e> {
         }
     }
 
-    /// What `.not(step)` takes: each event of it ends a run.
-    pub fn of_not(step: &'e SequenceStep) -> DraftElements<'e> {
+    /// The events that `.not(step)` or `.until(step)` waits for.
+    pub fn of_condition(word: &str, step: &'e SequenceStep) -> DraftElements<'e> {
         let mut elements = DraftElements::default();
         let list = elements.step(step, None);
         let plain = |element: &DraftElement| {
-            matches!(element.kind, ElementKind::Event | ElementKind::Or) && !element.repeats(true)
+            matches!(element.kind, ElementKind::Event | ElementKind::Or)
+                && !element.repeats(true)
+                && element.opens.is_empty()
+                && element.members.iter().all(|member| member.step.clauses.is_empty())
         };
-        match list {
-            Some(element) if plain(&element) => elements.alternatives.push(vec![element]),
-            Some(_) => elements.problems.push(not_yet("anything other than events in .not", step.span)),
-            None => {}
+        match &list[..] {
+            [element] if plain(element) => elements.alternatives.push(list),
+            [] => {}
+            _ => elements.problems.push(not_yet(&format!("anything other than events in .{word}"), step.span)),
         }
         elements
     }
@@ -271,5 +282,10 @@ impl<'e> DraftElements<'e> {
 fn is_event(pattern: &PatternExpr) -> bool {
     let PatternExprKind::Step(step) = &pattern.kind else { return false };
     let named = matches!(step.target, StepTarget::Name(_));
-    named && !step.negated && !step.all && step.quantifier.is_none() && step.monotone.is_empty()
+    named
+        && !step.negated
+        && !step.all
+        && step.quantifier.is_none()
+        && step.monotone.is_empty()
+        && step.clauses.is_empty()
 }

@@ -8,8 +8,8 @@ use super::shape::RecordShape;
 use crate::check::scope::TypedExpr;
 use crate::check::types;
 use crate::plan::{
-    Changes, ColumnDef, ColumnSource, ColumnSources, Enrich, Expr, Layout, LayoutId, Lookup, NodeId, Op, StreamId,
-    TableField, View,
+    Changes, ColumnDef, ColumnSource, ColumnSources, Enrich, Expr, Layout, LayoutId, Lookup, NodeId, Op, Remember,
+    StreamId, TableField, View,
 };
 use crate::span::Span;
 use crate::value::Type;
@@ -232,6 +232,7 @@ impl Graph {
             if let Op::Lookup(Lookup { columns, .. })
             | Op::View(View { columns, .. })
             | Op::Changes(Changes { columns, .. })
+            | Op::Remember(Remember { columns, .. })
             | Op::Enrich(Enrich { columns, .. }) = &mut self.nodes[of.node as usize].op
             {
                 columns.clone_from(&of.columns);

@@ -1,6 +1,5 @@
 //! Warnings for what is allowed and can only be a mistake: it never gives anything, or always the same.
 
-use super::aggregate::is_aggregate;
 use super::chain::Chain;
 use super::record::StreamRecord;
 use super::shape::RecordShape;
@@ -40,11 +39,11 @@ fn warn_of_no_order(function: AggregateFn, name: &Ident, ty: &Type, expressions:
 
 /// W0302 and W0507 for an aggregate function that skips all values of its argument's type.
 pub(super) fn warn_of_argument_type(function: AggregateFn, name: &Ident, ty: &Type, expressions: &mut Expressions) {
-    use AggregateFn::{Avg, Ema, Max, Min, Percentile, Stddev, Sum, Variance};
+    use AggregateFn::{Avg, Ema, Max, Min, Percentile, Stddev, Sum, TimeAvg, Variance};
     let result = match function {
         Min | Max => return warn_of_no_order(function, name, ty, expressions),
         Sum => "0",
-        Avg | Variance | Stddev | Ema(_) | Percentile(_) => "null",
+        Avg | Variance | Stddev | Ema(_) | Percentile(_) | TimeAvg => "null",
         _ => return,
     };
     if is_no_number(ty) {
@@ -96,9 +95,9 @@ impl Chain<'_, '_> {
         });
         let in_time =
             self.window.as_ref().is_some_and(|window| !matches!(window.bounds, Some(Window::Count { .. }) | None));
-        if asks_for_none && is_counted && in_time {
+        if asks_for_none && is_counted && in_time && !self.has_empty_windows() {
             let message = format!("{name} is never 0: an empty window produces no result");
-            let help = "use a sequence to detect missing events: A as last -> not A .within(30s)";
+            let help = "add empty: 1h to the window, or use a sequence to detect missing events: A as last -> not A .within(30s)";
             self.expressions.report(Diagnostic::new("W0506", condition.span, message).help(help));
         }
     }
@@ -119,5 +118,5 @@ fn turned(op: BinOp) -> BinOp {
 fn counts_as(item: &Arg, name: &Arc<str>) -> bool {
     let ExprKind::Call(function, args) = &item.value.kind else { return false };
     let named = item.name.as_ref().map_or(&function.name, |given| &given.name);
-    args.is_empty() && &*function.name == "count" && is_aggregate("count", 0) && named == name
+    args.is_empty() && &*function.name == "count" && named == name
 }

@@ -85,7 +85,7 @@ impl Chain<'_, '_> {
     pub(super) fn each_needed_key(&mut self, mut take: impl FnMut(&mut Graph, &mut Key, &Type)) {
         let windowed = self.stage == ChainStage::Windowed;
         let compares_windows = windowed && self.corrects && self.follows("distinct");
-        if !self.follows("window") && !self.follows("aggregate") && !compares_windows {
+        if !self.follows_keyed() && !compares_windows {
             return;
         }
         let of_window = self.window.as_mut().filter(|_| windowed).map(|window| &mut window.keys);

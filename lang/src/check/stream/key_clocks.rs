@@ -99,6 +99,7 @@ fn lacks_key(op: &Op, own: bool, clause: &KeyClause, stream: &plan::Stream) -> D
         Op::Join(_) => ("join", format!("compare it: .on(a.{field} == b.{field})")),
         Op::Distinct { .. } => ("distinct", format!("compare it, too: .distinct({field}, …)")),
         Op::Sequence(_) => ("sequence", format!("add .partition_by({field})")),
+        Op::Remember(_) | Op::Reorder { .. } => ("state", format!("add .partition_by({field}) before it")),
         _ => ("window", format!("add .partition_by({field}) before it")),
     };
     if own && !matches!(op, Op::Distinct { .. }) {
@@ -193,9 +194,10 @@ impl Graph {
             Op::Process { carried, .. } => same(carried.get(column as usize)),
             Op::Input(_) | Op::Timer { .. } | Op::Late { .. } => None,
             Op::Table(_) | Op::View(_) | Op::Changes(_) => None,
-            Op::Lookup(_) | Op::Enrich(_) => Some(vec![(first, of.op.passed_column(column)?)]),
+            Op::Lookup(_) | Op::Enrich(_) | Op::Remember(_) => Some(vec![(first, of.op.passed_column(column)?)]),
             Op::Filter(_)
             | Op::Retype(_)
+            | Op::Reorder { .. }
             | Op::Window { .. }
             | Op::ReleasedFilter(_)
             | Op::Distinct { .. }
@@ -229,7 +231,8 @@ fn key_of_match(sequence: &Sequence, item: &Expr) -> Option<usize> {
         }
         _ => return None,
     };
-    let mut events = sequence.alternatives.iter().flatten().flat_map(events).filter(|event| event.slot == slot);
+    let mut events =
+        sequence.alternatives.iter().flatten().flat_map(Element::events).filter(|event| event.slot == slot);
     let first = events.next()?;
     let is_key = |event: &SequenceEvent, key: usize| {
         let column = event.columns.get(column as usize).copied().flatten().map(Expr::Column);
@@ -237,13 +240,6 @@ fn key_of_match(sequence: &Sequence, item: &Expr) -> Option<usize> {
     };
     let key = (0..sequence.key.len()).find(|key| is_key(first, *key))?;
     events.all(|event| is_key(event, key)).then_some(key)
-}
-
-fn events(element: &Element) -> &[SequenceEvent] {
-    match element {
-        Element::Event(event) | Element::Absence(event) => std::slice::from_ref(event),
-        Element::And(events) | Element::Or(events) => events,
-    }
 }
 
 /// The key of a join that an item of its rows is.

@@ -1,18 +1,19 @@
 //! Calls that the scope of a match knows: aggregates over a step that repeats, `prev(b)`, `event_time(alias)`.
 
+use super::aggregate_call::{BoundCall, arity, find};
 use super::match_scope::{MatchScope, PartForm, object};
 use crate::ast::{Arg, AstExpr, ExprKind, Ident};
 use crate::check::expression::{Expressions, is_function};
 use crate::check::scope::{Resolution, TypedExpr};
 use crate::diagnostic::Diagnostic;
-use crate::plan::{AggregateCall, Capture, Expr};
+use crate::plan::{AggregateFn, Capture, Expr};
 use crate::value::Type;
 
 impl MatchScope<'_> {
-    /// Parts that repeat and of which an expression reads single elements.
-    fn repeating(&self, expr: &AstExpr) -> Vec<usize> {
+    /// Parts that repeat and of which these arguments read single elements.
+    fn repeating(&self, args: &[Arg]) -> Vec<usize> {
         let mut names = Vec::new();
-        super::mentions::elements(expr, &mut names);
+        args.iter().for_each(|arg| super::mentions::elements(&arg.value, &mut names));
         let mut parts: Vec<usize> =
             names.iter().filter_map(|name| self.find(name)).filter(|part| self.part(*part).repeats).collect();
         parts.sort_unstable();
@@ -28,7 +29,7 @@ impl MatchScope<'_> {
         expressions: &mut Expressions,
     ) -> Option<Resolution> {
         let first = args.first()?;
-        let parts = self.repeating(&first.value);
+        let parts = self.repeating(args);
         let part = match (parts.as_slice(), self.over) {
             ([], _) if is_function(&name.name) => return None,
             ([], _) => {
@@ -57,16 +58,17 @@ impl MatchScope<'_> {
         if whole && args.len() == 1 {
             return Some(Resolution::Value(TypedExpr { expr: Expr::Captured(place, Capture::Count), ty: Type::Int }));
         }
-        let (function, argument) = super::aggregate::call_of(name, args, expressions)?;
-        let argument = argument.map(|argument| {
-            self.over = Some(part);
-            let typed = expressions.check(&argument, self);
-            self.over = None;
-            super::in_vain::warn_of_argument_type(function, name, &typed.ty, expressions);
-            typed
-        });
-        let ty = function.result_type(argument.as_ref().map_or(&Type::Any, |argument| &argument.ty));
-        let call = AggregateCall { function, argument: argument.map(|argument| argument.expr) };
+        let called = find(&name.name, arity(args))?;
+        if called.function == AggregateFn::TimeAvg {
+            let problem = Diagnostic::new("E0505", name.span, "time_avg needs a window");
+            expressions.report(problem.help("use it in the .aggregate of a window"));
+            return Some(Resolution::Refused);
+        }
+        let call = BoundCall::new(called, name, args, expressions)?;
+        self.over = Some(part);
+        let checked = call.check(name, self, expressions);
+        self.over = None;
+        let Some((call, ty)) = checked else { return Some(Resolution::Refused) };
         Some(Resolution::Value(TypedExpr { expr: Expr::Captured(place, Capture::Aggregate(Box::new(call))), ty }))
     }
 

@@ -29,18 +29,26 @@ impl Chain<'_, '_> {
         }
         let bound = self.expressions.bind(
             word,
-            Parameters { names: &["on", "outer"], positional: 1, required: 0, given: 0 },
+            Parameters { names: &["on", "outer", "all"], positional: 1, required: 0, given: 0 },
             args,
         );
         let flag = |value: &Value| if let Value::Bool(flag) = value { Some(*flag) } else { None };
-        let outer = bound.args[1]
-            .and_then(|arg| self.expressions.asked("outer", &arg.value, "true or false", "without quotes", flag));
+        let [outer, all] = [("outer", 1), ("all", 2)].map(|(name, index)| {
+            let given = bound.args[index].map(|arg| &arg.value);
+            given.and_then(|of| self.expressions.asked(name, of, "true or false", "without quotes", flag)) == Some(true)
+        });
         let extension =
             self.extend(vec![AddedField::row(&alias.name, 0, name, &table.shape)], Some(table.node), word.span);
         let (mut rest, refusals) = (Vec::new(), self.expressions.refusals());
         bound.args[0].iter().for_each(|on| conjuncts::split(self.condition(&on.value), &mut rest));
-        let key: Option<Vec<Expr>> =
+        let whole = rest.clone();
+        let mut key: Option<Vec<Expr>> =
             table.key.iter().map(|(part, _)| self.graph.take_key(extension, part, &mut rest)).collect();
+        let mut search = None;
+        if key.is_none() && all {
+            let (fields, values) = whole.iter().filter_map(|of| self.graph.equated_field(extension, of)).unzip();
+            (search, key, rest) = (Some(fields), Some(values), whole);
+        }
         if key.is_none() && bound.ok && self.expressions.refusals() == refusals {
             let span = bound.args[0].map_or(word.span, |on| on.value.span);
             self.expressions.report(lacks_key(&table, name, &alias.name, span));
@@ -51,7 +59,8 @@ impl Chain<'_, '_> {
         self.graph.nodes[self.record.node as usize].op = Op::Lookup(Lookup {
             key: key.unwrap_or_default(),
             residual: conjuncts::all(rest),
-            outer: outer.unwrap_or_default(),
+            search,
+            outer,
             wait: LookupWait::Load,
             columns: ColumnSources::default(),
         });
@@ -84,6 +93,15 @@ impl Chain<'_, '_> {
 impl Graph {
     /// Takes the conjunct that compares a part of the key with a value of the record; that value over the records before the lookup.
     fn take_key(&self, extension: ExtensionId, part: &Arc<str>, conjuncts: &mut Vec<Expr>) -> Option<Expr> {
+        let (place, value) = conjuncts.iter().enumerate().find_map(|(place, conjunct)| {
+            self.equated_field(extension, conjunct).filter(|(field, _)| field == part).map(|(_, value)| (place, value))
+        })?;
+        conjuncts.remove(place);
+        Some(value)
+    }
+
+    /// Returns the field of the row that a conjunct equates with a value of the record, and that value.
+    fn equated_field(&self, extension: ExtensionId, conjunct: &Expr) -> Option<(Arc<str>, Expr)> {
         let source =
             |expr: &Expr| if let Expr::Column(column) = expr { Some(self.source_of(extension, *column)) } else { None };
         let before = |expr: &Expr| {
@@ -91,14 +109,11 @@ impl Graph {
         };
         let value = |of_row: &Expr, other: &Expr| {
             let is_of_record = other.columns().into_iter().all(|column| before(&Expr::Column(column)).is_some());
-            (is_of_record && *source(of_row)? == ColumnSource::Field(0, part.clone())).then(|| other.map(&before))
+            let ColumnSource::Field(0, field) = source(of_row)? else { return None };
+            is_of_record.then(|| (field.clone(), other.map(&before)))
         };
-        let (place, value) = conjuncts.iter().enumerate().find_map(|(place, conjunct)| {
-            let (left, right) = conjuncts::equality(conjunct)?;
-            Some((place, value(left, right).or_else(|| value(right, left))?))
-        })?;
-        conjuncts.remove(place);
-        Some(value)
+        let (left, right) = conjuncts::equality(conjunct)?;
+        value(left, right).or_else(|| value(right, left))
     }
 }
 
@@ -112,7 +127,7 @@ fn lacks_key(table: &KnownTable, name: &str, alias: &str, span: Span) -> Diagnos
     }
     let equalities: Vec<String> = parts.iter().map(|part| format!("… == {alias}.{part}")).collect();
     problem.help(format!(
-        "write on: {}; to find rows by other fields, make a view with .group_by(…)",
+        "write on: {}; to get every row that satisfies another condition, add all: true",
         equalities.join(" and ")
     ))
 }

@@ -4,6 +4,7 @@
 //! Conditions of a sequence are asked here directly; what stands behind a match or row turns what it gets from here into
 //! columns of the record (see [`super::record`]).
 
+use super::aggregate_call::{arity, is_aggregate};
 use super::graph::{Graph, count};
 use super::match_shape::{MatchKind, MatchPart, MatchShape};
 use crate::ast::{Arg, AstExpr, ExprKind, Ident};
@@ -311,7 +312,7 @@ impl Scope for MatchScope<'_> {
         match &*name.name {
             "prev" if self.matched.of != MatchKind::Join => Some(self.previous(name, args, expressions)),
             "event_time" => self.time_of(name, args, expressions),
-            known if self.matched.of != MatchKind::Join && super::aggregate::is_aggregate(known, args.len()) => {
+            known if self.matched.of != MatchKind::Join && is_aggregate(known, arity(args)) => {
                 self.aggregate(name, args, expressions)
             }
             _ => None,

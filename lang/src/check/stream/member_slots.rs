@@ -16,7 +16,7 @@ pub(super) fn place(sequence: &mut Sequence, from: u32, to: u32) {
         places.read.borrow_mut().insert(*slot);
     }
     let elements = sequence.alternatives.iter_mut().flatten().flat_map(super::composite::events_of);
-    let mut events: Vec<&mut SequenceEvent> = elements.chain(&mut sequence.nots).collect();
+    let mut events: Vec<&mut SequenceEvent> = elements.chain(&mut sequence.nots).chain(&mut sequence.untils).collect();
     for event in &mut events {
         event.slot = places.of(event.slot);
         event.equalities.iter_mut().for_each(|(_, captured)| places.renumber(captured));

@@ -1,6 +1,6 @@
 //! Names that an expression mentions, whatever they stand for.
 
-use super::aggregate::is_aggregate;
+use super::aggregate_call::{arity, is_aggregate};
 use super::match_shape::MatchShape;
 use crate::ast::{AstExpr, AstOp, ExprKind, LambdaBody};
 use crate::check::expression::is_function;
@@ -14,7 +14,7 @@ pub(super) fn reads_alias(expr: &AstExpr, is_alias: &dyn Fn(&Arc<str>) -> bool) 
         found |= match &expr.kind {
             ExprKind::Member(of, _) => matches!(&of.kind, ExprKind::Name(name) if is_alias(name)),
             ExprKind::Call(function, args) if &*function.name == "event_time" => !args.is_empty(),
-            ExprKind::Call(function, args) => is_aggregate(&function.name, args.len()) && !is_function(&function.name),
+            ExprKind::Call(function, args) => is_aggregate(&function.name, arity(args)) && !is_function(&function.name),
             _ => false,
         };
     });
@@ -88,10 +88,10 @@ pub(super) fn takes_elements(expr: &AstExpr, matched: &MatchShape) -> bool {
         walk(body, &mut |part| {
             found |= match &part.kind {
                 ExprKind::Index(of, _, index) => mentions(of, &repeats) && reads_parameter(index),
-                ExprKind::Call(function, args) if is_aggregate(&function.name, args.len()) => {
+                ExprKind::Call(function, args) if is_aggregate(&function.name, arity(args)) => {
                     mentions(part, &repeats) && reads_parameter(part)
                 }
-                ExprKind::Method(_, function, args) if is_aggregate(&function.name, args.len() + 1) => {
+                ExprKind::Method(_, function, args) if is_aggregate(&function.name, arity(args) + 1) => {
                     mentions(part, &repeats) && reads_parameter(part)
                 }
                 _ => false,

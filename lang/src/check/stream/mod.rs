@@ -7,6 +7,7 @@
 //! ```
 
 mod aggregate;
+mod aggregate_call;
 mod chain;
 mod changes;
 mod composite;
@@ -36,6 +37,7 @@ mod own_alias;
 mod partition;
 mod payload;
 mod record;
+mod remember;
 mod rollups;
 mod routing;
 mod row_shape;
@@ -44,6 +46,7 @@ mod sequence;
 mod shape;
 mod simple;
 mod sources;
+mod step_clauses;
 mod steps;
 mod subscriptions;
 mod table;

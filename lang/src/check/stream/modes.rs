@@ -3,9 +3,9 @@
 
 use super::Streams;
 use super::elements::{DraftElement, ElementKind};
-use crate::ast::{Arg, AstOp, Ident, PatternDecl, Quantifier, StreamDecl};
+use crate::ast::{Arg, AstOp, Ident, PatternDecl, StreamDecl};
 use crate::diagnostic::Diagnostic;
-use crate::plan::SelectionStrategy;
+use crate::plan::{Ending, SelectionStrategy, Sequence, StepGraph};
 use crate::span::Span;
 
 /// Most open runs of a key if nothing is said.
@@ -130,25 +130,32 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     }
 
     /// W0402: a Kleene step at the end that no within ends can only mean a match for each of its elements.
-    fn end_with_each(&mut self, alternatives: &[Vec<DraftElement>], modes: &mut Modes, ast: &StreamDecl) -> bool {
+    fn end_with_each(&mut self, endings: &[(Ending, Span)], modes: &mut Modes, ast: &StreamDecl) -> bool {
         let is_said = modes.within.or(modes.each).or(modes.longest).or(modes.any).is_some();
         if is_said || super::chain::is_vague(&ast.ops) {
             return false;
         }
-        let mut last = alternatives.iter().filter_map(|list| Some((list.last()?, list.len() == 1)));
-        let Some((last, _)) = last.find(|(last, first)| last.repeats(*first)) else { return false };
-        let problem = Diagnostic::new("W0402", last.span, "nothing ends this step, so there is a match for each event");
+        let Some(&(_, last)) = endings.iter().find(|(ending, _)| *ending == Ending::Loop) else { return false };
+        let problem = Diagnostic::new("W0402", last, "nothing ends this step, so there is a match for each event");
         self.expressions
             .report(problem.help(
                 "add .each() if that is intended, or .within(5m) for a single match when the time limit expires",
             ));
-        modes.each = Some(last.span);
+        modes.each = Some(last);
         true
     }
 
     /// E0401, E0402, E0405, E0905, W0401, W0402
-    pub(super) fn check_modes(&mut self, alternatives: &[Vec<DraftElement>], modes: &mut Modes, ast: &StreamDecl) {
-        let is_each_implied = self.end_with_each(alternatives, modes, ast);
+    pub(super) fn check_modes(
+        &mut self,
+        alternatives: &[Vec<DraftElement>],
+        sequence: &Sequence,
+        modes: &mut Modes,
+        ast: &StreamDecl,
+    ) {
+        let ending = |(index, list): (usize, &Vec<DraftElement>)| Some((sequence.ending(index), list.last()?.span));
+        let endings: Vec<(Ending, Span)> = alternatives.iter().enumerate().filter_map(ending).collect();
+        let is_each_implied = self.end_with_each(&endings, modes, ast);
         let repeats =
             |list: &Vec<DraftElement>| list.iter().enumerate().any(|(index, element)| element.repeats(index == 0));
         if let (Some(each), false) = (modes.each, alternatives.iter().any(repeats)) {
@@ -161,9 +168,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
         // What there is to say of the missing within has been said.
         let mut open_ended = is_each_implied;
-        for list in alternatives {
-            let Some(last) = list.last() else { continue };
-            let trailing_absence = last.kind == ElementKind::Absence;
+        for (list, (ending, last)) in alternatives.iter().filter(|list| !list.is_empty()).zip(endings) {
+            let trailing_absence = ending == Ending::Absence;
             if let (true, Some(word)) = (trailing_absence, modes.strict.or(modes.any)) {
                 let message = "a trailing absence contradicts strict and skip_till_any";
                 self.expressions.report(Diagnostic::new("E0405", word, message).help("remove the selection strategy"));
@@ -171,13 +177,14 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             if let Some(word) = modes.any.filter(|_| list.iter().any(|element| element.kind == ElementKind::And)) {
                 self.expressions.report(Diagnostic::new("E0905", word, "AND with skip_till_any is not supported yet"));
             }
-            let optional = last.quantifier(list.len() == 1) == Some(Quantifier::Optional);
-            let kleene = last.repeats(list.len() == 1) && modes.each.is_none();
-            if modes.within.is_none()
-                && !super::chain::is_vague(&ast.ops)
-                && (trailing_absence || optional || kleene || modes.any.is_some())
-            {
-                let problem = Diagnostic::new("E0402", last.span, "needs a within: nothing else ends it");
+            let is_open = ending != Ending::Event && (ending != Ending::Loop || modes.each.is_none());
+            let (span, message) = match list[0].kind {
+                _ if is_open || modes.any.is_some() => (last, "needs a within: nothing else ends it"),
+                ElementKind::Absence => (list[0].span, "needs a within: it says for how long the event is absent"),
+                _ => continue,
+            };
+            if modes.within.is_none() && !super::chain::is_vague(&ast.ops) {
+                let problem = Diagnostic::new("E0402", span, message);
                 self.expressions.report(problem.help("add .within(5m)"));
                 open_ended = true;
             }
@@ -188,6 +195,44 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 ".within(d) frees old runs, but changes the result: matches that take longer than d are lost. \
                  To detect a change of state however long it takes, use a table and .changes()",
             ));
+        }
+    }
+
+    /// E0108, E0405, E0905 and W0405 for the clauses and groups of steps.
+    pub(super) fn check_steps(
+        &mut self,
+        alternatives: &[Vec<DraftElement>],
+        sequence: &Sequence,
+        modes: &Modes,
+        ast: &StreamDecl,
+    ) {
+        if let Some(each) = modes.each.filter(|_| modes.any.is_none() && sequence.uses(SelectionStrategy::Any)) {
+            let problem = Diagnostic::new("E0405", each, ".each contradicts .follows(\"any\")");
+            self.expressions.report(problem.help("remove one of them, and give the sequence a .within"));
+        }
+        let has_inner_groups = |of: usize| sequence.groups_of(of).count() > 0 && sequence.trailing_loop(of).is_none();
+        if let Some(each) = modes.each.filter(|_| (0..alternatives.len()).any(has_inner_groups)) {
+            let message = ".each with groups is not supported yet, unless the sequence ends with its loop";
+            self.expressions.report(Diagnostic::new("E0905", each, message));
+        }
+        for (list, elements) in alternatives.iter().zip(&sequence.alternatives) {
+            let Some((first, element)) = list.first().zip(elements.first()) else { continue };
+            let is_strict = element.events().iter().any(|of| of.rules.follows == Some(SelectionStrategy::Strict));
+            if is_strict && first.opens.is_empty() && first.kind == ElementKind::Event {
+                let problem = Diagnostic::new("W0405", first.span, "the first step has no step before it to follow");
+                self.expressions.report(problem.help("for the events of a loop, write .follows(repeats: \"strict\")"));
+            }
+        }
+        let has_clauses = sequence
+            .alternatives
+            .iter()
+            .flatten()
+            .flat_map(|of| of.events())
+            .any(|event| event.min > 1 || !event.rules.is_default());
+        let is_unrolled = (has_clauses || !sequence.groups.is_empty()) && self.expressions.refusals() == 0;
+        if is_unrolled && StepGraph::of(sequence).is_none() {
+            let problem = Diagnostic::new("E0108", ast.name.span, "this sequence has too many states");
+            self.expressions.report(problem.help("lower the counts of nested groups, or split it into two sequences"));
         }
     }
 }

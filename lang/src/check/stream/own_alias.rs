@@ -1,6 +1,6 @@
 //! W0403: in a step's condition, its own alias is the event being tested, so `v > b.v` compares a field with itself.
 
-use super::aggregate::is_aggregate;
+use super::aggregate_call::{arity, is_aggregate};
 use super::match_scope::CurrentStep;
 use super::mentions::walk_while;
 use super::time_notation::member_path;
@@ -56,8 +56,8 @@ fn own_reads(test: &AstExpr, own: &CurrentStep, expressions: &Expressions) -> Ow
                 }
             }
             // Aggregates read the captured elements, and a lambda has names of its own.
-            ExprKind::Call(function, args) => return !is_aggregate(&function.name, args.len()),
-            ExprKind::Method(_, function, args) => return !is_aggregate(&function.name, args.len() + 1),
+            ExprKind::Call(function, args) => return !is_aggregate(&function.name, arity(args)),
+            ExprKind::Method(_, function, args) => return !is_aggregate(&function.name, arity(args) + 1),
             ExprKind::Lambda(..) => return false,
             _ => member_path(expr),
         };

@@ -66,7 +66,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 replaced |= matches!(op, AstOp::EmitAs { .. });
                 continue;
             };
-            replaced |= matches!(&*word.name, "emit" | "select" | "aggregate" | "process" | "window");
+            replaced |= matches!(&*word.name, "emit" | "select" | "aggregate" | "process" | "window" | "remember");
             if &*word.name != "partition_by" {
                 continue;
             }
@@ -178,7 +178,7 @@ impl Chain<'_, '_> {
     /// The keys of a sequence, fields of its matches, are those of a window or aggregate behind it, too.
     pub(super) fn keep_sequence_keys(&mut self, op: &AstOp) {
         let AstOp::Call(word, args) = op else { return };
-        if &*word.name != "partition_by" || !(self.follows("window") || self.follows("aggregate")) {
+        if &*word.name != "partition_by" || !self.follows_keyed() {
             return;
         }
         let names = args.iter().filter_map(|arg| arg.name.clone().or_else(|| own_name(&arg.value)));

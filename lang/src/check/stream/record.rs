@@ -1,6 +1,6 @@
 //! The scope of a stream's records: fields, the names that the record goes by, the bounds of its window.
 
-use super::aggregate::is_aggregate;
+use super::aggregate_call::{arity, is_aggregate};
 use super::graph::Graph;
 use super::in_vain::warn_of_absent;
 use super::match_scope::MatchScope;
@@ -355,7 +355,7 @@ impl Scope for RecordScope<'_> {
     fn call(&mut self, name: &Ident, args: &[Arg], span: Span, expressions: &mut Expressions) -> Option<Resolution> {
         let Some(matched) = self.record.matched.as_deref() else {
             let is_replaced = expressions.declared().function(&name.name).is_some();
-            let takes_alias = is_aggregate(&name.name, args.len()) || &*name.name == "event_time";
+            let takes_alias = is_aggregate(&name.name, arity(args)) || &*name.name == "event_time";
             return if is_replaced {
                 None
             } else if self.record.lost_match && takes_alias {

@@ -13,7 +13,7 @@ const COMPENSATING_OFFSET_NS: i64 = 1_000_000_000;
 
 /// What the records of a node have to do with upstream windows.
 #[derive(Clone, Copy, Default)]
-struct Lineage<'g> {
+struct ResultLineage<'g> {
     /// Whether some of them are results of time or session windows.
     has_results: bool,
     /// An operator that turned window results into ordinary records, which keep the window's end as their time.
@@ -22,9 +22,9 @@ struct Lineage<'g> {
     corrected_by: Option<&'g Node>,
 }
 
-impl<'g> Lineage<'g> {
-    fn union(self, other: Lineage<'g>) -> Lineage<'g> {
-        Lineage {
+impl<'g> ResultLineage<'g> {
+    fn union(self, other: ResultLineage<'g>) -> ResultLineage<'g> {
+        ResultLineage {
             has_results: self.has_results || other.has_results,
             unplaced_by: self.unplaced_by.or(other.unplaced_by),
             corrected_by: self.corrected_by.or(other.corrected_by),
@@ -32,22 +32,22 @@ impl<'g> Lineage<'g> {
     }
 
     /// Returns the lineage of a node's output, given that of its input.
-    fn through(self, node: &'g Node) -> Lineage<'g> {
+    fn through(self, node: &'g Node) -> ResultLineage<'g> {
         let replaces = aggregate_of(&node.op).is_some() || matches!(node.op, Op::Table(_));
         let inherited = self.corrected_by.filter(|window| !replaces || window.stream == node.stream);
         let repeats = matches!(&node.op, Op::Window { allowed_lateness: 1.., aggregate, releases_again, .. }
             if aggregate.is_some() || *releases_again);
         let corrected_by = inherited.or(repeats.then_some(node));
         match &node.op {
-            op if op.produces_window_results() => Lineage { has_results: true, unplaced_by: None, corrected_by },
+            op if op.produces_window_results() => ResultLineage { has_results: true, unplaced_by: None, corrected_by },
             // These give their records a time of their own, or pass on records that no time window may read.
-            Op::Late { .. } => Lineage::default(),
-            Op::Changes(changes) if changes.every.is_some() => Lineage::default(),
+            Op::Late { .. } => ResultLineage::default(),
+            Op::Changes(changes) if changes.every.is_some() => ResultLineage::default(),
             _ if node.placing_inputs().is_empty() => {
                 let unplaced_by = self.unplaced_by.or(self.has_results.then_some(node));
-                Lineage { has_results: false, unplaced_by, corrected_by }
+                ResultLineage { has_results: false, unplaced_by, corrected_by }
             }
-            _ => Lineage { corrected_by, ..self },
+            _ => ResultLineage { corrected_by, ..self },
         }
     }
 }
@@ -58,7 +58,7 @@ pub(super) fn warn(graph: &Graph, streams: &[Stream], key_clocks: &[KeyClock], e
         return;
     }
     let name = |node: &Node| &*streams[node.stream as usize].name;
-    let mut lineages: Vec<Lineage> = Vec::with_capacity(graph.nodes.len());
+    let mut lineages: Vec<ResultLineage> = Vec::with_capacity(graph.nodes.len());
     for node in &graph.nodes {
         let input = graph.input_lineage(node, &lineages);
         if let Some(window) = input.corrected_by.filter(|window| window.stream != node.stream)
@@ -77,12 +77,15 @@ pub(super) fn warn(graph: &Graph, streams: &[Stream], key_clocks: &[KeyClock], e
 }
 
 impl Graph {
-    fn input_lineage<'g>(&self, node: &Node, lineages: &[Lineage<'g>]) -> Lineage<'g> {
+    fn input_lineage<'g>(&self, node: &Node, lineages: &[ResultLineage<'g>]) -> ResultLineage<'g> {
         let of_port = |(port, input): (u32, &NodeId)| {
             let lineage = lineages[*input as usize];
-            Lineage { corrected_by: lineage.corrected_by.filter(|_| !self.filters_revisions(node, port)), ..lineage }
+            ResultLineage {
+                corrected_by: lineage.corrected_by.filter(|_| !self.filters_revisions(node, port)),
+                ..lineage
+            }
         };
-        (0..).zip(node.record_inputs()).map(of_port).fold(Lineage::default(), Lineage::union)
+        (0..).zip(node.record_inputs()).map(of_port).fold(ResultLineage::default(), ResultLineage::union)
     }
 
     /// Returns whether a node selects the records of an input by `_revision`.
@@ -153,6 +156,7 @@ fn stays_shifted(window: &Node, operator: &Node, stream: &str) -> Diagnostic {
     let what = match operator.op {
         Op::Join(_) => "join",
         Op::Sequence(_) => "sequence",
+        Op::Window { window: Window::WhileSame { .. }, .. } => "while_same window",
         Op::Window { .. } => "count window",
         Op::AggregateRunning { .. } => "running aggregate",
         _ => "table",

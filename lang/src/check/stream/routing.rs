@@ -1,6 +1,8 @@
 //! Which streams read which: their order, and circles.
 
-use crate::ast::{AstOp, ExprKind, PatternExpr, PatternExprKind, SequenceStep, StepTarget, StreamDecl, StreamSource};
+use crate::ast::{
+    AstOp, ExprKind, PatternExpr, PatternExprKind, SequenceStep, StepClause, StepTarget, StreamDecl, StreamSource,
+};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -35,6 +37,11 @@ fn of_step<'s>(step: &'s SequenceStep, names: &mut Vec<&'s Arc<str>>) {
     match &step.target {
         StepTarget::Name(name) => names.push(&name.name),
         StepTarget::Group(group) => of_pattern(group, names),
+    }
+    for clause in &step.clauses {
+        if let StepClause::Until(_, end) = clause {
+            of_step(end, names);
+        }
     }
 }
 

@@ -97,6 +97,7 @@ fn time_source(graph: &Graph, table: NodeId) -> Option<&Input> {
         match &node.op {
             Op::Input(input) => return graph.inputs.get(*input as usize),
             Op::Filter(_) | Op::Project { .. } | Op::Retype(_) | Op::Emit | Op::Lookup(_) | Op::Enrich(_) => {}
+            Op::Remember(_) | Op::Reorder { .. } => {}
             _ => return None,
         }
     }

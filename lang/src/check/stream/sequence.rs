@@ -18,7 +18,7 @@ use super::shape::RecordShape;
 use crate::ast::{AstOp, ExprKind, Ident, PatternDecl, StepTarget, StreamDecl, StreamSource};
 use crate::check::expression::Parameters;
 use crate::diagnostic::Diagnostic;
-use crate::plan::{ClockTerm, InputId, MatchSkip, NodeId, Op, Sequence, StreamId};
+use crate::plan::{ClockTerm, InputId, MatchSkip, NodeId, Op, Sequence, SequenceEvent, StepGroup, StreamId};
 use indexmap::IndexMap;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -59,6 +59,8 @@ pub(super) struct DraftSequence {
     clock: IndexMap<Option<InputId>, i64>,
     /// The parts of a match.
     pub matched: MatchShape,
+    pub groups: Vec<StepGroup>,
+    pub untils: Vec<SequenceEvent>,
 }
 
 impl DraftSequence {
@@ -73,6 +75,8 @@ impl DraftSequence {
             patterns: HashSet::new(),
             clock: IndexMap::new(),
             matched: MatchShape::new(composite, MatchKind::Sequence, event),
+            groups: Vec::new(),
+            untils: Vec::new(),
         }
     }
 
@@ -153,7 +157,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let StreamSource::Step(step) = &ast.source else { return None };
         let StepTarget::Name(name) = &step.target else { return None };
         let pattern = self.expressions.declared().pattern(&name.name)?;
-        if step.alias.is_some() || !step.conditions.is_empty() || step.quantifier.is_some() || has_arrow(ast) {
+        let has_suffix = step.alias.is_some() || !step.conditions.is_empty() || !step.clauses.is_empty();
+        if has_suffix || step.quantifier.is_some() || has_arrow(ast) {
             self.named_as_step(name);
         }
         Some(pattern)
@@ -174,13 +179,14 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let event = ast.name.name.clone();
         let mut draft = DraftSequence::new(self.graph.composite(), stream, event.clone());
         let alternatives = self.steps(&elements, &mut draft);
-        self.check_modes(&elements.alternatives, &mut modes, ast);
         let nots = self.negations(ast, &elements, &mut draft);
         let key = self.sequence_keys(ast, pattern, &mut draft);
         let clock = draft.clock();
-        let sequence = Sequence {
+        let mut sequence = Sequence {
             alternatives,
             nots,
+            groups: std::mem::take(&mut draft.groups),
+            untils: std::mem::take(&mut draft.untils),
             slots: Vec::new(),
             key,
             within: modes.bound,
@@ -191,6 +197,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             items: Vec::new(),
             whole: false,
         };
+        self.check_modes(&elements.alternatives, &sequence, &mut modes, ast);
+        sequence.each = modes.is_each();
+        self.check_steps(&elements.alternatives, &sequence, &modes, ast);
         let inputs = draft.inputs.iter().map(|input| input.node).collect();
         let matched = Arc::new(draft.matched);
         let op = Op::Sequence(Box::new(sequence));

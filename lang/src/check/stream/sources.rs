@@ -57,6 +57,7 @@ pub(super) fn is_plain(step: &SequenceStep) -> bool {
         && !step.all
         && step.quantifier.is_none()
         && step.monotone.is_empty()
+        && step.clauses.is_empty()
         && step.within.is_none()
 }
 

@@ -5,14 +5,15 @@ use super::conjuncts;
 use super::elements::{DraftElement, DraftElements, DraftMember, ElementKind};
 use super::match_scope::{CurrentStep, MatchScope};
 use super::match_shape::{MatchKind, MatchPart, MatchShape};
+use super::mentions::reads_alias;
 use super::own_alias::warn_of_self_comparison;
 use super::sequence::DraftSequence;
 use super::shape::RecordShape;
-use crate::ast::{AstOp, Ident, PatternExpr, PatternExprKind, Quantifier, SequenceStep, StepTarget, StreamDecl};
+use crate::ast::{AstOp, Ident, PatternExpr, PatternExprKind, SequenceStep, StepTarget, StreamDecl};
 use crate::check::suggestion::did_you_mean;
 use crate::diagnostic::Diagnostic;
 use crate::limits::AND_MEMBERS;
-use crate::plan::{self, Expr, MemberSlot, Note, SequenceEvent};
+use crate::plan::{self, Expr, MemberSlot, Note, SequenceEvent, StepGroup, StepRules};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -59,13 +60,46 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 *types.entry(&member.name.name).or_default() += 1;
             }
             let mut seen = MatchShape::new(draft.composite, MatchKind::Sequence, draft.matched.event.clone());
-            let elements = list
-                .iter()
-                .enumerate()
-                .map(|(index, element)| self.element(element, index == 0, &types, &mut seen, draft));
-            alternatives.push(elements.collect());
+            let (mut elements, first_group) = (Vec::new(), draft.groups.len());
+            for (index, element) in list.iter().enumerate() {
+                elements.push(self.element(element, index == 0, &types, &mut seen, draft));
+                self.end_groups(alternatives.len(), (&list[..=index], &mut elements[index]), &seen, draft);
+            }
+            // They were added from the inside out.
+            draft.groups[first_group..].reverse();
+            draft.groups[first_group..].sort_by_key(|group| group.elements.start);
+            alternatives.push(elements);
         }
         alternatives
+    }
+
+    /// Applies the clauses of the last element of `list`, and adds the groups that end with it.
+    fn end_groups(
+        &mut self,
+        alternative: usize,
+        (list, element): (&[DraftElement<'s>], &mut plan::Element),
+        seen: &MatchShape,
+        draft: &mut DraftSequence,
+    ) {
+        let end = list.len();
+        let group = |start, min, many, rules| StepGroup { alternative, elements: start..end, min, many, rules };
+        let optional = |start| group(start, 0, false, StepRules::default());
+        if let (plan::Element::Event(event) | plan::Element::Absence(event), Some(last)) = (element, list.last()) {
+            let found = self.repetition(last.members[0].step, last.quantifier(end == 1), seen, draft);
+            (event.min, event.many, event.rules) = (found.min, found.many, found.rules);
+            draft.groups.extend(found.is_skippable.then(|| optional(end - 1)));
+        }
+        for (start, first) in list.iter().enumerate().rev() {
+            for (step, _) in first.opens.iter().rev().filter(|(_, count)| start + count == end) {
+                let found = self.repetition(step, step.quantifier.map(|(quantifier, _)| quantifier), seen, draft);
+                if list[start..].iter().all(|element| element.kind == ElementKind::Absence) {
+                    let problem = Diagnostic::new("E0403", step.span, "a group needs a step that captures an event");
+                    self.expressions.report(problem.help("write the not step without a group"));
+                }
+                draft.groups.push(group(start, found.min, found.many, found.rules));
+                draft.groups.extend(found.is_skippable.then(|| optional(start)));
+            }
+        }
     }
 
     fn element(
@@ -99,7 +133,6 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let mut events = Vec::with_capacity(taken.len());
         for (member, step) in element.members.iter().zip(&taken) {
             let mut event = self.event(member, &step.own, step.port, seen);
-            (event.min, event.many) = times(element.quantifier(first));
             event.member = step.named.as_ref().map(|part| MemberSlot { slot: part.place, columns: Vec::new() });
             events.push(event);
         }
@@ -211,6 +244,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             member: None,
             min: 1,
             many: false,
+            rules: StepRules::default(),
             filter: condition.filter,
             equalities: condition.equalities,
             condition: condition.rest,
@@ -290,16 +324,30 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
     }
 
-    /// E0403
+    /// E0403 for leading `not` steps that cannot be decided.
     fn check_first(&mut self, list: &[DraftElement]) {
-        let Some(first) = list.first() else { return };
-        let what = match first.kind {
-            ElementKind::Absence => "a negation",
-            _ if matches!(first.quantifier(true), Some(Quantifier::Optional | Quantifier::Star)) => "an optional step",
-            _ => return,
-        };
-        let problem = Diagnostic::new("E0403", first.span, format!("a pattern cannot start with {what}"));
-        self.expressions.report(problem.help("begin with a required event"));
+        let (absences, rest) = list.split_at(list.iter().take_while(|of| of.kind == ElementKind::Absence).count());
+        let later: HashSet<&Arc<str>> = rest
+            .iter()
+            .flat_map(|element| element.members.iter().filter_map(|member| member.alias).chain(element.alias))
+            .map(|alias| &alias.name)
+            .collect();
+        for element in absences {
+            let members = element.members.iter();
+            let mut conditions = members.flat_map(|of| of.step.conditions.iter().chain(of.more.iter().copied()));
+            let (message, help) = if rest.is_empty() {
+                ("a pattern cannot consist of negations only", "add a required event")
+            } else if !element.opens.is_empty() {
+                ("a pattern cannot start with a negation inside a group", "put the not step before the group")
+            } else if element.members.iter().any(|of| of.within.is_some() || !of.step.clauses.is_empty()) {
+                ("a leading negation has no step before it to follow", "remove its .follows or time limit")
+            } else if conditions.any(|condition| reads_alias(condition, &|name| later.contains(name))) {
+                ("a leading negation cannot read later steps", "relate the events with .partition_by(key)")
+            } else {
+                continue;
+            };
+            self.expressions.report(Diagnostic::new("E0403", element.span, message).help(help));
+        }
     }
 
     /// E0213
@@ -348,28 +396,28 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let mut events = Vec::new();
         for op in &ast.ops {
             let AstOp::Not(_, step) = op else { continue };
-            let taken = DraftElements::of_not(step);
+            let taken = DraftElements::of_condition("not", step);
             taken.problems.into_iter().for_each(|problem| self.expressions.report(problem));
             for member in taken.alternatives.iter().flatten().flat_map(|element| &element.members) {
                 if let Some(alias) = member.alias.filter(|alias| !seen.insert(&alias.name)) {
                     self.used_twice(alias);
                 }
-                let (own, port) = self.own(member, member.alias, false, draft);
-                let own = self.with_own_names(own, u32::MAX, member);
-                events.push(self.event(member, &own, port, &draft.matched));
+                events.push(self.watched_event(member, None, draft));
             }
         }
         events
     }
-}
 
-/// How many records a quantifier takes at least, and whether there may be more.
-fn times(quantifier: Option<Quantifier>) -> (u32, bool) {
-    match quantifier {
-        None => (1, false),
-        Some(Quantifier::Plus) => (1, true),
-        Some(Quantifier::Star) => (0, true),
-        Some(Quantifier::Optional) => (0, false),
+    /// An event that is not captured. Its condition reads the steps in `seen`, or else all steps.
+    pub(super) fn watched_event(
+        &mut self,
+        member: &DraftMember<'s>,
+        seen: Option<&MatchShape>,
+        draft: &mut DraftSequence,
+    ) -> SequenceEvent {
+        let (own, port) = self.own(member, member.alias, false, draft);
+        let own = self.with_own_names(own, u32::MAX, member);
+        self.event(member, &own, port, seen.unwrap_or(&draft.matched))
     }
 }
 

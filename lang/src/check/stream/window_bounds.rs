@@ -12,6 +12,9 @@ use std::sync::Arc;
 /// Windows of one record at the most.
 const WINDOW_OVERLAP: i128 = 10_000;
 
+/// The most empty windows in a row.
+const EMPTY_WINDOWS: i64 = 1_000_000;
+
 /// What `calendar:` takes.
 const CALENDARS: [(&str, Period); 4] = [
     ("day", Period::Time { size: DAY, slide: DAY }),
@@ -28,13 +31,17 @@ impl Chain<'_, '_> {
             self.expressions.report(problem);
             return None;
         }
-        let names = ["size", "sliding", "session", "calendar", "time_zone", "offset"];
+        let names = ["size", "sliding", "session", "calendar", "time_zone", "offset", "while_same", "max", "empty"];
         let bound =
             self.expressions.bind(word, Parameters { names: &names, positional: 1, required: 0, given: 0 }, args);
         if !bound.ok {
             return None;
         }
-        let [size, slide, session, calendar, time_zone, offset] = bound.args[..] else { return None };
+        let [size, slide, session, calendar, time_zone, offset, same, max, _] = bound.args[..] else { return None };
+        if same.or(max).is_some() {
+            let others = [size, slide, calendar, time_zone, offset].iter().any(Option::is_some);
+            return self.segments(word, (session, same, max), others);
+        }
         match (size, session, calendar) {
             (Some(size), None, None) => {
                 let sized = self.sized(&size.value, slide.map(|slide| &slide.value));
@@ -69,6 +76,57 @@ impl Chain<'_, '_> {
                 None
             }
         }
+    }
+
+    /// `while_same:`, or `session:` with `max:`.
+    fn segments(
+        &mut self,
+        word: &Ident,
+        (session, same, max): (Option<&Arg>, Option<&Arg>, Option<&Arg>),
+        has_others: bool,
+    ) -> Option<Window> {
+        let max = max.map(|max| self.duration("max", &max.value));
+        match (session, same, has_others) {
+            (Some(gap), None, false) => {
+                Some(Window::LimitedSession { gap: self.duration("session", &gap.value)?, max: max?? })
+            }
+            (None, Some(same), false) => {
+                Some(Window::WhileSame { value: self.check(&same.value).expr, max: max.flatten() })
+            }
+            _ => {
+                let message = "while_same: takes only max:, and max: needs while_same: or session:";
+                let help = ".window(while_same: state, max: 1h), .window(session: 30s, max: 1h)";
+                self.expressions.report(Diagnostic::new("E0303", word.span, message).help(help));
+                None
+            }
+        }
+    }
+
+    /// The value of `empty:`, in ns.
+    pub(super) fn empty(&mut self, window: &Window, args: &[Arg]) -> Option<i64> {
+        let given = super::from::argument(args, "empty")?;
+        let empty = self.expressions.positive_duration("empty", given)?;
+        let (size, slide) = match *window {
+            Window::Time { size, slide } | Window::Calendar(Calendar { period: Period::Time { size, slide }, .. }) => {
+                (size, slide)
+            }
+            Window::Calendar(Calendar { period, .. }) => (period.length().0, period.length().0),
+            _ => {
+                let problem =
+                    Diagnostic::new("E0502", given.span, "empty requires a tumbling, sliding or calendar window");
+                self.expressions.report(problem.help("for example .window(1m, empty: 1h)"));
+                return None;
+            }
+        };
+        if empty / slide > EMPTY_WINDOWS {
+            let message = format!("empty must not span more than {EMPTY_WINDOWS} windows");
+            self.expressions.report(Diagnostic::new("E0502", given.span, message).help("shorten it"));
+        } else if empty <= size {
+            let message = "empty has no effect: a key has been silent for longer when its first empty window ends";
+            let problem = Diagnostic::new("W0514", given.span, message);
+            self.expressions.report(problem.help("make it at least twice the window's size"));
+        }
+        Some(empty)
     }
 
     fn sized(&mut self, size: &AstExpr, slide: Option<&AstExpr>) -> Option<Window> {

@@ -2,7 +2,7 @@
 
 use super::aggregate::AggregateScope;
 use super::chain::{Chain, ChainStage, Lateness, OpenWindow};
-use super::graph::column;
+use super::graph::{column, count, hidden};
 use super::items::RecordItem;
 use super::shape::RecordShape;
 use crate::ast::{Arg, ExprKind, Ident};
@@ -24,9 +24,14 @@ impl Chain<'_, '_> {
             partition.keys.clone()
         });
         let keys = keys.unwrap_or_default();
+        let key: Vec<Key> = keys.iter().map(|(key, _)| key.clone()).collect();
+        if matches!(bounds, Some(Window::WhileSame { .. } | Window::LimitedSession { .. })) {
+            self.reorder(word, &key);
+        }
         let op = Op::Window {
             window: bounds.clone().unwrap_or(Window::Count { size: 1, slide: 1 }),
-            key: keys.iter().map(|(key, _)| key.clone()).collect(),
+            key,
+            empty: bounds.as_ref().and_then(|bounds| self.empty(bounds, args)),
             aggregate: None,
             allowed_lateness: 0,
             releases_again: false,
@@ -78,7 +83,7 @@ impl Chain<'_, '_> {
             let problem = Diagnostic::new("W0501", word.span, "aggregate without window: a running result per record");
             self.expressions.report(problem.help("put .window(…) before it for one result per window"));
         }
-        let keys = self.aggregate_keys();
+        let keys = self.state_keys();
         let items = self.named_items(args, counted);
         let mut scope = AggregateScope::new(self.graph, &self.record, &keys, windowed || self.vague);
         let mut shape = RecordShape::default();
@@ -109,12 +114,52 @@ impl Chain<'_, '_> {
             calls.push(AggregateCall { function: AggregateFn::Last, argument: Some(bound) });
             columns.push((def, call));
         }
+        if self.has_empty_windows() && !calls.contains(&AggregateCall::LATEST_TIME) {
+            calls.push(AggregateCall::LATEST_TIME);
+        }
         columns.extend(self.revision(&shape));
+        let kept_keys = self.follows("remember").then(|| keys_of_results(&keys, &mut columns));
         let (columns, items): (Vec<ColumnDef>, Vec<Expr>) = columns.into_iter().unzip();
         self.add_aggregate(word, Aggregate { calls, items }, keys.into_iter().map(|(key, _)| key).collect(), columns);
+        if let Some((partition, keys)) = self.partition.as_mut().zip(kept_keys) {
+            (partition.keys, partition.behind_window) = (keys, false);
+        }
         let node = self.record.node;
         self.replace(node, shape, Some(self.ast.name.name.clone()));
         self.stage = ChainStage::Aggregated;
+    }
+
+    pub(super) fn has_empty_windows(&self) -> bool {
+        let window = self.window.as_ref().map(|window| &self.graph.nodes[window.node as usize].op);
+        matches!(window, Some(Op::Window { empty: Some(_), .. }))
+    }
+
+    /// E0505 and E0508 for `empty:`, `time_avg` and reordering, with which a result depends on earlier windows.
+    pub(super) fn check_continuity(&mut self) {
+        let Some(window) = self.window.as_ref().filter(|_| !self.vague) else { return };
+        let nodes = &self.graph.nodes[window.node as usize..];
+        let Op::Window { aggregate, empty, .. } = &nodes[0].op else { return };
+        let holds_values = nodes.iter().any(|node| match &node.op {
+            Op::Window { aggregate: Some(of), .. } | Op::AggregateReleased { aggregate: of, .. } => of.holds_values(),
+            _ => false,
+        });
+        let reorders = |late: &Lateness| matches!(self.graph.nodes[late.operator as usize].op, Op::Reorder { .. });
+        let what = match empty {
+            _ if !nodes[0].op.is_time_window() => return,
+            Some(_) => "empty:",
+            None if holds_values => "time_avg",
+            None if self.late.as_ref().is_some_and(reorders) => ".remember with out_of_order",
+            None => return,
+        };
+        if aggregate.is_none() && (empty.is_some() || holds_values) {
+            let message = format!("{what} needs an .aggregate directly after the window");
+            let help = "move other operators before the window, or filter in the function: count(where: …); \
+                        window_start and window_end cannot be used in its arguments";
+            self.expressions.report(Diagnostic::new("E0505", nodes[0].span, message).help(help));
+        } else if let Some((word, _)) = self.allowed_lateness {
+            let problem = Diagnostic::new("E0508", word, format!(".allowed_lateness cannot be combined with {what}"));
+            self.expressions.report(problem.help("raise out_of_order instead"));
+        }
     }
 
     /// Corrections of the window release its whole content.
@@ -126,7 +171,7 @@ impl Chain<'_, '_> {
     }
 
     /// The keys of the last `partition_by`, else the window's.
-    fn aggregate_keys(&mut self) -> Vec<(Key, Type)> {
+    pub(super) fn state_keys(&mut self) -> Vec<(Key, Type)> {
         let windowed = self.stage == ChainStage::Windowed;
         if let Some(partition) = self.partition.as_mut().filter(|partition| !windowed || partition.behind_window) {
             partition.used = true;
@@ -157,6 +202,18 @@ impl Chain<'_, '_> {
     }
 }
 
+/// Returns the keys of an aggregate in terms of its results. A key that an item replaces gets a hidden column.
+fn keys_of_results(keys: &[(Key, Type)], columns: &mut Vec<(ColumnDef, Expr)>) -> Vec<(Key, Type)> {
+    let of_result = |((key, ty), part): (&(Key, Type), u32)| {
+        let place = columns.iter().position(|(_, item)| *item == Expr::Key(part)).unwrap_or_else(|| {
+            columns.push((ColumnDef { hidden: true, ..column(hidden(&key.name).into(), ty.clone()) }, Expr::Key(part)));
+            columns.len() - 1
+        });
+        (Key { name: key.name.clone(), value: Expr::Column(count(place)) }, ty.clone())
+    };
+    keys.iter().zip(0..).map(of_result).collect()
+}
+
 /// Does an argument read the window's bounds or revision? Only records that a window has released have them.
 fn reads_window(aggregate: &Aggregate) -> bool {
     let found = std::cell::Cell::new(false);
@@ -173,7 +230,9 @@ fn reads_window(aggregate: &Aggregate) -> bool {
 /// `count()` is named count.
 pub(super) fn counted(arg: &Arg) -> Option<Ident> {
     match &arg.value.kind {
-        ExprKind::Call(name, args) if &*name.name == "count" && args.is_empty() => Some(name.clone()),
+        ExprKind::Call(name, args) if &*name.name == "count" && super::aggregate_call::arity(args) == 0 => {
+            Some(name.clone())
+        }
         _ => None,
     }
 }

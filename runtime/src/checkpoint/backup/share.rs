@@ -43,10 +43,14 @@ pub struct BackupShare {
 impl Backup {
     /// Takes the part that belongs to a replica.
     pub fn share(mut self, target: &RestoreTarget<'_>) -> Result<BackupShare, BackupError> {
-        let program = StatefulProgram::of(target.plan);
+        let mut program = StatefulProgram::of(target.plan);
         let stored = self.copies.values().flat_map(|copy| &copy.manifest.operators);
         let stored: BTreeMap<StableId, _> = stored.map(|operator| (operator.id, operator.clone())).collect();
-        let fit = program.fit(&stored.into_values().collect::<Vec<_>>());
+        let stored: Vec<_> = stored.into_values().collect();
+        let fit = program.fit(&stored);
+        for (node, heir) in program.heirs(&stored) {
+            program.operators.entry(node).and_modify(|operator| operator.id = stored[heir.from].id);
+        }
         let mut warnings = Vec::from_iter(self.lack());
         let key = self.partition_key(target.layout)?;
         let before = ReplicaDivision { replicas: self.copies.len(), field: key.as_deref() };

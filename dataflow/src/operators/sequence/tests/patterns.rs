@@ -38,6 +38,7 @@ pub fn event(name: char, slot: u32) -> SequenceEvent {
         member: None,
         min: 1,
         many: false,
+        rules: Default::default(),
         filter: None,
         equalities: vec![],
         condition: None,
@@ -79,6 +80,8 @@ pub fn sequence(pattern: &str) -> Sequence {
     let alternatives = pattern.split('/').map(|part| part.split_whitespace().map(&mut element).collect()).collect();
     Sequence {
         alternatives,
+        groups: vec![],
+        untils: vec![],
         nots: vec![],
         items: vec![],
         slots,

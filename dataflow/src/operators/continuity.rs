@@ -1,0 +1,157 @@
+//! What a time window knows of a key beyond the panes that have its records: that it gets results for empty windows
+//! (`empty:`), and which values `time_avg` carries into the next window.
+
+use super::accumulator::SavedAccumulator;
+use super::aggregate::{AggregateCalls, AggregateResults, GroupResult, Groups};
+use super::grid::{Grid, clamp};
+use super::key::{KeyTable, SavedKey};
+use crate::batch::Released;
+use crate::result_rank::ResultRank;
+use crate::snapshot::{EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
+use rarog_lang::plan::{Aggregate, AggregateCall};
+use rarog_lang::value::Value;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Tells these entries of a snapshot from the panes of the same keys.
+const PART: i128 = 1;
+
+/// A key as of its last result.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct ReportedKey {
+    key: Arc<[Value]>,
+    rank: ResultRank,
+    /// The end of that window.
+    end: i128,
+    /// The last end that an empty window may have.
+    last_end: i128,
+    has_values: bool,
+}
+
+pub type SavedContinuity<'s> = (SavedKey, ReportedKey, Vec<SavedAccumulator<'s>>);
+
+pub struct Continuity {
+    grid: Grid,
+    /// `empty:` in ns, and the index of [`AggregateCall::LATEST_TIME`].
+    empty: Option<(i64, usize)>,
+    table: KeyTable,
+    keys: Vec<ReportedKey>,
+    /// By slot, an empty group with only the values that are carried over.
+    held: Groups,
+    /// One group, for a window together with these values.
+    combined: Groups,
+    /// The keys by the end of their next window, if it gives a result even when it is empty.
+    due: BTreeMap<i128, Vec<usize>>,
+}
+
+impl Continuity {
+    /// Returns `None` if windows are independent of each other.
+    pub fn new(grid: &Grid, empty: Option<i64>, aggregate: &Aggregate, calls: &AggregateCalls) -> Option<Continuity> {
+        let empty = empty.zip(aggregate.calls.iter().position(|call| *call == AggregateCall::LATEST_TIME));
+        (empty.is_some() || aggregate.holds_values()).then(|| {
+            let (held, mut combined, (table, keys, due)) = (calls.groups(), calls.groups(), Default::default());
+            combined.grow(1);
+            Continuity { grid: grid.clone(), empty, table, keys, held, combined, due }
+        })
+    }
+
+    pub fn keys(&self) -> usize {
+        self.table.len()
+    }
+
+    /// The end of the next window that may be empty.
+    pub fn next(&self) -> Option<i128> {
+        self.due.first_key_value().map(|(end, _)| *end)
+    }
+
+    /// Reports a window with records of the key that `keys` has in `slot`.
+    pub fn report(
+        &mut self,
+        (keys, slot, end): (&KeyTable, usize, i128),
+        (pos, group): (u64, GroupResult),
+        (calls, results): (&AggregateCalls, &mut AggregateResults),
+    ) {
+        let slot = self.table.slot_of(keys, slot);
+        self.grow();
+        self.combined.reset(0);
+        self.combined.merge(0, &self.held, slot);
+        self.combined.merge(0, group.groups, group.slot);
+        results.push(calls, pos, &GroupResult { groups: &self.combined, slot: 0, ..group });
+        let last_end = match self.empty.map(|(empty, call)| (empty, calls.result(call, &self.combined, 0))) {
+            Some((empty, Value::Time(latest))) => i128::from(latest) + i128::from(empty),
+            _ => end,
+        };
+        let has_values = self.held.hold(slot, (&self.combined, 0), clamp(self.grid.start(self.grid.first_end(end))));
+        self.keys[slot] = ReportedKey { key: group.key.into(), rank: group.rank, end, last_end, has_values };
+        self.schedule(slot);
+    }
+
+    /// Reports the window with this end for the keys that had no record in it, unless it starts after `horizon`.
+    pub fn report_empty(
+        &mut self,
+        (end, horizon, pos): (i128, i64, u64),
+        calls: &AggregateCalls,
+        results: &mut AggregateResults,
+    ) {
+        let (start, time) = (self.grid.start(end), clamp(end));
+        for slot in self.due.remove(&end).unwrap_or_default() {
+            let ReportedKey { key, rank, end: reported, .. } = &mut self.keys[slot];
+            if *reported < end && start <= horizon.into() {
+                let window = Some(Released::first(clamp(start), time));
+                results.push(calls, pos, &GroupResult { key, groups: &self.held, slot, window, time, rank: *rank });
+                *reported = end;
+                self.schedule(slot);
+            }
+        }
+    }
+
+    /// Notes the key's next window, or forgets the key if nothing of it is needed any more.
+    fn schedule(&mut self, slot: usize) {
+        self.table.touch(slot);
+        let (next, key) = (self.grid.first_end(self.keys[slot].end), &mut self.keys[slot]);
+        if next <= key.last_end {
+            self.due.entry(next).or_default().push(slot);
+        } else if !key.has_values {
+            key.key = Arc::default();
+            self.table.remove(slot);
+        }
+    }
+
+    fn grow(&mut self) {
+        self.keys.resize_with(self.table.slots(), ReportedKey::default);
+        self.held.grow(self.table.slots());
+    }
+
+    /// Frees what a flood of keys has left, after a chunk of so many records.
+    pub fn give_back(&mut self, records: usize) {
+        let Some(moved) = self.table.give_back(records) else { return };
+        moved.keep(&mut self.keys);
+        self.held.give_back(&moved);
+        self.due.values_mut().for_each(|slots| *slots = slots.iter().filter_map(|slot| moved.to(*slot)).collect());
+    }
+
+    /// Writes the tombstones of a snapshot, and returns the entries that it needs.
+    pub fn take_changed(&mut self, into: &mut SnapshotWriter) -> Vec<(EntryId, SavedContinuity<'_>)> {
+        let slots = self.table.take_changed(into, Some(PART)).into_iter();
+        let saved = |slot: usize| (self.table.saved(slot), self.keys[slot].clone(), self.held.saved(slot));
+        slots.map(|slot| (self.table.id(slot).within(PART), saved(slot))).collect()
+    }
+
+    pub fn restore(
+        &mut self,
+        (key, reported, held): SavedContinuity<'_>,
+        from: &SnapshotReader<'_>,
+    ) -> Result<(), SnapshotError> {
+        let slot = self.table.restore(key);
+        self.grow();
+        self.keys[slot] = reported;
+        self.schedule(slot);
+        self.held.restore(slot, held, from)
+    }
+
+    /// See [`KeyTable::go_on_since`].
+    pub fn go_on_since(&mut self, snapshot: Option<u64>) {
+        self.table.go_on_since(snapshot);
+    }
+}

@@ -1,0 +1,105 @@
+//! A value per key, which is forgotten once the key has been silent for a time.
+//!
+//! Invariant: whether a key is still known depends only on the times that it is asked for, not on when expired keys are
+//! removed, as long as nobody asks for a time before the watermark.
+
+use super::key::{KeyColumns, KeyTable, SavedKey};
+use crate::snapshot::{EntryId, SnapshotWriter};
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+/// Tells these entries of a snapshot from others of the same keys.
+const PART: i128 = 1;
+
+/// A key, when it was last active, and its value.
+pub type SavedExpiringKey<T> = (SavedKey, i64, T);
+
+pub struct ExpiringKeys<T> {
+    table: KeyTable,
+    /// By slot, when the key was last active, and its value.
+    entries: Vec<(i64, T)>,
+    /// In ns. Without it, keys never expire.
+    ttl: Option<i64>,
+    /// For each key, a time at which it expires at the earliest, and its slot.
+    ends: BinaryHeap<Reverse<(i64, usize)>>,
+}
+
+impl<T: Default> ExpiringKeys<T> {
+    pub fn new(ttl: Option<i64>) -> ExpiringKeys<T> {
+        ExpiringKeys { table: KeyTable::default(), entries: Vec::new(), ttl, ends: BinaryHeap::new() }
+    }
+
+    pub fn len(&self) -> usize {
+        self.table.len()
+    }
+
+    /// Returns the value of a row's key, which may have expired.
+    pub fn get(&self, keys: &KeyColumns, row: usize) -> Option<&T> {
+        self.table.find(keys, row).map(|slot| &self.entries[slot].1)
+    }
+
+    /// Marks a row's key as active at `time` and returns its value, which is the default for a new or expired key.
+    #[inline]
+    pub fn touch(&mut self, keys: &KeyColumns, row: usize, time: i64) -> &mut T {
+        let (slot, is_new) = self.table.slot(keys, row);
+        if is_new {
+            self.insert(slot, time, T::default());
+        }
+        self.table.touch(slot);
+        let (active, value) = &mut self.entries[slot];
+        if self.ttl.is_some_and(|ttl| time.saturating_sub(*active) >= ttl) {
+            *value = T::default();
+        }
+        *active = time.max(*active);
+        value
+    }
+
+    fn insert(&mut self, slot: usize, active: i64, value: T) {
+        self.entries.resize_with(self.table.slots(), Default::default);
+        self.entries[slot] = (active, value);
+        self.ends.extend(self.ttl.map(|ttl| Reverse((active.saturating_add(ttl), slot))));
+    }
+
+    /// Removes the keys that have expired at the watermark `w`, after a chunk of so many records.
+    pub fn expire(&mut self, w: i64, records: usize) {
+        while let Some((ttl, &Reverse((end, slot)))) = self.ttl.zip(self.ends.peek())
+            && end <= w
+        {
+            self.ends.pop();
+            match self.entries[slot].0.saturating_add(ttl) {
+                end if end > w => self.ends.push(Reverse((end, slot))),
+                _ => {
+                    self.table.remove(slot);
+                    self.entries[slot] = Default::default();
+                }
+            }
+        }
+        if let Some(moved) = self.table.give_back(records) {
+            moved.keep(&mut self.entries);
+            let end = |Reverse((end, slot)): Reverse<(i64, usize)>| Some(Reverse((end, moved.to(slot)?)));
+            self.ends = std::mem::take(&mut self.ends).into_iter().filter_map(end).collect();
+        }
+    }
+
+    /// Returns the watermark at which a key may expire next, which is beyond all times if none ever does.
+    pub fn due(&self) -> Option<i128> {
+        (self.len() > 0).then(|| self.ends.peek().map_or(i128::MAX, |Reverse((end, _))| (*end).into()))
+    }
+
+    /// Writes the tombstones of a snapshot, and returns the entries that it needs.
+    pub fn take_changed(&mut self, into: &mut SnapshotWriter) -> Vec<(EntryId, SavedExpiringKey<&T>)> {
+        let slots = self.table.take_changed(into, Some(PART)).into_iter();
+        let saved = |slot: usize| (self.table.saved(slot), self.entries[slot].0, &self.entries[slot].1);
+        slots.map(|slot| (self.table.id(slot).within(PART), saved(slot))).collect()
+    }
+
+    pub fn restore(&mut self, (key, active, value): SavedExpiringKey<T>) {
+        let slot = self.table.restore(key);
+        self.insert(slot, active, value);
+    }
+
+    /// See [`KeyTable::go_on_since`].
+    pub fn go_on_since(&mut self, snapshot: Option<u64>) {
+        self.table.go_on_since(snapshot);
+    }
+}

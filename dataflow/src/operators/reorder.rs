@@ -1,0 +1,94 @@
+//! Sorts records by event time: each waits until the watermark reaches its time, and one behind the watermark is late.
+
+use super::key::KeyEvaluator;
+use super::waiting_records::WaitingRecords;
+use super::window_rows::{ColumnAlignment, held_columns};
+use super::{Operator, OperatorContext};
+use crate::batch::{Chunk, Rows, phase};
+use crate::clock::{Progress, Watermark, WatermarkSpan};
+use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use rarog_lang::plan::Key;
+use std::sync::Arc;
+
+pub struct Reorder {
+    keys: KeyEvaluator,
+    is_keyed: bool,
+    waiting: WaitingRecords<u64>,
+    watermark: Watermark,
+}
+
+impl Reorder {
+    pub fn new(key: &[Key], context: &OperatorContext) -> Reorder {
+        let (keys, is_keyed) = (KeyEvaluator::new(key, context), !key.is_empty());
+        Reorder { keys, is_keyed, waiting: WaitingRecords::default(), watermark: context.watermark() }
+    }
+
+    fn hold(&mut self, chunk: &Chunk, rows: &Rows, progress: &Progress, context: &OperatorContext) {
+        let keys = self.keys.of(rows);
+        let mut first_of_record = 0;
+        for row in 0..rows.len() {
+            let index = rows.pos[row] >> phase::BITS;
+            if rows.pos[first_of_record] >> phase::BITS != index {
+                first_of_record = row;
+            }
+            if rows.time[row] < progress.before(index as usize) {
+                context.late(0, rows, row);
+                continue;
+            }
+            // Only the rows of keyed operators are numbered. The others are all here.
+            let number = match &rows.numbers {
+                _ if !self.is_keyed => (row - first_of_record) as u64,
+                numbers => numbers.as_ref().map_or(0, |numbers| numbers[row].into()),
+            };
+            self.waiting.hold(rows, row, keys.hashes[row], (Some(chunk.order()), index << 32 | number));
+        }
+    }
+}
+
+impl Operator for Reorder {
+    fn state_version(&self) -> Option<u32> {
+        Some(1)
+    }
+
+    fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
+        into.common(&(self.watermark.saved(), held_columns(context.input_layout(0))));
+        self.waiting.save(into);
+    }
+
+    fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
+        let ((watermark, columns), layout) = (from.common()?, context.input_layout(0));
+        self.watermark.restore(watermark);
+        self.waiting.restore(from, &ColumnAlignment::new(&columns, layout), columns == held_columns(layout))
+    }
+
+    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+        let progress = self.watermark.over(chunk);
+        if let Some(rows) = ports.pop().flatten() {
+            self.hold(chunk, &rows, &progress, context);
+        }
+        let w = progress.last();
+        let released = self.waiting.release(context.input_layout(0).columns.len(), |(time, order, tie)| {
+            // The watermark may have been at a record's time before it arrived.
+            let own = if order == chunk.order() { tie >> 32 } else { 0 };
+            (time <= w).then(|| own.max(progress.reaches(time) as u64) << phase::BITS | phase::FIRED)
+        });
+        self.watermark.pass(chunk);
+        released.map(Rows::sorted)
+    }
+
+    fn open(&self) -> u64 {
+        self.waiting.count() as u64
+    }
+
+    fn due(&mut self) -> Option<i128> {
+        self.waiting.first().map(i128::from)
+    }
+
+    fn rewind(&mut self, watermark: i64) {
+        self.watermark.rewind(watermark);
+    }
+
+    fn step_back(&mut self, span: WatermarkSpan) {
+        self.watermark.step_back(span);
+    }
+}

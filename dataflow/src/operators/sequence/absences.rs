@@ -1,0 +1,47 @@
+//! Leading `not` steps: a match counts only if no such event of its key came within the time limit before its last event.
+//!
+//! A match can be emitted long after its last event, so each capture that comes too soon is marked in the run.
+
+use super::buffer::NONE;
+use super::engine::{IncomingRecord, SequenceEngine};
+
+/// By alternative, the time of the latest event that matched one of its leading `not` steps.
+pub type LatestAbsences = Vec<Option<i64>>;
+
+impl SequenceEngine {
+    /// Remembers the record for the alternatives whose leading `not` it matches.
+    pub(super) fn note_absences(&mut self, incoming: &IncomingRecord) {
+        let alternatives = &incoming.automaton.alternatives;
+        for (index, alternative) in alternatives.iter().enumerate() {
+            if alternative.absences.iter().any(|taker| self.takes(*taker, None, incoming))
+                && let Some(absences) = &mut self.absences
+            {
+                let latest = absences.touch(&incoming.batch.keys, incoming.row, incoming.time());
+                latest.resize(alternatives.len(), None);
+                latest[index] = Some(incoming.time());
+            }
+        }
+    }
+
+    /// Marks the record that a run has just captured, if a match must not end with it.
+    pub(super) fn mark_if_too_soon(&mut self, run: u32, slot: usize, incoming: &IncomingRecord) {
+        let alternative = incoming.automaton.states[self.store.runs.get(run).state as usize].alternative;
+        let latest =
+            self.absences.as_ref().and_then(|of| *of.get(&incoming.batch.keys, incoming.row)?.get(alternative)?);
+        if latest
+            .zip(incoming.automaton.within)
+            .is_some_and(|(at, within)| incoming.time().saturating_sub(at) <= within)
+        {
+            self.store.mark(run, slot, incoming, self.event);
+        }
+    }
+
+    pub(super) fn ends_too_soon(&self, run: u32) -> bool {
+        let Some(slot) = self.automaton.absence_slot else { return false };
+        let (buffer, chains) = (&self.store.buffer, self.store.runs.chains(run));
+        let last = (0..self.automaton.slots).filter_map(|slot| buffer.event(slot, chains[slot].last)).max();
+        let previous = |node: &u32| (*node != NONE).then(|| buffer.previous(slot, *node));
+        let mut marked = std::iter::successors(Some(chains[slot].last), previous).map(|node| buffer.event(slot, node));
+        marked.find(|event| *event <= last) == Some(last)
+    }
+}

@@ -1,0 +1,62 @@
+//! Iterations of groups. A run that leaves a group in the middle of an iteration gives up the records of that iteration.
+//!
+//! Each group has a slot of its own with the first record of its latest iteration. Everything from that record on belongs
+//! to the iteration.
+
+use super::buffer::{CaptureChain, NONE};
+use super::engine::{IncomingRecord, SequenceEngine};
+
+impl SequenceEngine {
+    /// Records that the record begins an iteration of a group.
+    pub(super) fn begin_iteration(&mut self, run: u32, group: usize, incoming: &IncomingRecord) {
+        let slot = self.automaton.slots + group;
+        self.store.cut(run, slot, CaptureChain::EMPTY);
+        self.store.mark(run, slot, incoming, self.event);
+    }
+
+    /// Returns the run's chains and the time of its last record without the group's latest iteration.
+    fn before_iteration(&self, run: u32, group: usize) -> (Vec<CaptureChain>, i64) {
+        let (buffer, chains, slots) = (&self.store.buffer, self.store.runs.chains(run), self.automaton.slots);
+        let first = buffer.event(slots + group, chains[slots + group].last);
+        let before = |slot: usize| {
+            let mut last = chains[slot].last;
+            while last != NONE && buffer.event(slot, last) >= first {
+                last = buffer.previous(slot, last);
+            }
+            if last == NONE { CaptureChain::EMPTY } else { CaptureChain { last, ..chains[slot] } }
+        };
+        let kept: Vec<CaptureChain> = (0..slots).map(before).collect();
+        let latest = kept.iter().enumerate().filter_map(|(slot, chain)| buffer.time(slot, chain.last)).max();
+        (kept, latest.unwrap_or(self.store.runs.get(run).start))
+    }
+
+    pub(super) fn drop_iteration(&mut self, run: u32, group: usize) {
+        let (kept, latest) = self.before_iteration(run, group);
+        kept.into_iter().enumerate().for_each(|(slot, chain)| self.store.cut(run, slot, chain));
+        let at = self.store.runs.get_mut(run);
+        (at.last, at.filled) = (latest, 0);
+    }
+
+    /// Returns whether a taker would take the record if the run dropped the group's latest iteration.
+    #[cold]
+    pub(super) fn takes_without(
+        &mut self,
+        (taker, group): (usize, usize),
+        run: u32,
+        incoming: &IncomingRecord,
+    ) -> bool {
+        if !incoming.passes(&incoming.automaton.takers[taker]) {
+            return false;
+        }
+        let (mut chains, mut last) = self.before_iteration(run, group);
+        let mut swap = |engine: &mut SequenceEngine| {
+            let runs = &mut engine.store.runs;
+            chains.iter_mut().enumerate().for_each(|(slot, chain)| std::mem::swap(runs.chain_mut(run, slot), chain));
+            std::mem::swap(&mut runs.get_mut(run).last, &mut last);
+        };
+        swap(self);
+        let takes = self.takes(taker, Some(run), incoming);
+        swap(self);
+        takes
+    }
+}

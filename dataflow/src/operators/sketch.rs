@@ -1,0 +1,109 @@
+//! `approx_count_distinct`: a HyperLogLog sketch that is exact while it is small.
+//!
+//! Invariant: the estimate depends only on the set of values, not on their order or on how sketches were merged.
+
+use serde::{Deserialize, Serialize};
+
+/// 2^14 registers give a standard error of 0.8 %.
+const INDEX_BITS: u32 = 14;
+const REGISTERS: usize = 1 << INDEX_BITS;
+/// The largest value of a register.
+const MAX_RANK: usize = (64 - INDEX_BITS + 1) as usize;
+/// So many hashes take as much memory as the registers.
+const EXACT_VALUES: usize = REGISTERS / 8;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Sketch {
+    /// Ascending. Empty once there are registers.
+    hashes: Vec<u64>,
+    registers: Vec<u8>,
+    /// How many registers have each value, so that an estimate does not read them all.
+    histogram: Vec<u32>,
+}
+
+impl Sketch {
+    /// Adds the hash of a key.
+    pub fn add(&mut self, hash: u64) {
+        // The finalizer of SplitMix64: the bits of key hashes are not independent enough.
+        let hash = (hash ^ hash >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        let hash = (hash ^ hash >> 27).wrapping_mul(0x94D0_49BB_1331_11EB);
+        self.insert(hash ^ hash >> 31);
+    }
+
+    fn insert(&mut self, hash: u64) {
+        if !self.registers.is_empty() {
+            let rank = (hash << INDEX_BITS).leading_zeros().min(64 - INDEX_BITS) + 1;
+            self.raise((hash >> (64 - INDEX_BITS)) as usize, rank as u8);
+        } else if let Err(place) = self.hashes.binary_search(&hash) {
+            self.hashes.insert(place, hash);
+            if self.hashes.len() > EXACT_VALUES {
+                self.use_registers();
+            }
+        }
+    }
+
+    fn use_registers(&mut self) {
+        (self.registers, self.histogram) = (vec![0; REGISTERS], vec![0; MAX_RANK + 1]);
+        self.histogram[0] = REGISTERS as u32;
+        std::mem::take(&mut self.hashes).into_iter().for_each(|hash| self.insert(hash));
+    }
+
+    fn raise(&mut self, register: usize, rank: u8) {
+        if rank > self.registers[register] {
+            self.histogram[usize::from(std::mem::replace(&mut self.registers[register], rank))] -= 1;
+            self.histogram[usize::from(rank)] += 1;
+        }
+    }
+
+    pub fn merge(&mut self, other: &Sketch) {
+        if self.registers.is_empty() && !other.registers.is_empty() {
+            self.use_registers();
+        }
+        other.hashes.iter().for_each(|hash| self.insert(*hash));
+        other.registers.iter().enumerate().for_each(|(register, rank)| self.raise(register, *rank));
+    }
+
+    /// The improved raw estimator of Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017), without
+    /// its correction for counts near 2^64.
+    pub fn estimate(&self) -> i64 {
+        let Some((&unused, used)) = self.histogram.split_first() else { return self.hashes.len() as i64 };
+        let registers = REGISTERS as f64;
+        let powers = std::iter::successors(Some((f64::from(unused) / registers, 0.5)), |(x, y)| Some((x * x, y * 2.0)));
+        let sigma: f64 = powers.take(32).map(|(x, y)| x * f64::max(y, 1.0)).sum();
+        let sum = used.iter().rev().fold(0.0, |sum, count| (sum + f64::from(*count)) * 0.5) + registers * sigma;
+        (registers * registers / (2.0 * std::f64::consts::LN_2 * sum)).round() as i64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::key_hash::hash_value;
+    use rarog_lang::value::Value;
+
+    fn sketch(values: impl Iterator<Item = Value>) -> Sketch {
+        let mut sketch = Sketch::default();
+        values.for_each(|value| sketch.add(hash_value(&value)));
+        sketch
+    }
+
+    #[test]
+    fn estimate_is_exact_for_small_sets_and_within_three_percent_beyond() {
+        assert_eq!(sketch((0..4096).map(|int| Value::Int(int % 2048))).estimate(), 2048);
+        for count in [2049, 5_000, 16_000, 40_000, 100_000, 400_000] {
+            for value in [Value::Int, |int| Value::Str(format!("user-{int}").into())] {
+                let estimate = sketch((0..count).map(value)).estimate();
+                assert!((estimate - count).abs() * 100 <= 3 * count, "{estimate} for {count}");
+            }
+        }
+    }
+
+    #[test]
+    fn merged_sketches_estimate_their_union() {
+        for (first, second) in [(100, 100), (1500, 1500), (100, 9000), (9000, 100), (9000, 9000)] {
+            let mut merged = sketch((0..first).map(Value::Int));
+            merged.merge(&sketch((first - 50..first + second).map(Value::Int)));
+            assert_eq!(merged.estimate(), sketch((0..first + second).rev().map(Value::Int)).estimate());
+        }
+    }
+}

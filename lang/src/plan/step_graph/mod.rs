@@ -1,0 +1,228 @@
+//! The states of the runs of a sequence. Counts and iterations are unrolled, so a run stores only its state's number.
+//!
+//! ```text
+//! A -> B? -> not X -> C      state     guards   candidates   accepting
+//!                            after A   X        C, B         no
+//!                            after B   X        C            no
+//! ```
+//! Invariant: checkpoints hold state numbers, so the numbering must not change. Each position of an alternative has two
+//! fixed numbers, before and after its first capture. All other states follow in the order of their discovery.
+
+mod scan;
+
+use super::{Element, SelectionStrategy, Sequence};
+use scan::{PlaceScan, RunPlace, StepMove, StepToken, StepTokens};
+use std::collections::{HashMap, VecDeque};
+
+/// The most states and transitions that counts, groups and contiguity may add.
+const MAX_SIZE: usize = 100_000;
+
+#[derive(Debug, Default)]
+pub struct StepGraph {
+    pub states: Vec<StepState>,
+    /// For each alternative, the state before the first capture. Its candidates are in source order.
+    pub starts: Vec<u32>,
+}
+
+/// Elements are indices into the state's alternative, and groups are indices into [`Sequence::groups`].
+#[derive(Clone, Debug, Default)]
+pub struct StepState {
+    pub alternative: usize,
+    /// The element at which a run stands. `None` if no run can wait in this state.
+    pub element: Option<usize>,
+    /// The absences that end a run.
+    pub guards: Vec<usize>,
+    /// The events that change the state without being captured. They are tried again in the new state.
+    pub switches: Vec<(StateTrigger, u32)>,
+    /// In the order in which they are tried.
+    pub candidates: Vec<StepCandidate>,
+    /// The state after an event that the run does not capture, if that is another one.
+    pub on_skip: Option<u32>,
+    /// Whether a run ends as soon as it gets here.
+    pub is_final: bool,
+    /// Whether a run that ends here without capturing an event emits a match.
+    pub reports: bool,
+    /// The group whose unfinished iteration is not part of that match.
+    pub drops: Option<usize>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StateTrigger {
+    /// An index into [`Sequence::untils`].
+    Until(u32),
+    Absence(usize),
+}
+
+#[derive(Clone, Debug)]
+pub struct StepCandidate {
+    pub element: usize,
+    /// `None` if the capture completes the run.
+    pub next: Option<u32>,
+    /// For an AND, the state while members are missing.
+    pub unfinished: Option<u32>,
+    /// Whether a copy of the run captures the event.
+    pub forks: bool,
+    pub is_greedy: bool,
+    /// Whether the run emits a match and goes on.
+    pub emits: bool,
+    /// The groups in which it begins an iteration.
+    pub opens: Vec<usize>,
+    /// The group whose unfinished iteration is dropped first.
+    pub drops: Option<usize>,
+    /// For a first step, the events of [`Sequence::untils`] that it does not start with.
+    pub unless: Vec<u32>,
+}
+
+impl StepGraph {
+    /// Returns `None` if the graph would be too large.
+    pub fn of(sequence: &Sequence) -> Option<StepGraph> {
+        let alternatives: Vec<_> = (0..sequence.alternatives.len()).map(|of| StepTokens::new(sequence, of)).collect();
+        let mut graph = StepGraph::default();
+        graph.states.resize(alternatives.iter().map(|of| 2 * of.tokens.len()).sum(), StepState::default());
+        let (mut base, mut size) = (0, 0);
+        for (alternative, tokens) in alternatives.iter().enumerate() {
+            let (known, captured, unvisited) = Default::default();
+            let mut builder = GraphBuilder { graph: &mut graph, tokens, alternative, base, known, captured, unvisited };
+            builder.start();
+            while let Some((state, place)) = builder.unvisited.pop_front() {
+                let found = builder.state(&place);
+                if state as usize >= base + 2 * tokens.tokens.len() && !found.is_final {
+                    size += 1 + found.candidates.len() + found.switches.len();
+                }
+                builder.graph.states[state as usize] = found;
+                if size > MAX_SIZE {
+                    return None;
+                }
+            }
+            base += 2 * tokens.tokens.len();
+        }
+        Some(graph)
+    }
+}
+
+struct GraphBuilder<'b> {
+    graph: &'b mut StepGraph,
+    tokens: &'b StepTokens<'b>,
+    alternative: usize,
+    /// The first of the alternative's fixed state numbers.
+    base: usize,
+    known: HashMap<RunPlace, u32>,
+    /// The results of [`GraphBuilder::after`].
+    captured: HashMap<RunPlace, (Option<u32>, bool)>,
+    unvisited: VecDeque<(u32, RunPlace)>,
+}
+
+impl GraphBuilder<'_> {
+    fn number(&mut self, place: RunPlace) -> u32 {
+        if let Some(state) = self.known.get(&place) {
+            return *state;
+        }
+        let is_fixed = place.count <= 1 && place.iterations.is_empty() && place.closed.is_empty() && !place.has_skipped;
+        let state = if is_fixed {
+            self.base + 2 * place.token + place.count as usize
+        } else {
+            self.graph.states.push(StepState::default());
+            self.graph.states.len() - 1
+        } as u32;
+        self.known.insert(place.clone(), state);
+        self.unvisited.push_back((state, place));
+        state
+    }
+
+    fn start(&mut self) {
+        let place = RunPlace { token: self.tokens.sequence.leading_absences(self.alternative), ..RunPlace::default() };
+        let mut moves = self.tokens.scan(&place).moves;
+        moves.sort_by_key(|step| step.token);
+        let mut candidates = Vec::new();
+        for mut step in moves {
+            // The steps after an optional group start runs of their own.
+            step.iterations.iter_mut().for_each(|iteration| iteration.is_optional = false);
+            let loops = step.opens.iter().chain([&step.token]);
+            let unless = loops.flat_map(|token| &self.tokens.bounds(*token).2.until).copied().collect();
+            candidates.push(StepCandidate { forks: false, unless, ..self.candidate(&place, step) });
+        }
+        self.graph.starts.push(self.base as u32);
+        self.graph.states[self.base] = StepState { alternative: self.alternative, candidates, ..StepState::default() };
+    }
+
+    fn state(&mut self, place: &RunPlace) -> StepState {
+        let (tokens, sequence) = (self.tokens, self.tokens.sequence);
+        let scan = tokens.scan(place);
+        let emits_at_once = sequence.each && sequence.trailing_loop(self.alternative).is_some()
+            || sequence.mode == SelectionStrategy::Any && scan.only_forks();
+        let state = StepState {
+            alternative: self.alternative,
+            is_final: scan.is_final(),
+            reports: scan.is_accepting && !place.is_reported && !emits_at_once,
+            drops: scan.drops.map(|open| tokens.index(open)),
+            ..StepState::default()
+        };
+        if state.is_final {
+            return state;
+        }
+        let is_element = |token: &&StepToken| matches!(token, StepToken::Element(_));
+        StepState {
+            element: Some(tokens.tokens[..place.token].iter().filter(is_element).count()),
+            switches: self.switches(place, &scan),
+            on_skip: scan.has_strict.then(|| self.number(RunPlace { has_skipped: true, ..place.clone() })),
+            candidates: scan.moves.into_iter().map(|step| self.candidate(place, step)).collect(),
+            guards: scan.guards,
+            ..state
+        }
+    }
+
+    fn switches(&mut self, place: &RunPlace, scan: &PlaceScan) -> Vec<(StateTrigger, u32)> {
+        let mut switches = Vec::new();
+        for &token in &scan.loops {
+            let mut next = place.clone();
+            next.closed.insert(next.closed.partition_point(|closed| *closed < token), token);
+            let state = self.number(next);
+            switches.extend(self.tokens.bounds(token).2.until.iter().map(|until| (StateTrigger::Until(*until), state)));
+        }
+        for &(element, open) in &scan.commits {
+            let mut next = place.clone();
+            next.iterations.iter_mut().for_each(|iteration| iteration.is_optional &= iteration.open != open);
+            switches.push((StateTrigger::Absence(element), self.number(next)));
+        }
+        switches
+    }
+
+    fn candidate(&mut self, from: &RunPlace, step: StepMove) -> StepCandidate {
+        let (tokens, StepMove { token, count, mut iterations, opens, strategy, is_greedy, drops }) =
+            (self.tokens, step);
+        let (element, forks) = (tokens.index(token), strategy == SelectionStrategy::Any);
+        // The run that stays behind already is the one without this iteration.
+        iterations.iter_mut().for_each(|iteration| iteration.is_optional &= !forks);
+        let is_reopened = |closed: usize| opens.iter().any(|open| (*open..tokens.end(*open)).contains(&closed));
+        let closed = from.closed.iter().copied().filter(|closed| *closed > token && !is_reopened(*closed)).collect();
+        let place = RunPlace { token, count: 1, iterations, closed, ..RunPlace::default() };
+        let unfinished = matches!(tokens.elements[element], Element::And(_)).then(|| self.number(place.clone()));
+        let (next, emits) = self.after(
+            element,
+            match tokens.bounds(token) {
+                (_, Some(max), _) if count + 1 >= max => RunPlace { token: token + 1, count: 0, ..place },
+                (min, max, _) => RunPlace { count: (count + 1).min(max.unwrap_or(min.max(1))), ..place },
+            },
+        );
+        let (opens, drops) = (opens.iter().map(|open| tokens.index(*open)).collect(), drops.map(|of| tokens.index(of)));
+        StepCandidate { element, next, unfinished, forks, is_greedy, emits, opens, drops, unless: Vec::new() }
+    }
+
+    /// Returns [`StepCandidate::next`] and [`StepCandidate::emits`] for a capture by `element` that leads to `place`.
+    fn after(&mut self, element: usize, place: RunPlace) -> (Option<u32>, bool) {
+        if let Some(known) = self.captured.get(&place) {
+            return *known;
+        }
+        let (scan, sequence) = (self.tokens.scan(&place), self.tokens.sequence);
+        let is_match = scan.is_accepting && scan.drops.is_none();
+        let found = if is_match && scan.is_final() {
+            (None, false)
+        } else {
+            let is_trailing = sequence.trailing_loop(self.alternative).is_some_and(|first| element >= first);
+            let is_reported = is_match && is_trailing && (sequence.each || scan.only_forks());
+            (Some(self.number(RunPlace { is_reported, ..place.clone() })), is_reported)
+        };
+        self.captured.insert(place, found);
+        found
+    }
+}

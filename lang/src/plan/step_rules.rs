@@ -1,0 +1,131 @@
+//! Counts, contiguity and groups of the steps of a sequence.
+
+use super::{Element, SelectionStrategy, Sequence};
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+
+/// The clauses of a step or group. A missing strategy is that of the sequence.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct StepRules {
+    /// The upper bound of `.times`.
+    pub max: Option<u32>,
+    /// The contiguity of its first event.
+    pub follows: Option<SelectionStrategy>,
+    /// The contiguity between its repetitions.
+    pub repeats: Option<SelectionStrategy>,
+    pub is_greedy: bool,
+    /// Indices into [`Sequence::untils`].
+    pub until: Vec<u32>,
+}
+
+impl StepRules {
+    pub fn is_default(&self) -> bool {
+        *self == StepRules::default()
+    }
+}
+
+/// Consecutive elements of one alternative.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StepGroup {
+    pub alternative: usize,
+    pub elements: Range<usize>,
+    /// Minimum number of iterations.
+    pub min: u32,
+    /// Whether it repeats.
+    pub many: bool,
+    pub rules: StepRules,
+}
+
+/// What completes the last step of an alternative.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// An event.
+    Event,
+    /// Only the deadline, because the step is an absence.
+    Absence,
+    /// Only the deadline, if the step captures nothing.
+    Optional,
+    /// Only the deadline, because the step is an unbounded loop.
+    Loop,
+}
+
+impl Sequence {
+    /// Returns the groups of an alternative with their indices.
+    pub fn groups_of(&self, alternative: usize) -> impl Iterator<Item = (usize, &StepGroup)> {
+        self.groups.iter().enumerate().filter(move |(_, group)| group.alternative == alternative)
+    }
+
+    /// Returns whether the sequence or any of its steps has this strategy.
+    pub fn uses(&self, strategy: SelectionStrategy) -> bool {
+        let of_steps = self.alternatives.iter().flatten().flat_map(Element::events).map(|event| &event.rules);
+        let mut rules = of_steps.chain(self.groups.iter().map(|group| &group.rules));
+        self.mode == strategy || rules.any(|rules| [rules.follows, rules.repeats].contains(&Some(strategy)))
+    }
+
+    pub fn has_loops(&self) -> bool {
+        self.alternatives.iter().flatten().any(Element::is_kleene) || self.groups.iter().any(|group| group.many)
+    }
+
+    /// Returns the number of `not` steps with which an alternative starts.
+    pub fn leading_absences(&self, alternative: usize) -> usize {
+        self.alternatives[alternative].iter().take_while(|element| matches!(element, Element::Absence(_))).count()
+    }
+
+    pub fn starts_with_absence(&self) -> bool {
+        self.alternatives.iter().any(|elements| matches!(elements.first(), Some(Element::Absence(_))))
+    }
+
+    /// Returns the first element of the alternative's last step or outermost group, if that is or contains a loop.
+    pub fn trailing_loop(&self, alternative: usize) -> Option<usize> {
+        let elements = &self.alternatives[alternative];
+        let group = self.groups_of(alternative).find(|(_, group)| group.elements.end == elements.len());
+        let first = group.map_or(elements.len().checked_sub(1)?, |(_, group)| group.elements.start);
+        let repeats = self.groups_of(alternative).any(|(_, group)| group.many && group.elements.start >= first);
+        (repeats || elements[first..].iter().any(Element::is_kleene)).then_some(first)
+    }
+
+    pub fn ending(&self, alternative: usize) -> Ending {
+        let of = |min: u32, many: bool, rules: &StepRules| match (min, many) {
+            _ if !rules.until.is_empty() => Some(Ending::Event),
+            (_, true) if rules.max.is_none() => Some(Ending::Loop),
+            (0, false) => Some(Ending::Optional),
+            _ => None,
+        };
+        let elements = &self.alternatives[alternative];
+        let mut groups = self.groups_of(alternative).filter(|(_, group)| group.elements.end == elements.len());
+        let of_step = || match elements.last()? {
+            Element::Event(event) => of(event.min, event.many, &event.rules),
+            Element::Absence(event) if event.rules.follows != Some(SelectionStrategy::Strict) => Some(Ending::Absence),
+            Element::Absence(_) | Element::And(_) | Element::Or(_) => None,
+        };
+        groups.find_map(|(_, group)| of(group.min, group.many, &group.rules)).or_else(of_step).unwrap_or(Ending::Event)
+    }
+}
+
+impl Element {
+    /// Returns the events that it captures or guards against.
+    pub fn events(&self) -> &[super::SequenceEvent] {
+        match self {
+            Element::Event(event) | Element::Absence(event) => std::slice::from_ref(event),
+            Element::And(events) | Element::Or(events) => events,
+        }
+    }
+
+    pub fn is_kleene(&self) -> bool {
+        matches!(self, Element::Event(event) if event.many)
+    }
+}
+
+impl SelectionStrategy {
+    pub const ALL: [SelectionStrategy; 3] =
+        [SelectionStrategy::Strict, SelectionStrategy::Next, SelectionStrategy::Any];
+
+    /// Returns its name in `.follows`.
+    pub fn name(self) -> &'static str {
+        match self {
+            SelectionStrategy::Strict => "strict",
+            SelectionStrategy::Next => "next",
+            SelectionStrategy::Any => "any",
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Resuming from a checkpoint with an edited program.
+
+use crate::cli::process::Finished;
+use crate::cli::rarog;
+use crate::cli::scratch::Scratch;
+
+/// The checkpoint is taken after the first two.
+const INPUT: &str = "@1s Use { meter: \"m\", kwh: 5 }\n@2s Use { meter: \"m\", kwh: 150 }\n\
+                     @3s Use { meter: \"m\", kwh: 7 }\n@4s Use { meter: \"m\", kwh: 120 }\n";
+
+/// Runs `before` up to its first checkpoint, and `after` from there.
+fn edited(name: &str, before: &str, after: &str, options: &[&str]) -> Finished {
+    let scratch = Scratch::new(&format!("edit-{name}"));
+    let (input, folder) = (scratch.file("input.evt", INPUT), scratch.path("checkpoints"));
+    let run = |text: &str, options: &[&str]| {
+        let program = scratch.file("totals.vpl", text);
+        rarog(&[&["run", &program, "--input", &input, "--checkpoint-dir", &folder], options].concat())
+    };
+    run(before, &["--batch-rows=2", "--checkpoint-cut"]).exits(86);
+    run(after, options)
+}
+
+fn program(stream: &str, limit: u32, window: &str, items: &str, emitted: &str) -> String {
+    format!(
+        "stream {stream} = Use .where(kwh < {limit}) .partition_by(meter) {window} .aggregate({items}) .emit({emitted})\n"
+    )
+}
+
+#[test]
+fn edited_conditions_and_added_items_keep_the_state() {
+    let windows = [
+        "",
+        ".window(1m)",
+        ".window(1m, sliding: 30s)",
+        ".window(session: 1m)",
+        ".window(3)",
+        ".window(while_same: meter, max: 1m)",
+    ];
+    for (index, window) in windows.into_iter().enumerate() {
+        let before = program("Total", 100, window, "total: sum(kwh)", "total");
+        let after = program("Total", 200, window, "least: min(kwh), total: sum(kwh)", "least, total");
+        let finished = edited(&index.to_string(), &before, &after, &["--keep-state", "--workers=2"]).exits(0);
+        let finished = finished.says(&["collected under the old condition", "min(kwh) is new"]);
+        assert!(finished.stdout.trim_end().ends_with(r#"{"least":7,"total":132}}"#), "{window}: {}", finished.stdout);
+    }
+}
+
+#[test]
+fn keep_state_refuses_an_edit_that_loses_state() {
+    let before = program("Total", 100, "", "total: sum(kwh), n: count()", "total");
+    let removed = program("Total", 100, "", "total: sum(kwh)", "total");
+    edited("removed", &before, &removed, &["--keep-state"]).exits(2).says(&["state would be lost", "count()"]);
+    let renamed = program("Other", 200, "", "total: sum(kwh), n: count()", "total");
+    edited("renamed", &before, &renamed, &["--keep-state"]).exits(2).says(&["state would be lost", "stream Total"]);
+    let accepted = edited("accepted", &before, &renamed, &[]).exits(0).says(&["dropped with its state"]);
+    assert!(accepted.stdout.trim_end().ends_with(r#"{"total":127}}"#), "{}", accepted.stdout);
+}
+
+#[test]
+fn unchanged_operators_are_matched_first() {
+    let stream = |name, limit| program(name, limit, "", "total: sum(kwh)", "total");
+    let finished = edited("first", &stream("A", 100), &(stream("A", 200) + &stream("B", 100)), &[]).exits(0);
+    let last = |name: &str| finished.stdout.lines().rfind(|line| line.contains(name)).expect("it has outputs");
+    assert!(last("\"A\"").ends_with("127}}") && last("\"B\"").ends_with(":12}}"), "{}", finished.stdout);
+}

@@ -1,0 +1,116 @@
+//! Windows that depend on a key's earlier records: `empty:`, `time_avg`, `while_same:` and sessions with `max:`.
+//!
+//! Times are in ms. Records arrive out of order, but never later than `out_of_order` allows.
+
+use crate::definitions::generate;
+use crate::definitions::per_key::{BEGIN, Reading, agree, lines, run, seeds};
+use crate::definitions::random::Random;
+use crate::definitions::run::SEED;
+
+const KEYS: usize = 3;
+
+/// A record's time and value.
+type Sample = (i64, i64);
+
+/// A result: the bounds of its window, and its records.
+type Content<'s> = (i64, i64, &'s [Sample]);
+
+/// Returns records in arrival order.
+fn readings(random: &mut Random, tolerance: i64) -> Vec<Reading> {
+    let mut clock = BEGIN;
+    let reading = |_| {
+        clock += random.pick(&[0, 0, 250, 500, 1000, 1000, 2000, 9000]);
+        (clock + random.between(0, tolerance), ("A", random.below(KEYS), clock, random.between(0, 3) * 1000))
+    };
+    let mut readings: Vec<(i64, Reading)> = (0..40).map(reading).collect();
+    readings.sort_by_key(|(arrival, _)| *arrival);
+    readings.into_iter().map(|(_, reading)| reading).collect()
+}
+
+/// The mean of the value that holds in each ms of the window, rounded. `known` ends with the window's last record.
+fn time_avg(known: &[Sample], start: i64, end: i64) -> i64 {
+    let at = |time: i64| Some(known.iter().rfind(|sample| sample.0 <= time)?.1 as f64);
+    let values: Vec<f64> = (start..end).step_by(250).filter_map(at).collect();
+    match values.len() {
+        0 => known[known.len() - 1].1,
+        count => (values.iter().sum::<f64>() / count as f64 + 0.001).round() as i64,
+    }
+}
+
+fn time_windows(samples: &[Sample], (size, slide): (i64, i64), empty: Option<i64>, clock: i64) -> Vec<Content<'_>> {
+    let before = |time: i64| samples.partition_point(|sample| sample.0 < time);
+    let window = |start: i64| {
+        let (end, known) = (start + size, &samples[..before(start + size)]);
+        let content = &known[before(start)..];
+        let is_awaited = known.last().zip(empty).is_some_and(|(last, empty)| end <= last.0 + empty && start <= clock);
+        (!content.is_empty() || is_awaited).then_some((start, end, content))
+    };
+    let first = (BEGIN - size) / slide * slide;
+    (first..=clock).step_by(slide as usize).filter_map(window).collect()
+}
+
+/// Windows that end at a gap, or else at a change of `v > 1000`.
+fn segments(mut samples: &[Sample], gap: Option<i64>, max: Option<i64>) -> Vec<Content<'_>> {
+    let mut windows = Vec::new();
+    while let Some(&(start, value)) = samples.first() {
+        let limit = max.map(|max| start + max);
+        let continues = |pair: &&[Sample]| match gap {
+            _ if limit.is_some_and(|limit| pair[1].0 >= limit) => false,
+            Some(gap) => pair[1].0 - pair[0].0 <= gap,
+            None => (pair[1].1 > 1000) == (value > 1000),
+        };
+        let (content, rest) = samples.split_at(1 + samples.windows(2).take_while(continues).count());
+        let end = gap.map_or(rest.first().map(|next| next.0), |gap| Some(content[content.len() - 1].0 + gap));
+        windows.extend(end.into_iter().chain(limit).min().map(|end| (start, end, content)));
+        samples = rest;
+    }
+    windows
+}
+
+pub fn all(programs: u64) {
+    for seed in seeds(programs) {
+        let mut random = Random::new(seed);
+        let tolerance = random.pick(&[0, 0, 1000, 3000]);
+        let readings = readings(&mut random, tolerance);
+        let clock = readings.iter().map(|reading| reading.2).max().unwrap_or(BEGIN);
+        let (size, slide) = random.pick(&[(1000, 1000), (4000, 4000), (6000, 2000), (5000, 2000)]);
+        let (kind, limit) = (random.below(4), random.pick(&[None, Some(2000), Some(7000), Some(20_000)]));
+        let (gap, limit) = if kind == 0 { (Some(slide), limit.or(Some(3000))) } else { (None, limit) };
+        let named = |name: &str| limit.map_or(String::new(), |limit| format!(", {name}: {limit}ms"));
+        let window = match kind {
+            0 => format!("session: {slide}ms{}", named("max")),
+            1 => format!("while_same: v > 1000{}", named("max")),
+            _ => format!("{size}ms, sliding: {slide}ms{}", named("empty")),
+        };
+        let program = format!(
+            "stream S = A .watermark(out_of_order: {tolerance}ms) .partition_by(k) .window({window}) \
+             .aggregate(n: count(), s: sum(v), m: round(time_avg(v) + 0.001), from: to_int(window_start), to: to_int(window_end)) \
+             .emit(k, n, s, m, from, to)"
+        );
+        let mut expected = Vec::new();
+        for key in 0..KEYS {
+            let mut samples: Vec<Sample> = readings.iter().filter(|of| of.1 == key).map(|of| (of.2, of.3)).collect();
+            samples.sort_by_key(|sample| sample.0);
+            let windows = if kind < 2 {
+                segments(&samples, gap, limit)
+            } else {
+                time_windows(&samples, (size, slide), limit, clock)
+            };
+            expected.extend(windows.into_iter().map(|(start, end, content)| {
+                let known = if kind < 2 { content } else { &samples[..samples.partition_point(|of| of.0 < end)] };
+                let (n, s, m) =
+                    (content.len(), content.iter().map(|of| of.1).sum::<i64>(), time_avg(known, start, end));
+                format!("{{\"k\":\"{key}\",\"n\":{n},\"s\":{s},\"m\":{m},\"from\":{start},\"to\":{end}}}}}")
+            }));
+        }
+        expected.sort_unstable();
+        for setting in generate::settings(seed) {
+            let (outputs, late) = run(&program, &readings, setting);
+            let data = |line: &String| line.split_once("\"data\":").map(|(_, data)| data.to_string());
+            let mut outputs: Vec<String> = outputs.iter().filter_map(data).collect();
+            outputs.sort_unstable();
+            let about = format!("{SEED}={seed}, {setting:?}\n{program}\n{}", lines(&readings));
+            agree(&(outputs, late), &(expected.clone(), 0), &about);
+        }
+    }
+}

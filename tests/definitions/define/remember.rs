@@ -1,0 +1,54 @@
+//! `.remember`: every record of a key is kept, and `prev(e)` evaluates `e` again for the one before.
+
+use super::{aggregate, key};
+use crate::definitions::expr::{Ex, Scope};
+use crate::definitions::program::Item;
+use crate::definitions::record::Rec;
+use crate::definitions::value::V;
+
+pub struct Remembering<'p> {
+    items: &'p [Item],
+    ttl: Option<i64>,
+    /// The records with their items, each with the time at which it was taken.
+    taken: Vec<(Rec, i128)>,
+}
+
+/// A record, and the earlier ones of its key.
+struct History<'h>(&'h Rec, &'h [Rec]);
+
+impl Scope for History<'_> {
+    fn name(&self, name: &str) -> V {
+        self.0.name(name)
+    }
+
+    fn time(&self, alias: Option<&str>) -> V {
+        self.0.time(alias)
+    }
+
+    fn before(&self, value: &Ex) -> V {
+        self.1.split_last().map_or(V::Null, |(last, earlier)| value.eval(&History(last, earlier)))
+    }
+}
+
+impl<'p> Remembering<'p> {
+    pub fn new(items: &'p [Item], ttl: Option<i64>) -> Remembering<'p> {
+        Remembering { items, ttl, taken: Vec::new() }
+    }
+
+    /// Takes a record while the watermark is w.
+    pub fn take(&mut self, mut record: Rec, w: i128) -> Rec {
+        let (key, now) = (key::of(&record), w.max(record.time.into()));
+        let of_key = |(other, _): &&(Rec, i128)| key::same(&key::of(other), &key);
+        let active = self.taken.iter().filter(of_key).map(|(_, time)| *time).max();
+        if active.zip(self.ttl).is_some_and(|(active, ttl)| now - active >= ttl.into()) {
+            self.taken.retain(|taken| !of_key(&taken));
+        }
+        let earlier: Vec<Rec> = self.taken.iter().filter(of_key).map(|(record, _)| record.clone()).collect();
+        for item in self.items {
+            let value = item.value.eval(&History(&record, &earlier));
+            aggregate::set(&mut record.fields, &item.name, value);
+        }
+        self.taken.push((record.clone(), now));
+        record
+    }
+}

@@ -1,0 +1,226 @@
+//! What a run of a sequence can do next, worked out again for every event: counts, contiguity, `.until` and groups.
+
+use crate::definitions::program::{Clauses, Element, Group, Mode, Sequence, Step, Times};
+use std::ops::Range;
+
+/// A step, or the group that starts with that step.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Loop {
+    Step(usize),
+    Group(usize),
+}
+
+#[derive(Clone, Copy)]
+pub struct Iteration {
+    /// An element of its group.
+    pub element: usize,
+    pub number: usize,
+    /// Whether the run can go on without it.
+    pub is_optional: bool,
+}
+
+/// Where a run stands.
+#[derive(Clone, Default)]
+pub struct Place {
+    pub element: usize,
+    /// The events that it has captured there.
+    pub count: usize,
+    pub iteration: Option<Iteration>,
+    pub closed: Vec<Loop>,
+    /// Whether an event has passed since the last capture.
+    pub has_skipped: bool,
+}
+
+#[derive(Clone, Copy)]
+pub struct Candidate {
+    pub element: usize,
+    pub count: usize,
+    pub iteration: Option<Iteration>,
+    /// Whether it begins that iteration.
+    pub opens: bool,
+    pub mode: Mode,
+    pub is_greedy: bool,
+    /// Whether the run's unfinished iteration is dropped for it.
+    pub drops: bool,
+}
+
+#[derive(Default)]
+pub struct Scan<'p> {
+    pub guards: Vec<&'p Step>,
+    /// The absences after which the run cannot drop its iteration.
+    pub commits: Vec<&'p Step>,
+    pub untils: Vec<(Loop, &'p Step)>,
+    /// In the order in which they are tried.
+    pub candidates: Vec<Candidate>,
+    pub is_accepting: bool,
+    /// Whether it is accepting only without its unfinished iteration.
+    pub drops: bool,
+}
+
+impl Scan<'_> {
+    /// Whether no event can change the outcome.
+    pub fn is_final(&self) -> bool {
+        self.candidates.is_empty() && !(self.is_accepting && self.guards.len() + self.commits.len() > 0)
+    }
+
+    pub fn only_forks(&self) -> bool {
+        !self.candidates.is_empty() && self.candidates.iter().all(|candidate| candidate.mode == Mode::Any)
+    }
+}
+
+/// The candidates of consecutive steps and groups, up to the first that is required.
+#[derive(Default)]
+struct Reach {
+    /// Each with whether it is greedy.
+    lists: Vec<(bool, Vec<Candidate>)>,
+    is_stopped: bool,
+}
+
+impl Reach {
+    fn stop(&mut self, is_closed: bool) {
+        self.is_stopped = true;
+        self.lists.retain(|_| !is_closed);
+    }
+
+    fn in_order(&self) -> Vec<Candidate> {
+        let of = |greedy: bool| self.lists.iter().filter(move |list| list.0 == greedy).map(|list| &list.1);
+        let greedy = of(true).flatten().map(|candidate| Candidate { is_greedy: true, ..*candidate });
+        greedy.chain(of(false).rev().flatten().copied()).collect()
+    }
+}
+
+struct Scanner<'p> {
+    sequence: &'p Sequence,
+    alternative: usize,
+    place: Place,
+    found: Scan<'p>,
+}
+
+pub fn scan<'p>(sequence: &'p Sequence, alternative: usize, place: &Place) -> Scan<'p> {
+    let mut scanner = Scanner { sequence, alternative, place: place.clone(), found: Scan::default() };
+    let (mut reach, mut unfinished) = (Reach::default(), None);
+    match place.iteration.and_then(|iteration| Some((iteration, sequence.group(alternative, iteration.element)?))) {
+        None => scanner.rest(place.element, place.count, &mut reach),
+        Some((iteration, group)) => {
+            let is_closed = scanner.is_closed(Loop::Group(group.elements.start), &group.clauses);
+            scanner.steps(place.element..group.elements.end, place.count, (Some(iteration), None), &mut reach);
+            if reach.is_stopped {
+                unfinished = iteration.is_optional.then_some((iteration, group));
+            } else {
+                let is_required = scanner.iterate(group, iteration.number, &mut reach);
+                if group.clauses.greedy {
+                    reach.lists = vec![(true, reach.in_order())];
+                }
+                match is_required {
+                    true => reach.stop(is_closed),
+                    false => scanner.rest(group.elements.end, 0, &mut reach),
+                }
+            }
+        }
+    }
+    (scanner.found.candidates, scanner.found.is_accepting) = (reach.in_order(), !reach.is_stopped);
+    if reach.is_stopped && scanner.found.candidates.is_empty() {
+        scanner.found.guards.clear();
+    }
+    unfinished.into_iter().for_each(|(iteration, group)| scanner.without(iteration, group));
+    scanner.found
+}
+
+impl<'p> Scanner<'p> {
+    fn is_closed(&mut self, of: Loop, clauses: &'p Clauses) -> bool {
+        let is_closed = self.place.closed.contains(&of);
+        self.found.untils.extend(clauses.until.as_deref().filter(|_| !is_closed).map(|until| (of, until)));
+        is_closed
+    }
+
+    fn is_strict(&self, step: &Step) -> bool {
+        step.clauses.follows.unwrap_or(self.sequence.mode) == Mode::Strict
+    }
+
+    /// The steps and groups from an element on.
+    fn rest(&mut self, mut element: usize, mut count: usize, reach: &mut Reach) {
+        while element < self.sequence.alternatives[self.alternative].len() && !reach.is_stopped {
+            if let Some(group) = self.sequence.group(self.alternative, element) {
+                let is_closed = self.is_closed(Loop::Group(element), &group.clauses);
+                if self.iterate(group, 0, reach) {
+                    reach.stop(is_closed);
+                }
+                element = group.elements.end;
+            } else {
+                self.steps(element..element + 1, count, (None, None), reach);
+                element += 1;
+            }
+            count = 0;
+        }
+    }
+
+    /// Adds the start of the iteration after `done` others. Returns whether that iteration is required.
+    fn iterate(&mut self, group: &'p Group, done: usize, reach: &mut Reach) -> bool {
+        if done == group.times.max() {
+            return false;
+        }
+        let is_optional = done >= group.times.min();
+        let iteration = Iteration { element: group.elements.start, number: done + 1, is_optional };
+        let (mode, mut inner) =
+            (if done == 0 { group.clauses.follows } else { group.clauses.repeats }, Reach::default());
+        self.steps(group.elements.clone(), 0, (Some(iteration), mode), &mut inner);
+        let opening = inner.in_order().into_iter().map(|candidate| Candidate { opens: true, ..candidate });
+        reach.lists.push((done == 0 && group.clauses.greedy, opening.collect()));
+        !is_optional && inner.is_stopped
+    }
+
+    /// Steps without groups between them. `entry` is the contiguity that their group gives its first event.
+    fn steps(
+        &mut self,
+        elements: Range<usize>,
+        mut count: usize,
+        (iteration, entry): (Option<Iteration>, Option<Mode>),
+        reach: &mut Reach,
+    ) {
+        static NONE: Clauses = Clauses { follows: None, repeats: None, greedy: false, until: None };
+        for element in elements {
+            let (times, clauses) = match &self.sequence.alternatives[self.alternative][element] {
+                Element::Absence(step) => {
+                    self.found.guards.extend((!(self.is_strict(step) && self.place.has_skipped)).then_some(step));
+                    continue;
+                }
+                Element::Event(step) => (step.times, &step.clauses),
+                Element::And(_) | Element::Or(..) => (Times::Once, &NONE),
+            };
+            let in_closed = iteration.is_some_and(|of| self.place.closed.contains(&Loop::Group(of.element)));
+            let is_closed = self.is_closed(Loop::Step(element), clauses) || in_closed;
+            let mode = if count > 0 { clauses.repeats } else { entry.or(clauses.follows) };
+            let mode = mode.unwrap_or(self.sequence.mode);
+            if !(is_closed || mode == Mode::Strict && self.place.has_skipped) {
+                let candidate =
+                    Candidate { element, count, iteration, opens: false, mode, is_greedy: false, drops: false };
+                reach.lists.push((clauses.greedy, vec![candidate]));
+            }
+            if count < times.min() {
+                return reach.stop(is_closed);
+            }
+            count = 0;
+        }
+    }
+
+    /// Adds what the run can do without its unfinished iteration.
+    fn without(&mut self, iteration: Iteration, group: &'p Group) {
+        let (guards, mut reach) = (std::mem::take(&mut self.found.guards), Reach::default());
+        self.place.has_skipped = true;
+        self.rest(group.elements.end, 0, &mut reach);
+        self.found.commits = std::mem::replace(&mut self.found.guards, guards);
+        let end = if iteration.number == 1 { group.elements.start } else { group.elements.end };
+        for (index, element) in self.sequence.alternatives[self.alternative][..end].iter().enumerate().rev() {
+            let is_inside = self.sequence.group(self.alternative, index).is_some();
+            let Element::Absence(step) = element else { break };
+            if is_inside == (iteration.number == 1) {
+                break;
+            }
+            if !self.is_strict(step) {
+                self.found.commits.push(step);
+            }
+        }
+        self.found.candidates.extend(reach.in_order().into_iter().map(|of| Candidate { drops: true, ..of }));
+        (self.found.is_accepting, self.found.drops) = (!reach.is_stopped, !reach.is_stopped);
+    }
+}

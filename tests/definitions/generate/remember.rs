@@ -1,0 +1,69 @@
+//! Streams with `.remember`.
+
+use super::{Maker, Readable};
+use crate::definitions::expr::{Ex, Op as Binary};
+use crate::definitions::program::{Item, Op, Stream, Window};
+
+impl Maker<'_> {
+    pub(super) fn remembering_stream(&mut self, name: String) -> (Stream, Vec<String>) {
+        let (source, mut of) = self.merged_source();
+        let mut ops = Vec::new();
+        self.watermark(&mut ops);
+        self.filters(&mut ops, &mut of);
+        let keys = self.keys(&of, 2);
+        ops.extend((!keys.is_empty()).then(|| Op::PartitionBy(keys.clone())));
+        let window = self.random.below(4);
+        if window == 0 {
+            ops.push(Op::Window(Window::Time { size: self.span(), slide: None }));
+            self.aggregate_op(&mut ops, &mut of, &keys, true);
+        }
+        let (items, ttl) = (self.remembered(&mut of), self.random.once_in(2).then(|| self.span()));
+        ops.push(Op::Remember(items, ttl));
+        if self.random.once_in(4) {
+            ops.push(Op::Where(self.condition(&of, 1), false));
+        }
+        if window == 1 {
+            ops.push(Op::Window(self.bounds()));
+            self.aggregate_op(&mut ops, &mut of, &keys, true);
+        }
+        let items = self.items(&of, false);
+        let fields = items.iter().map(|item| item.name.clone()).filter(|field| field != "_partition").collect();
+        ops.push(Op::Emit(None, items));
+        (Stream { name, source, ops }, fields)
+    }
+
+    /// Items that read fields, earlier items, and any item inside `prev`. One may have the name of a field.
+    fn remembered(&mut self, of: &mut Readable) -> Vec<Item> {
+        let mut names: Vec<String> = (0..1 + self.random.below(3)).map(|index| format!("vm{index}")).collect();
+        if let Some(field) = self.field(of, "v").filter(|field| !names.contains(field) && self.random.once_in(3)) {
+            names[0] = field;
+        }
+        let inside = Readable { fields: [&of.fields[..], &names].concat(), ..of.clone() };
+        let item = |name: String| {
+            let mut before = Ex::Before(Box::new(match self.random.below(4) {
+                0 => Ex::name(&name),
+                1 => Ex::Before(Box::new(self.exact_number(&inside))),
+                _ => self.exact_number(&inside),
+            }));
+            if self.random.once_in(2) {
+                before = Ex::bin(Binary::Coalesce, before, Ex::int(0));
+            }
+            let value = match self.random.below(4) {
+                0 => before,
+                1 => Ex::If(Box::new(self.condition(of, 1)), Box::new(self.exact_number(of)), Box::new(before)),
+                2 => Ex::bin(Binary::Coalesce, self.exact_number(of), before),
+                _ => Ex::bin(Binary::Sub, self.exact_number(of), before),
+            };
+            if !of.fields.contains(&name) {
+                of.fields.push(name.clone());
+            }
+            Item { name, value }
+        };
+        names.into_iter().map(item).collect()
+    }
+
+    fn exact_number(&mut self, of: &Readable) -> Ex {
+        let value = self.number(of, 0);
+        if self.random.once_in(4) { Ex::bin(Binary::Add, value, self.number(of, 0)) } else { value }
+    }
+}

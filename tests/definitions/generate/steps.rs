@@ -1,0 +1,70 @@
+//! Counts, contiguity, `.until`, groups, and sequences that start with an optional step or an absence.
+
+use super::Maker;
+use super::sequences::Named;
+use crate::definitions::program::{Clauses, Element, Group, Mode, Sequence, Times};
+
+impl Maker<'_> {
+    /// Returns the elements of the sequence's next alternative, and adds its groups.
+    pub(super) fn elements_with_clauses(&mut self, sequence: &mut Sequence, named: &mut Vec<Named>) -> Vec<Element> {
+        let (mut elements, from) = (Vec::new(), named.len());
+        if self.random.once_in(8) {
+            elements.push(Element::Absence(self.guard(&[])));
+        }
+        for index in 0..self.random.pick(&[1, 2, 2, 3, 3, 4]) {
+            if index > 0 && self.random.once_in(8) {
+                elements.push(self.absence(&named[from..]));
+            }
+            if !self.random.once_in(5) {
+                let before = named[from..].to_vec();
+                elements.push(self.step_with_clauses(&before, named));
+                continue;
+            }
+            let (start, first, before) = (elements.len(), named.len(), named[from..].to_vec());
+            for _ in 0..self.random.pick(&[1, 2, 2, 3]) {
+                let seen = named[from..].to_vec();
+                elements.push(self.step_with_clauses(&seen, named));
+                if self.random.once_in(10) {
+                    elements.push(self.absence(&before));
+                }
+            }
+            let times = self.times().filter(|times| *times != Times::Once).unwrap_or(Times::Plus);
+            named[first..].iter_mut().for_each(|step| step.many |= times.repeats());
+            let (alternative, clauses) = (sequence.alternatives.len(), self.clauses(times, &before));
+            sequence.groups.push(Group { alternative, elements: start..elements.len(), times, clauses });
+        }
+        if self.random.once_in(10) {
+            elements.push(self.absence(&named[from..]));
+        }
+        elements
+    }
+
+    fn absence(&mut self, before: &[Named]) -> Element {
+        let mut step = self.guard(before);
+        step.clauses.follows = self.random.pick(&[None, None, Some(Mode::Strict), Some(Mode::Next)]);
+        Element::Absence(step)
+    }
+
+    fn step_with_clauses(&mut self, before: &[Named], named: &mut Vec<Named>) -> Element {
+        let times = self.times().unwrap_or(Times::Once);
+        let mut step = self.step(times, before, named);
+        step.clauses = self.clauses(times, before);
+        Element::Event(step)
+    }
+
+    fn times(&mut self) -> Option<Times> {
+        let (min, more) = (self.random.below(4), self.random.pick(&[None, Some(0), Some(1), Some(2)]));
+        let counted = Times::Counted(min, more.map(|more| (min + more).max(1)));
+        [Times::Optional, Times::Plus, Times::Star, counted, counted].get(self.random.below(10)).copied()
+    }
+
+    fn clauses(&mut self, times: Times, before: &[Named]) -> Clauses {
+        let mut mode = || [Mode::Strict, Mode::Strict, Mode::Next, Mode::Any].get(self.random.below(14)).copied();
+        Clauses {
+            follows: mode(),
+            repeats: mode().filter(|_| times.repeats()),
+            greedy: times != Times::Once && self.random.once_in(5),
+            until: (times.repeats() && self.random.once_in(4)).then(|| Box::new(self.guard(before))),
+        }
+    }
+}
