@@ -7,6 +7,7 @@ export NEXTEST_PROFILE=long
 
 PARTS=$(cat << 'END'
 programs        1,500 random programs per area against the reference implementation
+nexmark         the 23 Nexmark queries against DuckDB, on 50,000 events and on 200,000 with two threads
 states          30 random inputs per stateful operator, interrupted by checkpoints
 schedules       200,000 random schedules of the checkpoint state machine, and of several workers
 clusters        20 simulated clusters with one fault of each kind, and 12 Raft simulations
@@ -39,10 +40,21 @@ END
 # The CPU-bound parts are several times faster with optimization, and a loaded cluster of debug builds saturates two cores.
 optimized() { run_tests --release --locked --test integration --test dataflow --test control -- "$@"; }
 
+DUCKDB=$RAROG_CACHE/tools/duckdb
+install_duckdb() {
+    install_python_venv
+    python3 -m venv "$DUCKDB" && "$DUCKDB/bin/pip" install --quiet --disable-pip-version-check duckdb==2.0.1
+}
+
 run_part() {
     local targets
     case "$1" in
         programs) RAROG_PROGRAMS=1500 optimized definitions:: ;;
+        nexmark)
+            install_duckdb && cargo build --release --locked --workspace --bin rarog &&
+                "$DUCKDB/bin/python" tests/nexmark/check.py "$CARGO_TARGET_DIR/release/rarog" 50000 &&
+                WORKERS=2 "$DUCKDB/bin/python" tests/nexmark/check.py "$CARGO_TARGET_DIR/release/rarog" 200000
+            ;;
         states) RAROG_PROGRAMS=30 optimized snapshot:: ;;
         schedules) RAROG_SCHEDULES=200000 run_tests --lib -- checkpoint:: distributed:: ;;
         clusters) RAROG_SEEDS=20 RAFT_SEEDS=3..15 optimized simulation:: ;;
