@@ -1,6 +1,6 @@
 //! `rarog example`: programs to begin with, and their input, written into the folder that the command runs in.
 //!
-//! They are the files of `examples/`. What a program does, and the command that runs it, stand in its first two lines.
+//! They are the files of `examples/` and the recipes of `docs/recipes.md`. What a program does, and the command that runs it, stand in its first two lines.
 
 use crate::args::ExampleArgs;
 use crate::failure::{Failure, exit_code};
@@ -12,31 +12,43 @@ use std::path::Path;
 use std::process::ExitCode;
 
 /// A program and the files that it needs, as names and texts; the program is the first.
-struct Example(&'static [(&'static str, &'static str)]);
+struct Example(Vec<(String, String)>);
 
 macro_rules! files {
-    ($($name:literal),+) => { Example(&[$(($name, include_str!(concat!("../examples/", $name)))),+]) };
+    ($($name:literal),+) => { Example(vec![$(($name.into(), include_str!(concat!("../examples/", $name)).into())),+]) };
 }
 
-const EXAMPLES: [Example; 6] = [
-    files!("hot.vpl", "hot.jsonl"),
-    files!("visits.vpl", "visits.evt"),
-    files!(
-        "maintenance/program.vpl",
-        "maintenance/devices.csv",
-        "maintenance/input.jsonl",
-        "maintenance/expected.jsonl"
-    ),
-    files!("sensors.vpl"),
-    files!("relay.vpl"),
-    files!("mistakes.vpl"),
-];
+fn examples() -> Vec<Example> {
+    let starters = [
+        files!("hot.vpl", "hot.jsonl"),
+        files!("visits.vpl", "visits.evt"),
+        files!(
+            "maintenance/program.vpl",
+            "maintenance/devices.csv",
+            "maintenance/input.jsonl",
+            "maintenance/expected.jsonl"
+        ),
+        files!("sensors.vpl"),
+        files!("relay.vpl"),
+        files!("mistakes.vpl"),
+    ];
+    starters.into_iter().chain(include_str!("../docs/recipes.md").split("\n## ").filter_map(recipe)).collect()
+}
+
+/// Parses a section of the recipes: its title, the command that writes it, its program and its input.
+fn recipe(section: &str) -> Option<Example> {
+    let between = |start: &str, end: &str| Some(section.split_once(start)?.1.split_once(end)?.0);
+    let (title, name) = (section.lines().next()?, between("`rarog example ", "`")?);
+    let (program, input) = (between("```vpl\n", "```")?, between("```evt\n", "```")?);
+    let program = format!("# {title}.\n#   rarog run {name}.vpl --input {name}.evt\n{program}");
+    Some(Example(vec![(format!("{name}.vpl"), program), (format!("{name}.evt"), input.into())]))
+}
 
 /// Where they are in a checkout, which their texts say.
 const FOLDER: &str = "examples/";
 
 impl Example {
-    fn name(&self) -> &'static str {
+    fn name(&self) -> &str {
         self.0[0].0.trim_end_matches("/program.vpl").trim_end_matches(".vpl")
     }
 
@@ -53,7 +65,7 @@ impl Example {
             let there = there.display();
             return Err(Failure::usage(format!("{there} already exists; move it, or use another directory")));
         }
-        for (path, (_, text)) in paths.iter().zip(self.0) {
+        for (path, (_, text)) in paths.iter().zip(&self.0) {
             let written = path
                 .parent()
                 .map_or(Ok(()), fs::create_dir_all)
@@ -68,8 +80,8 @@ impl Example {
 /// Writes an example, or lists them.
 pub fn main(args: &ExampleArgs) -> ExitCode {
     let Some(name) = &args.name else {
-        let line = |example: &Example| format!("{:<12} {}\n", example.name(), example.comment(0));
-        let lines: String = EXAMPLES.iter().map(line).collect();
+        let line = |example: &Example| format!("{:<15} {}\n", example.name(), example.comment(0));
+        let lines: String = examples().iter().map(line).collect();
         stdout::print(&format!("{lines}\n`rarog example NAME` writes one into the current directory.\n"));
         return ExitCode::SUCCESS;
     };
@@ -77,8 +89,9 @@ pub fn main(args: &ExampleArgs) -> ExitCode {
 }
 
 fn write(name: &str) -> Result<(), Failure> {
-    let names = || EXAMPLES.iter().map(Example::name);
-    let Some(example) = EXAMPLES.iter().find(|example| example.name() == name) else {
+    let examples = examples();
+    let names = || examples.iter().map(Example::name);
+    let Some(example) = examples.iter().find(|example| example.name() == name) else {
         let instead = match nearest(name, names()) {
             Some(meant) => format!("did you mean {meant}?"),
             None => format!("there are {}", names().collect::<Vec<_>>().join(", ")),
@@ -86,7 +99,7 @@ fn write(name: &str) -> Result<(), Failure> {
         return Err(Failure::usage(format!("there is no example {name}; {instead}")));
     };
     example.write(Path::new(""))?;
-    let written = example.0.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(" and ");
+    let written = example.0.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(" and ");
     stdout::print(&format!("wrote {written}; now try\n  {}\n", example.comment(1)));
     Ok(())
 }
@@ -97,10 +110,10 @@ mod tests {
 
     #[test]
     fn every_example_says_what_it_is_and_how_it_runs() {
-        for example in EXAMPLES {
+        for example in examples() {
             let (about, command) = (example.comment(0), example.comment(1));
             assert!(about.ends_with(['.', ':']), "{about}");
-            assert!(command.starts_with("rarog ") && command.contains(example.0[0].0), "{command}");
+            assert!(command.starts_with("rarog ") && command.contains(&example.0[0].0), "{command}");
         }
     }
 }

@@ -39,7 +39,25 @@ fn all_examples_are_listed_and_written() {
         names.sort();
         names
     };
-    assert_eq!(files(Path::new(&folder)), files(&checkout().join("examples")));
+    let written = files(Path::new(&folder));
+    assert!(files(&checkout().join("examples")).iter().all(|file| written.contains(file)), "{written:?}");
+}
+
+#[test]
+fn recipes_run_without_warnings_and_are_formatted() {
+    let page = fs::read_to_string(checkout().join("docs/recipes.md")).expect("the page");
+    let names: Vec<&str> =
+        page.lines().filter_map(|line| line.strip_prefix("`rarog example ")?.strip_suffix('`')).collect();
+    assert_eq!(names.len(), page.matches("```vpl").count());
+    let scratch = Scratch::new("recipes");
+    let folder = scratch.path("");
+    for name in names {
+        let said = rarog_in(&folder, &format!("rarog example {name}")).exits(0).stdout;
+        let ran = rarog_in(&folder, said.lines().last().expect("it says how to run it")).exits(0);
+        assert!(page.contains(&format!("```jsonl\n{}```", ran.stdout)), "{name}: {}", ran.stdout);
+        assert!(!ran.stderr.contains("warning"), "{name}: {}", ran.stderr);
+        rarog_in(&folder, &format!("rarog fmt --check {name}.vpl")).exits(0);
+    }
 }
 
 #[test]

@@ -44,6 +44,11 @@ fn programs_of_the_reference_put_out_what_it_shows() {
 }
 
 #[test]
+fn recipes_give_the_shown_output() {
+    programs_put_out_what_is_shown("docs/recipes.md", 24);
+}
+
+#[test]
 fn programs_for_devices_put_out_what_is_shown() {
     programs_put_out_what_is_shown("docs/devices.md", 10);
 }
