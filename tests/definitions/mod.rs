@@ -8,6 +8,7 @@
 //! `RAROG_SEED=n` runs one seed, `RAROG_PROGRAMS=n` so many programs per area.
 
 mod case;
+mod combined;
 #[allow(dead_code, reason = "the golden cases need more of it")]
 #[path = "../../src/cases/compare.rs"]
 mod compare;
@@ -70,6 +71,11 @@ fn remember() {
 #[test]
 fn continuous_windows() {
     continuous::all(200);
+}
+
+#[test]
+fn combined_before_the_exchange() {
+    combined::all(40);
 }
 
 #[test]

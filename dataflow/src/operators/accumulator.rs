@@ -59,6 +59,8 @@ pub enum Argument {
     Keys(KeyColumns, Column),
     /// Each value in an array of its own, or null for a record that does not count.
     Wrapped(Column),
+    /// For each row, the state of the rows that it stands for.
+    Partial(Accumulators),
 }
 
 impl Argument {
@@ -253,6 +255,7 @@ impl Accumulators {
         match (self, argument) {
             (Accumulators::Count(all), Argument::None) => all[slot] += 1,
             (_, Argument::None) => {}
+            (state, Argument::Partial(partial)) => state.merge(slot, partial, row),
             (Accumulators::Distinct(all), Argument::Keys(keys, column)) => {
                 if column.get(row) != Value::Null {
                     all[slot].slot(keys, row);

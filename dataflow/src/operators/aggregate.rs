@@ -83,6 +83,12 @@ impl AggregateCalls {
 
     /// Arguments over a batch; records whose evaluation ran into a limit are reported.
     pub fn arguments(&mut self, chunk: &Chunk, rows: &Rows, context: &OperatorContext) -> Arguments {
+        if let Some(partials) = context.partials.take() {
+            return self.partial_arguments(&partials.states, rows.len()).unwrap_or_else(|| {
+                context.shared.fail("invalid partial aggregates from another worker".into());
+                Vec::new()
+            });
+        }
         let mut arguments = Vec::with_capacity(self.states.len());
         for (kind, kernel) in &mut self.states {
             arguments.push(match kernel {
@@ -94,6 +100,31 @@ impl AggregateCalls {
             }
         }
         arguments
+    }
+
+    /// Arguments over a batch, unless an evaluation runs into a limit.
+    pub fn arguments_within_limits(&mut self, rows: &Rows) -> Option<Arguments> {
+        let argument = |(kind, kernel): &mut (AccumulatorKind, Option<Kernel>)| {
+            let Some(kernel) = kernel else { return Some(Argument::None) };
+            let column = kernel.eval(rows);
+            kernel.limit_hits().is_empty().then(|| Argument::new(*kind, column))
+        };
+        self.states.iter_mut().map(argument).collect()
+    }
+
+    pub fn kinds(&self) -> impl Iterator<Item = AccumulatorKind> {
+        self.states.iter().map(|(kind, _)| *kind)
+    }
+
+    fn partial_arguments(&self, states: &[u8], rows: usize) -> Option<Arguments> {
+        let (saved, mut groups): (Vec<Vec<SavedAccumulator<'_>>>, _) =
+            (postcard::from_bytes(states).ok()?, self.groups());
+        groups.grow(rows);
+        let mut restore = |(row, saved): (usize, Vec<SavedAccumulator<'_>>)| {
+            groups.states.iter_mut().zip(saved).all(|(states, saved)| states.restore(row, saved))
+        };
+        let is_whole = saved.len() == rows && saved.into_iter().enumerate().all(&mut restore);
+        is_whole.then(|| groups.states.into_iter().map(Argument::Partial).collect())
     }
 }
 

@@ -13,7 +13,7 @@ use grid::Grid;
 use rarog_lang::eval::interpreter::{CALL_DEPTH, Evaluator, eval_steps};
 use rarog_lang::plan::{ClockTerm, Expr, Function, Layout, Node, NodeId, Op, Plan, Window};
 use segment_window::{SegmentBounds, SegmentWindow};
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 
 mod accumulator;
@@ -27,6 +27,7 @@ pub(crate) mod changed_keys;
 mod changed_queue;
 mod changes;
 mod clock_mover;
+mod combiner;
 mod continuity;
 mod count_window;
 mod distinct;
@@ -70,6 +71,7 @@ mod waiting_records;
 mod window_input;
 mod window_rows;
 
+pub use combiner::{CombinedGroups, Combiner, PartialAggregates};
 pub use enrich::{AnswerStatus, EnrichAnswer, EnrichRequest};
 pub use key::{KeyColumns, KeyEvaluator, partition_text};
 pub use per_key::key_times;
@@ -93,6 +95,8 @@ pub struct OperatorContext {
     pub functions: Arc<[Function]>,
     /// The number of sources, and whether this is a replay.
     pub clock_mode: ClockMode,
+    /// Set for a window while its next rows each stand for several.
+    pub partials: Cell<Option<PartialAggregates>>,
     late: late::LateCollector,
     placing: placing::Placing,
     /// Whether this is a window whose released records go on to an aggregate, and so keep their own time.
@@ -122,6 +126,7 @@ impl OperatorContext {
             node,
             functions,
             clock_mode,
+            partials: Cell::new(None),
             late,
             placing,
             feeds_aggregate,

@@ -6,6 +6,7 @@ use super::envelope::{Envelope, EnvelopeContent, SentRows};
 use super::wire::{self, WireError};
 use crate::arrival::ArrivalPlace;
 use crate::batch::{Chunk, Rows};
+use crate::operators::PartialAggregates;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -16,6 +17,8 @@ pub struct CompleteChunk {
     pub ports: Vec<Vec<Rows>>,
     /// Where the rows of all peers stand, if that was said.
     pub places: Vec<ArrivalPlace>,
+    /// Only a single sender combines rows.
+    pub partials: Option<PartialAggregates>,
 }
 
 struct IncompleteChunk {
@@ -24,6 +27,7 @@ struct IncompleteChunk {
     chunk: Option<Arc<Chunk>>,
     ports: Vec<Vec<Rows>>,
     places: Vec<ArrivalPlace>,
+    partials: Option<PartialAggregates>,
 }
 
 /// Collects envelopes until a chunk is complete.
@@ -56,8 +60,9 @@ impl ChunkAligner {
             chunk: None,
             ports: (0..ports).map(|_| Vec::new()).collect(),
             places: Vec::new(),
+            partials: None,
         });
-        let SentRows { rows, places } = match content {
+        let SentRows { rows, places, partials } = match content {
             EnvelopeContent::Packed(bytes) => wire::unpack_rows(&bytes)?,
             EnvelopeContent::Local(chunk, sent) => {
                 entry.chunk.get_or_insert(chunk);
@@ -70,6 +75,7 @@ impl ChunkAligner {
         }
         if let Some(rows) = rows {
             entry.ports[port as usize].push(rows);
+            entry.partials = partials;
         }
         Ok(())
     }
@@ -94,8 +100,8 @@ impl ChunkAligner {
             *self.pending.iter().find(|(_, pending)| self.is_complete(pending))?.0
         };
         self.next = seq + 1;
-        let IncompleteChunk { chunk, ports, places, .. } = self.pending.remove(&seq)?;
-        Some(CompleteChunk { chunk: chunk?, ports, places })
+        let IncompleteChunk { chunk, ports, places, partials, .. } = self.pending.remove(&seq)?;
+        Some(CompleteChunk { chunk: chunk?, ports, places, partials })
     }
 }
 

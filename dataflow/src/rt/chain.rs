@@ -7,7 +7,7 @@ use crate::arrival;
 use crate::arrival_order::ArrivalOrder;
 use crate::batch::{Barrier, Batch, Chunk, Rows};
 use crate::gauge::{StateSizeMeter, Stopwatch, ThreadTurn};
-use crate::operators::{Operator, OperatorContext};
+use crate::operators::{Operator, OperatorContext, PartialAggregates};
 use crate::snapshot::SnapshotWriter;
 use rarog_lang::plan::{NodeId, Op};
 use std::sync::Arc;
@@ -124,13 +124,20 @@ impl OperatorChain {
     }
 
     /// Applies one chunk: its rows by port of the first node.
-    pub fn turn(&mut self, chunk: Arc<Chunk>, mut ports: Vec<Option<Rows>>) -> Batch {
+    pub fn turn(
+        &mut self,
+        chunk: Arc<Chunk>,
+        mut ports: Vec<Option<Rows>>,
+        partials: Option<PartialAggregates>,
+    ) -> Batch {
+        let mut combined = partials.as_ref().map(|partials| partials.records);
+        self.context().partials.set(partials);
         let mut stopwatch = Stopwatch::start(&chunk);
         let mut batch = Batch { chunk, rows: None, late: None };
         for turns in &mut self.runners {
             // What has changed in the table of a lookup does not pass it.
             let counted = if matches!(turns.context.node().op, Op::Lookup(_)) { 1 } else { ports.len() };
-            let taken = ports[..counted].iter().map(count).sum();
+            let taken = combined.take().unwrap_or_else(|| ports[..counted].iter().map(count).sum());
             let node = turns.context.node;
             self.turn.begin(node, stopwatch.last());
             batch = turns.turn(batch.chunk, ports);

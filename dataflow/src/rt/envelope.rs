@@ -2,6 +2,7 @@
 
 use crate::arrival::ArrivalPlace;
 use crate::batch::{Chunk, Rows};
+use crate::operators::PartialAggregates;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -33,6 +34,13 @@ pub struct SentRows {
     pub rows: Option<Rows>,
     /// Where the rows stand that the sender has for all peers, if their numbers are asked for.
     pub places: Option<Arc<Vec<ArrivalPlace>>>,
+    pub partials: Option<PartialAggregates>,
+}
+
+impl SentRows {
+    pub fn of(rows: Option<Rows>) -> SentRows {
+        SentRows { rows, ..SentRows::default() }
+    }
 }
 
 impl Envelope {

@@ -10,7 +10,7 @@ use crate::arrival;
 use crate::arrival_order::ArrivalOrder;
 use crate::batch::{Batch, Chunk, Rows};
 use crate::hot_keys::SAMPLING_STRIDE;
-use crate::operators::{KeyEvaluator, OperatorContext, partition_text};
+use crate::operators::{CombinedGroups, KeyEvaluator, OperatorContext, partition_text};
 use crate::run_state::RunState;
 use crate::snapshot;
 use rarog_lang::eval::text::to_text;
@@ -44,7 +44,7 @@ pub fn flat_map<'scope, I: Clone + 'static, O: 'static>(
     })
 }
 
-fn seal(layout: PeerLayout, port: u32, to: usize, chunk: &Arc<Chunk>, sent: SentRows) -> Envelope {
+pub(super) fn seal(layout: PeerLayout, port: u32, to: usize, chunk: &Arc<Chunk>, sent: SentRows) -> Envelope {
     match layout.is_local(to) {
         true => Envelope::local(port, to, chunk.clone(), sent),
         false => Envelope::packed(port, to, chunk, wire::pack_rows(&sent)),
@@ -59,7 +59,7 @@ pub fn enclose<'scope>(
     layout: PeerLayout,
 ) -> EnvelopeStream<'scope> {
     flat_map(edge, "enclose", move |Batch { chunk, rows, .. }, give| {
-        give(seal(layout, port, to, &chunk, SentRows { rows: rows.filter(|_| with_rows), places: None }));
+        give(seal(layout, port, to, &chunk, SentRows::of(rows.filter(|_| with_rows))));
     })
 }
 
@@ -78,7 +78,7 @@ pub fn address<'scope>(
         InputRouting::InPlace => enclose(edge, (port, layout.first_peer()), true, layout),
         InputRouting::Single => enclose(edge, (port, 0), true, layout),
         InputRouting::PerProcess | InputRouting::Replicated => flat_map(edge, "address", move |batch: Batch, give| {
-            let own = SentRows { rows: batch.rows, places: None };
+            let own = SentRows::of(batch.rows);
             let of_others = if take == InputRouting::Replicated { wire::pack_rows(&own) } else { Default::default() };
             give(Envelope::local(port, layout.first_peer(), batch.chunk.clone(), own));
             for to in take.peers(layout).filter(|to| !layout.is_local(*to)) {
@@ -88,18 +88,14 @@ pub fn address<'scope>(
         InputRouting::Keyed => {
             let (mut scatter, shared) = (KeyScatter::new(port as usize, context), context.shared.clone());
             flat_map(edge, "address", move |Batch { chunk, rows, .. }, give| {
-                let parts = shared.guard(|| "the exchange".into(), || scatter.split(rows, &shared));
-                let mut parts = parts.unwrap_or_default().into_iter();
-                for to in 0..layout.peers() {
-                    give(seal(layout, port, to, &chunk, parts.next().unwrap_or_default()));
-                }
+                scatter.envelopes(&chunk, rows, None, &shared).for_each(give);
             })
         }
     }
 }
 
 /// Splits the rows of one input port by the bins of their keys.
-struct KeyScatter {
+pub(super) struct KeyScatter {
     node: NodeId,
     port: usize,
     keys: KeyEvaluator,
@@ -109,12 +105,25 @@ struct KeyScatter {
 }
 
 impl KeyScatter {
-    fn new(port: usize, context: &OperatorContext) -> KeyScatter {
+    pub fn new(port: usize, context: &OperatorContext) -> KeyScatter {
         let keys = KeyEvaluator::of_port(&route::key(context.plan(), context.node, port), port, context);
         KeyScatter { node: context.node, port, keys, numbering: context.numbering(), until_sample: 0 }
     }
 
-    fn split(&mut self, rows: Option<Rows>, shared: &RunState) -> Vec<SentRows> {
+    /// Returns an envelope for every peer.
+    pub fn envelopes(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        rows: Option<Rows>,
+        groups: Option<&CombinedGroups>,
+        shared: &RunState,
+    ) -> impl Iterator<Item = Envelope> {
+        let parts = shared.guard(|| "the exchange".into(), || self.split(rows, groups, shared));
+        let (mut parts, layout, port) = (parts.unwrap_or_default().into_iter(), shared.layout, self.port as u32);
+        (0..layout.peers()).map(move |to| seal(layout, port, to, chunk, parts.next().unwrap_or_default()))
+    }
+
+    fn split(&mut self, rows: Option<Rows>, groups: Option<&CombinedGroups>, shared: &RunState) -> Vec<SentRows> {
         let Some(rows) = rows else { return Vec::new() };
         let places = self.numbering.as_ref().map(|order| Arc::new(arrival::places(order, self.port, &rows)));
         let (columns, peers) = (self.keys.of(&rows), shared.layout.peers());
@@ -128,7 +137,11 @@ impl KeyScatter {
             shared.counters.gauges.hot_keys.offer(self.node, sampled, &columns.hashes, text);
         }
         self.until_sample = (self.until_sample + SAMPLING_STRIDE - rows.len() % SAMPLING_STRIDE) % SAMPLING_STRIDE;
-        parts.iter().map(|part| SentRows { rows: rows.clone().select(part), places: places.clone() }).collect()
+        let sent = |part: &Vec<u32>| {
+            let partials = groups.map(|groups| groups.of_rows(part.iter().map(|row| *row as usize)));
+            SentRows { rows: rows.clone().select(part), places: places.clone(), partials }
+        };
+        parts.iter().map(sent).collect()
     }
 }
 

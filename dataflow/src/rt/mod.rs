@@ -9,6 +9,7 @@
 pub mod align;
 mod chain;
 mod collect;
+mod combine;
 pub mod envelope;
 mod exchange;
 mod layout;

@@ -3,6 +3,7 @@
 use super::align::{ChunkAligner, CompleteChunk};
 use super::chain::{OperatorChain, OperatorRunner, count};
 use super::collect::CollectorInputs;
+use super::combine::CombiningExchange;
 use super::envelope::Envelope;
 use super::exchange::{BatchStream, Batches, EnvelopeStream, address, broadcast_chunks, enclose, flat_map};
 use super::prepared::restore;
@@ -14,7 +15,7 @@ use crate::arrival;
 use crate::arrival_order::ArrivalOrder;
 use crate::batch::{Batch, Chunk, Rows};
 use crate::gauge::Lap;
-use crate::operators::{self, ClockMode, OperatorContext};
+use crate::operators::{self, ClockMode, OperatorContext, PartialAggregates};
 use crate::run_state::RunState;
 use crate::snapshot::SnapshotReader;
 use rarog_lang::plan::{NodeId, Op};
@@ -169,8 +170,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
             return Ok((ids, (direct(edge.clone(), chain), spread)));
         }
         let mut expected = spreads.iter().map(|spread| if is_exchanged { spread.senders(layout) } else { 1 }).sum();
-        let addressed = (0..).zip(inputs).map(|(port, input)| address(input, port, take, chain.context()));
-        let mut mail: Vec<EnvelopeStream> = addressed.collect();
+        let mut mail = self.addressed(inputs, take, chain.context());
         if let Some(chunks) = self.chunks.clone().filter(|_| is_exchanged) {
             let runs_here = take.runs_at(peer, layout);
             let chunks = flat_map(chunks, "own chunks", move |batch, give| {
@@ -204,6 +204,21 @@ impl<'scope> GraphBuilder<'scope, '_> {
         Ok((ids, (edge, spread)))
     }
 
+    /// Sends the inputs of a node to the peers that take them.
+    fn addressed(
+        &self,
+        inputs: Vec<RenderedNode<'scope>>,
+        take: InputRouting,
+        context: &OperatorContext,
+    ) -> Vec<EnvelopeStream<'scope>> {
+        if let ([(own, Spread::Local)], Some(chunks)) = (&inputs[..], &self.chunks)
+            && let Some(exchange) = CombiningExchange::new(take, context)
+        {
+            return vec![exchange.render(own.clone(), chunks.clone())];
+        }
+        (0..).zip(inputs).map(|(port, input)| address(input, port, take, context)).collect()
+    }
+
     /// Leads every output, every leaf and the chunks to the collector.
     fn collector(self, gathered: &[NodeId]) {
         let mut inputs = CollectorInputs::new(self.shared.clone());
@@ -232,7 +247,7 @@ fn direct<'scope>(edge: BatchStream<'scope>, mut chain: OperatorChain) -> BatchS
             from.for_each(|time, data| {
                 let mut session = to.session(&time);
                 for Batch { chunk, rows, .. } in data.drain(..) {
-                    session.give(chain.turn(chunk, vec![rows]));
+                    session.give(chain.turn(chunk, vec![rows], None));
                 }
             });
             if open && frontier.is_empty() {
@@ -250,8 +265,10 @@ struct AlignedChain {
     /// By which its rows are numbered among those of all peers.
     numbering: Option<Arc<ArrivalOrder>>,
     /// Chunks that wait for answers, with their rows by port.
-    complete: VecDeque<(Arc<Chunk>, Vec<Option<Rows>>)>,
+    complete: VecDeque<AlignedChunk>,
 }
+
+type AlignedChunk = (Arc<Chunk>, Vec<Option<Rows>>, Option<PartialAggregates>);
 
 type Frontier = timely::progress::frontier::MutableAntichain<Tick>;
 type InputHandle<P> = timely::dataflow::operators::generic::InputHandleCore<Tick, Vec<Envelope>, P>;
@@ -270,18 +287,18 @@ impl AlignedChain {
                 pushed.unwrap_or_else(|error| self.chain.context().shared.fail(error.to_string()));
             });
             if let Some(capability) = &mut capability {
-                while let Some(CompleteChunk { chunk, ports, places }) = self.align.pop() {
+                while let Some(CompleteChunk { chunk, ports, places, partials }) = self.align.pop() {
                     let mut ports: Vec<Option<Rows>> = ports.into_iter().map(Rows::in_order).collect();
                     if let Some(order) = &self.numbering {
                         arrival::number(order, &mut ports, Some(places));
                     }
                     self.chain.request(&chunk, &ports);
-                    self.complete.push_back((chunk, ports));
+                    self.complete.push_back((chunk, ports, partials));
                 }
                 while self.chain.is_ready()
-                    && let Some((chunk, ports)) = self.complete.pop_front()
+                    && let Some((chunk, ports, partials)) = self.complete.pop_front()
                 {
-                    to.session(&*capability).give(self.chain.turn(chunk, ports));
+                    to.session(&*capability).give(self.chain.turn(chunk, ports, partials));
                 }
                 if let (true, Some(tick)) =
                     (self.align.is_empty() && self.complete.is_empty(), frontier.frontier().iter().min())

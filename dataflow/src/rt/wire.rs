@@ -4,7 +4,6 @@
 //! The format is not stored, and processes use it only between equal versions of rarog.
 
 use super::envelope::SentRows;
-use crate::arrival::ArrivalPlace;
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::NEVER;
 use crate::column::{Column, NULL_SPAN, StrColumn};
@@ -89,20 +88,20 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireError> {
     Ok(postcard::from_bytes(bytes)?)
 }
 
-pub(super) fn pack_rows(SentRows { rows, places }: &SentRows) -> Bytes {
+pub(super) fn pack_rows(SentRows { rows, places, partials }: &SentRows) -> Bytes {
     if rows.is_none() && places.is_none() {
         return Bytes::new();
     }
     let capacity = rows.as_ref().map_or(0, |rows| rows.len() * 8 * (rows.columns.len() + 1));
-    encode(&(rows.as_ref().map(PackedBatch::of), places), capacity)
+    encode(&(rows.as_ref().map(PackedBatch::of), places, partials), capacity)
 }
 
 pub(super) fn unpack_rows(bytes: &[u8]) -> Result<SentRows, WireError> {
     if bytes.is_empty() {
         return Ok(SentRows::default());
     }
-    let (rows, places): (Option<PackedBatch>, Option<Arc<Vec<ArrivalPlace>>>) = decode(bytes)?;
-    Ok(SentRows { rows: rows.map(PackedBatch::unpack), places })
+    let (rows, places, partials): (Option<PackedBatch>, _, _) = decode(bytes)?;
+    Ok(SentRows { rows: rows.map(PackedBatch::unpack), places, partials })
 }
 
 /// A chunk with differences in place of its clocks, and only some of its records.
@@ -205,7 +204,7 @@ mod tests {
     fn unread_fields_are_not_sent() {
         let (plan, DecodedChunk { chunk, inputs, .. }) = decoded(0..1000, NEVER);
         let rows = inputs[0].clone().unwrap();
-        let packed = pack_rows(&SentRows { rows: Some(rows.clone()), places: None });
+        let packed = pack_rows(&SentRows::of(Some(rows.clone())));
         let header = ChunkPacker::new(&plan).pack(&chunk, &inputs);
         assert!(packed.len() < 20 * 1000 && header.len() < 4 * 1000, "{} {}", packed.len(), header.len());
         let unpacked = unpack_rows(&packed).unwrap().rows.unwrap();

@@ -1,0 +1,122 @@
+//! The exchange in front of a time window whose rows are [combined](Combiner) before they leave their process.
+//!
+//! It follows the window's watermark through the chunks of all processes, so it knows exactly which rows are on time.
+
+use super::envelope::{Envelope, SentRows};
+use super::exchange::{BatchStream, EnvelopeStream, KeyScatter, flat_map, seal};
+use super::route::InputRouting;
+use crate::batch::{Batch, Chunk, Rows};
+use crate::clock::Watermark;
+use crate::operators::{Combiner, OperatorContext};
+use crate::run_state::RunState;
+use crate::snapshot::SnapshotReader;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use timely::container::CapacityContainerBuilder;
+use timely::dataflow::channels::pact::Pipeline;
+use timely::dataflow::operators::Concat;
+use timely::dataflow::operators::generic::Operator as _;
+
+/// How many of the process's latest chunks keep their watermark. The rows of an older one are sent as they are.
+const KEPT_WATERMARKS: usize = 64;
+
+#[derive(Clone)]
+enum CombinerInput {
+    Chunk(Arc<Chunk>),
+    Own(Box<Batch>),
+}
+
+pub struct CombiningExchange {
+    combiner: Combiner,
+    /// `None`: all rows go to peer 0.
+    scatter: Option<KeyScatter>,
+    shared: Arc<RunState>,
+    /// The window's watermark before the chunk `next`.
+    watermark: Watermark,
+    next: u64,
+    /// Chunks after `next`.
+    chunks: BTreeMap<u64, Arc<Chunk>>,
+    /// The watermarks before earlier chunks of this process.
+    earlier: BTreeMap<u64, Watermark>,
+    /// Batches that wait for the chunks before them.
+    waiting: BTreeMap<u64, Batch>,
+}
+
+impl CombiningExchange {
+    /// Returns `None` if the node's rows cannot be combined.
+    pub fn new(take: InputRouting, context: &OperatorContext) -> Option<CombiningExchange> {
+        let (combiner, shared, mut watermark) = (Combiner::new(context)?, context.shared.clone(), context.watermark());
+        if let Some(state) = shared.start.states.get(&context.node) {
+            watermark.restore(SnapshotReader::new(state, 0, 1).front().ok()?);
+        }
+        let scatter = (take == InputRouting::Keyed).then(|| KeyScatter::new(0, context));
+        let (next, (chunks, earlier, waiting)) = (shared.start.chunk, Default::default());
+        Some(CombiningExchange { combiner, scatter, shared, watermark, next, chunks, earlier, waiting })
+    }
+
+    /// `own` has the batches that this peer has decoded, and `chunks` the chunks of all processes.
+    pub fn render<'scope>(mut self, own: BatchStream<'scope>, chunks: BatchStream<'scope>) -> EnvelopeStream<'scope> {
+        let own = flat_map(own, "own", |batch, give| give(CombinerInput::Own(Box::new(batch))));
+        let inputs = own.concat(flat_map(chunks, "all", |batch: Batch, give| give(CombinerInput::Chunk(batch.chunk))));
+        inputs.unary_frontier::<CapacityContainerBuilder<Vec<Envelope>>, _, _, _>(
+            Pipeline,
+            "combine",
+            |capability, _| {
+                let mut capability = Some(capability);
+                move |(from, frontier), to| {
+                    let mut envelopes = Vec::new();
+                    from.for_each(|_, data| data.drain(..).for_each(|input| self.take(input, &mut envelopes)));
+                    capability.iter().for_each(|capability| to.session(capability).give_iterator(envelopes.drain(..)));
+                    match (frontier.frontier().first(), &mut capability) {
+                        (None, _) => capability = None,
+                        (Some(tick), Some(capability)) if self.waiting.is_empty() => capability.downgrade(tick),
+                        _ => {}
+                    }
+                }
+            },
+        )
+    }
+
+    fn take(&mut self, input: CombinerInput, envelopes: &mut Vec<Envelope>) {
+        match input {
+            CombinerInput::Chunk(chunk) => _ = self.chunks.insert(chunk.seq, chunk),
+            CombinerInput::Own(batch)
+                if batch.rows.as_ref().is_none_or(|rows| rows.len() < 2) || !self.combiner.wants_batch() =>
+            {
+                self.send(*batch, None, envelopes);
+            }
+            CombinerInput::Own(batch) if batch.chunk.seq < self.next => {
+                let watermark = self.earlier.remove(&batch.chunk.seq);
+                self.send(*batch, watermark, envelopes);
+            }
+            CombinerInput::Own(batch) => _ = self.waiting.insert(batch.chunk.seq, *batch),
+        }
+        loop {
+            if let Some(batch) = self.waiting.remove(&self.next) {
+                self.send(batch, Some(self.watermark.clone()), envelopes);
+            }
+            let Some(chunk) = self.chunks.remove(&self.next) else { return };
+            if usize::from(chunk.sender.process) == self.shared.layout.process {
+                self.earlier.insert(chunk.seq, self.watermark.clone());
+            }
+            if self.earlier.len() > KEPT_WATERMARKS {
+                self.earlier.pop_first();
+            }
+            self.watermark.pass(&chunk);
+            self.next += 1;
+        }
+    }
+
+    fn send(&mut self, Batch { chunk, rows, .. }: Batch, watermark: Option<Watermark>, envelopes: &mut Vec<Envelope>) {
+        let combine = || self.combiner.combine(&chunk, rows.as_ref()?, &watermark?);
+        let (left, groups) = self.shared.guard(|| "the exchange".into(), combine).flatten().unzip();
+        let rows = left.or(rows);
+        match &mut self.scatter {
+            Some(scatter) => envelopes.extend(scatter.envelopes(&chunk, rows, groups.as_ref(), &self.shared)),
+            None => {
+                let partials = groups.map(|groups| groups.of_rows(0..rows.as_ref().map_or(0, Rows::len)));
+                envelopes.push(seal(self.shared.layout, 0, 0, &chunk, SentRows { rows, places: None, partials }));
+            }
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Windows whose rows are aggregated before they are sent to another process give the results of one thread.
+
+use crate::definitions::engine::Setting;
+use crate::definitions::per_key::{BEGIN, agree, lines, run, seeds};
+use crate::definitions::random::Random;
+use crate::definitions::run::SEED;
+
+const WINDOWS: [&str; 5] = [
+    ".partition_by(k) .window(4s)",
+    ".window(4s)",
+    ".partition_by(k) .window(6s, sliding: 2s)",
+    ".allowed_lateness(2s) .partition_by(k) .window(3s, sliding: 1s)",
+    ".partition_by(k) .window(2s, empty: 10s, offset: 500ms)",
+];
+
+const ITEMS: &str =
+    "n: count(), s: sum(v), m: avg(v), l: last(v), x: max(event_time()), t: top_by(v, v % 3, 2), d: count_distinct(v)";
+
+pub fn all(programs: u64) {
+    for seed in seeds(programs) {
+        let (mut random, mut clock) = (Random::new(seed), BEGIN);
+        let (window, tolerance) = (WINDOWS[seed as usize % WINDOWS.len()], random.pick(&[0, 1]));
+        let program = format!(
+            "stream S = A .watermark(out_of_order: {tolerance}s) {window} .aggregate({ITEMS}) .emit(n, s, m, l, x, t, d)\n\
+             stream L = late(S) .emit(k, v)"
+        );
+        let reading = |_| {
+            clock += if random.once_in(50) { 5000 } else { random.between(0, 100) };
+            let back = if random.once_in(8) { random.between(0, 7000) } else { 0 };
+            ("A", random.below(3), clock - back, random.between(0, 20))
+        };
+        let readings: Vec<_> = (0..400).map(reading).collect();
+        let expected = run(&program, &readings, Setting { rows: 4096, workers: 1, processes: 1, cut: None });
+        let (rows, cut) = (random.pick(&[10, 40, 150]), random.pick(&[None, Some(2), Some(7)]));
+        let setting = Setting { rows, workers: 1 + random.below(2), processes: 2 + random.below(2), cut };
+        agree(
+            &run(&program, &readings, setting),
+            &expected,
+            &format!("{SEED}={seed}, {setting:?}\n{program}\n{}", lines(&readings)),
+        );
+    }
+}
