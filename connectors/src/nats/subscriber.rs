@@ -127,20 +127,23 @@ impl SubscriberSetup {
         subscriptions: Vec<async_nats::Subscriber>,
         shared: &SharedSubscriber,
     ) -> StepFailure {
-        let converted = subscriptions.into_iter().enumerate().map(|(index, subscription)| {
-            // A queue group gets a message once, whichever of its subscriptions match.
-            let earlier = if self.queue_group.is_some() { &[] } else { &self.filters[..index] };
-            let mut converter = Converter::new(earlier, self.reads_headers);
-            subscription.map(move |message| converter.convert(message)).ready_chunks(READ_MESSAGES)
-        });
-        let (mut batches, mut reported) = (select_all(converted), None);
+        // A queue group gets a message once, whichever of its subscriptions match.
+        let earlier = |index| if self.queue_group.is_some() { &[] } else { &self.filters[..index] };
+        let mut converters: Vec<_> =
+            (0..subscriptions.len()).map(|index| Converter::new(earlier(index), self.reads_headers)).collect();
+        let batches = subscriptions
+            .into_iter()
+            .enumerate()
+            .map(|(index, subscription)| subscription.ready_chunks(READ_MESSAGES).map(move |batch| (index, batch)));
+        let (mut batches, mut reported) = (select_all(batches), None);
         loop {
-            let batch = tokio::select! {
+            let (index, batch) = tokio::select! {
                 biased;
                 Some(batch) = batches.next() => batch,
                 failure = connection.ended() => return failure,
             };
-            let lost = shared.push(batch, connection.dropped.swap(0, Ordering::Relaxed));
+            let messages = batch.into_iter().filter_map(|message| converters[index].convert(message));
+            let lost = shared.push(messages, connection.dropped.swap(0, Ordering::Relaxed));
             if let Some(lost) = lost.filter(|_| reported.is_none_or(|at: Instant| at.elapsed() >= LOSS_INTERVAL)) {
                 reported = Some(Instant::now());
                 may_block(|| (shared.lost)(lost));
@@ -151,10 +154,10 @@ impl SubscriberSetup {
 
 impl SharedSubscriber {
     /// Buffers messages. Returns the total of lost messages if it has grown.
-    fn push(&self, messages: Vec<Option<Message>>, mut lost: u64) -> Option<LostMessages> {
+    fn push(&self, messages: impl Iterator<Item = Message>, mut lost: u64) -> Option<LostMessages> {
         let mut buffer = self.buffer.lock();
         let (was_empty, is_stopped) = (buffer.messages.is_empty(), buffer.is_stopped);
-        for message in messages.into_iter().flatten().filter(|_| !is_stopped) {
+        for message in messages.filter(|_| !is_stopped) {
             if buffer.messages.len() >= BUFFER_LIMIT || buffer.bytes >= BUFFER_LIMIT_BYTES {
                 lost += 1;
                 continue;
@@ -177,7 +180,10 @@ impl MessageSource for NatsSubscriber {
     fn receive(&self, limit: usize) -> Vec<Message> {
         let mut buffer = self.shared.buffer.lock();
         let count = limit.min(buffer.messages.len());
-        let messages: Vec<Message> = buffer.messages.drain(..count).collect();
+        let messages: Vec<Message> = match count == buffer.messages.len() {
+            true => std::mem::replace(&mut buffer.messages, VecDeque::with_capacity(count)).into(),
+            false => buffer.messages.drain(..count).collect(),
+        };
         buffer.bytes -= messages.iter().map(|message| message.payload.len()).sum::<usize>();
         messages
     }
