@@ -70,9 +70,8 @@ impl Sums {
                 }
                 self.server.stop();
                 if self.forgets_producers {
-                    process.kill();
-                    process = directory.start(&program, &options);
-                    process.wait_for_stderr("not connected", PATIENCE);
+                    // The sink then starts a new producer.
+                    process.wait_for_stderr("(out): not connected", PATIENCE);
                 }
                 self.server.start_again();
                 // This process has to reconnect.
