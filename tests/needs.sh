@@ -40,6 +40,7 @@ install_what_is_missing() {
     [ ${#missing[@]} -eq 0 ] || install_with_apt "${missing[@]}"
     [ -f "$RAROG_AXE" ] || install_axe
     [ -x "$RAROG_INFLUXDB/influxd" ] || unpack_influxdb
+    [ -x "$RAROG_PROMTOOL" ] || unpack_promtool
     install_kafka_build_tools
     [ -f "$RAROG_LOG_SERVERS/complete" ] || install_log_servers
 }
@@ -56,6 +57,18 @@ unpack_influxdb() (
         dpkg-deb --extract "$package" .
         rm "$package"
     done
+)
+
+# The package would start Prometheus.
+export RAROG_PROMTOOL="${RAROG_PROMTOOL:-$RAROG_CACHE/tools/promtool}"
+unpack_promtool() (
+    echo "The tests need promtool; unpacking it from Debian's package into $RAROG_CACHE/tools" >&2
+    mkdir -p "$RAROG_CACHE/tools"
+    cd "$RAROG_CACHE/tools" || exit
+    apt-cache show prometheus > /dev/null 2>&1 || install_with_apt
+    apt-get download -qq prometheus
+    dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x --strip-components 3 ./usr/bin/promtool
+    rm prometheus_*.deb
 )
 
 # What the feature `kafka` builds librdkafka with.

@@ -189,6 +189,7 @@ impl ProgramCompiler {
             checkpoint_interval: settings.checkpoint_interval,
             max_state: settings.max_state,
             parallelism: settings.parallelism,
+            is_paused: settings.is_paused,
         })
     }
 

@@ -44,7 +44,7 @@ pub const RESCALING_PROTOCOL: u16 = 4;
 /// The same for a worker that supports [`InstallOrder::routes_records`].
 pub const RECORD_ROUTING_PROTOCOL: u16 = 5;
 
-/// The same for a worker that supports [`InstallOrder::parallelism`].
+/// The same for a worker that supports [`InstallOrder::parallelism`] and [`InstallOrder::is_paused`].
 pub const PARALLELISM_PROTOCOL: u16 = 6;
 
 /// Where agents call.
@@ -471,6 +471,9 @@ pub struct InstallOrder {
     pub max_state: Option<u64>,
     #[serde(default)]
     pub parallelism: Parallelism,
+    /// Whether its sources stay closed.
+    #[serde(default)]
+    pub is_paused: bool,
 }
 
 /// How a replica goes on with the state of those before it; see [`crate::model::rescaling`].

@@ -155,9 +155,21 @@ pub enum Command {
     Migrate(MigrateArgs),
     /// Change the number of workers, threads or replicas of a pipeline
     Rescale(RescaleArgs),
+    /// Stop reading the input of a group, and keep its state and sessions
+    Pause(PauseArgs),
+    /// Resume a paused group
+    Resume(PauseArgs),
+    /// List the revisions of a group
+    History(HistoryArgs),
+    /// Deploy an earlier revision of a group
+    Rollback(RollbackArgs),
+    /// Show which key changed what, and when
+    Audit(AuditArgs),
+    /// Save all groups, connectors and states of a running cluster to a file
+    Backup(BackupArgs),
     /// Save the operator state of a running pipeline to a file
     Checkpoint(CheckpointArgs),
-    /// Restore the state of a pipeline from a checkpoint file
+    /// Restore the state of a pipeline from a checkpoint file, or a cluster from a backup
     Restore(RestoreArgs),
     /// Balance pipelines across workers with as few migrations as possible
     Rebalance(RebalanceArgs),

@@ -88,7 +88,7 @@ pub(super) fn check_settings(request: &GroupRequest, group: &GroupView) -> Resul
         let Some(now) = group.pipelines.iter().find(|it| *it.name == *spec.name) else { continue };
         let (asked, now) = (settings.settings(), now.settings());
         let is_taken = (settings.state.is_none() || asked.state == now.state)
-            && PipelineSettings { state: now.state, ..asked } == now;
+            && PipelineSettings { state: now.state, is_paused: now.is_paused, ..asked } == now;
         if !is_taken {
             let message = format!(
                 "{}/{} runs without its settings (workers, threads, state, checkpoint_interval, max_state): coordinators of an \

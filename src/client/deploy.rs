@@ -117,7 +117,7 @@ pub fn name_of(path: &Path) -> String {
 }
 
 /// A line for the group and one for each pipeline.
-fn described(group: &GroupView) -> String {
+pub(super) fn described(group: &GroupView) -> String {
     let mut lines = format!("{}  {}  {}\n", group.name, group.status, group.id);
     for placement in &group.placements {
         let worker = super::wording::shown(&placement.worker_id);

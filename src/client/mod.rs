@@ -7,6 +7,7 @@
 //! One file for each command, or a few that belong together.
 
 mod apply;
+mod backup;
 mod call;
 mod connector_test;
 mod connectors;
@@ -17,6 +18,7 @@ mod diff;
 mod get;
 mod graph;
 mod health;
+mod history;
 mod keys;
 mod letters;
 mod list;
@@ -43,6 +45,7 @@ mod wait;
 mod wording;
 
 pub use apply::apply;
+pub use backup::backup;
 pub use connectors::connectors;
 pub use context::context;
 pub use contexts::{ClusterContext, Contexts};
@@ -51,6 +54,7 @@ pub use diff::diff;
 pub use get::get;
 pub use graph::graph;
 pub use health::health;
+pub use history::{audit, history, rollback, set_paused};
 pub use letters::dlq;
 pub use list::{groups, topology};
 pub use logs::{logs, tap};

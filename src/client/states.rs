@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::{fs, io};
 
 /// The replicas that a name selects, and the client for them.
-struct SelectedReplicas {
+pub(super) struct SelectedReplicas {
     client: ClusterClient,
     /// The name with its group.
     name: String,
@@ -45,19 +45,24 @@ struct ReplicaUrl {
 
 pub fn checkpoint(args: &CheckpointArgs) -> Result<(), Failure> {
     let selected = SelectedReplicas::of(&args.cluster, &args.pipeline)?;
-    let export = |replica| selected.export(replica).map_err(|failure| selected.at(replica, failure));
-    let copies: Vec<Arc<[u8]>> = selected.replicas.iter().map(export).collect::<Result<_, _>>()?;
+    let copies = selected.export_all()?;
     let name = selected.name.rsplit('/').next().unwrap_or_default();
     let file = args.output.clone().unwrap_or_else(|| PathBuf::from(format!("{name}.checkpoint")));
-    let bytes = save(&file, &copies).map_err(|error| Failure::usage(files::cannot_write(&file, &error)))?;
+    let bytes = write_privately(&file, |written| {
+        let result = backup::write(written, &copies.iter().map(|copy| &**copy).collect::<Vec<_>>());
+        result.map_err(|error| Failure::usage(files::cannot_write(&file, &error)))
+    })?;
     let replicas = if copies.len() > 1 { format!(", {} replicas", copies.len()) } else { String::new() };
     stdout::print(&format!("{} in {}, {}{replicas}\n", selected.name, file.display(), size(Some(bytes))));
     Ok(())
 }
 
 pub fn restore(args: &RestoreArgs) -> Result<(), Failure> {
+    if let Some(file) = &args.backup {
+        return super::backup::restore(file, &args.cluster);
+    }
     let backup = load(&args.files)?;
-    let selected = SelectedReplicas::of(&args.cluster, &args.pipeline)?;
+    let selected = SelectedReplicas::of(&args.cluster, args.pipeline.as_deref().unwrap_or_default())?;
     let reports = selected.restore(backup, args.force)?;
     let files: Vec<String> = args.files.iter().map(|file| file.display().to_string()).collect();
     let operators = reports.first().map(|report| operators(&report.operators)).unwrap_or_default();
@@ -71,15 +76,20 @@ pub fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Replaces the file atomically, and returns its size.
-fn save(file: &Path, copies: &[Arc<[u8]>]) -> io::Result<u64> {
+/// Replaces a file atomically with one that only its owner can read, and returns its size.
+pub(super) fn write_privately(
+    file: &Path,
+    write: impl FnOnce(&mut fs::File) -> Result<(), Failure>,
+) -> Result<u64, Failure> {
+    let cannot_write = |error: io::Error| Failure::usage(files::cannot_write(file, &error));
     let mut unfinished = file.as_os_str().to_owned();
     unfinished.push(".unfinished");
-    let mut written = private::options().create(true).truncate(true).write(true).open(&unfinished)?;
-    backup::write(&mut written, &copies.iter().map(|copy| &**copy).collect::<Vec<_>>())?;
-    written.sync_all()?;
-    fs::rename(&unfinished, file)?;
-    Ok(written.metadata()?.len())
+    // A file that is left over may have other permissions.
+    _ = fs::remove_file(&unfinished);
+    let mut written = private::options().create_new(true).write(true).open(&unfinished).map_err(cannot_write)?;
+    write(&mut written).inspect_err(|_| _ = fs::remove_file(&unfinished))?;
+    written.sync_all().and_then(|()| fs::rename(&unfinished, file)).map_err(cannot_write)?;
+    Ok(written.metadata().map_err(cannot_write)?.len())
 }
 
 /// Reads a backup, or combines the copies in several files into one.
@@ -102,7 +112,7 @@ fn load(paths: &[PathBuf]) -> Result<Bytes, Failure> {
 }
 
 impl SelectedReplicas {
-    fn of(args: &Cluster, text: &str) -> Result<SelectedReplicas, Failure> {
+    pub fn of(args: &Cluster, text: &str) -> Result<SelectedReplicas, Failure> {
         let client = ClusterClient::of(args)?;
         let (name, replicas) = if client.is_of_worker() {
             let PipelineUrl { path, pipeline, .. } = names::place(&client, text)?;
@@ -132,6 +142,11 @@ impl SelectedReplicas {
         _ = self.client.exchange(Method::DELETE, &self.transfer_path(replica), Bytes::new());
     }
 
+    /// Returns the state of each replica.
+    pub fn export_all(&self) -> Result<Vec<Arc<[u8]>>, Failure> {
+        self.replicas.iter().map(|replica| self.export(replica).map_err(|failure| self.at(replica, failure))).collect()
+    }
+
     fn export(&self, replica: &ReplicaUrl) -> Result<Arc<[u8]>, Failure> {
         let path = format!("{}/checkpoint?transfer={}", replica.path, self.transfer);
         let CheckpointTaken { checkpoint, transfer, .. } = self.client.ensure(Method::POST, &path, Some(&json!({})))?;
@@ -151,7 +166,7 @@ impl SelectedReplicas {
     }
 
     /// Returns one report for each replica.
-    fn restore(&self, backup: Bytes, force: bool) -> Result<Vec<RestoreReport>, Failure> {
+    pub fn restore(&self, backup: Bytes, force: bool) -> Result<Vec<RestoreReport>, Failure> {
         if self.replicas.len() == 1 && backup.len() <= STATE_BYTES && !backup::is_framed(&backup) {
             // Servers of every version accept this request.
             let body = json!(RestoreRequest { checkpoint: StateDocument::of(&backup), force });

@@ -162,7 +162,7 @@ fn judge(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups: &[Group
             spread.extend(placement.spread.clone().map(|of| (name.clone(), of)));
             match placement.status {
                 PipelineStatus::Running => {}
-                PipelineStatus::Moving | PipelineStatus::Deploying => {
+                PipelineStatus::Moving | PipelineStatus::Deploying | PipelineStatus::Paused => {
                     under_way.push(format!("pipeline {name} is {}", placement.status))
                 }
                 status => problems.push(of_pipeline(&name, status, &placement.reason, placement.since)),

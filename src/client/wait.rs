@@ -42,15 +42,18 @@ pub fn until<T>(args: &Cluster, mut look: impl FnMut() -> Result<PollResult<T>, 
     }
 }
 
-/// Waits until every pipeline of a group takes records.
+/// Waits until every pipeline of a group takes records, or is paused.
 pub fn until_running(client: &ClusterClient, args: &Cluster, id: Uuid) -> Result<GroupView, Failure> {
     until(args, || {
         let group: GroupView = client.get(&format!("{GROUPS}/{id}"))?;
         // Others may wait for one that has failed, or that says why it does not run.
         let tells =
             |placement: &&PlacementView| (placement.status != PipelineStatus::Failed, placement.reason.is_none());
-        let away =
-            group.placements.iter().filter(|placement| placement.status != PipelineStatus::Running).min_by_key(tells);
+        let away = group
+            .placements
+            .iter()
+            .filter(|placement| ![PipelineStatus::Running, PipelineStatus::Paused].contains(&placement.status))
+            .min_by_key(tells);
         let Some(placement) = away else { return Ok(PollResult::Done(group)) };
         let reason = because(placement.reason.as_deref());
         let why = format!("{}/{} is {}{reason}", group.name, placement.pipeline_name, placement.status);

@@ -6,7 +6,7 @@
 use crate::args::LogFormat;
 use rarog_runtime::reporter::is_unseen;
 use std::io::{self, IsTerminal, Write};
-use tracing_subscriber::filter::{FilterExt, Targets};
+use tracing_subscriber::filter::{FilterExt, LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt, registry};
@@ -31,7 +31,9 @@ pub fn start(format: LogFormat) -> Result<(), String> {
 fn filter(wanted: &str) -> Result<Targets, String> {
     if wanted.is_empty() {
         let quiet = QUIET.iter().map(|target| (*target, tracing::Level::WARN));
-        return Ok(Targets::new().with_default(tracing::Level::INFO).with_targets(quiet));
+        // openraft warns of every message that a dead peer does not answer. rarog reports such peers and fatal errors itself.
+        let targets = Targets::new().with_default(tracing::Level::INFO).with_targets(quiet);
+        return Ok(targets.with_target("openraft", LevelFilter::OFF));
     }
     let wrong = |error| format!("RUST_LOG={wanted}: {error}; use a level such as info, or target=level,…");
     wanted.parse::<Targets>().map_err(wrong)

@@ -61,6 +61,7 @@ pub fn run(
         keeps_time: args.keeps_time(),
         partition: None,
         stands_by: false,
+        is_paused: false,
         several: pipelines.len() > 1,
         forget: args.forget,
         connect_timeout: args.connect_timeout,

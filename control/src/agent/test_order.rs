@@ -34,6 +34,7 @@ pub fn order(name: &str, epoch: EpochNumber) -> InstallOrder {
         is_in_memory: false,
         checkpoint_interval: None,
         max_state: None,
+        is_paused: false,
         parallelism: Default::default(),
     }
 }

@@ -198,6 +198,18 @@ impl ApiKeys {
         if role < needed { Err(ApiError::forbidden(role.name(), needed.name())) } else { Ok(()) }
     }
 
+    /// Returns the name of the key in these headers, or else its role and its position among the keys.
+    pub fn name_of(&self, headers: &HeaderMap) -> String {
+        let given = shown_key(headers).unwrap_or_default().as_bytes();
+        let matching = (1..).zip(&self.known).filter(|(_, known)| known.key.expose().as_bytes().ct_eq(given).into());
+        match matching.max_by_key(|(_, known)| known.role) {
+            Some((number, ApiKey { name, role, .. })) => {
+                name.clone().unwrap_or_else(|| format!("{} key {number}", role.name()))
+            }
+            None => "anonymous".into(),
+        }
+    }
+
     /// The names of the keys, for the log at the start.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.known.iter().map(|key| key.name.as_deref().unwrap_or("(no name)"))

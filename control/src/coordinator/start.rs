@@ -118,6 +118,7 @@ pub enum StartError {
 pub struct Coordinator {
     consensus: Consensus,
     gateway: Arc<WorkerGateway>,
+    overview: Arc<Overview>,
     address: String,
     stop: watch::Sender<bool>,
     serving: JoinHandle<()>,
@@ -176,6 +177,12 @@ impl Coordinator {
             rate: RateLimit::new(config.rate_limit),
             origins,
             heartbeat_interval_s: config.heartbeat_interval.as_secs().max(1),
+            other_coordinators: config
+                .peers
+                .into_iter()
+                .filter(|(node, _)| *node != config.node)
+                .map(|(_, url)| url)
+                .collect(),
             http,
             clock: seams.clock,
             entropy: seams.entropy,
@@ -184,13 +191,13 @@ impl Coordinator {
             turn: AtomicU64::new(0),
         });
         let (stop, stopped) = watch::channel(false);
-        let overview = Overview::new(rest.clone(), rest.clock.clone());
+        let overview = Overview::stored_on(Some(seams.disk), rest.clone(), rest.clock.clone());
         let served = around(router(rest, others.and(overview.routes())));
         let serving = tokio::spawn(server::serve(listener, served, stopped, SHUTDOWN_GRACE));
         let mut states = consensus.watch();
         let loops = vec![
             tokio::spawn(async move { reporter.post_all().await }),
-            tokio::spawn(overview.keep_observing()),
+            tokio::spawn(overview.clone().keep_observing()),
             tokio::spawn(async move { leader_loop.run().await }),
             tokio::spawn(async move {
                 while states.changed().await.is_ok() {
@@ -200,7 +207,7 @@ impl Coordinator {
             }),
         ];
         tracing::info!(node = config.node, address, "coordinator listens on {address}");
-        Ok(Coordinator { consensus, gateway, address, stop, serving, loops })
+        Ok(Coordinator { consensus, gateway, overview, address, stop, serving, loops })
     }
 
     /// Where it listens, `host:port`.
@@ -211,6 +218,10 @@ impl Coordinator {
     /// Its part in what all agree on.
     pub fn consensus(&self) -> &Consensus {
         &self.consensus
+    }
+
+    pub fn overview(&self) -> &Overview {
+        &self.overview
     }
 
     /// Waits until it can take part no more, because its disk has failed; gives the reason. Only a restart helps.

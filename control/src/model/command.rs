@@ -197,6 +197,8 @@ pub enum Change {
     },
     /// A worker has seen placements that the state lacks. Issued only after coordinators were restored from a backup.
     CatchUp { worker: WorkerId, seen: Vec<SeenPlacement> },
+    /// See [`super::history::AuditRecord`]. Coordinators before 0.3.0 cannot read it.
+    Audit { key: String, address: String, action: String },
 }
 
 /// The newest placement of a pipeline that a worker knows of.

@@ -54,6 +54,9 @@ pub struct RequestedSettings {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = MAX_THREADS))]
     pub threads: Option<u16>,
+    /// Whether it reads no input. If omitted, a paused pipeline stays so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused: Option<bool>,
 }
 
 impl RequestedSettings {
@@ -65,6 +68,7 @@ impl RequestedSettings {
             max_state: settings.max_state.map(ByteSize),
             workers: Some(settings.parallelism.workers).filter(|workers| *workers > 1),
             threads: Some(settings.parallelism.threads).filter(|threads| *threads > 1),
+            paused: settings.is_paused.then_some(true),
         }
     }
 
@@ -75,6 +79,7 @@ impl RequestedSettings {
             checkpoint_interval: self.checkpoint_interval.map(|CheckpointInterval(interval)| interval),
             max_state: self.max_state.map(|ByteSize(size)| size),
             parallelism: Parallelism { workers: self.workers.unwrap_or(1), threads: self.threads.unwrap_or(1) },
+            is_paused: self.paused.unwrap_or(false),
         }
     }
 }
@@ -90,12 +95,12 @@ impl GroupRequest {
         GroupRequest { name: spec.name.clone(), pipelines, routes: spec.routes.clone() }
     }
 
-    /// The same for a group that is there, whose pipelines have these settings of the state: `required` holds until somebody says
-    /// otherwise.
-    pub fn keeping_required(mut self, known: impl Fn(&str) -> StateSetting) -> GroupRequest {
+    /// The same for an existing group with these settings: `required` and `paused` hold until a request says otherwise.
+    pub fn keeping(mut self, known: impl Fn(&str) -> PipelineSettings) -> GroupRequest {
         for PipelineRequest { spec, settings } in &mut self.pipelines {
-            let known = Some(known(&spec.name)).filter(|state| *state == StateSetting::Required);
-            settings.state = settings.state.or(known);
+            let known = known(&spec.name);
+            settings.state = settings.state.or(Some(known.state).filter(|state| *state == StateSetting::Required));
+            settings.paused = settings.paused.or(known.is_paused.then_some(true));
         }
         self
     }

@@ -14,6 +14,7 @@ mod fatal_failure;
 #[cfg(test)]
 pub(crate) mod fixture;
 pub mod group_request;
+pub mod history;
 pub mod ids;
 pub mod lookup;
 pub mod names;

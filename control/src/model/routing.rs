@@ -15,8 +15,9 @@ impl ClusterState {
     /// Returns whether a worker would route the input of a replica as the other replicas do, and among its workers and threads.
     pub fn supports_routing(&self, worker: &WorkerId, key: &PipelineKey) -> bool {
         let speaks = |protocol| self.workers.get(worker).is_some_and(|it| it.protocol >= protocol);
+        let settings = self.settings_of(key.group, &key.name);
         (!self.routes_records(key) || speaks(RECORD_ROUTING_PROTOCOL))
-            && (!self.settings_of(key.group, &key.name).parallelism.is_parallel() || speaks(PARALLELISM_PROTOCOL))
+            && (!(settings.parallelism.is_parallel() || settings.is_paused) || speaks(PARALLELISM_PROTOCOL))
     }
 
     pub fn worker_without_record_routing(&self) -> Option<&WorkerId> {

@@ -96,6 +96,8 @@ pub struct PipelineSettings {
     /// What the state of each replica may take as it is stored, in bytes; `None`: what the worker has.
     pub max_state: Option<u64>,
     pub parallelism: Parallelism,
+    /// Whether its sources stay closed.
+    pub is_paused: bool,
 }
 
 /// By name, the settings of the pipelines of a group that have some.
@@ -111,6 +113,7 @@ pub enum StoredSetting {
     /// See [`PipelineSettings::max_state`].
     MaxState(u64),
     Parallelism(Parallelism),
+    Paused,
 }
 
 impl PipelineSettings {
@@ -123,6 +126,7 @@ impl PipelineSettings {
                 StoredSetting::CheckpointInterval(interval) => settings.checkpoint_interval = Some(*interval),
                 StoredSetting::MaxState(bytes) => settings.max_state = Some(*bytes),
                 StoredSetting::Parallelism(parallelism) => settings.parallelism = *parallelism,
+                StoredSetting::Paused => settings.is_paused = true,
             }
         }
         settings
@@ -133,7 +137,11 @@ impl PipelineSettings {
         let state = (self.state != StateSetting::default()).then_some(StoredSetting::State(self.state));
         let interval = self.checkpoint_interval.map(StoredSetting::CheckpointInterval);
         let parallelism = self.parallelism.is_parallel().then_some(StoredSetting::Parallelism(self.parallelism));
-        [state, interval, self.max_state.map(StoredSetting::MaxState), parallelism].into_iter().flatten().collect()
+        let paused = self.is_paused.then_some(StoredSetting::Paused);
+        [state, interval, self.max_state.map(StoredSetting::MaxState), parallelism, paused]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// Is its state in memory alone?
@@ -143,8 +151,9 @@ impl PipelineSettings {
 
     /// Does a worker do the same with both?
     pub fn runs_like(&self, other: &PipelineSettings) -> bool {
-        let of_worker =
-            |it: &PipelineSettings| (it.is_in_memory(), it.checkpoint_interval, it.max_state, it.parallelism);
+        let of_worker = |it: &PipelineSettings| {
+            (it.is_in_memory(), it.checkpoint_interval, it.max_state, it.parallelism, it.is_paused)
+        };
         of_worker(self) == of_worker(other)
     }
 }
@@ -239,7 +248,8 @@ mod tests {
             for checkpoint_interval in [None, Some(Duration::from_secs(5))] {
                 for (max_state, workers) in [(None, 1), (Some(5 << 30), 3)] {
                     let parallelism = Parallelism { workers, threads: 1 };
-                    let settings = PipelineSettings { state, checkpoint_interval, max_state, parallelism };
+                    let settings =
+                        PipelineSettings { state, checkpoint_interval, max_state, parallelism, is_paused: workers > 1 };
                     assert_eq!(PipelineSettings::of(&settings.stored()), settings);
                 }
             }

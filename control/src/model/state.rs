@@ -4,13 +4,14 @@
 //! whatever can be computed from the rest is not stored. It is stored in a format whose fields have no names: none may be left
 //! out, and enums carry their variant outside.
 
+use super::history::{AuditRecord, PastRevision};
 use super::ids::{CoordinatorId, EpochNumber, PipelineKey, Uuid, WorkerId};
 use super::secret::Secret;
 use super::settings::GroupSettings;
 use super::spec::{ConnectorSpec, GroupSpec};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
@@ -48,6 +49,10 @@ pub struct ClusterState {
     pub settings: BTreeMap<Uuid, GroupSettings>,
     /// The replicas that route each record after decoding: see [`super::routing`]. States of 0.2.0 end before it.
     pub record_routing: BTreeSet<PipelineKey>,
+    /// Oldest first.
+    pub revisions: Arc<VecDeque<PastRevision>>,
+    /// Oldest first.
+    pub audit: Arc<VecDeque<AuditRecord>>,
 }
 
 /// What the replicas of an incarnation go on with.

@@ -5,8 +5,8 @@
 //!   OverviewSource ── every second ──> Observation ──> Tracker ──┬──> Snapshot ─────────┬──> /api/v1/overview/…
 //!                                                                └──> Series, Timeline ─┘
 //! ```
-//! Invariants: an answer is made from memory, so it waits for no other server and costs them nothing, however many ask. Nothing here
-//! is stored: the history begins with the process. No answer holds a secret, whoever asks.
+//! Invariants: an answer is made from memory, so it waits for no other server and costs them nothing, however many ask. Only a
+//! coordinator's timeline is stored; the rest begins with the process. No answer holds a secret, whoever asks.
 
 mod connectors;
 mod counters;
@@ -24,17 +24,20 @@ pub use observation::{Observation, ObservedMove, ObservedPipeline, OverviewSourc
 pub use problem::Problem;
 pub use routes::OVERVIEW_BASE;
 
+use crate::api::types::TimelineKind;
 use crate::api::{Operation, RouteTable};
-use crate::seams::Clock;
+use crate::seams::{Clock, Disk};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
+use timeline::Timeline;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tracker::{Snapshot, Tracker};
 
 /// Between two observations.
 const INTERVAL: Duration = Duration::from_secs(1);
 
+const TIMELINE_FILE: &str = "timeline.json";
 /// How far the history goes back, ms.
 pub const HISTORY_MS: u64 = 3_600_000;
 
@@ -42,23 +45,50 @@ pub struct Overview {
     source: Arc<dyn OverviewSource>,
     clock: Arc<dyn Clock>,
     tracker: Mutex<Tracker>,
+    disk: Option<Arc<dyn Disk>>,
 }
 
 impl Overview {
     /// With a first observation.
     pub fn new(source: Arc<dyn OverviewSource>, clock: Arc<dyn Clock>) -> Arc<Overview> {
-        let tracker = Mutex::new(Tracker::new(source.observe(), clock.now_ms()));
-        Arc::new(Overview { source, clock, tracker })
+        Overview::stored_on(None, source, clock)
+    }
+
+    /// The same with a timeline that outlives the process. One that cannot be read is started again.
+    pub fn stored_on(
+        disk: Option<Arc<dyn Disk>>,
+        source: Arc<dyn OverviewSource>,
+        clock: Arc<dyn Clock>,
+    ) -> Arc<Overview> {
+        let stored = disk.as_ref().and_then(|disk| disk.read(TIMELINE_FILE).ok().flatten());
+        let parsed = stored.map(|bytes| serde_json::from_slice(&bytes)).transpose();
+        let timeline =
+            parsed.inspect_err(|error| tracing::warn!(%error, "{TIMELINE_FILE} is corrupt, and is replaced"));
+        let tracker = Tracker::new(source.observe(), clock.now_ms(), timeline.ok().flatten().unwrap_or_default());
+        Arc::new(Overview { source, clock, tracker: Mutex::new(tracker), disk })
     }
 
     /// Observes until it is dropped.
     pub async fn keep_observing(self: Arc<Overview>) {
-        let mut ticks = interval_at(Instant::now() + INTERVAL, INTERVAL);
+        let (mut ticks, mut stored) = (interval_at(Instant::now() + INTERVAL, INTERVAL), Timeline::default());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
             self.observe();
+            let Some(disk) = self.disk.clone().filter(|_| self.tracker.lock().timeline != stored) else { continue };
+            let timeline = self.tracker.lock().timeline.clone();
+            let (blocks, bytes) = (disk.blocks(), serde_json::to_vec(&timeline).expect("its keys are strings"));
+            let write = move || disk.replace(TIMELINE_FILE, &bytes).is_ok();
+            // A disk that fails is reported by consensus.
+            if if blocks { tokio::task::spawn_blocking(write).await.unwrap_or(false) } else { write() } {
+                stored = timeline;
+            }
         }
+    }
+
+    /// Adds a fault of a server that no observation shows.
+    pub fn note_fault(&self, what: &str) {
+        self.tracker.lock().timeline.add(Moment(self.clock.now_ms()), TimelineKind::Fault, None, what);
     }
 
     /// Its calls.

@@ -5,6 +5,7 @@
 use super::{HISTORY_MS, Moment};
 use crate::api::types::{PipelineName, TimelineEntry, TimelineKind};
 use crate::model::ids::Uuid;
+use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 /// Entries at the most; the oldest make room.
@@ -19,16 +20,23 @@ const NAMED: usize = 3;
 /// Characters of an entry.
 const TEXT_CHARS: usize = 400;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Timeline(VecDeque<Occurrence>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Occurrence {
     at: Moment,
     kind: TimelineKind,
     what: String,
     /// To whom; none: to a server.
     pipelines: Vec<PipelineName>,
+    /// Whether an earlier process has recorded it. This one may find the same in the replicated state.
+    #[serde(skip, default = "yes")]
+    is_restored: bool,
+}
+
+fn yes() -> bool {
+    true
 }
 
 impl Timeline {
@@ -39,10 +47,15 @@ impl Timeline {
             other.kind == kind && other.at.0.abs_diff(at.0) <= TOGETHER_MS && other.what == what
         };
         match (pipeline, self.0.iter_mut().rev().find(is_same)) {
+            (pipeline, Some(same))
+                if same.is_restored && pipeline.as_ref().is_none_or(|it| same.pipelines.contains(it)) => {}
             (Some(pipeline), Some(same)) if same.pipelines.last() != Some(&pipeline) => same.pipelines.push(pipeline),
             (pipeline, _) => {
                 let place = self.0.partition_point(|other| other.at <= at);
-                self.0.insert(place, Occurrence { at, kind, what, pipelines: Vec::from_iter(pipeline) });
+                self.0.insert(
+                    place,
+                    Occurrence { at, kind, what, pipelines: Vec::from_iter(pipeline), is_restored: false },
+                );
             }
         }
     }

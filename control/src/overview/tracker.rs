@@ -52,7 +52,7 @@ pub(super) struct Tracker {
     began: Moment,
     pipelines: BTreeMap<Uuid, TrackedPipeline>,
     series: Series,
-    timeline: Timeline,
+    pub timeline: Timeline,
     /// By subject, those of servers: since when, and whether the timeline has it.
     problems: BTreeMap<String, (Moment, bool)>,
     moves: BTreeSet<Uuid>,
@@ -79,13 +79,13 @@ struct TrackedPipeline {
 
 impl Tracker {
     /// One that has seen this.
-    pub fn new(first: Observation, now_ms: u64) -> Tracker {
+    pub fn new(first: Observation, now_ms: u64, timeline: Timeline) -> Tracker {
         let mut tracker = Tracker {
             snapshot: Arc::default(),
             began: Moment(now_ms),
             pipelines: BTreeMap::new(),
             series: Series::new(now_ms),
-            timeline: Timeline::default(),
+            timeline,
             problems: BTreeMap::new(),
             moves: BTreeSet::new(),
             leader: None,

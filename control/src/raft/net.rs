@@ -80,6 +80,8 @@ struct PeerClientState {
     quorum_heard: Mutex<Option<Instant>>,
     /// What stands in the way of taking part, for people, by the node with which it is so.
     problems: Mutex<BTreeMap<CoordinatorId, String>>,
+    /// The members that do not answer: since when, and whether that is logged.
+    silent: Mutex<BTreeMap<CoordinatorId, (Instant, bool)>>,
 }
 
 impl PeerClient {
@@ -90,8 +92,10 @@ impl PeerClient {
         peers: BTreeMap<CoordinatorId, String>,
         identity: Arc<NodeIdentity>,
     ) -> PeerClient {
-        let (quorum_heard, problems) = (Mutex::default(), Mutex::default());
-        PeerClient { shared: Arc::new(PeerClientState { node, client, key, peers, identity, quorum_heard, problems }) }
+        let (quorum_heard, problems, silent) = Default::default();
+        PeerClient {
+            shared: Arc::new(PeerClientState { node, client, key, peers, identity, quorum_heard, problems, silent }),
+        }
     }
 
     /// Where a node is: as this node was told, or as the members know.
@@ -136,6 +140,22 @@ impl PeerClient {
                 problems.remove(&with);
                 tracing::info!(node = self.shared.node, with, "the reported problem is resolved");
             }
+        }
+    }
+
+    /// Logs one line when a member has been unreachable for a while, and one when it answers again.
+    fn note_answer(&self, peer: CoordinatorId, error: Option<&CallError>) {
+        const PATIENCE: Duration = Duration::from_secs(1);
+        let mut silent = self.shared.silent.lock();
+        let Some(error) = error else {
+            if silent.remove(&peer).is_some_and(|(_, is_logged)| is_logged) {
+                tracing::info!("coordinator {peer} is reachable again");
+            }
+            return;
+        };
+        let (since, is_logged) = silent.entry(peer).or_insert_with(|| (Instant::now(), false));
+        if since.elapsed() >= PATIENCE && !std::mem::replace(is_logged, true) {
+            tracing::warn!("coordinator {peer} is unreachable: {error}");
         }
     }
 
@@ -200,7 +220,9 @@ impl PeerClient {
         timeout: Duration,
     ) -> Result<R, CallError> {
         let envelope = MemberMessage { lineage, from: self.shared.node, to, message };
-        match self.post(url, path, &envelope, timeout).await? {
+        let reply = self.post(url, path, &envelope, timeout).await;
+        self.note_answer(to, reply.as_ref().err().filter(|error| matches!(error, CallError::Http(_))));
+        match reply? {
             MemberReply::Done(answer) => {
                 self.set_problem_with(to, None);
                 Ok(answer)

@@ -3,7 +3,7 @@
 use super::PlacedPipeline;
 use super::exposition::{counter, gauge, labels};
 use crate::model::ids::PipelineKey;
-use crate::wire::{ConnectorHealth, PipelineMetrics, WorkerMetrics};
+use crate::wire::{ConnectorHealth, PipelineLoad, PipelineMetrics, WorkerMetrics};
 
 /// What a worker's `/metrics` says of pipelines and of the worker itself.
 pub fn text(metrics: &WorkerMetrics, placed: &[PlacedPipeline], connected: bool, pressure: f64) -> String {
@@ -43,6 +43,11 @@ pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) ->
         };
         metrics.pipelines.iter().flat_map(of_pipeline).collect::<Vec<_>>()
     };
+    let of_load = |value: fn(&PipelineLoad) -> Option<f64>| {
+        let samples = metrics.pipelines.iter().filter_map(|of| Some((labels(&[], of), value(&of.load)?)));
+        samples.collect::<Vec<_>>()
+    };
+    let (lag, state) = (of_load(|of| Some(of.lag_ms? as f64 / 1e3)), of_load(|of| Some(of.state_bytes? as f64)));
     let running = alone(u64::from(metrics.pipelines_running));
     let letters = "Dead letters: events that were unreadable, late or rejected.";
     let connected = by_connector(|of| of.connected.into());
@@ -61,6 +66,8 @@ pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) ->
         counter("rarog_connector_sessions_lost_total", of_lost, by_connector(|of| of.sessions_lost)),
         counter("varpulis_connector_events_sent", "Messages sent and confirmed.", sent),
         counter("rarog_connector_events_maybe_repeated", of_repeated, repeated),
+        gauge("rarog_pipeline_lag_seconds", "How far the event time is behind the wall clock.", f64::max, lag),
+        gauge("rarog_pipeline_state_bytes", "Serialized size of the operator state.", |one, other| one + other, state),
     ]
     .concat()
 }
@@ -124,7 +131,7 @@ mod tests {
         assert!(text.contains("varpulis_events_total 2\n"));
         let families = text.lines().filter(|line| line.starts_with("# TYPE")).count();
         assert!(text.contains("varpulis_queue_pressure_ratio 0.5\n"));
-        assert_eq!(families, 15, "{text}");
+        assert_eq!(families, 17, "{text}");
     }
 
     #[test]

@@ -251,6 +251,7 @@ fn order(id: Uuid, deployed: &StandalonePipeline, program: &CompiledProgram) -> 
         is_in_memory: false,
         checkpoint_interval: None,
         max_state: None,
+        is_paused: false,
         parallelism: Default::default(),
     }
 }

@@ -75,6 +75,7 @@ pub struct LivePipeline {
     notice: Option<ChangeHook>,
     /// Does it go on from a checkpoint?
     is_resumed: bool,
+    is_paused: bool,
 }
 
 impl LivePipeline {
@@ -202,6 +203,7 @@ impl LivePipeline {
             member,
             notice: options.notice.clone(),
             is_resumed,
+            is_paused: options.is_paused,
         });
         pipeline.member.iter().try_for_each(|member| member.attach(&pipeline)).map_err(OpenError::Spawn)?;
         if only_delivers {
@@ -225,7 +227,7 @@ impl LivePipeline {
         self.intake.connected(&unheard, false);
         let this = self.clone();
         let connect = move || {
-            if !this.wait_for_sinks() {
+            if this.is_paused || !this.wait_for_sinks() {
                 return;
             }
             if options.forget && !this.forget(&sources, &options) {
@@ -435,7 +437,7 @@ impl LivePipeline {
         are_over
     }
 
-    /// Returns the status of all endpoints, sinks first.
+    /// Returns the status of all endpoints, sinks first. A paused pipeline has only sinks.
     pub fn ends(&self) -> Vec<EndpointStatus> {
         let open = self.intake.sources();
         let sources = self.source_names.iter().enumerate().map(|(index, name)| match open.get(index) {
@@ -445,7 +447,7 @@ impl LivePipeline {
             }
             None => EndpointStatus::waiting(name),
         });
-        let ends = self.sinks.iter().map(EndpointStatus::of_sink).chain(sources);
+        let ends = self.sinks.iter().map(EndpointStatus::of_sink).chain(sources.filter(|_| !self.is_paused));
         let mut ends: Vec<EndpointStatus> = ends.map(|end| end.without(&self.context.secrets)).collect();
         self.primary().iter().for_each(|(member, primary)| primary.add_ends(member, &mut ends));
         ends

@@ -27,6 +27,8 @@ pub struct PipelineOptions {
     pub notice: Option<ChangeHook>,
     /// Whether to create the sessions and then wait for other replicas to end.
     pub stands_by: bool,
+    /// Whether the sources stay closed, as if their brokers were unreachable.
+    pub is_paused: bool,
     /// Whether files are sorted by event time.
     pub sorts: bool,
     /// Whether event time stops at the last event when all files have ended.

@@ -2,6 +2,7 @@
 
 mod contexts;
 mod groups;
+mod history;
 mod letters;
 mod looks;
 mod moves;
@@ -9,6 +10,7 @@ mod parts;
 
 pub use contexts::{ContextAction, ContextArgs};
 pub use groups::{ApplyArgs, DeleteArgs, DeployArgs, DiffArgs, GetArgs, LogsArgs, ResourceKind, StatusArgs};
+pub use history::{AuditArgs, BackupArgs, HistoryArgs, PauseArgs, RollbackArgs};
 pub use letters::{DlqAction, DlqArgs, LettersTarget};
 pub use looks::{QueryArgs, RecordArgs, SortOrder, TapArgs, TopArgs, WhyStalledArgs};
 pub use moves::{CheckpointArgs, DrainArgs, MigrateArgs, RebalanceArgs, RescaleArgs, RestoreArgs};

@@ -94,15 +94,18 @@ pub struct CheckpointArgs {
 /// Arguments of `restore`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Example:\n  rarog restore sums sums.checkpoint\n\nThe pipeline pauses briefly. Its operator state is replaced, so the effects of events after the checkpoint are lost.\nAcknowledged messages are not redelivered; files and generators resume from their position in the checkpoint. If the\nprogram has changed, state is restored for the operators that still match. The number of replicas may differ from that\nof the backup. Without --timeout, the command waits as long as the size of the state requires."
+    after_help = "Examples:\n  rarog restore sums sums.checkpoint\n  rarog restore --cluster cluster.backup\n\nThe pipeline pauses briefly. Its operator state is replaced, so the effects of events after the checkpoint are lost.\nAcknowledged messages are not redelivered; files and generators resume from their position in the checkpoint. If the\nprogram has changed, state is restored for the operators that still match. The number of replicas may differ from that\nof the backup. Without --timeout, the command waits as long as the size of the state requires."
 )]
 pub struct RestoreArgs {
     /// Pipeline, as NAME or GROUP/NAME; NAME#1 selects one replica
-    #[arg(value_name = "PIPELINE")]
-    pub pipeline: String,
+    #[arg(value_name = "PIPELINE", required_unless_present = "backup")]
+    pub pipeline: Option<String>,
     /// File written by `rarog checkpoint`, or one such file for each replica
-    #[arg(value_name = "FILE", required = true)]
+    #[arg(value_name = "FILE", required_unless_present = "backup")]
     pub files: Vec<PathBuf>,
+    /// Restore all groups, connectors and states from a file of `rarog backup`, into a cluster without groups
+    #[arg(long = "cluster", value_name = "FILE", conflicts_with_all = ["pipeline", "force", "server"])]
+    pub backup: Option<PathBuf>,
     /// Restore even if the file has no state for the pipeline's operators, or has keys of other replicas
     #[arg(long)]
     pub force: bool,

@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use rarog_control::api::types::{ConnectorView, GroupView, PipelineSpecView};
 use rarog_control::model::group_request::PipelineRequest;
 use rarog_control::model::redaction;
-use rarog_control::model::settings::{ByteSize, CheckpointInterval, StateSetting};
+use rarog_control::model::settings::{ByteSize, CheckpointInterval, PipelineSettings, StateSetting};
 use rarog_control::model::spec::{ConnectorSpec, PipelineSpec};
 use rarog_control::state_changes::{self, StatefulOperator};
 use rarog_control::units::counted;
@@ -86,7 +86,8 @@ impl GroupDiff {
         let mut running = before.map(running).unwrap_or_default();
         let mut pipelines = Vec::new();
         let state = |name: &str| running.iter().find(|old| old.wanted.name == name).map(|old| old.wanted.state);
-        let wanted = project.group.clone().keeping_required(|name| state(name).unwrap_or_default());
+        let settings = |name: &str| PipelineSettings { state: state(name).unwrap_or_default(), ..Default::default() };
+        let wanted = project.group.clone().keeping(settings);
         for new in &wanted.pipelines {
             match running.iter().position(|old| *old.wanted.name == *new.spec.name) {
                 None => pipelines.push(started(&new.spec)),

@@ -145,6 +145,7 @@ fn of_programs(
             state: of_file.state,
             checkpoint_interval: of_file.checkpoint_interval,
             max_state: of_file.max_state,
+            paused: None,
             workers: of_file.workers,
             threads: of_file.threads,
         };

@@ -189,6 +189,7 @@ fn start(
         identity: Some(ProducerIdentity::new(&order.id.to_string(), order.incarnation)),
         notice: Some(notice.clone()),
         stands_by,
+        is_paused: order.is_paused,
         partition: replica::partition(order),
         member: member.clone(),
         ..PipelineOptions::default()

@@ -8,7 +8,7 @@ use rarog_mqtt_tests::{Observer, Publisher};
 use serde_json::json;
 use std::fs;
 
-const COUNTS: &str = r#"stream Counts = Reading
+pub const COUNTS: &str = r#"stream Counts = Reading
     .from(mqtt_1, topic: "in")
     .partition_by(k)
     .aggregate(k: k, n: count(), text: last(text))
@@ -16,18 +16,18 @@ const COUNTS: &str = r#"stream Counts = Reading
     .to(mqtt_1, topic: "out", delivery: "exactly_once")
 "#;
 
-const KEYS: usize = 60;
+pub const KEYS: usize = 60;
 
 /// A cluster that runs [`COUNTS`].
-struct Counting {
-    cluster: Cluster,
-    observer: Observer,
+pub struct Counting {
+    pub cluster: Cluster,
+    pub observer: Observer,
     /// Outputs that were already checked.
     checked: usize,
 }
 
 impl Counting {
-    fn start(layout: &Layout) -> Counting {
+    pub fn start(layout: &Layout) -> Counting {
         let cluster = Cluster::start(layout);
         cluster.wait_for_leader_or_alone();
         cluster.wait_for_workers(0, layout.homes.len() as u64, PATIENCE);
@@ -41,14 +41,14 @@ impl Counting {
     }
 
     /// Publishes one reading for each key.
-    fn publish(&self, text: &str) {
+    pub fn publish(&self, text: &str) {
         let mut publisher = Publisher::connect(&self.cluster.broker.uri(), "load");
         (0..KEYS).for_each(|key| publisher.publish("in", 1, format!(r#"{{"k":"k{key}","text":"{text}"}}"#)));
         publisher.finish();
     }
 
     /// The counts of the next output of each key, sorted.
-    fn next_counts(&mut self) -> Vec<u64> {
+    pub fn next_counts(&mut self) -> Vec<u64> {
         let has_all = self.observer.wait_until(PATIENCE, |seen| seen.len() >= self.checked + KEYS);
         assert!(has_all, "{} outputs after {}\n{}", self.observer.count(), self.checked, self.cluster.logs());
         let seen = self.observer.seen().split_off(self.checked);
@@ -58,16 +58,16 @@ impl Counting {
         counts
     }
 
-    fn round(&mut self) -> Vec<u64> {
+    pub fn round(&mut self) -> Vec<u64> {
         self.publish("");
         self.next_counts()
     }
 
-    fn rescale(&self, replicas: &str) {
+    pub fn rescale(&self, replicas: &str) {
         rarog(&self.cluster, &["rescale", "counts", "--replicas", replicas, "--partition-key", "k", "--wait"]);
     }
 
-    fn file(&self, name: &str) -> String {
+    pub fn file(&self, name: &str) -> String {
         self.cluster.directory().join(name).display().to_string()
     }
 
@@ -108,7 +108,7 @@ impl Counting {
     }
 }
 
-fn workers(count: usize) -> Layout {
+pub fn workers(count: usize) -> Layout {
     Layout::raft(1, &vec![0; count]).patient()
 }
 

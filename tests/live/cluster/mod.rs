@@ -9,6 +9,7 @@ pub mod commands;
 mod copies;
 mod deaths;
 mod faults;
+mod history;
 mod kinds;
 mod letters;
 mod once;

@@ -221,6 +221,7 @@ pub fn order(text: &str, port: u16, pipeline: PipelineKey, epoch: EpochNumber) -
         is_in_memory: false,
         checkpoint_interval: None,
         max_state: None,
+        is_paused: false,
         parallelism: Default::default(),
     }
 }

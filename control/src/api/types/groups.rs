@@ -143,6 +143,7 @@ impl PipelineSpecView {
             checkpoint_interval: self.checkpoint_interval.map(|CheckpointInterval(it)| it),
             max_state: self.max_state.map(|ByteSize(it)| it),
             parallelism: self.parallelism,
+            is_paused: false,
         }
     }
 }

@@ -28,6 +28,8 @@ pub enum PipelineStatus {
     Failed,
     /// `rarog run` only: all its inputs have ended.
     Ended,
+    /// It keeps its state and reads no input, at a user's request.
+    Paused,
 }
 
 impl PipelineStatus {
@@ -41,6 +43,7 @@ impl PipelineStatus {
             PipelineStatus::PartiallyRunning => "partially_running",
             PipelineStatus::Failed => "failed",
             PipelineStatus::Ended => "ended",
+            PipelineStatus::Paused => "paused",
         }
     }
 

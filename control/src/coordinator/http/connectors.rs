@@ -3,6 +3,7 @@
 //! Storing the same again changes nothing; another one under the same name is refused, so that two scripts that disagree do not
 //! overwrite each other. Invariant: what is wrong is refused before anything is replicated, and secrets are never shown.
 
+use super::audit::AuditDetail;
 use super::worker_call::{WorkerCall, parse_response};
 use super::{RestState, answer};
 use crate::api::error::ApiError;
@@ -82,7 +83,8 @@ pub(super) async fn create(
     }
     let shown = ConnectorView::of(&spec);
     let outcome = rest.submit(Change::PutConnector { spec, replace: false }).await?;
-    Ok(answer(if outcome == CommandOutcome::Unchanged { StatusCode::OK } else { StatusCode::CREATED }, shown))
+    let status = if outcome == CommandOutcome::Unchanged { StatusCode::OK } else { StatusCode::CREATED };
+    Ok(AuditDetail::attach(format!("connector {}", shown.name), answer(status, shown)))
 }
 
 pub(super) async fn update(

@@ -6,6 +6,7 @@
 //! ```
 //! The same group again is the group that is there: a pipeline never runs twice.
 
+use super::audit::AuditDetail;
 use super::restore_times::RestoreTimes;
 use super::views::is_settled;
 use super::{RestContext, RestState, StateRead, answer, settings};
@@ -36,6 +37,13 @@ pub(super) fn find<'s>(state: &'s ClusterState, id: &str) -> Result<(Uuid, &'s P
     let by_id = id.parse::<Uuid>().ok().and_then(|id| state.groups.get_key_value(&id));
     let found = by_id.or_else(|| state.groups.iter().find(|(_, group)| group.spec.name == id));
     found.map(|(id, group)| (*id, &**group)).ok_or_else(|| ApiError::no_group(id))
+}
+
+/// The same for a group that is to take events.
+pub(super) fn find_unpaused<'s>(state: &'s ClusterState, id: &str) -> Result<&'s PipelineGroup, ApiError> {
+    let (id, group) = find(state, id)?;
+    let paused = group.spec.pipelines.iter().find(|spec| state.settings_of(id, &spec.name).is_paused);
+    paused.map_or(Ok(group), |spec| Err(settings::paused(&spec.name)))
 }
 
 pub(super) async fn list(
@@ -97,9 +105,10 @@ pub(super) async fn replace(
 }
 
 pub(super) async fn remove(State(rest): RestState, PathParams(id): PathParams<String>) -> Result<Response, ApiError> {
-    let group = find(&rest.read().await.state, &id)?.0;
+    let (group, detail) =
+        find(&rest.read().await.state, &id).map(|(id, of)| (id, format!("group {}", of.spec.name)))?;
     rest.submit(Change::Delete { group }).await?;
-    Ok(answer(StatusCode::OK, TornDown { torn_down: true }))
+    Ok(AuditDetail::attach(detail, answer(StatusCode::OK, TornDown { torn_down: true })))
 }
 
 pub(super) async fn deploy(
@@ -114,7 +123,7 @@ pub(super) async fn deploy(
     let facts = compile(rest, &reading.state, &spec).await?;
     let existing = reading.state.group_named(&spec.name);
     let request = match existing {
-        Some((id, _)) => request.keeping_required(|name| reading.state.settings_of(id, name).state),
+        Some((id, _)) => request.keeping(|name| reading.state.settings_of(id, name)),
         None => request,
     };
     let settings = request.stored_settings();
@@ -124,10 +133,13 @@ pub(super) async fn deploy(
     let mut rescaled = BTreeSet::new();
     if let Some((id, group)) = existing {
         if group.spec == spec && settings_before == settings {
-            return Ok(reading.answer(GroupView::of(id, group, &reading.state, rest.clock.now_ms())));
+            let mut response = reading.answer(GroupView::of(id, group, &reading.state, rest.clock.now_ms()));
+            response.extensions_mut().insert(AuditDetail::Unchanged);
+            return Ok(response);
         }
         if options.replace {
             rescaled = self::rescaled(rest, &reading.state, &spec, &facts, &settings);
+            settings::check_paused(&request, &rescaled)?;
             settings::check_losses(rest, &reading.state, (id, group), &request, &rescaled)?;
         }
     }
@@ -160,7 +172,8 @@ pub(super) async fn deploy(
     }
     let group = state.groups.get(&id).ok_or_else(|| ApiError::no_group(&id.to_string()))?;
     let view = GroupView::of(id, group, &state, rest.clock.now_ms());
-    Ok(answer(if is_new { StatusCode::CREATED } else { StatusCode::OK }, view))
+    let detail = format!("group {}, revision {}", view.name, view.revision);
+    Ok(AuditDetail::attach(detail, answer(if is_new { StatusCode::CREATED } else { StatusCode::OK }, view)))
 }
 
 /// What deploys a group, which had settings before and was `seen` in a revision. Those that can do without are known to all coordinators.

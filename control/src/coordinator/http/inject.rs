@@ -26,7 +26,7 @@ pub(super) async fn inject(
     JsonBody(event): JsonBody<InjectedEvent>,
 ) -> Result<Response, ApiError> {
     let reading = rest.read().await;
-    let (_, group) = groups::find(&reading.state, &id)?;
+    let group = groups::find_unpaused(&reading.state, &id)?;
     let (target, others) = EventRouter::new(&rest, group, &reading.state).targets(&event)?;
     let path = |of: &PlacementView| format!("/api/v1/pipelines/{}/events", of.pipeline_id);
     let body = serde_json::to_vec(&event).expect("names and JSON values can be written");

@@ -52,7 +52,7 @@ pub(super) async fn inject(
 ) -> Result<Response, ApiError> {
     let started = Instant::now();
     let reading = rest.read().await;
-    let (_, group) = groups::find(&reading.state, &id)?;
+    let group = groups::find_unpaused(&reading.state, &id)?;
     let mut result = BatchResult::default();
     let shares = share_out(&rest, group, &reading.state, &batch.events_text, &mut result).await?;
     let mut last_failure = None;

@@ -4,7 +4,9 @@
 
 use super::restore_times::RestoreTimes;
 use super::summary::{WorkerCount, events_processed, pipeline_count};
+use super::views::{newest, standing};
 use super::{RestContext, RestState};
+use crate::api::types::PipelineStatus;
 use crate::coordinator::liveness_report::ClusterHealth;
 use crate::model::ids::{PipelineKey, Uuid};
 use crate::model::state::{ClusterState, MigrationStatus};
@@ -179,12 +181,24 @@ fn text(rest: &RestContext) -> String {
     out.0
 }
 
+fn labels_of(state: &ClusterState, key: &PipelineKey, more: &str) -> String {
+    let group = state.groups.get(&key.group).map_or("", |group| &group.spec.name);
+    format!("{{group=\"{group}\",pipeline=\"{}\",replica=\"{}\"{more}}}", key.name, key.replica)
+}
+
+fn statuses(state: &ClusterState, now_ms: u64, out: &mut Exposition) {
+    use PipelineStatus::{Degraded, Deploying, Failed, Moving, Paused, Running};
+    let samples = state.groups.values().flat_map(|group| newest(group)).flat_map(|(key, pipeline)| {
+        let (_, current, _) = standing(key, pipeline, state, now_ms);
+        let sample = |status| (labels_of(state, key, &format!(",status=\"{status}\"")), u8::from(status == current));
+        [Deploying, Running, Moving, Degraded, Failed, Paused].map(sample)
+    });
+    out.metric("rarog_pipeline_status", "gauge", "1 for the current status of a pipeline, 0 for the others.", samples);
+}
+
 /// What pipelines would go on from.
 fn checkpoints(state: &ClusterState, health: &ClusterHealth, now_ms: u64, out: &mut Exposition) {
-    let labels = |key: &PipelineKey| {
-        let group = state.groups.get(&key.group).map_or("", |group| &group.spec.name);
-        format!("{{group=\"{group}\",pipeline=\"{}\",replica=\"{}\"}}", key.name, key.replica)
-    };
+    let labels = |key: &PipelineKey| labels_of(state, key, "");
     let age = state.checkpoints.iter();
     let age = age.map(|(key, it)| (labels(key), now_ms.saturating_sub(it.at_ms) as f64 / 1e3));
     let help = "Time since the last checkpoint was committed. No checkpoints are taken without input.";
@@ -236,6 +250,7 @@ fn ours(rest: &RestContext, state: &ClusterState, out: &mut Exposition) {
     );
     let pipelines = rest.counters.pipelines.load(Ordering::Relaxed);
     out.one("rarog_pipelines_deployed_total", "counter", "Pipelines in accepted deployments.", pipelines);
+    statuses(state, rest.clock.now_ms(), out);
     checkpoints(state, &rest.monitor.health(), rest.clock.now_ms(), out);
     out.one(
         "rarog_sessions_to_remove",

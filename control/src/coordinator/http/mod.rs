@@ -7,10 +7,12 @@
 //! ```
 //! Every coordinator does everything. Invariant: `/health` and `/metrics` wait for nobody.
 
+mod audit;
 mod connectors;
 mod flows;
 mod groups;
 mod health;
+mod history;
 mod inject;
 mod inject_batch;
 mod letter_routing;
@@ -82,6 +84,8 @@ pub struct RestContext {
     pub origins: PageOrigins,
     /// What workers without our pings are told, s.
     pub heartbeat_interval_s: u64,
+    /// The URLs of the configured peers.
+    pub other_coordinators: Vec<String>,
     /// To workers.
     pub http: HttpClient,
     /// The time of day.

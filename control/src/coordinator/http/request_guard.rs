@@ -1,6 +1,7 @@
 //! What every request passes first: pages of other origins, keys, the rate of changes, and whether the leader itself is wanted.
 
 use super::RestContext;
+use super::audit::AuditedRequest;
 use crate::api::auth::Access;
 use crate::api::cors;
 use crate::api::error::ApiError;
@@ -29,7 +30,14 @@ pub async fn guard(State(guard): State<Arc<RequestGuard>>, request: Request, nex
     cors::around(&guard.rest.origins, request, async |request| {
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
         let response = match check(&guard, &request) {
-            Ok(()) => next.run(request).await,
+            Ok(()) => {
+                let audited = AuditedRequest::of(&guard.rest, guard.rules.access(&request), &request);
+                let mut response = next.run(request).await;
+                if let Some(audited) = audited.filter(|_| response.status().is_success()) {
+                    audited.record(&guard.rest, response.extensions_mut().remove()).await;
+                }
+                response
+            }
             Err(error) => error.into_response(),
         };
         tracing::debug!(%method, path, status = response.status().as_u16(), "answered");

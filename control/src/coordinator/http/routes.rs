@@ -3,8 +3,8 @@
 //! Whoever looks is a viewer, whoever changes what runs an operator, whoever removes something an admin.
 
 use super::RestContext;
+use super::{audit, history, raft, rescale, states, summary, tables, topology, workers};
 use super::{connectors, flows, groups, health, inject, inject_batch, letters, logs, metrics, migrations, programs};
-use super::{raft, rescale, states, summary, tables, topology, workers};
 use crate::api::auth::Access::Open;
 use crate::api::auth::Role::{Admin, Operator, Viewer};
 use crate::api::page::Page;
@@ -20,6 +20,7 @@ pub fn routes() -> Routes {
     let cluster = [
         of_workers(),
         of_groups(),
+        of_history(),
         of_pipelines(),
         of_letters(),
         of_connectors(),
@@ -128,16 +129,42 @@ fn of_groups() -> Routes {
             .says("Inject an event into a group")
             .takes::<types::InjectedEvent>()
             .gives::<types::EventRouted>(200)
-            .fails(&[404, 502]),
+            .fails(&[404, 409, 502]),
         post("/pipeline-groups/{id}/inject-batch", Operator, inject_batch::inject)
             .says("Inject a batch of events into a group")
             .takes::<types::BatchRequest>()
             .gives::<types::BatchResult>(200)
-            .fails(&[404, 502]),
+            .fails(&[404, 409, 502]),
         get("/pipeline-groups/{id}/topology", Viewer, topology::operators)
             .says("Get the operator graph of a group's first running pipeline")
             .gives::<types::PipelineGraph>(200)
             .fails(&[404, 502]),
+    ]
+}
+
+fn of_history() -> Routes {
+    vec![
+        get("/pipeline-groups/{id}/history", Viewer, history::list)
+            .says("List the revisions of a group")
+            .gives::<types::GroupHistory>(200)
+            .fails(&[404]),
+        post("/pipeline-groups/{id}/rollback", Operator, history::roll_back)
+            .says("Deploy an earlier revision of a group")
+            .takes::<types::RollbackRequest>()
+            .gives::<types::GroupView>(200)
+            .fails(&[404, 409, 503]),
+        post("/pipeline-groups/{id}/pause", Operator, history::set_paused::<true>)
+            .says("Stop reading the input of a group, and keep its state and sessions")
+            .gives::<types::GroupView>(200)
+            .fails(&[404, 409, 503]),
+        post("/pipeline-groups/{id}/resume", Operator, history::set_paused::<false>)
+            .says("Resume a paused group")
+            .gives::<types::GroupView>(200)
+            .fails(&[404, 409, 503]),
+        get("/audit", Admin, audit::list).says("List the audit log").asks::<Page>().gives::<types::AuditLog>(200),
+        get("/definitions", Admin, history::definitions)
+            .says("Get all groups and connectors with their secrets, for a backup")
+            .gives::<types::ClusterDefinitions>(200),
     ]
 }
 

@@ -20,9 +20,10 @@ pub(super) fn check(rest: &RestContext, state: &ClusterState, request: &GroupReq
     for PipelineRequest { spec, settings } in &request.pipelines {
         let (name, parallelism) = (&spec.name, settings.settings().parallelism);
         parallelism.check(spec.replicas).map_err(|why| ApiError::invalid(format!("pipeline {name}: {why}")))?;
-        if let Some(worker) = state.worker_before(PARALLELISM_PROTOCOL).filter(|_| parallelism.is_parallel()) {
+        let is_new_feature = parallelism.is_parallel() || settings.paused == Some(true);
+        if let Some(worker) = state.worker_before(PARALLELISM_PROTOCOL).filter(|_| is_new_feature) {
             let message = format!(
-                "pipeline {name}: worker {worker} runs an earlier version, which does not support workers or threads; upgrade it"
+                "pipeline {name}: worker {worker} runs an earlier version, which does not support workers, threads or pausing; upgrade it"
             );
             return Err(ApiError::invalid(message));
         }
@@ -43,6 +44,18 @@ pub(super) fn check(rest: &RestContext, state: &ClusterState, request: &GroupReq
         }
     }
     Ok(())
+}
+
+/// Replicas hand their state over at a marker in their input, which a paused pipeline does not read.
+pub(super) fn check_paused(request: &GroupRequest, rescaled: &BTreeSet<Arc<str>>) -> Result<(), ApiError> {
+    match request.pipelines.iter().find(|it| it.settings.paused == Some(true) && rescaled.contains(&it.spec.name)) {
+        None => Ok(()),
+        Some(PipelineRequest { spec, .. }) => Err(paused(&spec.name)),
+    }
+}
+
+pub(super) fn paused(pipeline: &str) -> ApiError {
+    ApiError::new(StatusCode::CONFLICT, "paused", format!("pipeline {pipeline} is paused: resume its group first"))
 }
 
 /// Would an operator lose what it holds, of a pipeline that has `required` or is to have it? New replicas of those that are `rescaled` go on

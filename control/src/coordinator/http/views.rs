@@ -225,6 +225,9 @@ pub fn standing<'s>(
             (here, PipelineStatus::Moving, None)
         }
         (Phase::Running, _) if leaves(key, state) => (here, PipelineStatus::Moving, None),
+        (Phase::Running, _) if state.settings_of(key.group, &key.name).is_paused => {
+            (here, PipelineStatus::Paused, None)
+        }
         (Phase::Running, _) => (here, PipelineStatus::Running, None),
         (Phase::Deploying, _) if is_late => {
             let message = format!(
@@ -253,7 +256,7 @@ pub fn group_status(placements: &[PlacementView]) -> PipelineStatus {
     let any = |status| placements.iter().any(|placement| placement.status == status);
     let failed = placements.iter().filter(|placement| placement.status == PipelineStatus::Failed).count();
     match failed {
-        0 => [PipelineStatus::Degraded, PipelineStatus::Moving, PipelineStatus::Deploying]
+        0 => [PipelineStatus::Degraded, PipelineStatus::Moving, PipelineStatus::Deploying, PipelineStatus::Paused]
             .into_iter()
             .find(|it| any(*it))
             .unwrap_or(PipelineStatus::Running),

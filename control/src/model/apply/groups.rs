@@ -56,6 +56,7 @@ pub(super) fn deploy(
         Some((name.clone(), (group.incarnation_of(name)?, spec.partition_key.clone())))
     };
     let newest: Vec<_> = rescaled.iter().filter_map(newest).collect();
+    state.keep_revision(id, (spec, settings), now_ms);
     let before = state.settings.remove(&id).unwrap_or_default();
     if !settings.is_empty() {
         state.settings.insert(id, settings.clone());
@@ -307,6 +308,7 @@ pub(super) fn delete(state: &mut ClusterState, now_ms: u64, id: Uuid) -> Result<
     }
     state.groups.remove(&id);
     state.settings.remove(&id);
+    Arc::make_mut(&mut state.revisions).retain(|past| past.group != id);
     Ok(CommandOutcome::Applied)
 }
 

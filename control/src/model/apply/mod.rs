@@ -25,6 +25,7 @@ mod workers;
 pub(super) use groups::REPLICA_LIMIT_COUNT;
 
 use super::command::{Change, CommandOutcome, CommandRefusal, ModelCommand};
+use super::history::AuditRecord;
 use super::ids::{CoordinatorId, Uuid};
 use super::state::ClusterState;
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,6 +82,11 @@ fn change(state: &mut ClusterState, now_ms: u64, change: &Change) -> Result<Comm
         Change::Buried { sessions } => Ok(reports::buried(state, sessions)),
         Change::ForgetMigrations { before_ms } => Ok(placements::forget(state, *before_ms)),
         Change::CatchUp { worker, seen } => Ok(catch_up::catch_up(state, now_ms, worker, seen)),
+        Change::Audit { key, address, action } => {
+            let (key, address, action) = (key.clone(), address.clone(), action.clone());
+            state.add_audit_record(AuditRecord { at_ms: now_ms, key, address, action });
+            Ok(CommandOutcome::Applied)
+        }
         Change::Rebalanced => Ok(applied_if(state.rebalance_since_ms.take().is_some())),
         Change::Checkpoints { worker, instance, checkpoints } => {
             Ok(checkpoints::commit(state, now_ms, (worker, *instance), checkpoints))

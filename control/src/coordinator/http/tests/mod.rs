@@ -231,6 +231,7 @@ impl Cluster {
             rate: RateLimit::new(0),
             origins: PageOrigins::default(),
             heartbeat_interval_s: 5,
+            other_coordinators: Vec::new(),
             http: HttpClient::new(Arc::new(TcpNet)),
             clock: fake.clone(),
             entropy: Arc::new(SystemEntropy),

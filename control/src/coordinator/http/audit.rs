@@ -1,0 +1,100 @@
+//! The audit log: which key has changed what.
+//!
+//! An entry is a change of its own, which follows the one that it records. If it cannot be replicated, it is only logged.
+
+use super::{RestContext, RestState};
+use crate::api::CLUSTER_BASE;
+use crate::api::auth::{Access, Role};
+use crate::api::error::ApiError;
+use crate::api::extract::QueryParams;
+use crate::api::page::Page;
+use crate::api::server::ClientAddress;
+use crate::api::types::{AuditEntry, AuditLog};
+use crate::model::command::Change;
+use crate::model::history::AuditRecord;
+use crate::overview::Moment;
+use axum::extract::{MatchedPath, Request, State};
+use axum::http::Method;
+use axum::response::Response;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde_json::Value;
+use std::time::Duration;
+
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+const ACTION_CHARS: usize = 300;
+
+/// The ends of the routes that carry events or parts of a transfer, or that change nothing.
+const UNRECORDED: [&str; 7] = ["/heartbeat", "/inject", "/inject-batch", "/events", "/test", "/{part}", "/{transfer}"];
+
+/// What a handler adds to its response for the audit log.
+#[derive(Clone)]
+pub(super) enum AuditDetail {
+    Subject(String),
+    Unchanged,
+}
+
+impl AuditDetail {
+    pub fn attach(subject: String, mut response: Response) -> Response {
+        response.extensions_mut().insert(AuditDetail::Subject(subject));
+        response
+    }
+}
+
+/// A request that is recorded if it succeeds.
+pub(super) struct AuditedRequest {
+    key: String,
+    address: String,
+    action: String,
+    changes: bool,
+}
+
+impl AuditedRequest {
+    pub fn of(rest: &RestContext, access: Access, request: &Request) -> Option<AuditedRequest> {
+        let (route, path) = (request.extensions().get::<MatchedPath>()?.as_str(), request.uri().path());
+        let is_privileged = matches!(access, Access::Role(Role::Operator | Role::Admin));
+        (is_privileged && !UNRECORDED.iter().any(|end| route.ends_with(end))).then(|| AuditedRequest {
+            key: rest.keys.name_of(request.headers()),
+            address: request.extensions().get::<ClientAddress>().map_or("", |peer| peer.ip()).into(),
+            action: format!("{} {}", request.method(), path.strip_prefix(CLUSTER_BASE).unwrap_or(path)),
+            changes: ![Method::GET, Method::HEAD].contains(request.method()),
+        })
+    }
+
+    pub async fn record(self, rest: &RestContext, detail: Option<AuditDetail>) {
+        let AuditedRequest { key, address, action, changes } = self;
+        let action = match detail {
+            Some(AuditDetail::Subject(subject)) => format!("{action}: {subject}"),
+            None if changes => action,
+            None | Some(AuditDetail::Unchanged) => return,
+        };
+        let action: String = action.chars().take(ACTION_CHARS).collect();
+        tracing::info!(key, address, "audit: {action}");
+        if is_understood(rest).await
+            && let Err(error) = rest.submit(Change::Audit { key, address, action }).await
+        {
+            tracing::warn!(?error, "the audit entry was not replicated");
+        }
+    }
+}
+
+/// Returns whether all coordinators are known to read audit entries. Those that do not report their version as 0.1.0.
+async fn is_understood(rest: &RestContext) -> bool {
+    let is_new = async |url: &String| {
+        let answer = rest.http.request(url, Method::GET, "/health", &[], Bytes::new(), PROBE_TIMEOUT).await;
+        let health = answer.ok().and_then(|answer| serde_json::from_slice::<Value>(&answer.body).ok());
+        health.is_some_and(|health| health["version"].as_str().is_some_and(|version| version != "0.1.0"))
+    };
+    !rest.state().audit.is_empty()
+        || join_all(rest.other_coordinators.iter().map(is_new)).await.into_iter().all(|is| is)
+}
+
+pub(super) async fn list(State(rest): RestState, QueryParams(page): QueryParams<Page>) -> Result<Response, ApiError> {
+    let reading = rest.read().await;
+    let view = |record: &AuditRecord| {
+        let AuditRecord { at_ms, key, address, action } = record.clone();
+        AuditEntry { at: Moment(at_ms), key, address, action }
+    };
+    let (entries, pagination) = page.of(reading.state.audit.iter().rev(), view)?;
+    Ok(reading.answer(AuditLog { entries, pagination }))
+}

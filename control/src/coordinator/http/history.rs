@@ -1,0 +1,92 @@
+//! The revisions of a group, rollback, pausing, and the definitions for a backup.
+
+use super::RestState;
+use super::audit::AuditDetail;
+use super::groups::{deploy, find};
+use crate::api::error::ApiError;
+use crate::api::extract::{JsonBody, PathParams};
+use crate::api::types::{
+    ClusterDefinitions, ConnectorView, DeployOptions, GroupHistory, RevisionView, RollbackRequest,
+};
+use crate::model::group_request::GroupRequest;
+use crate::model::history::PastRevision;
+use crate::model::ids::Uuid;
+use crate::model::redaction;
+use crate::model::settings::PipelineSettings;
+use crate::model::spec::ConnectorSpec;
+use crate::model::state::{ClusterState, PipelineGroup};
+use crate::overview::Moment;
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::Response;
+
+const REPLACE: DeployOptions = DeployOptions { replace: true, wait_for_workers: false };
+
+fn current(state: &ClusterState, (id, group): (Uuid, &PipelineGroup)) -> GroupRequest {
+    GroupRequest::of(&group.spec, |name| state.settings_of(id, name))
+}
+
+fn request_of(past: &PastRevision) -> GroupRequest {
+    GroupRequest::of(&past.spec, |name| PipelineSettings::of(past.settings.get(name).map_or(&[], |of| of)))
+}
+
+pub(super) async fn list(
+    State(rest): RestState,
+    headers: HeaderMap,
+    PathParams(id): PathParams<String>,
+) -> Result<Response, ApiError> {
+    let reading = rest.read().await;
+    let (id, group) = find(&reading.state, &id)?;
+    let view = |past: &PastRevision| RevisionView {
+        revision: past.revision,
+        until: Some(Moment(past.until_ms)),
+        group: request_of(past),
+    };
+    let mut revisions: Vec<RevisionView> = reading.state.revisions_of(id).map(view).collect();
+    revisions.push(RevisionView { revision: group.revision, until: None, group: current(&reading.state, (id, group)) });
+    if !rest.keys.may_see_secrets(&headers) {
+        let pipelines = revisions.iter_mut().flat_map(|revision| &mut revision.group.pipelines);
+        pipelines.for_each(|pipeline| pipeline.spec.source = redaction::program(&pipeline.spec.source).into());
+    }
+    Ok(reading.answer(GroupHistory { revisions }))
+}
+
+pub(super) async fn roll_back(
+    State(rest): RestState,
+    PathParams(id): PathParams<String>,
+    JsonBody(RollbackRequest { revision }): JsonBody<RollbackRequest>,
+) -> Result<Response, ApiError> {
+    let reading = rest.read().await;
+    let (id, group) = find(&reading.state, &id)?;
+    let past = reading.state.revisions_of(id).rfind(|past| revision.is_none_or(|wanted| wanted == past.revision));
+    let Some(request) = past.map(request_of) else {
+        let (name, number) = (&group.spec.name, revision.map_or(String::new(), |number| format!(" {number}")));
+        let message =
+            format!("group {name} has no earlier revision{number}; `rarog history {name}` lists those that are kept");
+        return Err(ApiError::new(StatusCode::NOT_FOUND, "revision_not_found", message));
+    };
+    deploy(&rest, reading, request, REPLACE).await
+}
+
+pub(super) async fn set_paused<const PAUSED: bool>(
+    State(rest): RestState,
+    PathParams(id): PathParams<String>,
+) -> Result<Response, ApiError> {
+    let reading = rest.read().await;
+    let mut request = current(&reading.state, find(&reading.state, &id)?);
+    request.pipelines.iter_mut().for_each(|pipeline| pipeline.settings.paused = Some(PAUSED));
+    deploy(&rest, reading, request, REPLACE).await
+}
+
+pub(super) async fn definitions(State(rest): RestState) -> Response {
+    let reading = rest.read().await;
+    let connector = |ConnectorSpec { name, connector_type, params, description }| ConnectorView {
+        name,
+        connector_type,
+        params,
+        description,
+    };
+    let connectors = reading.state.connectors.values().map(|stored| connector(stored.spec.clone())).collect();
+    let groups = reading.state.groups_in_order().into_iter().map(|group| current(&reading.state, group)).collect();
+    AuditDetail::attach("all secrets were read".into(), reading.answer(ClusterDefinitions { connectors, groups }))
+}

@@ -1,0 +1,89 @@
+# promtool test rules alerts.test.yaml. Each case has series that must not fire.
+rule_files: [alerts.yaml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'varpulis_cluster_raft_role{job="a",instance="1"}', values: 1x30}
+      - {series: 'varpulis_cluster_raft_role{job="b",instance="1"}', values: 0x30}
+      - {series: 'varpulis_cluster_raft_role{job="b",instance="2"}', values: 2x30}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: RarogNoLeader
+        exp_alerts:
+          - exp_labels: {severity: critical, job: a}
+            exp_annotations: {summary: "The coordinators have no leader. Pipelines keep running, but cannot fail over."}
+  - interval: 1m
+    input_series:
+      - {series: 'varpulis_cluster_workers{job="a",status="unhealthy"}', values: 1x30}
+      - {series: 'varpulis_cluster_workers{job="b",status="unhealthy"}', values: 0x17 1x13}
+      - {series: 'varpulis_cluster_workers{job="b",status="ready"}', values: 2x30}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: RarogWorkerUnhealthy
+        exp_alerts:
+          - exp_labels: {severity: warning, job: a}
+            exp_annotations: {summary: "A worker is unhealthy. Run `rarog status`."}
+  - interval: 1m
+    input_series:
+      - {series: 'rarog_pipeline_status{group="g",pipeline="p",status="failed"}', values: 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1}
+      - {series: 'rarog_pipeline_status{group="g",pipeline="p",status="moving"}', values: 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0}
+      - {series: 'rarog_pipeline_status{group="g",pipeline="q",status="paused"}', values: 1x30}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: RarogPipelineDown
+        exp_alerts:
+          - exp_labels: {severity: critical, group: g, pipeline: p}
+            exp_annotations: {summary: "g/p is not running. Run `rarog status`."}
+  - interval: 1m
+    input_series:
+      - {series: 'rarog_pipeline_status{group="g",pipeline="p",status="degraded"}', values: 1x30}
+      - {series: 'rarog_pipeline_status{group="g",pipeline="q",status="degraded"}', values: 0x30}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: RarogPipelineDegraded
+        exp_alerts:
+          - exp_labels: {severity: warning, group: g, pipeline: p}
+            exp_annotations: {summary: "g/p is degraded. Run `rarog status`."}
+  - interval: 1m
+    input_series:
+      - {series: 'rarog_pipeline_lag_seconds{group="g",pipeline="p"}', values: 0+60x30}
+      - {series: 'rarog_pipeline_lag_seconds{group="g",pipeline="q"}', values: 0+60x30}
+      - {series: 'rarog_pipeline_status{group="g",pipeline="q",status="paused"}', values: 1x30}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: RarogPipelineLagging
+        exp_alerts:
+          - exp_labels: {severity: warning, group: g, pipeline: p}
+            exp_annotations: {summary: "The event time of g/p is over 5 minutes behind. Run `rarog why-stalled`."}
+  - interval: 1m
+    input_series:
+      - {series: 'rarog_checkpoint_age_seconds{group="g",pipeline="p"}', values: 600+60x30}
+      - {series: 'varpulis_events_processed_total{group="g",pipeline="p"}', values: 0+10x30}
+      - {series: 'rarog_checkpoint_age_seconds{group="g",pipeline="idle"}', values: 600+60x30}
+      - {series: 'varpulis_events_processed_total{group="g",pipeline="idle"}', values: 7x30}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: RarogCheckpointOld
+        exp_alerts:
+          - exp_labels: {severity: warning, group: g, pipeline: p}
+            exp_annotations: {summary: "g/p processes events, but has no recent checkpoint."}
+  - interval: 1m
+    input_series:
+      - {series: 'varpulis_dlq_events_total{group="g",pipeline="p"}', values: 0x15 1x15}
+      - {series: 'varpulis_dlq_events_total{group="g",pipeline="q"}', values: 0 5x29}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: RarogDeadLetters
+        exp_alerts:
+          - exp_labels: {severity: warning, group: g, pipeline: p}
+            exp_annotations: {summary: "g/p has new dead letters. Run `rarog dlq ls`."}
+  - interval: 1m
+    input_series:
+      - {series: 'rarog_connector_sessions_lost_total{group="g",pipeline="p"}', values: 0x15 1x15}
+      - {series: 'rarog_connector_sessions_lost_total{group="g",pipeline="q"}', values: 0x30}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: RarogSessionLost
+        exp_alerts:
+          - exp_labels: {severity: critical, group: g, pipeline: p}
+            exp_annotations: {summary: "A broker lost a session of g/p, and the messages in it."}

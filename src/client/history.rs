@@ -1,0 +1,134 @@
+//! `rarog history`, `rollback`, `pause`, `resume` and `audit`.
+
+use super::call::{ClusterClient, GROUPS, segment};
+use super::deploy::described;
+use super::show::{Document, show};
+use super::style::Style;
+use super::table::table;
+use super::wait::until_running;
+use super::wording::shown;
+use super::{apply, names, partitioning};
+use crate::args::{AuditArgs, ChangeArgs, HistoryArgs, PauseArgs, RollbackArgs};
+use crate::failure::Failure;
+use crate::stdout;
+use axum::http::Method;
+use rarog_control::api::limits::PAGE_ENTRIES;
+use rarog_control::api::types::{AuditEntry, AuditLog, GroupHistory, GroupView, RollbackRequest};
+use rarog_control::model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
+use rarog_control::state_changes;
+use rarog_lang::plan::Plan;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+/// Returns the path of a group, or an error that suggests similar names.
+fn path(client: &ClusterClient, group: &str) -> Result<String, Failure> {
+    Ok(format!("{GROUPS}/{}", segment(&names::group(client, group)?.name)))
+}
+
+fn find<'g>(group: &'g GroupRequest, name: &str) -> Option<&'g PipelineRequest> {
+    group.pipelines.iter().find(|pipeline| *pipeline.spec.name == *name)
+}
+
+fn changes(before: &GroupRequest, after: &GroupRequest) -> String {
+    let unpaused = |of: &PipelineRequest| (of.spec.clone(), RequestedSettings { paused: None, ..of.settings });
+    let change = |new: &PipelineRequest| match find(before, &new.spec.name) {
+        None => Some(format!("{} added", new.spec.name)),
+        Some(old) if old.spec.source != new.spec.source => Some(format!("program of {}", new.spec.name)),
+        Some(old) => (unpaused(old) != unpaused(new)).then(|| format!("settings of {}", new.spec.name)),
+    };
+    let removed = before.pipelines.iter().filter(|old| find(after, &old.spec.name).is_none());
+    let removed = removed.map(|old| format!("{} removed", old.spec.name));
+    let routes = (before.routes != after.routes).then(|| "routes".to_owned());
+    after.pipelines.iter().filter_map(change).chain(removed).chain(routes).collect::<Vec<_>>().join(", ")
+}
+
+impl Document for GroupHistory {
+    const SCHEMA: &'static str = "rarog.history/1";
+
+    fn text(&self, _: Style) -> String {
+        let row = |index: usize| {
+            let (revision, before) = (&self.revisions[index], index.checked_sub(1).map(|of| &self.revisions[of]));
+            let until = revision.until.map_or("now".into(), |until| until.to_string());
+            let changes = before.map(|before| changes(&before.group, &revision.group)).unwrap_or_default();
+            [revision.revision.to_string(), until, shown(&changes)]
+        };
+        table(["REVISION", "UNTIL", "CHANGED"], &(0..self.revisions.len()).map(row).collect::<Vec<_>>())
+    }
+}
+
+pub fn history(args: &HistoryArgs) -> Result<bool, Failure> {
+    show(&args.reading, |client| client.get::<GroupHistory>(&format!("{}/history", path(client, &args.group)?)))
+}
+
+pub fn rollback(args: &RollbackArgs) -> Result<(), Failure> {
+    let client = ClusterClient::of(&args.changing.cluster)?;
+    let path = path(&client, &args.group)?;
+    let GroupHistory { mut revisions } = client.get(&format!("{path}/history"))?;
+    let current = revisions.pop();
+    let target = revisions.iter().rfind(|past| args.to.is_none_or(|wanted| wanted == past.revision));
+    if let Some((current, target)) = current.zip(target) {
+        let losses = losses(&client, &current.group, &target.group)?;
+        apply::refuse(if args.keep_state { &losses } else { &[] }, true)?;
+        losses.iter().for_each(|loss| say_line!("warning: {} loses its state", loss.trim_start()));
+    }
+    // With its number, a repeated request does not go back twice.
+    let body = json!(RollbackRequest { revision: target.map(|past| past.revision).or(args.to) });
+    change(&client, &format!("{path}/rollback"), Some(&body), &args.changing)
+}
+
+/// Names the operators that have no counterpart in the other revision.
+fn losses(client: &ClusterClient, current: &GroupRequest, target: &GroupRequest) -> Result<Vec<String>, Failure> {
+    let plans = |group: &GroupRequest| partitioning::plans(client, group.pipelines.iter().map(|of| &of.spec));
+    let (mut losses, next, empty) = (Vec::new(), plans(target)?, Plan::default());
+    for (name, plan) in plans(current)? {
+        let operators = state_changes::of_program(&plan, next.get(&name).unwrap_or(&empty));
+        let lost = operators.iter().filter(|operator| operator.is_lost());
+        losses.extend(lost.map(|operator| apply::loss(&format!("{}/{name}", current.name), operator)));
+    }
+    Ok(losses)
+}
+
+pub fn set_paused(args: &PauseArgs, is_paused: bool) -> Result<(), Failure> {
+    let client = ClusterClient::of(&args.changing.cluster)?;
+    let path = format!("{}/{}", path(&client, &args.group)?, if is_paused { "pause" } else { "resume" });
+    change(&client, &path, None, &args.changing)
+}
+
+fn change(client: &ClusterClient, path: &str, body: Option<&Value>, args: &ChangeArgs) -> Result<(), Failure> {
+    let mut group: GroupView = client.ensure(Method::POST, path, body)?;
+    if args.wait {
+        group = until_running(client, &args.cluster, group.id)?;
+    }
+    stdout::print(&described(&group));
+    Ok(())
+}
+
+#[derive(Serialize)]
+struct AuditEntries {
+    entries: Vec<AuditEntry>,
+}
+
+impl Document for AuditEntries {
+    const SCHEMA: &'static str = "rarog.audit/1";
+
+    fn text(&self, _: Style) -> String {
+        let row =
+            |entry: &AuditEntry| [entry.at.to_string(), shown(&entry.key), shown(&entry.address), shown(&entry.action)];
+        table(["TIME", "KEY", "FROM", "ACTION"], &self.entries.iter().map(row).collect::<Vec<_>>())
+    }
+}
+
+pub fn audit(args: &AuditArgs) -> Result<bool, Failure> {
+    show(&args.reading, |client| {
+        let (mut entries, wanted) = (Vec::new(), usize::from(args.limit));
+        for offset in (0..wanted).step_by(PAGE_ENTRIES) {
+            let limit = PAGE_ENTRIES.min(wanted - offset);
+            let page: AuditLog = client.get(&format!("/api/v1/cluster/audit?offset={offset}&limit={limit}"))?;
+            entries.extend(page.entries);
+            if entries.len() >= page.pagination.total {
+                break;
+            }
+        }
+        Ok(AuditEntries { entries })
+    })
+}

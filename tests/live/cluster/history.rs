@@ -1,0 +1,150 @@
+//! Pausing, rollback, the audit log and cluster backups, judged by running counts per key.
+
+use crate::live::cluster::PATIENCE;
+use crate::live::cluster::backups::{COUNTS, Counting, KEYS, workers};
+use crate::live::cluster::commands::{ended, rarog};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until, wait_until_or_tell};
+use serde_json::{Value, json};
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+const GROUPS: &str = "/api/v1/cluster/pipeline-groups";
+
+fn get(cluster: &Cluster, path: &str) -> String {
+    cluster.coordinator(0).get(path).expect("the coordinator is up").body
+}
+
+fn upgrade(scene: &Counting, source: &str) {
+    let group = json!({"name": "g", "pipelines": [{"name": "counts", "source": source}]});
+    let answer = scene.cluster.post_decided(0, &format!("{GROUPS}?replace=true"), &group);
+    assert_eq!(answer.status, 200, "{answer}");
+}
+
+fn wait_for_status(cluster: &Cluster, status: &str) {
+    let line = format!("rarog_pipeline_status{{group=\"g\",pipeline=\"counts\",replica=\"0\",status=\"{status}\"}} 1");
+    let has_line = || cluster.coordinator(0).get("/metrics").ok()?.body.contains(&line).then_some(());
+    wait_until_or_tell(PATIENCE, has_line, || format!("{line}\n{}", cluster.logs()));
+}
+
+fn column(cluster: &Cluster, command: &[&str], list: &str, field: &str) -> Vec<Value> {
+    let document: Value = serde_json::from_str(&rarog(cluster, &[command, &["--json"]].concat())).expect("it is JSON");
+    document[list].as_array().expect("a list").iter().map(|entry| entry[field].clone()).collect()
+}
+
+#[test]
+fn a_paused_group_keeps_its_state_and_its_messages_across_failover_and_upgrades() {
+    let mut scene = Counting::start(&workers(2));
+    assert_eq!(scene.round(), [1; KEYS]);
+    assert!(rarog(&scene.cluster, &["pause", "g", "--wait"]).contains("paused"));
+    scene.publish("");
+    assert!(rarog(&scene.cluster, &["status"]).contains("paused"));
+    let event = json!({"event_type": "Reading", "fields": {"k": "k0"}});
+    assert_eq!(scene.cluster.post_decided(0, &format!("{GROUPS}/g/inject"), &event).status, 409);
+    let (code, _, stderr) = ended(&scene.cluster, &["rescale", "counts", "--replicas", "2", "--partition-key", "k"]);
+    assert!(code != 0 && stderr.contains("resume"), "{code}: {stderr}");
+
+    let home = get(&scene.cluster, &format!("{GROUPS}/g"));
+    let home: Value = serde_json::from_str(&home).expect("it is JSON");
+    let home = home["placements"][0]["worker_id"].as_str().expect("it is placed");
+    let index = scene.cluster.worker(home);
+    scene.cluster.workers[index].kill();
+    upgrade(&scene, &COUNTS.replace("n: n)", "n: n + 100)"));
+    rarog(&scene.cluster, &["pause", "g", "--wait"]);
+    wait_for_status(&scene.cluster, "paused");
+    // Only the new program has seen the messages.
+    rarog(&scene.cluster, &["resume", "g", "--wait"]);
+    assert_eq!(scene.next_counts(), [102; KEYS]);
+    assert_eq!(scene.round(), [103; KEYS]);
+    wait_for_status(&scene.cluster, "running");
+}
+
+#[test]
+fn rollback_keeps_state_and_is_audited() {
+    let mut scene = Counting::start(&workers(1));
+    assert_eq!(scene.round(), [1; KEYS]);
+    let (code, _, stderr) = ended(&scene.cluster, &["rollback", "g"]);
+    assert!(code != 0 && stderr.contains("no earlier revision"), "{code}: {stderr}");
+    upgrade(&scene, &COUNTS.replace("n: n)", "n: n + 100)"));
+    rarog(&scene.cluster, &["resume", "g", "--wait"]);
+    assert_eq!(scene.round(), [102; KEYS]);
+    rarog(&scene.cluster, &["rollback", "g", "--keep-state", "--wait"]);
+    assert_eq!(scene.round(), [3; KEYS]);
+    rarog(&scene.cluster, &["rollback", "g", "--to", "2", "--wait"]);
+    assert_eq!(scene.round(), [104; KEYS]);
+    upgrade(&scene, &COUNTS.replace("Counts", "Other").replace("count()", "sum(1)"));
+    let (code, _, stderr) = ended(&scene.cluster, &["rollback", "g", "--keep-state"]);
+    assert!(code != 0 && stderr.contains("nothing was changed") && stderr.contains("g/counts"), "{code}: {stderr}");
+
+    scene.cluster.coordinators[0].kill();
+    scene.cluster.coordinators[0].launch();
+    scene.cluster.wait_for_leader_or_alone();
+    assert_eq!(column(&scene.cluster, &["history", "g"], "revisions", "revision"), [1, 2, 3, 4, 5]);
+    assert!(rarog(&scene.cluster, &["history", "g"]).contains("program of counts"));
+    let mut actions = column(&scene.cluster, &["audit"], "entries", "action");
+    actions.reverse();
+    let expected = [
+        "POST /connectors: connector mqtt_1",
+        "POST /pipeline-groups: group g, revision 1",
+        "POST /pipeline-groups: group g, revision 2",
+        "POST /pipeline-groups/g/rollback: group g, revision 3",
+        "POST /pipeline-groups/g/rollback: group g, revision 4",
+        "POST /pipeline-groups: group g, revision 5",
+    ];
+    assert_eq!(actions, expected);
+}
+
+#[test]
+fn a_cluster_backup_restores_groups_connectors_and_state() {
+    let mut old = Counting::start(&workers(2));
+    assert_eq!(old.round(), [1; KEYS]);
+    old.rescale("2");
+    assert_eq!(old.round(), [2; KEYS]);
+    let file = old.file("cluster.backup");
+    let (code, _, stderr) = ended(&old.cluster, &["backup", "-o", &file]);
+    assert!(code == 0 && stderr.contains("secrets"), "{code}: {stderr}");
+    assert_eq!(fs::metadata(&file).expect("it was written").permissions().mode() & 0o777, 0o600);
+    assert_eq!(old.round(), [3; KEYS]);
+    let (code, _, stderr) = ended(&old.cluster, &["restore", "--cluster", &file]);
+    assert!(code == 4 && stderr.contains("empty cluster"), "{code}: {stderr}");
+    old.cluster.workers.iter_mut().for_each(|worker| worker.kill());
+
+    // The connector in the file names the first cluster's broker.
+    let new = Cluster::start(&workers(1));
+    new.wait_for_leader_or_alone();
+    new.wait_for_workers(0, 1, PATIENCE);
+    assert!(rarog(&new, &["restore", "--cluster", &file]).contains("restored 1 group and 1 connector"));
+    wait_for_status(&new, "running");
+    assert_eq!(old.round(), [3; KEYS]);
+}
+
+#[test]
+fn a_dead_peer_is_logged_twice_and_stays_on_the_timeline_after_a_restart() {
+    let mut cluster = Cluster::start(&Layout::raft(3, &[0]).patient());
+    let leader = cluster.wait_for_leader(PATIENCE);
+    cluster.wait_for_workers(leader, 1, PATIENCE);
+    let (peer, before) = ((leader + 1) % 3, cluster.coordinators[leader].log().len());
+    let logged = |cluster: &Cluster, text: &str| {
+        let has_line = || Some(cluster.coordinators[leader].log().split_off(before)).filter(|log| log.contains(text));
+        wait_until_or_tell(PATIENCE, has_line, || format!("{text}\n{}", cluster.logs())).0
+    };
+    cluster.coordinators[peer].kill();
+    logged(&cluster, "is unreachable");
+    cluster.coordinators[peer].launch();
+    let log = logged(&cluster, "is reachable again");
+    assert_eq!(log.matches("reachable").count(), 2, "{log}");
+    assert!(log.lines().count() < 12, "{log}");
+
+    let name = cluster.workers[0].name.clone();
+    cluster.workers[0].kill();
+    let file = cluster.coordinators[0].data.join("timeline.json");
+    wait_until("the fault is stored", PATIENCE, || fs::read_to_string(&file).ok().filter(|text| text.contains(&name)));
+    let timeline = |cluster: &Cluster| {
+        let history: Value = serde_json::from_str(&get(cluster, "/api/v1/overview/history")).expect("it is JSON");
+        history["timeline"].as_array().expect("a list").clone()
+    };
+    let fault = timeline(&cluster).into_iter().find(|entry| entry.to_string().contains(&name)).expect("it is shown");
+    cluster.coordinators[0].kill();
+    cluster.coordinators[0].launch();
+    wait_until("it is up", PATIENCE, || cluster.health(0));
+    assert!(timeline(&cluster).contains(&fault), "{fault}");
+}
