@@ -17,6 +17,7 @@ mod example;
 mod failure;
 mod files;
 mod generate;
+mod group_manifest;
 mod inspection;
 mod look;
 mod pipeline_metrics;

@@ -34,6 +34,7 @@ nats            the same against Debian's NATS
 nats-forky      the tests of the NATS connector against the server of Debian testing
 containers-raft all phases in containers, with Raft
 containers-scaling the same with independent coordinators
+kubernetes      the Helm chart with real pods, under faults; needs root, cgroup v1, Docker and micromamba
 END
 )
 
@@ -74,6 +75,7 @@ run_part() {
             ;;
         mosquitto-*) tests/mqtt/brokers.sh "${1#*-}" ;;
         rabbitmq-* | nats*) tests/mqtt/other-brokers.sh "$1" ;;
+        kubernetes) tests/e2e-k8s/run.sh ;;
         containers-*) "tests/e2e-${1#*-}/run.sh" ;;
     esac
 }

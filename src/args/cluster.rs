@@ -90,7 +90,25 @@ pub struct CoordinatorArgs {
     #[command(flatten)]
     pub tls: TlsArgs,
     #[command(flatten)]
+    pub kubernetes: KubernetesArgs,
+    #[command(flatten)]
     pub unsupported: CoordinatorUnsupported,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct KubernetesArgs {
+    /// In Kubernetes: form a Raft cluster with the other pods of this StatefulSet, watch worker pods, and deploy PipelineGroup resources
+    #[arg(long, conflicts_with_all = ["raft_peers", "raft_node_id"])]
+    pub ha: bool,
+    /// Name of this pod [default: $POD_NAME, or the host name]
+    #[arg(long, value_name = "POD", requires = "ha")]
+    pub coordinator_id: Option<String>,
+    /// Namespace of the pods [default: $POD_NAMESPACE, or that of the service account]
+    #[arg(long, value_name = "NAME", requires = "ha")]
+    pub pod_namespace: Option<String>,
+    /// Labels of the workers' pods and StatefulSets [default: app.kubernetes.io/component=worker]
+    #[arg(long, value_name = "SELECTOR", requires = "ha")]
+    pub worker_label_selector: Option<String>,
 }
 
 /// Varpulis options that rarog does not support. They are parsed so that the error can name them.
@@ -106,14 +124,6 @@ pub struct CoordinatorUnsupported {
     scaling_down_threshold: Option<f64>,
     #[arg(long, hide = true)]
     scaling_webhook_url: Option<String>,
-    #[arg(long, hide = true)]
-    ha: bool,
-    #[arg(long, hide = true)]
-    coordinator_id: Option<String>,
-    #[arg(long, hide = true)]
-    pod_namespace: Option<String>,
-    #[arg(long, hide = true)]
-    worker_label_selector: Option<String>,
     #[arg(long, hide = true)]
     llm_endpoint: Option<String>,
     #[arg(long, hide = true)]
@@ -132,15 +142,11 @@ impl CoordinatorUnsupported {
         let given = [
             (self.scaling_min_workers.is_some_and(|least| least > 0), "--scaling-min-workers"),
             (self.scaling_webhook_url.is_some(), "--scaling-webhook-url"),
-            (self.ha, "--ha"),
             (self.nats.is_some(), "--nats"),
             (self.llm_endpoint.is_some(), "--llm-endpoint"),
             (self.llm_model.is_some(), "--llm-model"),
             (self.llm_api_key.is_some(), "--llm-api-key"),
             (self.llm_provider.is_some(), "--llm-provider"),
-            (self.coordinator_id.is_some(), "--coordinator-id"),
-            (self.pod_namespace.is_some(), "--pod-namespace"),
-            (self.worker_label_selector.is_some(), "--worker-label-selector"),
             (self.scaling_max_workers.is_some(), "--scaling-max-workers"),
             (self.scaling_up_threshold.is_some(), "--scaling-up-threshold"),
             (self.scaling_down_threshold.is_some(), "--scaling-down-threshold"),

@@ -11,7 +11,7 @@ mod shell;
 
 pub use cases::{ReplayArgs, TestArgs};
 pub use client::*;
-pub use cluster::{CoordinatorArgs, LogFormat, ServerArgs, TlsArgs};
+pub use cluster::{CoordinatorArgs, KubernetesArgs, LogFormat, ServerArgs, TlsArgs};
 pub use config::{ConfigAction, ConfigArgs};
 pub use environment::{is_secret, variable_of};
 pub use look::LookArgs;

@@ -23,6 +23,9 @@ use std::collections::BTreeSet;
 
 /// Applies.
 pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
+    if args.emit.is_some() {
+        return super::emit::kubernetes(args);
+    }
     let projects = project::read(args.files.all())?;
     let cluster = &args.changing.cluster;
     let client = ClusterClient::of(cluster)?;

@@ -15,6 +15,7 @@ mod context;
 mod contexts;
 mod deploy;
 mod diff;
+mod emit;
 mod get;
 mod graph;
 mod health;

@@ -1,10 +1,13 @@
 //! `rarog coordinator`: one of those who decide.
 
 use super::keys::keys;
+use super::kubernetes::CoordinatorPod;
 use super::{cannot_start, logging, signals, tls};
 use crate::args::CoordinatorArgs;
 use crate::connector_kinds;
 use crate::failure::Failure;
+use axum::Router;
+use futures_util::future::OptionFuture;
 use rarog_control::coordinator::{Coordinator, CoordinatorConfig};
 use rarog_control::model::ids::CoordinatorId;
 use rarog_control::raft::Timings;
@@ -34,18 +37,31 @@ pub fn run(args: &CoordinatorArgs) -> Result<(), Failure> {
     result
 }
 
-async fn until_stopped(args: &CoordinatorArgs, config: CoordinatorConfig) -> Result<(), Failure> {
+async fn until_stopped(args: &CoordinatorArgs, mut config: CoordinatorConfig) -> Result<(), Failure> {
     let stop = signals::first().map_err(Failure::failed)?;
+    let pod = CoordinatorPod::of(&args.kubernetes, args.raft)?;
+    config.node = pod.as_ref().map_or(config.node, |pod| pod.node);
     let default = || PathBuf::from(format!("rarog-data/coordinator-{}", config.node));
     let folder = args.raft_data_dir.clone().unwrap_or_else(default);
     let seams = real::seams(&folder).map_err(|error| cannot_start(&error))?;
     let seams = Seams { net: tls::of_coordinator(&args.tls)?, ..seams };
+    if let Some(pod) = &pod {
+        tokio::select! {
+            found = pod.find_peers(&mut config, &*seams.disk, (seams.net.scheme(), args.port)) => found?,
+            () = stop.notified() => return Ok(()),
+        }
+    }
+    let (key, mut own_api) = (config.keys.admin().cloned(), Router::new());
     let pages =
         UiSettings { keys: config.keys.clone(), origins: config.origins(), is_secure: args.tls.tls_cert.is_some() };
-    let coordinator = Coordinator::start_with(config, seams, |rest| rarog_ui::beside(rest, pages)).await;
-    let coordinator = coordinator.map_err(|error| cannot_start(&error))?;
+    let coordinator = Coordinator::start_with(config, seams, |rest| {
+        own_api = rest.clone();
+        rarog_ui::beside(rest, pages)
+    });
+    let coordinator = coordinator.await.map_err(|error| cannot_start(&error))?;
     let given_up = tokio::select! {
         () = stop.notified() => None,
+        Some(()) = OptionFuture::from(pod.as_ref().map(|pod| pod.run(&coordinator, own_api, key))) => None,
         why = coordinator.until_given_up() => Some(why),
     };
     if timeout(GRACE, coordinator.shutdown()).await.is_err() {

@@ -5,6 +5,7 @@ mod checkpoint_stores;
 mod coordinator;
 pub mod engine;
 mod keys;
+mod kubernetes;
 mod logging;
 mod server;
 mod signals;

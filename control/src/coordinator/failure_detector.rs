@@ -6,7 +6,7 @@
 use super::liveness_report::{ClusterHealth, HealthSweep, LivenessReport};
 use super::rates::Rates;
 use super::worker_liveness::{Deadlines, WorkerLiveness};
-use crate::model::ids::{CoordinatorId, PipelineKey, WorkerId};
+use crate::model::ids::{CoordinatorId, PipelineKey, Uuid, WorkerId};
 use crate::model::observations::Liveness;
 use crate::model::state::ClusterState;
 use parking_lot::Mutex;
@@ -29,12 +29,20 @@ struct DetectorState {
     liveness: WorkerLiveness,
     rates: Rates,
     sweep: HealthSweep,
+    /// The processes that are known to have ended, and why.
+    declared: BTreeMap<WorkerId, (Uuid, String)>,
 }
 
 impl DetectorState {
     fn new(term: u64, deadlines: Deadlines, now: Instant) -> DetectorState {
         let liveness = WorkerLiveness::new(deadlines, now);
-        DetectorState { term, liveness, rates: Rates::default(), sweep: HealthSweep::default() }
+        DetectorState {
+            term,
+            liveness,
+            rates: Rates::default(),
+            sweep: HealthSweep::default(),
+            declared: BTreeMap::new(),
+        }
     }
 }
 
@@ -78,7 +86,18 @@ impl FailureDetector {
     pub fn verdicts(&self, state: &ClusterState, now: Instant) -> BTreeMap<WorkerId, Liveness> {
         let mut inner = self.inner.lock();
         inner.liveness.tick(state, now);
-        state.workers.keys().map(|id| (id.clone(), inner.liveness.verdict(id, state, now))).collect()
+        inner.declared.retain(|id, (instance, _)| state.workers.get(id).is_some_and(|of| of.instance == *instance));
+        let verdict = |id| match inner.declared.get(id) {
+            Some((_, why)) => Liveness::Gone(why.clone()),
+            None => inner.liveness.verdict(id, state, now),
+        };
+        state.workers.keys().map(|id| (id.clone(), verdict(id))).collect()
+    }
+
+    /// Overrides what the connections say about this process, for the current term.
+    pub fn declare_gone(&self, worker: WorkerId, instance: Uuid, why: String) {
+        self.inner.lock().declared.insert(worker, (instance, why));
+        self.heard.notify_one();
     }
 
     /// Records per second that come into each pipeline.

@@ -15,7 +15,7 @@ use crate::api::limits::RateLimit;
 use crate::api::server;
 use crate::compile::{ConnectorRules, ProgramCompiler};
 use crate::http_client::HttpClient;
-use crate::model::ids::CoordinatorId;
+use crate::model::ids::{CoordinatorId, Uuid, WorkerId};
 use crate::overview::Overview;
 use crate::raft::{self, Consensus, Flush, RaftConfig, Timings};
 use crate::seams::Seams;
@@ -119,6 +119,7 @@ pub struct Coordinator {
     consensus: Consensus,
     gateway: Arc<WorkerGateway>,
     overview: Arc<Overview>,
+    detector: Arc<FailureDetector>,
     address: String,
     stop: watch::Sender<bool>,
     serving: JoinHandle<()>,
@@ -162,7 +163,7 @@ impl Coordinator {
         };
         let leader_loop = LeaderLoop {
             consensus: Arc::new(consensus.clone()),
-            detector,
+            detector: detector.clone(),
             clock: seams.clock.clone(),
             entropy: seams.entropy.clone(),
         };
@@ -207,7 +208,7 @@ impl Coordinator {
             }),
         ];
         tracing::info!(node = config.node, address, "coordinator listens on {address}");
-        Ok(Coordinator { consensus, gateway, overview, address, stop, serving, loops })
+        Ok(Coordinator { consensus, gateway, overview, detector, address, stop, serving, loops })
     }
 
     /// Where it listens, `host:port`.
@@ -222,6 +223,11 @@ impl Coordinator {
 
     pub fn overview(&self) -> &Overview {
         &self.overview
+    }
+
+    /// Fails a worker's process over without waiting for its deadline. Only has an effect on the leader.
+    pub fn declare_gone(&self, worker: WorkerId, instance: Uuid, why: String) {
+        self.detector.declare_gone(worker, instance, why);
     }
 
     /// Waits until it can take part no more, because its disk has failed; gives the reason. Only a restart helps.

@@ -66,8 +66,17 @@ pub struct ApplyArgs {
     /// Change nothing if an operator would lose its state
     #[arg(long)]
     pub keep_state: bool,
+    /// Print the groups in this format instead of deploying them
+    #[arg(long, value_enum, value_name = "FORMAT", conflicts_with_all = ["keep_state", "wait"])]
+    pub emit: Option<ManifestFormat>,
     #[command(flatten)]
     pub changing: ChangeArgs,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub enum ManifestFormat {
+    /// PipelineGroup resources for kubectl
+    K8s,
 }
 
 /// Arguments of `diff`.

@@ -42,6 +42,20 @@ pub struct DeployGroup {
 
 /// Reads everything that is named.
 pub fn read<'p>(paths: impl Iterator<Item = &'p PathBuf>) -> Result<Vec<DeployGroup>, Failure> {
+    read_with(paths, &environment)
+}
+
+/// Looks up the variables in the parameters of connectors.
+type VariableLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+fn environment(name: &str) -> Option<String> {
+    std::env::var(name).ok()
+}
+
+pub fn read_with<'p>(
+    paths: impl Iterator<Item = &'p PathBuf>,
+    variable: VariableLookup,
+) -> Result<Vec<DeployGroup>, Failure> {
     let mut projects: Vec<DeployGroup> = Vec::new();
     for path in paths {
         if files::is_stdin(path) {
@@ -50,12 +64,15 @@ pub fn read<'p>(paths: impl Iterator<Item = &'p PathBuf>) -> Result<Vec<DeployGr
             ));
         }
         if path.is_dir() {
-            projects.extend(folders(path)?.iter().map(|folder| of_folder(folder)).collect::<Result<Vec<_>, _>>()?);
+            projects.extend(
+                folders(path)?.iter().map(|folder| of_folder(folder, variable)).collect::<Result<Vec<_>, _>>()?,
+            );
         } else {
             projects.push(of_programs(
                 &name_of(path),
                 vec![(path.clone(), sources::flat(path)?)],
                 ProjectFile::default(),
+                variable,
             )?);
         }
     }
@@ -106,13 +123,13 @@ fn programs(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
 pub fn programs_in(folder: &Path) -> Result<Vec<(PathBuf, Vec<plan::Connector>)>, Failure> {
     let mut found = Vec::new();
     for folder in folders(folder)? {
-        let connectors = known_connectors(&[], &ProjectFile::of(&folder)?.connectors()?)?;
+        let connectors = known_connectors(&[], &ProjectFile::of(&folder)?.connectors(&environment)?)?;
         found.extend(programs(&folder)?.into_iter().map(|path| (path, connectors.clone())));
     }
     Ok(found)
 }
 
-fn of_folder(folder: &Path) -> Result<DeployGroup, Failure> {
+fn of_folder(folder: &Path, variable: VariableLookup) -> Result<DeployGroup, Failure> {
     let programs = programs(folder)?;
     let flat = programs.into_iter().map(|path| Ok((path.clone(), sources::flat(&path)?)));
     let mut programs = flat.collect::<Result<Vec<(PathBuf, FlatProgram)>, Failure>>()?;
@@ -122,13 +139,14 @@ fn of_folder(folder: &Path) -> Result<DeployGroup, Failure> {
     // `.` has a name only when it is resolved.
     let resolved = folder.canonicalize().unwrap_or_else(|_| folder.into());
     let name = resolved.file_name().map_or_else(|| "group".into(), |name| name.to_string_lossy().into_owned());
-    of_programs(&name, programs, ProjectFile::of(folder)?)
+    of_programs(&name, programs, ProjectFile::of(folder)?, variable)
 }
 
 fn of_programs(
     name: &str,
     programs: Vec<(PathBuf, FlatProgram)>,
     mut settings: ProjectFile,
+    variable: VariableLookup,
 ) -> Result<DeployGroup, Failure> {
     let (mut pipelines, mut files, file) = (Vec::new(), BTreeMap::new(), settings.file.display().to_string());
     for (path, flat) in programs {
@@ -161,7 +179,7 @@ fn of_programs(
         let Failure { message, .. } = unknown("pipeline", name, files.keys().map(|name| &**name));
         return Err(Failure::usage(format!("{}: {message}", settings.file.display())));
     }
-    let connectors = settings.connectors()?;
+    let connectors = settings.connectors(variable)?;
     let name = settings.name.unwrap_or_else(|| name.to_owned());
     Ok(DeployGroup { group: GroupRequest { name, pipelines, routes: settings.routes }, connectors, files })
 }

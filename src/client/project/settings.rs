@@ -88,11 +88,10 @@ impl ProjectFile {
     }
 
     /// The connectors, with what the environment says of them.
-    pub fn connectors(&self) -> Result<Vec<ConnectorSpec>, Failure> {
-        let variable = |name: &str| std::env::var(name).ok();
+    pub fn connectors(&self, variable: super::VariableLookup) -> Result<Vec<ConnectorSpec>, Failure> {
         let spec = |(name, of): (&String, &ProjectConnector)| {
             let text = |(param, value): (&String, &ProjectParameter)| {
-                let value = resolve(value, &variable).map_err(|missing| {
+                let value = resolve(value, variable).map_err(|missing| {
                     let message = format!(
                         "{}: {param} of connector {name} refers to ${missing}, which is not set",
                         self.file.display()

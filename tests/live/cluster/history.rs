@@ -1,12 +1,17 @@
-//! Pausing, rollback, the audit log and cluster backups, judged by running counts per key.
+//! Pausing, rollback, the audit log, cluster backups and alerts, judged by running counts per key.
 
 use crate::live::cluster::PATIENCE;
 use crate::live::cluster::backups::{COUNTS, Counting, KEYS, workers};
 use crate::live::cluster::commands::{ended, rarog};
 use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until, wait_until_or_tell};
+use rarog_mqtt_tests::rest::Rest;
 use serde_json::{Value, json};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::Command;
 
 const GROUPS: &str = "/api/v1/cluster/pipeline-groups";
 
@@ -147,4 +152,32 @@ fn a_dead_peer_is_logged_twice_and_stays_on_the_timeline_after_a_restart() {
     cluster.coordinators[0].launch();
     wait_until("it is up", PATIENCE, || cluster.health(0));
     assert!(timeline(&cluster).contains(&fault), "{fault}");
+}
+
+#[test]
+fn alert_rules_pass_their_tests_and_use_exported_metrics() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging/monitoring");
+    let mut promtool = Command::new(std::env::var_os("RAROG_PROMTOOL").unwrap_or("promtool".into()));
+    let output =
+        promtool.args(["test", "rules"]).arg(folder.join("alerts.test.yaml")).output().expect("promtool is installed");
+    assert!(output.status.success(), "{output:?}");
+
+    let mut scene = Counting::start(&workers(1));
+    upgrade(&scene, &format!("{COUNTS}stream Hourly = Counts.window(1h).aggregate(n: count())\n"));
+    assert_eq!(scene.round(), [1; KEYS]);
+    let texts = ["alerts.yaml", "dashboard.json"]
+        .map(|name| fs::read_to_string(folder.join(name)).expect("it is packaged"))
+        .concat();
+    let words = texts.split(|of: char| !of.is_ascii_alphanumeric() && of != '_');
+    let missing: BTreeSet<&str> =
+        words.filter(|word| word.starts_with("rarog_") || word.starts_with("varpulis_")).collect();
+    assert!(missing.len() > 8, "{missing:?}");
+    let (coordinator, worker) = (scene.cluster.coordinator(0), Rest::at(scene.cluster.workers[0].port));
+    let missing = RefCell::new(missing);
+    let has_all = || {
+        let exported = coordinator.get("/metrics").ok()?.body + &worker.get("/metrics").ok()?.body;
+        missing.borrow_mut().retain(|name| ![' ', '{'].iter().any(|end| exported.contains(&format!("\n{name}{end}"))));
+        missing.borrow().is_empty().then_some(())
+    };
+    wait_until_or_tell(PATIENCE, has_all, || format!("{:?}", missing.borrow()));
 }

@@ -1,0 +1,46 @@
+{{- $name := include "rarog.name" . -}}
+{{- $values := .Values.coordinator -}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-coordinator" $name) -}}
+{{- if and $installed (not (has (int $installed.spec.replicas) (list 0 (int $values.replicas)))) -}}
+{{- fail "coordinator.replicas cannot change after the installation; move to a new release with `rarog backup`" -}}
+{{- end -}}
+{{- $selector := printf "--worker-label-selector=app.kubernetes.io/instance=%s,app.kubernetes.io/component=worker" .Release.Name -}}
+{{- $args := list "coordinator" "--ha" "--raft-data-dir=/var/lib/rarog/coordinator" $selector -}}
+{{- $url := printf "%s://$(POD_NAME).%s-coordinator.%s.svc:%d" (include "rarog.scheme" .) $name .Release.Namespace (int $values.port) -}}
+{{- $pods := dict "root" . "component" "coordinator" "values" $values "args" $args "env" (list (dict "name" "RAROG_COORDINATOR" "value" $url)) -}}
+{{ include "rarog.server" $pods }}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: {{ $name }}, labels: {{ include "rarog.labels" (dict "root" .) }}}
+spec:
+  type: {{ $values.service.type }}
+  selector: {{ include "rarog.labels" $pods }}
+  ports: [{name: cluster, port: {{ $values.service.port | default $values.port }}, targetPort: api}]
+{{- if not $values.serviceAccountName }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: {{ $name }}-coordinator}
+{{- end }}
+{{- if .Values.rbac.create }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: {{ $name }}-coordinator}
+rules:
+  - {apiGroups: [""], resources: [pods], verbs: [get, list, watch]}
+  - {apiGroups: [""], resources: [secrets], verbs: [get]}
+  - {apiGroups: [apps], resources: [statefulsets], verbs: [get, list, watch]}
+  - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ $name }}-coordinator-leader], verbs: [create, patch]}
+  - {apiGroups: [rarog.dev], resources: [pipelinegroups, pipelinegroups/status], verbs: [get, list, watch, patch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: {{ $name }}-coordinator}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-coordinator}
+subjects:
+  - kind: ServiceAccount
+    name: {{ $values.serviceAccountName | default (printf "%s-coordinator" $name) | quote }}
+    namespace: {{ quote .Release.Namespace }}
+{{- end }}

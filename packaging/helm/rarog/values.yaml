@@ -1,0 +1,84 @@
+# See docs/kubernetes.md.
+image:
+  repository: rarog
+  tag: ""                    # by default the chart's appVersion
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+logLevel: ""                 # RUST_LOG
+
+auth:
+  existingSecret: ""         # with the key `api-key`; by default one is generated
+  keysFile: false            # the Secret also has `keys.json`, with keys and roles for --api-keys
+tls:
+  enabled: false
+  existingSecret: ""         # with tls.crt, tls.key and ca.crt; by default a CA and a certificate are generated
+rbac:
+  create: true
+
+coordinator:
+  replicas: 3                # 1, 3 or 5; fixed at installation
+  port: 9100
+  apiKey: ""                 # instead of a generated key
+  service: {type: ClusterIP}
+  resources:
+    requests: {cpu: 100m, memory: 64Mi}
+    limits: {memory: 1Gi}
+  persistence: {size: 1Gi, storageClass: ""}
+  minReadySeconds: 30        # between two pods of an upgrade; at least the lifetime of cached DNS records
+  serviceAccountName: ""     # an existing one
+  extraArgs: []
+  extraEnv: []
+  podAnnotations: {}
+  tolerations: []
+  nodeSelector: {}
+  affinity: {}               # by default, pods prefer different nodes
+
+workers:
+  replicas: 3
+  port: 9000
+  enableMetrics: false       # also serve /metrics on metricsPort
+  metricsPort: 9090
+  resources:
+    requests: {cpu: 250m, memory: 256Mi}
+    limits: {memory: 2Gi}
+  persistence: {size: 10Gi, storageClass: ""}
+  minReadySeconds: 30
+  terminationGracePeriodSeconds: 60
+  allowFiles: [none]         # what programs may use; see docs/security.md
+  allowHosts: []             # empty: all
+  allowListen: []
+  serviceAccountName: ""
+  extraArgs: []
+  extraEnv: []
+  podAnnotations: {}
+  tolerations: []
+  nodeSelector: {}
+  affinity: {}
+
+# A broker for trying things out. It has no authentication.
+mqtt:
+  enabled: false
+  image: eclipse-mosquitto:2.1.2
+  port: 1883
+  resources:
+    requests: {cpu: 50m, memory: 32Mi}
+  persistence: {size: 2Gi, storageClass: ""}
+  serviceAccountName: ""
+  extraEnv: []
+  podAnnotations: {}
+  tolerations: []
+  nodeSelector: {}
+  affinity: {}
+
+monitoring:
+  enabled: false             # a ServiceMonitor for the Prometheus Operator
+  labels: {}
+ingress:
+  enabled: false
+  className: ""
+  host: ""
+  annotations: {}
+  tlsSecret: ""
+networkPolicy:
+  enabled: false             # only the release's own pods, and the peers in `from`, may connect
+  from: []

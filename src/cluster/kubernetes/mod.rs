@@ -1,0 +1,130 @@
+//! `rarog coordinator --ha`: a coordinator in a StatefulSet.
+//!
+//! Invariant: Raft alone elects the leader, and everything here is optional at run time. Without the API server, a coordinator
+//! starts from the peers that it has stored, and workers are judged by their connections.
+
+mod api;
+mod groups;
+mod objects;
+mod pods;
+
+use crate::args::KubernetesArgs;
+use crate::failure::Failure;
+use api::{KubernetesApi, RETRY, ResourceKind};
+use axum::Router;
+use objects::{StatefulSet, ordinal};
+use rarog_control::coordinator::{Coordinator, CoordinatorConfig};
+use rarog_control::model::ids::CoordinatorId;
+use rarog_control::model::secret::Secret;
+use rarog_control::overview::Moment;
+use rarog_control::seams::Disk;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::time::{sleep, timeout};
+
+const PEERS_FILE: &str = "peers.json";
+const LEASE: Duration = Duration::from_secs(15);
+const WORKER_SELECTOR: &str = "app.kubernetes.io/component=worker";
+
+/// This coordinator's place in Kubernetes.
+pub struct CoordinatorPod {
+    api: KubernetesApi,
+    name: String,
+    set: String,
+    pub node: CoordinatorId,
+    worker_selector: String,
+}
+
+impl CoordinatorPod {
+    /// Returns `None` without `--ha`.
+    pub fn of(args: &KubernetesArgs, has_peers: bool) -> Result<Option<CoordinatorPod>, Failure> {
+        if args.ha {
+            return CoordinatorPod::new(args).map(Some);
+        }
+        if variable("VARPULIS_HA_ENABLED").is_none_or(|value| value != "true") {
+            return Ok(None);
+        }
+        // 0.2.0 ignored this variable, so it cannot fail a start or change a configured cluster.
+        let pod = if has_peers { Err(Failure::usage("--raft is given")) } else { CoordinatorPod::new(args) };
+        Ok(pod.inspect_err(|failure| tracing::warn!("VARPULIS_HA_ENABLED is ignored: {}", failure.message)).ok())
+    }
+
+    fn new(args: &KubernetesArgs) -> Result<CoordinatorPod, Failure> {
+        let api = KubernetesApi::in_cluster(args.pod_namespace.clone().or_else(|| variable("POD_NAMESPACE")))?;
+        let name = args.coordinator_id.clone().or_else(|| variable("POD_NAME")).or_else(|| variable("HOSTNAME"));
+        let name = name.unwrap_or_default();
+        let Some((set, index)) = ordinal(&name) else {
+            let message = format!("--ha: {name:?} is not a pod of a StatefulSet; pass its name with --coordinator-id");
+            return Err(Failure::usage(message));
+        };
+        let worker_selector = args.worker_label_selector.clone().unwrap_or_else(|| WORKER_SELECTOR.into());
+        Ok(CoordinatorPod { api, set: set.into(), node: u64::from(index) + 1, name, worker_selector })
+    }
+
+    /// Sets the peers to the pods of its StatefulSet. Only the first start waits for the API server.
+    pub async fn find_peers(
+        &self,
+        config: &mut CoordinatorConfig,
+        disk: &dyn Disk,
+        (scheme, port): (&str, u16),
+    ) -> Result<(), Failure> {
+        let stored = disk.read(PEERS_FILE).ok().flatten();
+        let mut stored: Option<BTreeMap<CoordinatorId, String>> =
+            stored.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        config.peers = loop {
+            match self.api.get::<StatefulSet>(ResourceKind::StatefulSets, &self.set).await {
+                Ok(Some(StatefulSet { spec, .. })) => {
+                    let (set, service, namespace) = (&self.set, &spec.service_name, &self.api.namespace);
+                    let url = |index| format!("{scheme}://{set}-{index}.{service}.{namespace}.svc:{port}");
+                    break (0..u64::from(spec.replicas).max(self.node)).map(|index| (index + 1, url(index))).collect();
+                }
+                Ok(None) => {
+                    return Err(Failure::usage(format!(
+                        "--ha: there is no StatefulSet {}; coordinators must run in one",
+                        self.set
+                    )));
+                }
+                Err(error) => tracing::warn!("cannot read the StatefulSet {}: {error}", self.set),
+            }
+            match stored.take() {
+                Some(peers) => break peers,
+                None => sleep(RETRY).await,
+            }
+        };
+        let bytes = json!(config.peers).to_string();
+        disk.replace(PEERS_FILE, bytes.as_bytes())
+            .map_err(|error| Failure::failed(format!("cannot write {PEERS_FILE}: {error}")))
+    }
+
+    /// Never returns. `rest` is the coordinator's own API, and `key` an admin key for it.
+    pub async fn run(&self, coordinator: &Coordinator, rest: Router, key: Option<Secret>) {
+        let groups = groups::GroupReconciler::new(&self.api, &self.set, rest, key);
+        let pods = pods::watch(&self.api, &self.worker_selector, coordinator);
+        tokio::join!(self.publish_leadership(coordinator), pods, groups.run(coordinator.consensus()));
+    }
+
+    async fn publish_leadership(&self, coordinator: &Coordinator) {
+        let (name, mut leadership) = (format!("{}-leader", self.set), coordinator.consensus().watch_leadership());
+        let mut has_failed = false;
+        while leadership.wait_for(|now| now.is_self).await.is_ok() {
+            // A MicroTime has exactly six decimals.
+            let now = format!("{}.000000Z", whole_second().to_string().trim_end_matches('Z'));
+            let spec = json!({"holderIdentity": self.name, "leaseDurationSeconds": LEASE.as_secs(), "renewTime": now});
+            let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": name}, "spec": spec});
+            let applied = self.api.apply(ResourceKind::Leases, &name, &lease).await;
+            if let (false, Err(error)) = (std::mem::replace(&mut has_failed, applied.is_err()), applied) {
+                tracing::warn!("cannot renew the Lease {name}: {error}");
+            }
+            _ = timeout(LEASE / 3, leadership.changed()).await;
+        }
+    }
+}
+
+fn whole_second() -> Moment {
+    Moment(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() * 1000)
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}

@@ -1,0 +1,279 @@
+"""The phases of run.sh. Readings are numbered, and each window of four must be output exactly once."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+from pathlib import Path
+
+RATE, WINDOW, FAILOVER_LIMIT_S, PATIENCE_S = 50, 4, 2.0, 240
+CHART, GROUP = "packaging/helm/rarog", "pipelinegroup/sums"
+VALUES = (
+    "image.repository=localhost/rarog,image.tag=e2e,mqtt.enabled=true,tls.enabled=true,networkPolicy.enabled=true,"
+    "ingress.enabled=true,ingress.host=rarog.example,coordinator.minReadySeconds=2,workers.minReadySeconds=2,"
+    "workers.resources.limits.memory=400Mi"
+)
+
+
+def run(*words, stdin=None, check=True):
+    done = subprocess.run(words, input=stdin, capture_output=True, text=True)
+    assert not (check and done.returncode), f"{words}: {done.stdout}{done.stderr}"
+    return done.stdout
+
+
+def get(*words):
+    return json.loads(run("kubectl", "get", *words, "-o", "json"))
+
+
+def rarog(*words, check=True):
+    return run("kubectl", "exec", "rarog-coordinator-0", "--", "rarog", *words, check=check)
+
+
+def api(path):
+    script = f'curl -sf --cacert "$RAROG_CA_CERT" -H "x-api-key: $RAROG_API_KEY" "$RAROG_COORDINATOR/api/v1/{path}"'
+    return json.loads(run("kubectl", "exec", "rarog-coordinator-0", "--", "sh", "-c", script))
+
+
+def until(what, condition):
+    deadline, error = time.monotonic() + PATIENCE_S, None
+    while time.monotonic() < deadline:
+        try:
+            if condition():
+                return
+        except (AssertionError, KeyError) as failure:
+            error = failure
+        time.sleep(0.3)
+    raise AssertionError(f"timed out: {what}: {error}")
+
+
+def helm(*words):
+    run("helm", *words, "--wait", "--timeout", f"{PATIENCE_S}s")
+
+
+def upgrade(values):
+    helm("upgrade", "rarog", CHART, "--reuse-values", "--set", values)
+
+
+def home():
+    return api("cluster/pipeline-groups/sums")["placements"][0]["worker_id"]
+
+
+def workers():
+    return [worker["status"] for worker in api("cluster/workers")["workers"]]
+
+
+def ready():
+    resource = get(GROUP)
+    assert resource["status"]["observedGeneration"] == resource["metadata"]["generation"]
+    return resource["status"]["conditions"][0]
+
+
+def settle():
+    count = get("statefulset/rarog-worker")["spec"]["replicas"]
+    until("all workers are ready", lambda: workers() == ["ready"] * count)
+    run("kubectl", "wait", "--for=condition=Ready", "pods", "--all", f"--timeout={PATIENCE_S}s")
+    until("the group is ready", lambda: ready()["status"] == "True")
+    until("status reports no problem", lambda: rarog("status"))
+
+
+def on_timeline(text):
+    until(f"{text} is on the timeline", lambda: text in json.dumps(api("overview/history")["timeline"]))
+
+
+def descendant(name):
+    """Finds a process of this cluster, and of no other."""
+    pending = [Path(sys.argv[1], "pid").read_text().strip()]
+    for pid in pending:
+        try:
+            if Path(f"/proc/{pid}/comm").read_text().strip() == name:
+                return int(pid)
+            pending += Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+        except FileNotFoundError:
+            pass
+    raise AssertionError(f"{name} does not run")
+
+
+class Traffic:
+    """Speaks MQTT 3.1.1 to the broker's pod with mosquitto's clients, which do not depend on the API server."""
+
+    def __init__(self):
+        host = get("pod/rarog-mqtt-0")["status"]["podIP"]
+        self.sent, self.outputs, self.times, self.is_on = 0, [], [], True
+        run("mosquitto_pub", "-h", host, "-q", "1", "-t", "out", "-r", "-m", "subscribed")
+        self.reader = subprocess.Popen(["mosquitto_sub", "-h", host, "-q", "1", "-t", "out"], stdout=subprocess.PIPE, text=True)
+        assert self.reader.stdout.readline() == "subscribed\n"
+        self.writer = subprocess.Popen(["mosquitto_pub", "-h", host, "-q", "1", "-t", "in", "-l"], stdin=subprocess.PIPE, text=True)
+        for job in self.read, self.write:
+            threading.Thread(target=job, daemon=True).start()
+
+    def read(self):
+        for line in self.reader.stdout:
+            self.times.append(time.monotonic())
+            self.outputs.append(json.loads(line))
+
+    def write(self):
+        while self.is_on:
+            self.sent += 1
+            print(json.dumps({"n": self.sent}), file=self.writer.stdin, flush=True)
+            time.sleep(1 / RATE)
+
+    def check(self):
+        due = self.sent // WINDOW + 2
+        until("the outputs arrive", lambda: len(self.outputs) >= due)
+        for index, output in enumerate(list(self.outputs)):
+            numbers = range(index * WINDOW + 1, (index + 1) * WINDOW + 1)
+            assert (output["first"], output["last"], output["total"]) == (numbers[0], numbers[-1], sum(numbers)), (index, output)
+
+
+def apply(edit=lambda manifest: manifest):
+    manifest = run(os.environ["RAROG_BIN"], "apply", "-f", "tests/e2e-k8s/sums", "--emit", "k8s")
+    run("kubectl", "apply", "-f", "-", stdin=edit(manifest))
+
+
+def install():
+    helm("install", "rarog", CHART, "--set", VALUES)
+    apply()
+    until("the missing Secret is reported", lambda: "Secret sums: it does not exist" in ready()["message"])
+    run("kubectl", "create", "secret", "generic", "sums", "--from-literal=BROKER_HOST=rarog-mqtt")
+    run("kubectl", "wait", "--for=condition=Ready", GROUP, f"--timeout={PATIENCE_S}s")
+    assert get(GROUP)["spec"]["pipelines"][0]["source"] == Path("tests/e2e-k8s/sums/sums.vpl").read_text()
+
+
+def invalid_program(_):
+    apply(lambda manifest: manifest.replace("sum(n)", "summ(n)"))
+    until("the error is reported", lambda: ready()["reason"] == "NotApplied")
+    status = get(GROUP)["status"]
+    errors = [(found["code"], found["line"]) for found in status["diagnostics"] if found["severity"] == "error"]
+    assert (status["phase"], errors) == ("running", [("E0503", 4)]), status
+    apply()
+
+
+def new_program(traffic):
+    apply(lambda manifest: manifest.replace("total: total", "total: total, version: 2"))
+    until("the new program runs", lambda: traffic.outputs[-1].get("version") == 2)
+    assert "kubernetes" in rarog("audit")
+
+
+def delete_pod(_):
+    worker = home()
+    run("kubectl", "delete", "pod", worker)
+    on_timeline(f"worker {worker}: its pod is terminating")
+
+
+def force_delete_pod(_):
+    run("kubectl", "delete", "pod", home(), "--force", "--grace-period=0")
+
+
+def oom_kill(_):
+    # Many small processes, so that the kernel picks the worker.
+    hogs = "for n in $(seq 120); do (head -c 4000000 /dev/zero; sleep 60) | tail -c 4000000 > /dev/null & sleep 0.02; done; wait"
+    run("kubectl", "exec", home(), "--", "sh", "-c", hogs, check=False)
+    on_timeline("OOMKilled")
+
+
+def evict(_):
+    worker = home()
+    eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": worker}})
+    until("the budget allows it", lambda: run("kubectl", "create", "--raw", f"/api/v1/namespaces/default/pods/{worker}/eviction", "-f", "-", stdin=eviction))
+    on_timeline("EvictionByEvictionAPI")
+    until("the pod is replaced", lambda: "deletionTimestamp" not in get("pod", worker)["metadata"])
+
+
+def kill_container(pod):
+    container = get("pod", pod)["status"]["containerStatuses"][0]["containerID"].removeprefix("containerd://")
+    return lambda: run("ctr", "--address", f"{sys.argv[1]}/run/containerd/containerd.sock", "--namespace", "k8s.io", "tasks", "kill", "--signal", "KILL", container)
+
+
+def kill_leader(_):
+    def holder():
+        return get("lease/rarog-coordinator-leader")["spec"]["holderIdentity"]
+
+    leader = holder()
+    kill_container(leader)()
+    until("the Lease names another leader", lambda: holder() != leader)
+
+
+def api_server_away(traffic):
+    server, kill_worker = descendant("kube-apiserver"), kill_container(home())
+    os.kill(server, signal.SIGSTOP)
+    try:
+        time.sleep(20)
+        kill_worker()
+        time.sleep(40)
+        traffic.check()
+    finally:
+        os.kill(server, signal.SIGCONT)
+
+
+def scale_up(_):
+    upgrade("workers.replicas=5")
+    settle()
+    rarog("migrate", "sums", "--to", "rarog-worker-4", "--wait")
+
+
+def rolled(change):
+    """Checks that a change replaces every coordinator and worker."""
+
+    def phase(_):
+        def pods():
+            return {pod["metadata"]["uid"] for pod in get("pods", "-l", "app.kubernetes.io/component!=mqtt")["items"]}
+
+        before = pods()
+        change()
+        until("all pods are replaced", lambda: not before & pods())
+
+    return phase
+
+
+# The third column says whether a worker's pod dies, so that the gap is limited.
+PHASES = [
+    ("`kubectl apply` of an invalid program", invalid_program, False),
+    ("`kubectl apply` of an upgrade", new_program, False),
+    ("pod deleted", delete_pod, True),
+    ("pod deleted with `--force`", force_delete_pod, True),
+    ("OOM kill", oom_kill, True),
+    ("eviction", evict, True),
+    ("leader killed", kill_leader, False),
+    ("API server stopped for a minute, worker killed meanwhile", api_server_away, True),
+    ("3 to 5 workers, migration", scale_up, False),
+    ("5 to 3 workers", lambda _: upgrade("workers.replicas=3"), False),
+    ("`helm upgrade` of all pods", rolled(lambda: upgrade("logLevel=info")), False),
+    ("`helm rollback`", rolled(lambda: helm("rollback", "rarog")), False),
+]
+
+
+def main():
+    began = time.monotonic()
+    install()
+    print(f"| phase | s | gap, ms |\n|---|---|---|\n| `helm install` to a ready pipeline | {time.monotonic() - began:.0f} | |", flush=True)
+    traffic, slow = Traffic(), []
+    try:
+        traffic.check()
+        for name, phase, is_failover in PHASES:
+            began, first = time.monotonic(), len(traffic.times) - 1
+            phase(traffic)
+            settle()
+            traffic.check()
+            times = traffic.times[first:]
+            gap = max(later - earlier for earlier, later in zip(times, times[1:]))
+            print(f"| {name} | {time.monotonic() - began:.0f} | {gap * 1000:.0f} |", flush=True)
+            slow += [name] if is_failover and gap > FAILOVER_LIMIT_S else []
+    finally:
+        traffic.is_on = False
+        traffic.reader.kill()
+        traffic.writer.kill()
+    run("kubectl", "delete", GROUP)
+    assert api("cluster/pipeline-groups")["total"] == 0
+    print(f"\n{len(traffic.outputs)} windows, each exact and output once")
+    assert not slow, f"failover took more than {FAILOVER_LIMIT_S} s: {slow}"
+
+
+try:
+    main()
+except BaseException:
+    print(run("kubectl", "get", "pods,pipelinegroups", check=False), rarog("status", check=False), file=sys.stderr)
+    print(run("kubectl", "logs", "--prefix", "--tail=12", "-l", "app.kubernetes.io/name=rarog", check=False), file=sys.stderr)
+    raise
