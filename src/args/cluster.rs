@@ -92,6 +92,8 @@ pub struct CoordinatorArgs {
     #[command(flatten)]
     pub kubernetes: KubernetesArgs,
     #[command(flatten)]
+    pub scaling: super::ScalingArgs,
+    #[command(flatten)]
     pub unsupported: CoordinatorUnsupported,
 }
 
@@ -115,16 +117,6 @@ pub struct KubernetesArgs {
 #[derive(Clone, Debug, Default, Args)]
 pub struct CoordinatorUnsupported {
     #[arg(long, hide = true)]
-    scaling_min_workers: Option<u32>,
-    #[arg(long, hide = true)]
-    scaling_max_workers: Option<u32>,
-    #[arg(long, hide = true)]
-    scaling_up_threshold: Option<f64>,
-    #[arg(long, hide = true)]
-    scaling_down_threshold: Option<f64>,
-    #[arg(long, hide = true)]
-    scaling_webhook_url: Option<String>,
-    #[arg(long, hide = true)]
     llm_endpoint: Option<String>,
     #[arg(long, hide = true)]
     llm_model: Option<String>,
@@ -140,16 +132,11 @@ impl CoordinatorUnsupported {
     /// Returns the first unsupported option that was given.
     pub fn given(&self) -> Option<&'static str> {
         let given = [
-            (self.scaling_min_workers.is_some_and(|least| least > 0), "--scaling-min-workers"),
-            (self.scaling_webhook_url.is_some(), "--scaling-webhook-url"),
             (self.nats.is_some(), "--nats"),
             (self.llm_endpoint.is_some(), "--llm-endpoint"),
             (self.llm_model.is_some(), "--llm-model"),
             (self.llm_api_key.is_some(), "--llm-api-key"),
             (self.llm_provider.is_some(), "--llm-provider"),
-            (self.scaling_max_workers.is_some(), "--scaling-max-workers"),
-            (self.scaling_up_threshold.is_some(), "--scaling-up-threshold"),
-            (self.scaling_down_threshold.is_some(), "--scaling-down-threshold"),
         ];
         given.iter().find_map(|(given, name)| given.then_some(*name))
     }

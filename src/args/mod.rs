@@ -7,6 +7,7 @@ mod config;
 mod environment;
 mod look;
 mod run;
+mod scaling;
 mod shell;
 
 pub use cases::{ReplayArgs, TestArgs};
@@ -16,6 +17,7 @@ pub use config::{ConfigAction, ConfigArgs};
 pub use environment::{is_secret, variable_of};
 pub use look::LookArgs;
 pub use run::{OutputFormat, RunArgs, SimulateArgs};
+pub use scaling::ScalingArgs;
 pub use shell::{CompletionsArgs, ManArgs, OpenapiArgs};
 
 use crate::exit;

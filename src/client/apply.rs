@@ -15,7 +15,7 @@ use crate::stdout;
 use axum::http::Method;
 use rarog_control::api::types::{ConnectorView, DeployRequest, GroupView, ProgramText};
 use rarog_control::model::group_request::{GroupRequest, PipelineRequest};
-use rarog_control::model::settings::{PipelineSettings, StateSetting};
+use rarog_control::model::settings::{Parallelism, PipelineSettings, StateSetting};
 use rarog_control::model::spec::ConnectorSpec;
 use rarog_control::state_changes::{StateChange, StatefulOperator};
 use serde_json::{Value, json};
@@ -90,8 +90,11 @@ pub(super) fn check_settings(request: &GroupRequest, group: &GroupView) -> Resul
     for PipelineRequest { spec, settings } in &request.pipelines {
         let Some(now) = group.pipelines.iter().find(|it| *it.name == *spec.name) else { continue };
         let (asked, now) = (settings.settings(), now.settings());
+        // A scaling policy can have chosen the workers.
+        let parallelism =
+            Parallelism { workers: settings.workers.unwrap_or(now.parallelism.workers), ..asked.parallelism };
         let is_taken = (settings.state.is_none() || asked.state == now.state)
-            && PipelineSettings { state: now.state, is_paused: now.is_paused, ..asked } == now;
+            && PipelineSettings { state: now.state, is_paused: now.is_paused, parallelism, ..asked } == now;
         if !is_taken {
             let message = format!(
                 "{}/{} runs without its settings (workers, threads, state, checkpoint_interval, max_state): coordinators of an \

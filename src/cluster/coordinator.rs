@@ -89,6 +89,7 @@ fn config(args: &CoordinatorArgs) -> Result<CoordinatorConfig, Failure> {
             election_max_ms: shortest * 2,
             ..Timings::default()
         },
+        scaling: args.scaling.options()?,
         connector_rules: connector_kinds::rules(),
         ..CoordinatorConfig::alone(&format!("{}:{}", args.bind, args.port))
     })

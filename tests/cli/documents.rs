@@ -97,6 +97,7 @@ fn every_command_of_the_reference_exists() {
         "tap",
         "dlq",
         "record",
+        "restore",
         "test",
         "replay",
         "man",

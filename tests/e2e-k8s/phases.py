@@ -214,6 +214,16 @@ def scale_up(_):
     rarog("migrate", "sums", "--to", "rarog-worker-4", "--wait")
 
 
+def autoscale(_):
+    def replicas():
+        return get("statefulset/rarog-worker")["spec"]["replicas"]
+
+    upgrade("autoscaling.enabled=true,autoscaling.cooldown=2s,workers.replicas=4")
+    until("a worker is added", lambda: replicas() == 4)
+    upgrade("workers.replicas=3")
+    until("a worker is removed", lambda: replicas() == 3)
+
+
 def rolled(change):
     """Checks that a change replaces every coordinator and worker."""
 
@@ -242,6 +252,7 @@ PHASES = [
     ("5 to 3 workers", lambda _: upgrade("workers.replicas=3"), False),
     ("`helm upgrade` of all pods", rolled(lambda: upgrade("logLevel=info")), False),
     ("`helm rollback`", rolled(lambda: helm("rollback", "rarog")), False),
+    ("the policy scales to 4 workers and back", autoscale, False),
 ]
 
 

@@ -26,5 +26,6 @@ mod start;
 mod testing;
 mod worker_liveness;
 
+pub use http::autoscaler::ScalingOptions;
 pub use http::openapi;
 pub use start::{Coordinator, CoordinatorConfig, StartError};

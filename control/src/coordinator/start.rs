@@ -4,6 +4,7 @@
 
 use super::failure_detector::FailureDetector;
 use super::gateway::{GatewayConfig, GatewayParts, WorkerGateway};
+use super::http::autoscaler::{Autoscaler, ScalingOptions};
 use super::http::{OperationCounters, RestContext, router};
 use super::leader_loop::LeaderLoop;
 use super::limits::SHUTDOWN_GRACE;
@@ -13,6 +14,7 @@ use crate::api::auth::{ApiKeys, Role};
 use crate::api::cors::PageOrigins;
 use crate::api::limits::RateLimit;
 use crate::api::server;
+use crate::api::types::ScalingAdvice;
 use crate::compile::{ConnectorRules, ProgramCompiler};
 use crate::http_client::HttpClient;
 use crate::model::ids::{CoordinatorId, Uuid, WorkerId};
@@ -59,6 +61,7 @@ pub struct CoordinatorConfig {
     pub flush: Flush,
     /// What is known of connectors.
     pub connector_rules: ConnectorRules,
+    pub scaling: ScalingOptions,
 }
 
 impl CoordinatorConfig {
@@ -83,6 +86,7 @@ impl CoordinatorConfig {
             timings: Timings::default(),
             flush: Flush::Thread,
             connector_rules: ConnectorRules::default(),
+            scaling: ScalingOptions::Keep,
         }
     }
 }
@@ -120,6 +124,7 @@ pub struct Coordinator {
     gateway: Arc<WorkerGateway>,
     overview: Arc<Overview>,
     detector: Arc<FailureDetector>,
+    rest: Arc<RestContext>,
     address: String,
     stop: watch::Sender<bool>,
     serving: JoinHandle<()>,
@@ -190,15 +195,17 @@ impl Coordinator {
             counters: counters.clone(),
             last_read: Mutex::new(Instant::now()),
             turn: AtomicU64::new(0),
+            scaling: Mutex::default(),
         });
         let (stop, stopped) = watch::channel(false);
         let overview = Overview::stored_on(Some(seams.disk), rest.clone(), rest.clock.clone());
-        let served = around(router(rest, others.and(overview.routes())));
+        let served = around(router(rest.clone(), others.and(overview.routes())));
         let serving = tokio::spawn(server::serve(listener, served, stopped, SHUTDOWN_GRACE));
         let mut states = consensus.watch();
         let loops = vec![
             tokio::spawn(async move { reporter.post_all().await }),
             tokio::spawn(overview.clone().keep_observing()),
+            tokio::spawn(Autoscaler::run(rest.clone(), overview.clone(), config.scaling)),
             tokio::spawn(async move { leader_loop.run().await }),
             tokio::spawn(async move {
                 while states.changed().await.is_ok() {
@@ -208,7 +215,7 @@ impl Coordinator {
             }),
         ];
         tracing::info!(node = config.node, address, "coordinator listens on {address}");
-        Ok(Coordinator { consensus, gateway, overview, detector, address, stop, serving, loops })
+        Ok(Coordinator { consensus, gateway, overview, detector, rest, address, stop, serving, loops })
     }
 
     /// Where it listens, `host:port`.
@@ -223,6 +230,11 @@ impl Coordinator {
 
     pub fn overview(&self) -> &Overview {
         &self.overview
+    }
+
+    /// Returns `None` without a scaling policy.
+    pub fn scaling_advice(&self) -> Option<ScalingAdvice> {
+        self.rest.scaling.lock().clone()
     }
 
     /// Fails a worker's process over without waiting for its deadline. Only has an effect on the leader.

@@ -5,6 +5,7 @@
 //! refused when that is no longer so.
 
 use super::ids::{CoordinatorId, EpochNumber, PipelineKey, Uuid, WorkerId};
+use super::scaling::ScalingPolicy;
 use super::secret::Secret;
 use super::settings::GroupSettings;
 use super::spec::{ConnectorSpec, GroupSpec};
@@ -199,6 +200,8 @@ pub enum Change {
     CatchUp { worker: WorkerId, seen: Vec<SeenPlacement> },
     /// See [`super::history::AuditRecord`]. Coordinators before 0.3.0 cannot read it.
     Audit { key: String, address: String, action: String },
+    /// Sets or removes the scaling policy. Coordinators before 0.3.0 cannot read it.
+    Scaling { policy: Option<Arc<ScalingPolicy>> },
 }
 
 /// The newest placement of a pipeline that a worker knows of.

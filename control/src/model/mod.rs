@@ -27,6 +27,7 @@ pub mod redaction;
 mod replica_ids;
 pub mod rescaling;
 pub mod routing;
+pub mod scaling;
 pub mod secret;
 pub mod settings;
 pub mod spec;

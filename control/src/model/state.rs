@@ -6,6 +6,7 @@
 
 use super::history::{AuditRecord, PastRevision};
 use super::ids::{CoordinatorId, EpochNumber, PipelineKey, Uuid, WorkerId};
+use super::scaling::ScalingPolicy;
 use super::secret::Secret;
 use super::settings::GroupSettings;
 use super::spec::{ConnectorSpec, GroupSpec};
@@ -53,6 +54,7 @@ pub struct ClusterState {
     pub revisions: Arc<VecDeque<PastRevision>>,
     /// Oldest first.
     pub audit: Arc<VecDeque<AuditRecord>>,
+    pub scaling: Option<Arc<ScalingPolicy>>,
 }
 
 /// What the replicas of an incarnation go on with.

@@ -24,10 +24,12 @@ pub use observation::{Observation, ObservedMove, ObservedPipeline, OverviewSourc
 pub use problem::Problem;
 pub use routes::OVERVIEW_BASE;
 
-use crate::api::types::TimelineKind;
+use crate::api::types::{Activity, TimelineKind};
 use crate::api::{Operation, RouteTable};
+use crate::model::ids::Uuid;
 use crate::seams::{Clock, Disk};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use timeline::Timeline;
@@ -84,6 +86,12 @@ impl Overview {
                 stored = timeline;
             }
         }
+    }
+
+    /// Returns the rates of the running pipelines, by id.
+    pub fn activities(&self) -> BTreeMap<Uuid, Activity> {
+        let snapshot = self.tracker.lock().snapshot.clone();
+        snapshot.pipelines.iter().filter_map(|of| Some((of.observed.id, of.activity?))).collect()
     }
 
     /// Adds a fault of a server that no observation shows.

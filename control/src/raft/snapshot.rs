@@ -19,7 +19,7 @@ pub(super) const SNAPSHOT: &str = "raft.snapshot";
 const MAGIC: &[u8; 8] = b"RAROGSN2";
 
 /// How postcard writes the maps that older states end before, if they have no entries.
-const NO_ENTRIES: [u8; 6] = [0; 6];
+const NO_ENTRIES: [u8; 7] = [0; 7];
 
 /// Bytes of an encoded state at the most.
 pub(super) const SNAPSHOT_LIMIT_BYTES: usize = 256 << 20;

@@ -55,6 +55,13 @@ workers:
   nodeSelector: {}
   affinity: {}
 
+# The leader scales the workers between workers.replicas and maxWorkers. See docs/scaling.md.
+autoscaling:
+  enabled: false
+  maxWorkers: 10
+  cooldown: 60s
+  pipelines: []              # GROUP/NAME=MIN-MAX
+
 # A broker for trying things out. It has no authentication.
 mqtt:
   enabled: false

@@ -25,7 +25,7 @@ pub const RETRY: Duration = Duration::from_secs(2);
 pub type ObjectCache<T> = Option<BTreeMap<String, T>>;
 
 #[derive(Clone, Copy, Debug)]
-pub enum ResourceKind {
+pub enum KubernetesKind {
     Pods,
     Secrets,
     StatefulSets,
@@ -89,13 +89,13 @@ impl KubernetesApi {
         Ok(KubernetesApi { http: HttpClient::new(net).with_connect_timeout(TIMEOUT), url, namespace })
     }
 
-    fn collection(&self, kind: ResourceKind) -> String {
+    fn collection(&self, kind: KubernetesKind) -> String {
         let (api, plural) = match kind {
-            ResourceKind::Pods => ("api/v1", "pods"),
-            ResourceKind::Secrets => ("api/v1", "secrets"),
-            ResourceKind::StatefulSets => ("apis/apps/v1", "statefulsets"),
-            ResourceKind::Leases => ("apis/coordination.k8s.io/v1", "leases"),
-            ResourceKind::PipelineGroups => ("apis/rarog.dev/v1alpha1", "pipelinegroups"),
+            KubernetesKind::Pods => ("api/v1", "pods"),
+            KubernetesKind::Secrets => ("api/v1", "secrets"),
+            KubernetesKind::StatefulSets => ("apis/apps/v1", "statefulsets"),
+            KubernetesKind::Leases => ("apis/coordination.k8s.io/v1", "leases"),
+            KubernetesKind::PipelineGroups => ("apis/rarog.dev/v1alpha1", "pipelinegroups"),
         };
         format!("/{api}/namespaces/{}/{plural}", encoded(&self.namespace))
     }
@@ -111,7 +111,11 @@ impl KubernetesApi {
     }
 
     /// A linearizable read, unlike the caches.
-    pub async fn get<T: DeserializeOwned>(&self, kind: ResourceKind, name: &str) -> Result<Option<T>, KubernetesError> {
+    pub async fn get<T: DeserializeOwned>(
+        &self,
+        kind: KubernetesKind,
+        name: &str,
+    ) -> Result<Option<T>, KubernetesError> {
         match self.call(&format!("{}/{}", self.collection(kind), encoded(name)), None).await {
             Err(KubernetesError::Refused(StatusCode::NOT_FOUND, _)) => Ok(None),
             other => other.map(Some),
@@ -119,13 +123,13 @@ impl KubernetesApi {
     }
 
     /// Server-side apply.
-    pub async fn apply(&self, kind: ResourceKind, name: &str, object: &Value) -> Result<(), KubernetesError> {
+    pub async fn apply(&self, kind: KubernetesKind, name: &str, object: &Value) -> Result<(), KubernetesError> {
         let path = format!("{}/{name}?fieldManager=rarog&force=true", self.collection(kind));
         self.call::<Value>(&path, Some(("application/apply-patch+yaml", object))).await.map(drop)
     }
 
     /// `target` is a name, optionally followed by a subresource.
-    pub async fn merge(&self, kind: ResourceKind, target: &str, patch: &Value) -> Result<(), KubernetesError> {
+    pub async fn merge(&self, kind: KubernetesKind, target: &str, patch: &Value) -> Result<(), KubernetesError> {
         let path = format!("{}/{target}?fieldManager=rarog", self.collection(kind));
         self.call::<Value>(&path, Some(("application/merge-patch+json", patch))).await.map(drop)
     }
@@ -133,7 +137,7 @@ impl KubernetesApi {
     /// Keeps a cache up to date, and never returns. Logs one line when that fails, and one when it works again.
     pub async fn mirror<T: KubernetesObject>(
         &self,
-        kind: ResourceKind,
+        kind: KubernetesKind,
         selector: &str,
         cache: &watch::Sender<ObjectCache<T>>,
     ) {

@@ -3,7 +3,7 @@
 //! Changes go through the coordinator's own REST handlers, so they are checked and audited like any other. A finalizer that names
 //! the coordinators' StatefulSet claims a resource, and holds its deletion until the group is deleted.
 
-use super::api::{KubernetesApi, KubernetesError, RETRY, ResourceKind};
+use super::api::{KubernetesApi, KubernetesError, KubernetesKind, RETRY};
 use super::objects::{GroupResource, KubernetesSecret};
 use super::whole_second;
 use crate::group_manifest::{GroupManifest, ManifestConnector};
@@ -20,7 +20,7 @@ use rarog_lang::variables::escaped;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -80,22 +80,29 @@ impl<'a> GroupReconciler<'a> {
     pub async fn run(&self, consensus: &Consensus) {
         let (cache, mut resources) = watch::channel(None);
         let reconcile = async {
-            let mut attempts = BTreeMap::new();
+            let (mut attempts, mut reported) = (BTreeMap::new(), BTreeSet::new());
             loop {
                 _ = timeout(RETRY / 2, resources.changed()).await;
                 let resources: BTreeMap<String, GroupResource> =
                     resources.borrow_and_update().clone().unwrap_or_default();
-                let mut before = std::mem::take(&mut attempts);
+                let (mut before, reported_before) = (std::mem::take(&mut attempts), std::mem::take(&mut reported));
                 for GroupResource { metadata, .. } in resources.values().filter(|_| consensus.leadership().is_self) {
                     let mut attempt = before.remove(&metadata.uid);
-                    if let Err(error) = self.reconcile(&resources[&metadata.name], &mut attempt, consensus).await {
-                        tracing::debug!("cannot update the PipelineGroup {}: {error}", metadata.name);
+                    match self.reconcile(&resources[&metadata.name], &mut attempt, consensus).await {
+                        // The cache was stale.
+                        Ok(()) | Err(KubernetesError::Refused(StatusCode::CONFLICT | StatusCode::NOT_FOUND, _)) => {}
+                        Err(error) => {
+                            if !reported_before.contains(&metadata.uid) {
+                                tracing::warn!("cannot update the PipelineGroup {}: {error}", metadata.name);
+                            }
+                            reported.insert(metadata.uid.clone());
+                        }
                     }
                     attempts.extend(attempt.map(|attempt| (metadata.uid.clone(), attempt)));
                 }
             }
         };
-        tokio::join!(self.api.mirror(ResourceKind::PipelineGroups, "", &cache), reconcile);
+        tokio::join!(self.api.mirror(KubernetesKind::PipelineGroups, "", &cache), reconcile);
     }
 
     async fn reconcile(
@@ -104,7 +111,7 @@ impl<'a> GroupReconciler<'a> {
         attempt: &mut Option<ApplyAttempt>,
         consensus: &Consensus,
     ) -> Result<(), KubernetesError> {
-        let (metadata, kind) = (&resource.metadata, ResourceKind::PipelineGroups);
+        let (metadata, kind) = (&resource.metadata, KubernetesKind::PipelineGroups);
         let path = format!("pipeline-groups/{}", metadata.name);
         let set_finalizers = async |finalizers: Vec<&String>| {
             let patch = json!({"metadata": {"resourceVersion": metadata.resource_version, "finalizers": finalizers}});
@@ -172,7 +179,7 @@ impl<'a> GroupReconciler<'a> {
                 let message = format!("{param} of connector {}: Secret {}: {why}", spec.name, from.name);
                 ApplyRefusal::new(StatusCode::SERVICE_UNAVAILABLE, "secret_unavailable", message)
             };
-            let secret = self.api.get::<KubernetesSecret>(ResourceKind::Secrets, &from.name).await;
+            let secret = self.api.get::<KubernetesSecret>(KubernetesKind::Secrets, &from.name).await;
             let secret = secret
                 .map_err(|error| unavailable(error.to_string()))?
                 .ok_or_else(|| unavailable("it does not exist".into()))?;

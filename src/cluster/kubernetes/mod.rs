@@ -10,9 +10,11 @@ mod pods;
 
 use crate::args::KubernetesArgs;
 use crate::failure::Failure;
-use api::{KubernetesApi, RETRY, ResourceKind};
+use api::{KubernetesApi, KubernetesError, KubernetesKind, RETRY};
 use axum::Router;
+use axum::http::StatusCode;
 use objects::{StatefulSet, ordinal};
+use rarog_control::api::types::{ScalingAction, ScalingAdvice};
 use rarog_control::coordinator::{Coordinator, CoordinatorConfig};
 use rarog_control::model::ids::CoordinatorId;
 use rarog_control::model::secret::Secret;
@@ -73,7 +75,7 @@ impl CoordinatorPod {
         let mut stored: Option<BTreeMap<CoordinatorId, String>> =
             stored.and_then(|bytes| serde_json::from_slice(&bytes).ok());
         config.peers = loop {
-            match self.api.get::<StatefulSet>(ResourceKind::StatefulSets, &self.set).await {
+            match self.api.get::<StatefulSet>(KubernetesKind::StatefulSets, &self.set).await {
                 Ok(Some(StatefulSet { spec, .. })) => {
                     let (set, service, namespace) = (&self.set, &spec.service_name, &self.api.namespace);
                     let url = |index| format!("{scheme}://{set}-{index}.{service}.{namespace}.svc:{port}");
@@ -101,7 +103,53 @@ impl CoordinatorPod {
     pub async fn run(&self, coordinator: &Coordinator, rest: Router, key: Option<Secret>) {
         let groups = groups::GroupReconciler::new(&self.api, &self.set, rest, key);
         let pods = pods::watch(&self.api, &self.worker_selector, coordinator);
-        tokio::join!(self.publish_leadership(coordinator), pods, groups.run(coordinator.consensus()));
+        tokio::join!(
+            self.publish_leadership(coordinator),
+            self.scale_workers(coordinator),
+            pods,
+            groups.run(coordinator.consensus())
+        );
+    }
+
+    async fn scale_workers(&self, coordinator: &Coordinator) {
+        let mut has_failed = false;
+        loop {
+            sleep(RETRY).await;
+            let policy = coordinator
+                .consensus()
+                .state()
+                .scaling
+                .clone()
+                .filter(|_| coordinator.consensus().leadership().is_self);
+            let Some((name, advice)) =
+                policy.and_then(|policy| policy.stateful_set.clone()).zip(coordinator.scaling_advice())
+            else {
+                continue;
+            };
+            let scaled = self.scale(&name, &advice).await;
+            if let (false, Err(error)) = (std::mem::replace(&mut has_failed, scaled.is_err()), scaled) {
+                tracing::warn!("cannot scale the StatefulSet {name}: {error}");
+            }
+        }
+    }
+
+    async fn scale(&self, name: &str, advice: &ScalingAdvice) -> Result<(), KubernetesError> {
+        let missing = || KubernetesError::Refused(StatusCode::NOT_FOUND, "it does not exist".into());
+        let set: StatefulSet = self.api.get(KubernetesKind::StatefulSets, name).await?.ok_or_else(missing)?;
+        let (replicas, target) = (set.spec.replicas as usize, advice.target_workers);
+        let is_due = match advice.action {
+            ScalingAction::ScaleUp => target > replicas,
+            // Not while a worker is starting, stopping or down.
+            ScalingAction::ScaleDown => advice.current_workers == replicas,
+            ScalingAction::Stable => false,
+        };
+        if is_due {
+            let patch =
+                json!({"metadata": {"resourceVersion": set.metadata.resource_version}, "spec": {"replicas": target}});
+            self.api.merge(KubernetesKind::StatefulSets, &format!("{name}/scale"), &patch).await?;
+            tracing::info!("scaled the StatefulSet {name} from {replicas} to {target}: {}", advice.reason);
+        }
+        Ok(())
     }
 
     async fn publish_leadership(&self, coordinator: &Coordinator) {
@@ -112,7 +160,7 @@ impl CoordinatorPod {
             let now = format!("{}.000000Z", whole_second().to_string().trim_end_matches('Z'));
             let spec = json!({"holderIdentity": self.name, "leaseDurationSeconds": LEASE.as_secs(), "renewTime": now});
             let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": name}, "spec": spec});
-            let applied = self.api.apply(ResourceKind::Leases, &name, &lease).await;
+            let applied = self.api.apply(KubernetesKind::Leases, &name, &lease).await;
             if let (false, Err(error)) = (std::mem::replace(&mut has_failed, applied.is_err()), applied) {
                 tracing::warn!("cannot renew the Lease {name}: {error}");
             }

@@ -3,7 +3,7 @@
 //! Invariant: a worker's process is drained or declared gone only if its pod was read after the worker's record. A cache can still
 //! show the previous pod of that name when the next one has registered.
 
-use super::api::{KubernetesApi, RETRY, ResourceKind};
+use super::api::{KubernetesApi, KubernetesKind, RETRY};
 use super::objects::{Pod, StatefulSet, ordinal};
 use rarog_control::coordinator::Coordinator;
 use rarog_control::model::command::Change;
@@ -79,8 +79,8 @@ pub async fn watch(api: &KubernetesApi, selector: &str, coordinator: &Coordinato
         }
     };
     tokio::join!(
-        api.mirror(ResourceKind::Pods, selector, &pod_cache),
-        api.mirror(ResourceKind::StatefulSets, selector, &set_cache),
+        api.mirror(KubernetesKind::Pods, selector, &pod_cache),
+        api.mirror(KubernetesKind::StatefulSets, selector, &set_cache),
         judge
     );
 }
@@ -104,7 +104,7 @@ async fn judge_workers(
         if action(cached).is_none() {
             continue;
         }
-        let Ok(pod) = api.get::<Pod>(ResourceKind::Pods, &name).await else { return };
+        let Ok(pod) = api.get::<Pod>(KubernetesKind::Pods, &name).await else { return };
         match action(pod.as_ref()) {
             Some(PodAction::FailOver(why)) => coordinator.declare_gone(id.clone(), record.instance, why),
             Some(PodAction::Submit(change)) => {

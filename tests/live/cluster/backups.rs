@@ -28,9 +28,12 @@ pub struct Counting {
 
 impl Counting {
     pub fn start(layout: &Layout) -> Counting {
-        let cluster = Cluster::start(layout);
+        Counting::on(Cluster::start(layout))
+    }
+
+    pub fn on(cluster: Cluster) -> Counting {
         cluster.wait_for_leader_or_alone();
-        cluster.wait_for_workers(0, layout.homes.len() as u64, PATIENCE);
+        cluster.wait_for_workers(0, cluster.workers.len() as u64, PATIENCE);
         assert_eq!(cluster.register_connector(0, 1).status, 201);
         let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out", 1);
         let group = json!({"name": "g", "pipelines": [{"name": "counts", "source": COUNTS}]});

@@ -1,6 +1,7 @@
 //! Clusters of real processes under faults, judged by exact sets: every reading that the broker confirmed comes out, and what
 //! comes out twice carries the id that it had before.
 
+mod autoscaling;
 mod backlogs;
 mod backups;
 mod budgets;
@@ -27,6 +28,7 @@ mod states;
 mod stores;
 mod surface;
 mod tables;
+mod upgrade;
 mod windows;
 
 use rarog_mqtt_tests::cluster::{Load, Tally};

@@ -28,9 +28,20 @@ impl Process {
 
     /// The same with these variables of its environment.
     pub fn rarog_with(directory: &Path, name: &str, arguments: &[&str], environment: &[(&str, &Path)]) -> Process {
+        Self::of(binary().as_ref(), directory, name, arguments, environment)
+    }
+
+    /// The same for another build of `rarog`.
+    pub fn of(
+        program: &Path,
+        directory: &Path,
+        name: &str,
+        arguments: &[&str],
+        environment: &[(&str, &Path)],
+    ) -> Process {
         let (stdout, stderr) = (directory.join(format!("{name}.out")), directory.join(format!("{name}.err")));
         let file = |path: &Path| File::create(path).expect("the temporary directory is writable");
-        let child = Command::new(binary())
+        let child = Command::new(program)
             .args(arguments)
             .envs(environment.iter().copied())
             .stdin(Stdio::null())

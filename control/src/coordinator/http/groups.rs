@@ -123,7 +123,9 @@ pub(super) async fn deploy(
     let facts = compile(rest, &reading.state, &spec).await?;
     let existing = reading.state.group_named(&spec.name);
     let request = match existing {
-        Some((id, _)) => request.keeping(|name| reading.state.settings_of(id, name)),
+        Some((id, _)) => {
+            settings::keeping_scaled(request, &reading.state, id).keeping(|name| reading.state.settings_of(id, name))
+        }
         None => request,
     };
     let settings = request.stored_settings();

@@ -20,9 +20,9 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 
-const REPLACE: DeployOptions = DeployOptions { replace: true, wait_for_workers: false };
+pub(super) const REPLACE: DeployOptions = DeployOptions { replace: true, wait_for_workers: false };
 
-fn current(state: &ClusterState, (id, group): (Uuid, &PipelineGroup)) -> GroupRequest {
+pub(super) fn current(state: &ClusterState, (id, group): (Uuid, &PipelineGroup)) -> GroupRequest {
     GroupRequest::of(&group.spec, |name| state.settings_of(id, name))
 }
 

@@ -8,6 +8,7 @@
 //! Every coordinator does everything. Invariant: `/health` and `/metrics` wait for nobody.
 
 mod audit;
+pub mod autoscaler;
 mod connectors;
 mod flows;
 mod groups;
@@ -45,6 +46,7 @@ use crate::api::auth::ApiKeys;
 use crate::api::cors::PageOrigins;
 use crate::api::error::ApiError;
 use crate::api::limits::RateLimit;
+use crate::api::types::ScalingAdvice;
 use crate::api::{self, RouteTable, no_such_method, no_such_path};
 use crate::compile::ProgramCompiler;
 use crate::http_client::HttpClient;
@@ -98,6 +100,8 @@ pub struct RestContext {
     pub last_read: Mutex<Instant>,
     /// For replicas without a key: whose turn it is.
     pub turn: AtomicU64,
+    /// The advice of the scaling policy, if there is one.
+    pub scaling: Mutex<Option<ScalingAdvice>>,
 }
 
 /// The handlers' state.

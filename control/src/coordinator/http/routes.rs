@@ -321,7 +321,7 @@ fn of_the_cluster() -> Routes {
         get("/metrics", Viewer, summary::metrics)
             .says("Get the counters of all replicas")
             .gives::<types::ClusterMetrics>(200),
-        get("/scaling", Viewer, summary::scaling)
+        get("/scaling", Viewer, super::autoscaler::advice)
             .says("Get the recommended number of workers")
             .gives::<types::ScalingAdvice>(200),
         get("/raft", Viewer, raft::view)

@@ -46,6 +46,17 @@ pub(super) fn check(rest: &RestContext, state: &ClusterState, request: &GroupReq
     Ok(())
 }
 
+/// A pipeline that the policy scales keeps its `workers` unless the request has a number.
+pub(super) fn keeping_scaled(mut request: GroupRequest, state: &ClusterState, id: Uuid) -> GroupRequest {
+    for PipelineRequest { spec, settings } in &mut request.pipelines {
+        let name = (request.name.clone(), spec.name.to_string());
+        if state.scaling.as_ref().is_some_and(|policy| policy.pipelines.contains_key(&name)) {
+            settings.workers.get_or_insert(state.settings_of(id, &spec.name).parallelism.workers);
+        }
+    }
+    request
+}
+
 /// Replicas hand their state over at a marker in their input, which a paused pipeline does not read.
 pub(super) fn check_paused(request: &GroupRequest, rescaled: &BTreeSet<Arc<str>>) -> Result<(), ApiError> {
     match request.pipelines.iter().find(|it| it.settings.paused == Some(true) && rescaled.contains(&it.spec.name)) {

@@ -1,19 +1,12 @@
-//! The cluster at a glance: sums, what pipelines do, and whether the number of workers fits.
+//! The cluster at a glance: sums, and what pipelines do.
 
 use super::views::{newest, placements};
 use super::{RestContext, RestState};
-use crate::api::types::{ClusterMetrics, ClusterSummary, ReplicaMetrics, ScalingAction, ScalingAdvice};
+use crate::api::types::{ClusterMetrics, ClusterSummary, ReplicaMetrics};
 use crate::model::ids::WorkerId;
-use crate::model::state::{ClusterState, WorkerRecord, WorkerStatus};
-use crate::overview::Moment;
+use crate::model::state::{ClusterState, WorkerStatus};
 use axum::extract::State;
 use axum::response::Response;
-
-/// Pipelines per worker above which another worker is advised.
-const SCALE_UP_PIPELINES: f64 = 5.0;
-
-/// Pipelines per worker below which one worker less is advised.
-const SCALE_DOWN_PIPELINES: f64 = 1.0;
 
 /// How many workers there are, and of what kind.
 #[derive(Clone, Copy, Debug, Default)]
@@ -89,61 +82,4 @@ pub(super) async fn metrics(State(rest): RestState) -> Response {
         }
     }
     reading.answer(ClusterMetrics { pipelines })
-}
-
-pub(super) async fn scaling(State(rest): RestState) -> Response {
-    let reading = rest.read().await;
-    let workers = reading.state.workers.values().filter(|worker| WorkerRecord::takes_pipelines(worker)).count();
-    let pipelines = pipeline_count(&reading.state);
-    let (action, target, reason) = advice(workers, pipelines);
-    let average = if workers == 0 { 0.0 } else { pipelines as f64 / workers as f64 };
-    reading.answer(ScalingAdvice {
-        action,
-        current_workers: workers,
-        target_workers: target,
-        reason,
-        avg_pipelines_per_worker: average,
-        total_pipelines: pipelines,
-        timestamp: Moment(rest.clock.now_ms()),
-    })
-}
-
-/// What to do about the number of workers, how many there should be, and why.
-fn advice(workers: usize, pipelines: usize) -> (ScalingAction, usize, String) {
-    let average = pipelines as f64 / workers.max(1) as f64;
-    if workers == 0 {
-        return (ScalingAction::ScaleUp, 1, "no worker is ready".into());
-    }
-    if average > SCALE_UP_PIPELINES {
-        let target = (pipelines as f64 / SCALE_UP_PIPELINES).ceil() as usize;
-        return (
-            ScalingAction::ScaleUp,
-            target,
-            format!("{average:.1} pipelines per worker is above the threshold of {SCALE_UP_PIPELINES}"),
-        );
-    }
-    if average < SCALE_DOWN_PIPELINES && workers > 1 {
-        let reason = format!("{average:.1} pipelines per worker is below the threshold of {SCALE_DOWN_PIPELINES}");
-        return (ScalingAction::ScaleDown, pipelines.max(1), reason);
-    }
-    (ScalingAction::Stable, workers, "the number of workers matches the load".into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_number_of_workers_is_judged() {
-        for (workers, pipelines, action, target) in [
-            (0, 0, ScalingAction::ScaleUp, 1),
-            (1, 0, ScalingAction::Stable, 1),
-            (2, 1, ScalingAction::ScaleDown, 1),
-            (2, 10, ScalingAction::Stable, 2),
-            (2, 11, ScalingAction::ScaleUp, 3),
-        ] {
-            let (said, number, _) = advice(workers, pipelines);
-            assert_eq!((said, number), (action, target), "{workers} workers, {pipelines} pipelines");
-        }
-    }
 }

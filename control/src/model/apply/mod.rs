@@ -87,6 +87,7 @@ fn change(state: &mut ClusterState, now_ms: u64, change: &Change) -> Result<Comm
             state.add_audit_record(AuditRecord { at_ms: now_ms, key, address, action });
             Ok(CommandOutcome::Applied)
         }
+        Change::Scaling { policy } => Ok(applied_if(std::mem::replace(&mut state.scaling, policy.clone()) != *policy)),
         Change::Rebalanced => Ok(applied_if(state.rebalance_since_ms.take().is_some())),
         Change::Checkpoints { worker, instance, checkpoints } => {
             Ok(checkpoints::commit(state, now_ms, (worker, *instance), checkpoints))

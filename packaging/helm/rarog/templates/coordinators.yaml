@@ -6,8 +6,14 @@
 {{- end -}}
 {{- $selector := printf "--worker-label-selector=app.kubernetes.io/instance=%s,app.kubernetes.io/component=worker" .Release.Name -}}
 {{- $args := list "coordinator" "--ha" "--raft-data-dir=/var/lib/rarog/coordinator" $selector -}}
+{{- $env := list (dict "name" "RAROG_SCALING_MIN_WORKERS" "value" "0") -}}
+{{- with .Values.autoscaling }}{{ if .enabled -}}
+{{- $args = concat $args (list (printf "--scaling-min-workers=%d" (int $.Values.workers.replicas)) (printf "--scaling-max-workers=%d" (int .maxWorkers))) -}}
+{{- $args = concat $args (list (print "--scaling-cooldown=" .cooldown) (printf "--scaling-stateful-set=%s-worker" $name)) -}}
+{{- range .pipelines }}{{ $args = append $args (print "--scaling-pipeline=" .) }}{{ end -}}
+{{- end }}{{ end -}}
 {{- $url := printf "%s://$(POD_NAME).%s-coordinator.%s.svc:%d" (include "rarog.scheme" .) $name .Release.Namespace (int $values.port) -}}
-{{- $pods := dict "root" . "component" "coordinator" "values" $values "args" $args "env" (list (dict "name" "RAROG_COORDINATOR" "value" $url)) -}}
+{{- $pods := dict "root" . "component" "coordinator" "values" $values "args" $args "env" (append $env (dict "name" "RAROG_COORDINATOR" "value" $url)) -}}
 {{ include "rarog.server" $pods }}
 ---
 apiVersion: v1
@@ -32,6 +38,9 @@ rules:
   - {apiGroups: [""], resources: [pods], verbs: [get, list, watch]}
   - {apiGroups: [""], resources: [secrets], verbs: [get]}
   - {apiGroups: [apps], resources: [statefulsets], verbs: [get, list, watch]}
+  {{- if .Values.autoscaling.enabled }}
+  - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [{{ $name }}-worker], verbs: [patch]}
+  {{- end }}
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ $name }}-coordinator-leader], verbs: [create, patch]}
   - {apiGroups: [rarog.dev], resources: [pipelinegroups, pipelinegroups/status], verbs: [get, list, watch, patch]}
 ---

@@ -13,4 +13,8 @@
 {{- if $values.enableMetrics -}}
 {{- $args = concat $args (list "--metrics" (printf "--metrics-port=%d" (int $values.metricsPort))) -}}
 {{- end -}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-worker" $name) -}}
+{{- if and .Values.autoscaling.enabled $installed -}}
+{{- $values = set (deepCopy $values) "replicas" $installed.spec.replicas -}}
+{{- end -}}
 {{ include "rarog.server" (dict "root" . "component" "worker" "values" $values "args" $args "env" list) }}

@@ -14,7 +14,9 @@ pub struct Member {
     /// Where it keeps its state.
     pub data: PathBuf,
     directory: PathBuf,
-    arguments: Vec<String>,
+    pub arguments: Vec<String>,
+    /// Another build to launch.
+    pub program: Option<PathBuf>,
     environment: Vec<(String, String)>,
     starts: u32,
     process: Option<Process>,
@@ -42,6 +44,7 @@ impl Member {
             directory: directory.into(),
             arguments,
             environment,
+            program: None,
             starts: 0,
             process: None,
             earlier: String::new(),
@@ -58,7 +61,10 @@ impl Member {
         let files = format!("{}.{}", self.name, self.starts);
         let environment = self.environment.iter().map(|(name, value)| (name.as_str(), Path::new(value)));
         let environment: Vec<(&str, &Path)> = environment.collect();
-        self.process = Some(Process::rarog_with(&self.directory, &files, &arguments, &environment));
+        self.process = Some(match &self.program {
+            Some(program) => Process::of(program, &self.directory, &files, &arguments, &environment),
+            None => Process::rarog_with(&self.directory, &files, &arguments, &environment),
+        });
     }
 
     /// What it is started with.

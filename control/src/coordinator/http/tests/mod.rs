@@ -237,6 +237,7 @@ impl Cluster {
             entropy: Arc::new(SystemEntropy),
             counters: Arc::default(),
             last_read: Mutex::new(Instant::now()),
+            scaling: Default::default(),
             turn: AtomicU64::new(0),
         };
         change(&mut rest);

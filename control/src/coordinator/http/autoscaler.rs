@@ -1,0 +1,174 @@
+//! Applies the scaling policy. Every coordinator keeps its own advice; only the leader acts on it.
+
+use super::RestContext;
+use super::groups::deploy;
+use super::history::{REPLACE, current};
+use super::summary::pipeline_count;
+use crate::api::types::{ScalingAction, ScalingAdvice};
+use crate::model::command::Change;
+use crate::model::ids::Uuid;
+use crate::model::scaling::{ClusterLoad, PipelineDemand, ScalingPolicy, ScalingStabilizer};
+use crate::model::state::ClusterState;
+use crate::overview::{Moment, Overview};
+use axum::extract::State;
+use axum::http::{Method, Uri};
+use axum::response::Response;
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What a coordinator's options say about the replicated policy. The leader's count.
+#[derive(Clone, Debug, Default)]
+pub enum ScalingOptions {
+    #[default]
+    Keep,
+    Set(Option<Arc<ScalingPolicy>>),
+}
+
+pub(super) async fn advice(State(rest): super::RestState) -> Response {
+    let reading = rest.read().await;
+    let stabilized = rest.scaling.lock().clone();
+    reading.answer(stabilized.unwrap_or_else(|| {
+        let load = counts(&reading.state);
+        let (target, reason) = ScalingPolicy { max_workers: usize::MAX, ..ScalingPolicy::default() }.wanted(&load);
+        advised(&rest, &load, target, reason)
+    }))
+}
+
+fn counts(state: &ClusterState) -> ClusterLoad {
+    let workers = state.workers.values().filter(|worker| worker.takes_pipelines()).count();
+    ClusterLoad { workers, pipelines: pipeline_count(state), ..ClusterLoad::default() }
+}
+
+fn advised(rest: &RestContext, load: &ClusterLoad, target: usize, reason: String) -> ScalingAdvice {
+    ScalingAdvice {
+        action: match target.cmp(&load.workers) {
+            Ordering::Greater => ScalingAction::ScaleUp,
+            Ordering::Less => ScalingAction::ScaleDown,
+            Ordering::Equal => ScalingAction::Stable,
+        },
+        current_workers: load.workers,
+        target_workers: target,
+        reason,
+        avg_pipelines_per_worker: if load.workers == 0 { 0.0 } else { load.pipelines as f64 / load.workers as f64 },
+        total_pipelines: load.pipelines,
+        timestamp: Moment(rest.clock.now_ms()),
+    }
+}
+
+pub struct Autoscaler {
+    rest: Arc<RestContext>,
+    overview: Arc<Overview>,
+    cluster: ScalingStabilizer,
+    pipelines: BTreeMap<(String, String), ScalingStabilizer>,
+    notified: Option<Instant>,
+}
+
+impl Autoscaler {
+    pub async fn run(rest: Arc<RestContext>, overview: Arc<Overview>, options: ScalingOptions) {
+        let (mut states, (cluster, pipelines, notified)) = (rest.consensus.watch(), Default::default());
+        let mut scaler = Autoscaler { rest: rest.clone(), overview, cluster, pipelines, notified };
+        let is_configured = matches!(options, ScalingOptions::Set(Some(_)));
+        while states.wait_for(|state| is_configured || state.scaling.is_some()).await.is_ok() {
+            sleep(INTERVAL).await;
+            let leads = rest.consensus.watch_leader().borrow().is_self;
+            if let ScalingOptions::Set(policy) = &options
+                && leads
+                && *policy != rest.state().scaling
+                && let Err(error) = rest.submit(Change::Scaling { policy: policy.clone() }).await
+            {
+                tracing::info!(?error, "cannot store the scaling policy");
+            }
+            let state = rest.state();
+            match &state.scaling {
+                Some(policy) => scaler.step(&state, policy, leads).await,
+                None => *rest.scaling.lock() = None,
+            }
+        }
+    }
+
+    async fn step(&mut self, state: &ClusterState, policy: &ScalingPolicy, leads: bool) {
+        let (mut load, now_ms, activities) = (counts(state), self.rest.clock.now_ms(), self.overview.activities());
+        let cores: u32 = state.workers.values().filter(|of| of.takes_pipelines()).map(|of| of.capacity.cpu_cores).sum();
+        for (key, pipeline) in state.pipelines_in_order() {
+            let parallelism = state.settings_of(key.group, &key.name).parallelism;
+            load.widest = load.widest.max(parallelism.workers.into());
+            let (Some(activity), Some(placement)) = (activities.get(&pipeline.id), &pipeline.placement) else {
+                continue;
+            };
+            let busy_workers = activity.cpu / f64::from(parallelism.threads);
+            let demand = PipelineDemand { workers: parallelism.workers, busy_workers, lag_ms: activity.lag_ms };
+            load.busy_workers += activity.cpu * load.workers as f64 / f64::from(cores.max(1));
+            load.is_lagging |= demand.is_lagging();
+            load.is_crowded |= demand.is_lagging() && state.placed_on(&placement.worker).len() > 1;
+            let name =
+                (state.groups.get(&key.group).map(|of| of.spec.name.clone()).unwrap_or_default(), key.name.to_string());
+            let Some(wanted) = policy.pipelines.get(&name).map(|bounds| usize::from(demand.wanted(*bounds))) else {
+                continue;
+            };
+            load.widest = load.widest.max(wanted);
+            let (stabilizer, workers) = (self.pipelines.entry(name).or_default(), usize::from(demand.workers));
+            let target = stabilizer.target(now_ms, (workers, wanted.min(load.workers.max(workers))), policy.cooldown);
+            if leads && target != workers {
+                *stabilizer = ScalingStabilizer::default();
+                self.set_workers(key.group, &key.name, target).await;
+            }
+        }
+        let (wanted, mut reason) = policy.wanted(&load);
+        let target = self.cluster.target(now_ms, (load.workers, wanted), policy.cooldown);
+        if target == load.workers && wanted != target {
+            reason += "; waiting to see whether that lasts";
+        }
+        let advice = advised(&self.rest, &load, target, reason);
+        *self.rest.scaling.lock() = Some(advice.clone());
+        let is_due = leads
+            && advice.action != ScalingAction::Stable
+            && self.notified.is_none_or(|at| at.elapsed() >= policy.cooldown);
+        if let Some(url) = policy.webhook_url.as_ref().filter(|_| is_due) {
+            self.notified = Some(Instant::now());
+            if let Err(why) = self.notify(url.expose(), &advice).await {
+                tracing::warn!("the scaling webhook failed: {why}");
+            }
+        }
+    }
+
+    async fn set_workers(&self, id: Uuid, name: &str, workers: usize) {
+        let reading = self.rest.read().await;
+        let Some(mut request) = reading.state.groups.get(&id).map(|group| current(&reading.state, (id, group))) else {
+            return;
+        };
+        let action = format!("pipeline {}/{name}: workers = {workers}", request.name);
+        request
+            .pipelines
+            .iter_mut()
+            .filter(|of| *of.spec.name == *name)
+            .for_each(|of| of.settings.workers = workers.try_into().ok());
+        let audit = Change::Audit { key: "scaling policy".into(), address: String::new(), action: action.clone() };
+        match async {
+            deploy(&self.rest, reading, request, REPLACE).await.map(drop)?;
+            self.rest.submit(audit).await
+        }
+        .await
+        {
+            Ok(_) => tracing::info!("scaled {action}"),
+            Err(error) => tracing::warn!(?error, "cannot scale {action}"),
+        }
+    }
+
+    /// The error leaves the URL out, because its path can be a secret.
+    async fn notify(&self, url: &str, advice: &ScalingAdvice) -> Result<(), String> {
+        let uri: Uri = url.parse().map_err(|_| "the URL is invalid")?;
+        let base =
+            format!("{}://{}", uri.scheme_str().unwrap_or_default(), uri.authority().map_or("", |of| of.as_str()));
+        let path = format!("{}{}", uri.path(), uri.query().map(|query| format!("?{query}")).unwrap_or_default());
+        let (headers, body) = ([("content-type", "application/json")], serde_json::json!(advice).to_string());
+        let response = self.rest.http.request(&base, Method::POST, &path, &headers, body.into(), WEBHOOK_TIMEOUT).await;
+        let status = response.map_err(|error| error.reason().to_owned())?.status;
+        if status.is_success() { Ok(()) } else { Err(format!("it returned {status}")) }
+    }
+}

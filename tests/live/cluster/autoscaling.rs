@@ -1,0 +1,60 @@
+//! The scaling policy on a cluster of real processes.
+
+use crate::live::cluster::PATIENCE;
+use crate::live::cluster::backups::{COUNTS, Counting, KEYS};
+use crate::live::cluster::commands::rarog;
+use rarog_mqtt_tests::cluster::{Layout, wait_until, wait_until_or_tell};
+use serde_json::json;
+use std::io::{BufRead, BufReader};
+use std::net::TcpListener;
+
+#[test]
+fn the_policy_outlives_its_options_calls_the_webhook_and_scales_a_pipeline() {
+    let webhook = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    webhook.set_nonblocking(true).expect("it is a socket");
+    let url = format!("http://{}/scale?token=1", webhook.local_addr().expect("it is bound"));
+    let options = [
+        "--scaling-min-workers=3",
+        "--scaling-cooldown=1s",
+        "--scaling-pipeline=g/counts=2-4",
+        &format!("--scaling-webhook-url={url}"),
+    ];
+    let layout = Layout { coordinator_options: options.map(String::from).into(), ..Layout::raft(1, &[0, 0]) };
+    let mut scene = Counting::start(&layout.patient());
+    assert_eq!(scene.round(), [1; KEYS]);
+    let ((call, _), _) = wait_until("the webhook is called", PATIENCE, || webhook.accept().ok());
+    call.set_nonblocking(false).expect("it is a socket");
+    let mut request = Vec::new();
+    BufReader::new(call).read_until(b'}', &mut request).expect("the request is complete");
+    let request = String::from_utf8_lossy(&request);
+    assert!(
+        ["POST /scale?token=1 ", r#""scale_up""#, r#""target_workers":3"#].iter().all(|part| request.contains(part)),
+        "{request}"
+    );
+    drop(webhook);
+
+    let is_scaled = || rarog(&scene.cluster, &["audit"]).contains("g/counts: workers = 2").then_some(());
+    wait_until_or_tell(PATIENCE, is_scaled, || scene.cluster.logs());
+    assert_eq!(scene.round(), [2; KEYS]);
+
+    let coordinator = &mut scene.cluster.coordinators[0];
+    coordinator.stop();
+    coordinator.arguments.retain(|argument| !argument.starts_with("--scaling"));
+    coordinator.launch();
+    let wait_for_target = |scene: &Counting, workers: u64| {
+        let advice = || Some(scene.cluster.coordinator(0).get("/api/v1/cluster/scaling").ok()?.json());
+        let is_advised =
+            || advice().filter(|advice| advice["current_workers"] == 2 && advice["target_workers"] == workers);
+        wait_until_or_tell(PATIENCE, is_advised, || format!("{:?}", advice()));
+    };
+    wait_for_target(&scene, 3);
+    let group = json!({"name": "g", "pipelines": [{"name": "counts", "source": COUNTS}]});
+    let applied = scene.cluster.post_decided(0, "/api/v1/cluster/pipeline-groups?replace=true", &group).json();
+    assert_eq!(applied["pipelines"][0]["workers"], 2, "{applied}");
+
+    let coordinator = &mut scene.cluster.coordinators[0];
+    coordinator.stop();
+    coordinator.arguments.push("--scaling-min-workers=0".into());
+    coordinator.launch();
+    wait_for_target(&scene, 1);
+}
