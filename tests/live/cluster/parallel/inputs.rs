@@ -33,12 +33,13 @@ fn files_of_a_glob_are_shared_and_a_hot_key_is_named() {
             file.and_then(|mut file| file.write_all(lines.as_bytes())).expect("it is writable");
         }
     };
+    // Without the median, the rows of the key would be aggregated before the exchange, and it would not be hot.
     let mut cluster = deployed(|folder| {
         append(folder, 0..10_000);
         format!(
             r#"connector input = file(path: "{folder}/in-*.jsonl", follow: true)
 connector output = file(path: "{folder}/out.jsonl")
-stream Sums = R.from(input).watermark(idle: 10h).partition_by(k).window(1s).aggregate(k: k, n: count(), total: sum(v)).to(output)"#
+stream Sums = R.from(input).watermark(idle: 10h).partition_by(k).window(1s).aggregate(k: k, n: count(), total: sum(v), middle: median(v)).to(output)"#
         )
     });
     let folder = cluster.directory().display().to_string();

@@ -209,7 +209,7 @@ fn membership_in_a_range_makes_no_array() {
     assert_eq!(within(int(100), 100), Value::Bool(false));
     assert_eq!(within(text("5"), 100), Value::Bool(false));
     assert_eq!(within(null(), 100), Value::Null);
-    assert_eq!(within(int(5), 100_001), Value::Null);
+    assert_eq!(within(int(5), 100_001), Value::Bool(true));
     assert_eq!(eval(Expr::In(int(2).into(), Expr::Const(list(&[1, 2])).into())), Value::Bool(true));
 }
 
