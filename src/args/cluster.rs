@@ -100,16 +100,16 @@ pub struct CoordinatorArgs {
 #[derive(Clone, Debug, Args)]
 pub struct KubernetesArgs {
     /// In Kubernetes: form a Raft cluster with the other pods of this StatefulSet, watch worker pods, and deploy PipelineGroup resources
-    #[arg(long, conflicts_with_all = ["raft_peers", "raft_node_id"])]
+    #[arg(long)]
     pub ha: bool,
     /// Name of this pod [default: $POD_NAME, or the host name]
-    #[arg(long, value_name = "POD", requires = "ha")]
+    #[arg(long, value_name = "POD")]
     pub coordinator_id: Option<String>,
     /// Namespace of the pods [default: $POD_NAMESPACE, or that of the service account]
-    #[arg(long, value_name = "NAME", requires = "ha")]
+    #[arg(long, value_name = "NAME")]
     pub pod_namespace: Option<String>,
     /// Labels of the workers' pods and StatefulSets [default: app.kubernetes.io/component=worker]
-    #[arg(long, value_name = "SELECTOR", requires = "ha")]
+    #[arg(long, value_name = "SELECTOR")]
     pub worker_label_selector: Option<String>,
 }
 

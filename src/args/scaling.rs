@@ -30,8 +30,8 @@ pub struct ScalingArgs {
     #[arg(long, value_name = "URL", hide_env_values = true)]
     scaling_webhook_url: Option<String>,
     /// Set the replicas of this StatefulSet to the recommended number
-    #[arg(long, value_name = "NAME", requires = "ha")]
-    scaling_stateful_set: Option<String>,
+    #[arg(long, value_name = "NAME")]
+    pub scaling_stateful_set: Option<String>,
     /// Change the workers of this pipeline with its load, for example sensors/hot=1-4
     #[arg(long, value_name = "GROUP/NAME=MIN-MAX", value_delimiter = ',')]
     scaling_pipeline: Vec<String>,

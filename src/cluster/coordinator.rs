@@ -39,7 +39,7 @@ pub fn run(args: &CoordinatorArgs) -> Result<(), Failure> {
 
 async fn until_stopped(args: &CoordinatorArgs, mut config: CoordinatorConfig) -> Result<(), Failure> {
     let stop = signals::first().map_err(Failure::failed)?;
-    let pod = CoordinatorPod::of(&args.kubernetes, args.raft)?;
+    let pod = CoordinatorPod::of(args)?;
     config.node = pod.as_ref().map_or(config.node, |pod| pod.node);
     let default = || PathBuf::from(format!("rarog-data/coordinator-{}", config.node));
     let folder = args.raft_data_dir.clone().unwrap_or_else(default);

@@ -6,7 +6,7 @@
 //!                                                                └──> Series, Timeline ─┘
 //! ```
 //! Invariants: an answer is made from memory, so it waits for no other server and costs them nothing, however many ask. Only a
-//! coordinator's timeline is stored; the rest begins with the process. No answer holds a secret, whoever asks.
+//! coordinator's timeline is stored; the rest is reset by a restart. No response contains a secret, for any role.
 
 mod connectors;
 mod counters;

@@ -84,7 +84,7 @@ impl<T: TieBreaker> WaitingRecords<T> {
         self.changed.touch(slot);
     }
 
-    /// Lets the earliest go on, with so many columns, as long as `pos` has a position for their time, number and tie breaker.
+    /// Releases the earliest records while `pos` returns a position for their time, number and tie breaker.
     pub fn release(&mut self, columns: usize, pos: impl Fn((i64, u64, u64)) -> Option<u64>) -> Option<Rows> {
         let (mut records, mut positions, mut released, mut ranks) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         while let Some(&Reverse((time, number, tie, slot))) = self.order.peek()

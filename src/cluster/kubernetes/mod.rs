@@ -8,7 +8,7 @@ mod groups;
 mod objects;
 mod pods;
 
-use crate::args::KubernetesArgs;
+use crate::args::{CoordinatorArgs, KubernetesArgs};
 use crate::failure::Failure;
 use api::{KubernetesApi, KubernetesError, KubernetesKind, RETRY};
 use axum::Router;
@@ -39,17 +39,32 @@ pub struct CoordinatorPod {
 }
 
 impl CoordinatorPod {
-    /// Returns `None` without `--ha`.
-    pub fn of(args: &KubernetesArgs, has_peers: bool) -> Result<Option<CoordinatorPod>, Failure> {
-        if args.ha {
-            return CoordinatorPod::new(args).map(Some);
+    /// Returns `None` without `--ha`. The parser cannot check these options, because it takes `RAROG_HA=false` for `--ha`.
+    pub fn of(args: &CoordinatorArgs) -> Result<Option<CoordinatorPod>, Failure> {
+        let own = &args.kubernetes;
+        if own.ha && (!args.raft_peers.is_empty() || args.raft_node_id != 1) {
+            return Err(Failure::usage("--ha finds the peers and the node id; remove --raft-peers and --raft-node-id"));
         }
-        if variable("VARPULIS_HA_ENABLED").is_none_or(|value| value != "true") {
-            return Ok(None);
+        if own.ha {
+            return CoordinatorPod::new(own).map(Some);
         }
-        // 0.2.0 ignored this variable, so it cannot fail a start or change a configured cluster.
-        let pod = if has_peers { Err(Failure::usage("--raft is given")) } else { CoordinatorPod::new(args) };
-        Ok(pod.inspect_err(|failure| tracing::warn!("VARPULIS_HA_ENABLED is ignored: {}", failure.message)).ok())
+        // 0.2.0 ignored this variable, so it is no error where it cannot apply.
+        if variable("VARPULIS_HA_ENABLED").is_some_and(|value| value == "true") {
+            match if args.raft { Err(Failure::usage("--raft is given")) } else { CoordinatorPod::new(own) } {
+                Ok(pod) => return Ok(Some(pod)),
+                Err(failure) => tracing::warn!("VARPULIS_HA_ENABLED is ignored: {}", failure.message),
+            }
+        }
+        let options = [
+            ("--coordinator-id", &own.coordinator_id),
+            ("--pod-namespace", &own.pod_namespace),
+            ("--worker-label-selector", &own.worker_label_selector),
+            ("--scaling-stateful-set", &args.scaling.scaling_stateful_set),
+        ];
+        match options.iter().find(|(_, value)| value.is_some()) {
+            Some((option, _)) => Err(Failure::usage(format!("{option} needs --ha"))),
+            None => Ok(None),
+        }
     }
 
     fn new(args: &KubernetesArgs) -> Result<CoordinatorPod, Failure> {

@@ -15,7 +15,7 @@ pub struct Iteration {
     /// An element of its group.
     pub element: usize,
     pub number: usize,
-    /// Whether the run can go on without it.
+    /// Whether the run can continue without it.
     pub is_optional: bool,
 }
 

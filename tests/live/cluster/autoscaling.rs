@@ -3,10 +3,15 @@
 use crate::live::cluster::PATIENCE;
 use crate::live::cluster::backups::{COUNTS, Counting, KEYS};
 use crate::live::cluster::commands::rarog;
+use rarog_mqtt_tests::Process;
+use rarog_mqtt_tests::broker::fresh_directory;
 use rarog_mqtt_tests::cluster::{Layout, wait_until, wait_until_or_tell};
+use rarog_mqtt_tests::ports::free_port;
+use rarog_mqtt_tests::rest::Rest;
 use serde_json::json;
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
+use std::path::Path;
 
 #[test]
 fn the_policy_outlives_its_options_calls_the_webhook_and_scales_a_pipeline() {
@@ -57,4 +62,30 @@ fn the_policy_outlives_its_options_calls_the_webhook_and_scales_a_pipeline() {
     coordinator.arguments.push("--scaling-min-workers=0".into());
     coordinator.launch();
     wait_for_target(&scene, 1);
+}
+
+#[test]
+fn kubernetes_and_scaling_options_are_checked_and_ha_can_be_turned_off() {
+    let directory = fresh_directory();
+    let start = |options: &[&str]| {
+        let arguments =
+            [&["coordinator", "--raft-data-dir", directory.to_str().expect("it is text")], options].concat();
+        Process::rarog_with(&directory, "coordinator", &arguments, &[("RAROG_HA", Path::new("false"))])
+    };
+    for (options, message) in [
+        (&["--pod-namespace=x"][..], "--pod-namespace needs --ha"),
+        (&["--scaling-min-workers=1", "--scaling-stateful-set=x"], "--scaling-stateful-set needs --ha"),
+        (&["--ha", "--raft-node-id=2"], "remove --raft-peers and --raft-node-id"),
+        (&["--scaling-max-workers=3"], "need --scaling-min-workers"),
+        (&["--scaling-min-workers=1", "--scaling-up-threshold=NaN"], "below --scaling-up-threshold"),
+        (&["--scaling-min-workers=1", "--scaling-pipeline=g/p=3-2"], "expected GROUP/NAME=MIN-MAX"),
+    ] {
+        let mut process = start(&[options, &["--port=0"]].concat());
+        let code = process.wait(PATIENCE).code();
+        assert!(code == Some(2) && process.stderr().contains(message), "{options:?}: {}", process.stderr());
+    }
+    let port = free_port();
+    let process = start(&["--raft", &format!("--port={port}"), &format!("--raft-peers=127.0.0.1:{port}")]);
+    let is_ready = || Rest::at(port).get("/ready").ok().filter(|response| response.status == 200);
+    wait_until_or_tell(PATIENCE, is_ready, || process.stderr());
 }

@@ -63,7 +63,7 @@ pub struct StepCandidate {
     /// Whether a copy of the run captures the event.
     pub forks: bool,
     pub is_greedy: bool,
-    /// Whether the run emits a match and goes on.
+    /// Whether the run emits a match and continues.
     pub emits: bool,
     /// The groups in which it begins an iteration.
     pub opens: Vec<usize>,

@@ -19,7 +19,7 @@ pub(super) struct Iteration {
     pub open: usize,
     /// Counted from 1, as far as the bounds tell counts apart.
     pub number: u32,
-    /// Whether the run can go on without it while it is unfinished.
+    /// Whether the run can continue without it while it is unfinished.
     pub is_optional: bool,
 }
 
