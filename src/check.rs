@@ -2,7 +2,7 @@
 
 use crate::args::{CheckArgs, ConnectorArgs, DiagnosticFormat, ExplainArgs, FmtArgs, GraphArgs, GraphFormat};
 use crate::failure::exit_code;
-use crate::{client, connector_kinds, exit, files, program, stdout};
+use crate::{client, connector_kinds, diagnostic_codes, exit, files, program, stdout};
 use rarog_control::model::redaction::without_passwords;
 use rarog_lang::diagnostic::Severity;
 use rarog_lang::graph;
@@ -16,7 +16,7 @@ use std::process::ExitCode;
 pub fn check(args: &CheckArgs) -> ExitCode {
     let mut code = 0;
     let (mut errors, mut warnings) = (0, 0);
-    let mut plans = Vec::new();
+    let (mut plans, mut codes) = (Vec::new(), Vec::new());
     let (programs, given) = match program::given(&args.connectors).and_then(|given| Ok((programs(args)?, given))) {
         Ok(read) => read,
         Err(message) => {
@@ -38,6 +38,7 @@ pub fn check(args: &CheckArgs) -> ExitCode {
             }
         };
         let of_program = compiled.diagnostics.iter().filter(|d| d.severity == Severity::Error).count();
+        codes.extend(compiled.diagnostics.iter().map(|diagnostic| (diagnostic.severity, diagnostic.code)));
         errors += of_program;
         warnings += compiled.diagnostics.len() - of_program;
         match args.format {
@@ -54,8 +55,14 @@ pub fn check(args: &CheckArgs) -> ExitCode {
         say_line!("rarog check: {message}");
         code = exit::USAGE;
     }
-    if args.format == DiagnosticFormat::Human && errors + warnings > 0 {
-        say_line!("{}, {}", count(errors, "error"), count(warnings, "warning"));
+    if let (DiagnosticFormat::Human, Some((_, code))) =
+        (args.format, codes.iter().min_by_key(|(severity, _)| *severity))
+    {
+        say_line!(
+            "{}, {}; `rarog explain {code}` shows an example",
+            count(errors, "error"),
+            count(warnings, "warning")
+        );
     }
     ExitCode::from(if errors > 0 { code.max(exit::FAILED) } else { code })
 }
@@ -119,6 +126,9 @@ fn format_file(path: &Path, check: bool) -> Result<bool, (u8, String)> {
 
 /// Prints the plan in words.
 pub fn explain(args: &ExplainArgs) -> ExitCode {
+    if let Some(code) = args.program.to_str().filter(|word| diagnostic_codes::is_code(word) && !args.program.exists()) {
+        return exit_code("explain", diagnostic_codes::explain(code).map(|text| stdout::print(&text)));
+    }
     with_draft(&args.program, &args.connectors, |plan| rarog_lang::explain::explain(plan, connector_kinds::all()))
 }
 

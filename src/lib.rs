@@ -13,6 +13,7 @@ pub mod connector_kinds;
 mod connector_test;
 #[cfg(feature = "demo")]
 mod demo;
+mod diagnostic_codes;
 mod example;
 mod failure;
 mod files;
@@ -20,12 +21,15 @@ mod generate;
 mod group_manifest;
 mod inspection;
 mod look;
+mod lsp;
 mod pipeline_metrics;
 mod program;
 mod run;
 mod shell;
 mod signals;
 mod stdout;
+mod trial;
+mod why;
 
 use args::Command;
 use failure::exit_code;
@@ -57,6 +61,9 @@ pub fn main() -> ExitCode {
         Command::Check(args) => check::check(&args),
         Command::Fmt(args) => check::format(&args),
         Command::Explain(args) => check::explain(&args),
+        Command::Why(args) => why::main(&args),
+        Command::Lsp(_) => exit_code("lsp", lsp::main()),
+        Command::Trial => exit_code("trial", trial::main()),
         Command::Graph(args) => check::graph(&args),
         Command::Example(args) => example::main(&args),
         #[cfg(feature = "demo")]

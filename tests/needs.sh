@@ -28,12 +28,13 @@ export RAROG_AXE="${RAROG_AXE:-$RAROG_CACHE/tools/axe/axe_playwright_python/axe.
 
 # mosquitto is the broker of the MQTT tests; cmake and make build the C client that judges ours there; tmux is the terminal on
 # which screens are looked at; redis-server, postgresql and pgbouncer are asked for keys and rows; chromium shows the pages;
-# InfluxDB, protoc and the Python modules are the other implementations of payload formats.
+# neovim is the client of the language server; InfluxDB, protoc and the Python modules are the other implementations of payload formats.
 install_what_is_missing() {
     local missing=()
     install_programs mosquitto cmake make tmux redis-server pgbouncer
     # Debian keeps the server outside of the PATH.
     command -v initdb > /dev/null || compgen -G '/usr/lib/postgresql/*/bin/initdb' > /dev/null || missing+=(postgresql)
+    command -v nvim > /dev/null || missing+=(neovim)
     command -v chromedriver > /dev/null || missing+=(chromium chromium-driver fonts-dejavu-core)
     /usr/bin/python3 -c 'import cbor2, msgpack, google.protobuf' 2> /dev/null || missing+=(python3-cbor2 python3-msgpack python3-protobuf)
     command -v protoc > /dev/null && [ -d /usr/include/google/protobuf ] || missing+=(protobuf-compiler libprotobuf-dev)

@@ -281,7 +281,7 @@ fn program(
     CompiledProgram { plan: Arc::new(plan), stateful, connectors, warnings }
 }
 
-fn problems(diagnostics: &[Diagnostic], sources: &[SourceText]) -> Vec<DiagnosticView> {
+pub fn problems(diagnostics: &[Diagnostic], sources: &[SourceText]) -> Vec<DiagnosticView> {
     let start = Position { line: 1, column: 1 };
     let problem = |diagnostic: &Diagnostic| {
         let source = sources.get(usize::from(diagnostic.span.file));

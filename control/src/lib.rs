@@ -17,6 +17,7 @@ pub mod api;
 pub mod compile;
 pub mod coordinator;
 mod damaged_file;
+pub mod editor;
 pub mod http_client;
 pub mod model;
 pub mod overview;

@@ -6,11 +6,12 @@ use crate::model::spec::PipelineSpec;
 use rarog_lang::describe;
 use rarog_lang::plan::{NodeId, Plan, ReplicaDivision, StateDivision};
 use rarog_lang::stable_id::{OperatorIdentity, identities, inherit};
-use serde::Serialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// What becomes of the state of an operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum StateChange {
     /// It goes on with it.
@@ -24,7 +25,7 @@ pub enum StateChange {
 }
 
 /// An operator that keeps something of earlier records.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct StatefulOperator {
     /// The stream that it is part of.
     pub stream: String,
@@ -32,7 +33,7 @@ pub struct StatefulOperator {
     /// What becomes of its state.
     pub state: StateChange,
     /// Where the state that is kept differs from what the edited operator would have collected.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
 

@@ -182,6 +182,8 @@ pub struct WorkerMetrics {
     /// Why the worker cannot write to its disk, if it cannot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_problem: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<crate::api::types::WorkerMemory>,
 }
 
 /// What each pipeline does is told so often, not with every sign of life, where there are more than [`FEW_PIPELINES`]: writing and

@@ -31,6 +31,11 @@ impl Arrival {
         Arrival { record, number: rows.numbers.as_ref().map_or(0, |numbers| numbers[row]) }
     }
 
+    /// Returns the chunk and the index of the record that has caused it.
+    pub fn record(self) -> (u64, u64) {
+        (self.record >> 24, self.record & ((1 << 24) - 1))
+    }
+
     /// The same place behind all that come at that time: of what ends by itself.
     pub fn at_deadline(self) -> Arrival {
         Arrival { record: 1 << 63 | self.record, ..self }

@@ -10,7 +10,7 @@ use rarog_lang::plan::{NodeId, Op, Plan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt::Debug;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -35,6 +35,8 @@ pub struct OperatorCounts {
     /// Approximate serialized size of the state, as of the last checkpoint or measurement. For a view, its current
     /// memory.
     pub state_bytes: Option<u64>,
+    /// When the last chunk for which it had output was created, in ns since the Unix epoch (live runs only).
+    pub last_given: Option<i64>,
 }
 
 #[derive(Debug, Default)]
@@ -46,6 +48,15 @@ struct Gauge {
     waited_ns: AtomicU64,
     state_bytes: AtomicU64,
     is_weighed: AtomicBool,
+    last_given: AtomicI64,
+}
+
+impl Gauge {
+    fn note_output(&self, rows: Option<&Rows>, chunk: &Chunk) {
+        if let Some(now) = chunk.now.filter(|_| rows.is_some()) {
+            self.last_given.store(now, Relaxed);
+        }
+    }
 }
 
 /// Observes the records that flow through a pipeline.
@@ -130,6 +141,7 @@ impl Gauges {
             busy_ns: of.busy_ns.load(Relaxed),
             waited_ns: of.waited_ns.load(Relaxed),
             state_bytes: of.is_weighed.load(Relaxed).then(|| of.state_bytes.load(Relaxed)),
+            last_given: Some(of.last_given.load(Relaxed)).filter(|at| *at > 0),
         };
         self.nodes.iter().map(passed).collect()
     }
@@ -163,6 +175,7 @@ impl Gauges {
         add(&gauge.busy_ns, |of| of.busy_ns);
         add(&gauge.waited_ns, |of| of.waited_ns);
         add(&gauge.state_bytes, |of| of.state_bytes.unwrap_or(0));
+        gauge.last_given.fetch_max(now.last_given.unwrap_or(0), Relaxed);
         gauge.is_weighed.fetch_or(now.state_bytes.is_some(), Relaxed);
     }
 
@@ -185,7 +198,7 @@ impl Gauges {
     }
 
     /// A chunk was decoded, which took so long: that is shared among its inputs by their rows.
-    pub(crate) fn decoded(&self, inputs: &[Option<Rows>], took: Duration) {
+    pub(crate) fn decoded(&self, chunk: &Chunk, inputs: &[Option<Rows>], took: Duration) {
         let count = |rows: &Option<Rows>| rows.as_ref().map_or(0, Rows::len) as u64;
         let (total, took) = (inputs.iter().map(count).sum::<u64>().max(1), nanos(took));
         for (rows, node) in inputs.iter().zip(&self.inputs) {
@@ -194,6 +207,7 @@ impl Gauges {
             gauge.chunks.fetch_add(1, Relaxed);
             gauge.taken.fetch_add(count, Relaxed);
             gauge.given.fetch_add(count, Relaxed);
+            gauge.note_output(rows.as_ref(), chunk);
             let share = u128::from(took) * u128::from(count) / u128::from(total);
             gauge.busy_ns.fetch_add(share as u64, Relaxed);
             self.show(node, rows.as_ref());
@@ -217,13 +231,14 @@ impl Gauges {
     }
 
     /// A node has taken so many rows and given these.
-    pub(crate) fn passed(&self, node: NodeId, taken: u64, given: Option<&Rows>, lap: Lap) {
+    pub(crate) fn passed(&self, (node, chunk): (NodeId, &Chunk), taken: u64, given: Option<&Rows>, lap: Lap) {
         let Some(gauge) = self.nodes.get(node as usize) else { return };
         gauge.chunks.fetch_add(1, Relaxed);
         gauge.taken.fetch_add(taken, Relaxed);
         gauge.given.fetch_add(given.map_or(0, Rows::len) as u64, Relaxed);
         gauge.busy_ns.fetch_add(lap.busy_ns, Relaxed);
         gauge.waited_ns.fetch_add(lap.waited_ns, Relaxed);
+        gauge.note_output(given, chunk);
         self.show(node, given);
     }
 }

@@ -22,4 +22,5 @@ pub mod snapshot;
 pub mod table;
 pub mod text;
 mod thread_owner;
+pub mod trace;
 pub mod whole;

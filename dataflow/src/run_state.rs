@@ -10,6 +10,7 @@ use crate::rt::{PeerLayout, PreparedOperators, RunError};
 use crate::snapshot::{OperatorState, OperatorStates, SnapshotWriter};
 use crate::table::Tables;
 use crate::thread_owner::ThreadOwner;
+use crate::trace::{Retention, RunEndCounts, Tracer};
 use parking_lot::Mutex;
 use rarog_lang::plan::{NodeId, Plan};
 use serde::{Deserialize, Serialize};
@@ -146,6 +147,12 @@ pub struct Counters {
     pub pace: Arc<EmissionPace>,
     /// The rows of the run's tables and views.
     pub tables: Arc<Tables>,
+    /// By sequence, how its runs have ended. Complete only after the last chunk.
+    pub run_ends: Mutex<BTreeMap<NodeId, RunEndCounts>>,
+    /// Set for a replay that explains results.
+    pub tracer: Option<Tracer>,
+    /// Set for a live run whose input is kept for such a replay.
+    pub retention: Option<Arc<Retention>>,
 }
 
 impl Counters {
@@ -264,6 +271,12 @@ pub struct StartPoint {
 }
 
 impl StartPoint {
+    /// Returns the serialized size of the states.
+    pub fn state_bytes(&self) -> usize {
+        let prepared = self.operators.as_ref().map(|prepared| prepared.state_bytes);
+        prepared.unwrap_or_else(|| self.states.values().map(OperatorState::len).sum())
+    }
+
     /// Returns whether an operator resumes from saved state.
     pub fn has_state(&self, node: NodeId) -> bool {
         self.states.contains_key(&node) || self.operators.as_ref().is_some_and(|prepared| prepared.has_state(node))

@@ -8,7 +8,7 @@
 //! assert!(compiled.plan.is_none());
 //! ```
 
-mod import;
+pub(crate) mod import;
 
 use crate::check::problems::Problems;
 use crate::check::{ConnectorOverride, KnownConnectors, check};
@@ -68,12 +68,28 @@ pub fn compile(text: &str, options: &CompileOptions) -> Compiled {
         diagnostics.sort_by_key(|problem| problem.span);
         return Compiled { plan: None, draft: None, diagnostics, sources };
     }
+    let (mut plan, problems) = check_loaded(&loaded, &sources, options, Problems::default());
+    let diagnostics = problems.finish();
+    let errors = || diagnostics.iter().filter(|problem| problem.severity == Severity::Error);
+    let (right, runs) = (errors().all(|problem| problem.code == "E0900"), errors().next().is_none());
+    if right {
+        plan.written = crate::written::operators(&plan, &loaded.items(), &sources);
+    }
+    let (plan, draft) = if runs { (Some(plan), None) } else { (None, right.then_some(plan)) };
+    Compiled { plan, draft, diagnostics, sources }
+}
+
+pub(crate) fn check_loaded(
+    loaded: &import::Loaded,
+    sources: &[SourceText],
+    options: &CompileOptions,
+    mut problems: Problems,
+) -> (Plan, Problems) {
     let line = |span: Span| {
         let Some(source) = sources.get(usize::from(span.file)) else { return String::new() };
         let line = source.position(span.start).line;
         if span.file == 0 { format!("line {line}") } else { format!("line {line} of {}", source.name) }
     };
-    let mut problems = Problems::default();
     loaded.diagnostics.iter().for_each(|problem| problems.report(problem.clone()));
     let known = KnownConnectors {
         overrides: options.connector_overrides,
@@ -81,9 +97,5 @@ pub fn compile(text: &str, options: &CompileOptions) -> Compiled {
         kinds: options.connector_kinds,
         codecs: options.codecs,
     };
-    let (plan, diagnostics) = check(loaded.items(), &line, known, problems);
-    let errors = || diagnostics.iter().filter(|problem| problem.severity == Severity::Error);
-    let (right, runs) = (errors().all(|problem| problem.code == "E0900"), errors().next().is_none());
-    let (plan, draft) = if runs { (Some(plan), None) } else { (None, right.then_some(plan)) };
-    Compiled { plan, draft, diagnostics, sources }
+    check(loaded.items(), &line, known, problems)
 }

@@ -6,7 +6,7 @@ use crate::plan::{
 };
 
 /// What the records of an input are called.
-fn source(plan: &Plan, node: &Node, input: u32) -> String {
+pub fn source(plan: &Plan, node: &Node, input: u32) -> String {
     let Some(source) = node.inputs.get(input as usize).and_then(|input| plan.nodes.get(*input as usize)) else {
         return format!("input {input}");
     };
@@ -18,7 +18,7 @@ fn source(plan: &Plan, node: &Node, input: u32) -> String {
 }
 
 /// The names that an expression over the records of an input, and over the parts of the node, has.
-fn names<'n>(plan: &'n Plan, node: &'n Node, input: u32) -> ExprNames<'n> {
+pub fn names<'n>(plan: &'n Plan, node: &'n Node, input: u32) -> ExprNames<'n> {
     let source = node.inputs.get(input as usize).and_then(|input| plan.nodes.get(*input as usize));
     let layout = source.and_then(|source| plan.layouts.get(source.layout as usize));
     ExprNames { plan, layout, aggregate: None, parts: Some(node) }
@@ -97,7 +97,8 @@ pub(crate) fn sequence(plan: &Plan, node: &Node, sequence: &Sequence) -> String 
     text
 }
 
-fn element(plan: &Plan, node: &Node, sequence: &Sequence, element: &Element) -> String {
+/// Describes a step of a sequence.
+pub fn element(plan: &Plan, node: &Node, sequence: &Sequence, element: &Element) -> String {
     let group = |events: &[SequenceEvent], word: &str| {
         let events: Vec<String> = events.iter().map(|one| event(plan, node, sequence, one, true)).collect();
         format!("({})", events.join(word))
@@ -133,7 +134,8 @@ fn repetition(plan: &Plan, node: &Node, min: u32, many: bool, rules: &StepRules)
     text
 }
 
-fn event(plan: &Plan, node: &Node, sequence: &Sequence, event: &SequenceEvent, captured: bool) -> String {
+/// Describes an event of a sequence, with its alias if it is `captured`.
+pub fn event(plan: &Plan, node: &Node, sequence: &Sequence, event: &SequenceEvent, captured: bool) -> String {
     let mut text = source(plan, node, event.input);
     text += &repetition(plan, node, event.min, event.many, &event.rules);
     let names = names(plan, node, event.input);

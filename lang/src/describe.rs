@@ -19,7 +19,7 @@ pub fn duration(ns: i64) -> String {
 }
 
 /// A constant as it would be written in a program.
-fn constant(value: &Value) -> String {
+pub fn constant(value: &Value) -> String {
     match value {
         Value::Str(text) => format!("{text:?}"),
         Value::Time(_) => format!("@{}", to_text(value)),

@@ -33,6 +33,11 @@ impl Diagnostic {
         Diagnostic { code, severity, span, message: message.into(), help: None }
     }
 
+    /// Returns the name that its help suggests for the text at its span.
+    pub fn suggestion(&self) -> Option<&str> {
+        crate::check::suggestion::suggested(self.help.as_deref()?)
+    }
+
     /// Adds a `help:` line.
     pub fn help(mut self, help: impl Into<String>) -> Self {
         self.help = Some(help.into());

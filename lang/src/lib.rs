@@ -6,11 +6,12 @@
 //! ```
 //! The crate does no I/O: imports are read through a callback that the caller provides.
 
+pub mod analysis;
 pub mod ast;
 pub mod check;
 pub mod codec;
 pub mod compile;
-mod composed;
+pub mod composed;
 pub mod connector_kind;
 pub mod describe;
 mod describe_tables;
@@ -36,3 +37,4 @@ pub mod time_zone;
 pub mod topic;
 pub mod value;
 pub mod variables;
+pub mod written;

@@ -54,6 +54,7 @@ pub use crate::ast::{BinOp, JoinKind, UnOp};
 pub use crate::eval::written_time::{TimeNotation, TimeUnit};
 use crate::span::Span;
 use crate::value::{Type, Value};
+use crate::written::WrittenOperator;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -101,6 +102,9 @@ pub struct Plan {
     /// Per-key clocks. Operators that are not listed here use the watermark of their stream.
     #[serde(default)]
     pub key_clocks: Vec<KeyClock>,
+    /// By node, its source text. Plans of 0.2.0 have none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub written: Vec<Option<WrittenOperator>>,
     /// The pipeline's group. Within a process, tables with the same name and group share memory.
     #[serde(skip)]
     pub group: Option<Arc<str>>,
@@ -405,6 +409,26 @@ impl Sequence {
         })
     }
 
+    /// Returns all events: those of the steps, of `.not` and of `.until`.
+    pub fn events(&self) -> impl Iterator<Item = &SequenceEvent> {
+        self.alternatives.iter().flatten().flat_map(Element::events).chain(&self.nots).chain(&self.untils)
+    }
+
+    /// Returns the values of a run that its conditions read.
+    pub fn captured_reads(&self) -> Vec<Expr> {
+        let found = std::cell::RefCell::new(Vec::new());
+        for condition in self.events().flat_map(SequenceEvent::conditions) {
+            condition.map(&|part| {
+                let is_read = matches!(part, Expr::Of(..) | Expr::Captured(..) | Expr::MatchStart);
+                if is_read && !part.captures_by_local() && !found.borrow().contains(part) {
+                    found.borrow_mut().push(part.clone());
+                }
+                None
+            });
+        }
+        found.into_inner()
+    }
+
     /// Returns the slots that contribute fields to the whole match record.
     pub fn parts(&self) -> &[Slot] {
         let members = self.captures().filter_map(|event| event.member.as_ref());
@@ -503,6 +527,24 @@ pub struct SequenceEvent {
     pub monotone: Vec<(bool, u32)>,
     /// `print` and `log` operators after the step, run for each captured record. Expressions are as in `condition`.
     pub notes: Vec<Note>,
+}
+
+impl SequenceEvent {
+    /// Returns all conditions that a record must satisfy.
+    pub fn conditions(&self) -> Vec<Expr> {
+        let compare = |op, a: &Expr, b: &Expr| Expr::Binary(op, Box::new(a.clone()), Box::new(b.clone()));
+        let equal = self.equalities.iter().map(|(own, captured)| compare(BinOp::Eq, own, captured));
+        let monotone = self.monotone.iter().filter_map(|&(rises, column)| {
+            let (own, last) = (Expr::Column((*self.columns.get(column as usize)?)?), Expr::Of(self.slot, column));
+            let beyond = compare(if rises { BinOp::Gt } else { BinOp::Lt }, &own, &last);
+            Some(Expr::If(
+                Box::new(Expr::IsNull(Box::new(last))),
+                Box::new(Expr::Const(Value::Bool(true))),
+                Box::new(beyond),
+            ))
+        });
+        self.filter.iter().cloned().chain(equal).chain(self.condition.clone()).chain(monotone).collect()
+    }
 }
 
 /// The slot of an OR member. It is numbered after the slots of all steps and adds no fields to the whole match record.

@@ -229,6 +229,10 @@ pub struct ServerArgs {
     /// memory available to the process]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub max_memory: Option<u64>,
+    /// Memory in MiB for the recent input that `rarog why` replays, shared by all pipelines; 0 turns it off [default:
+    /// a tenth of the memory limit, at most 512]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..1 << 30))]
+    pub why_memory: Option<u64>,
     /// Maximum number of steps (function calls, loop iterations) in one evaluation
     #[arg(long, value_name = "N", default_value_t = EVAL_STEPS, value_parser = clap::value_parser!(u32).range(1..))]
     pub eval_steps: u32,

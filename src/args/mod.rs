@@ -9,6 +9,7 @@ mod look;
 mod run;
 mod scaling;
 mod shell;
+mod why;
 
 pub use cases::{ReplayArgs, TestArgs};
 pub use client::*;
@@ -16,9 +17,10 @@ pub use cluster::{CoordinatorArgs, KubernetesArgs, LogFormat, ServerArgs, TlsArg
 pub use config::{ConfigAction, ConfigArgs};
 pub use environment::{is_secret, variable_of};
 pub use look::LookArgs;
-pub use run::{OutputFormat, RunArgs, SimulateArgs};
+pub use run::{FileInputArgs, InputFormat, OutputFormat, RunArgs, SimulateArgs};
 pub use scaling::ScalingArgs;
 pub use shell::{CompletionsArgs, ManArgs, OpenapiArgs};
+pub use why::WhyArgs;
 
 use crate::exit;
 use clap::error::{ContextKind, ContextValue};
@@ -34,6 +36,7 @@ Examples:
   rarog look mqtt://localhost 'tele/#'       inspect messages before writing a program
   rarog check hot.vpl                        report all errors in a program
   rarog explain hot.vpl                      describe its inputs, state and guarantees
+  rarog why hot.vpl -i hot.jsonl --key sensor=s1    find out why a rule has not fired
   rarog demo                                 run a broker, sensors and alerts in one process
   rarog coordinator                          start a cluster; `rarog server --coordinator URL` adds a worker
   rarog apply -f sensors                     deploy a directory of programs to the cluster
@@ -102,6 +105,14 @@ pub enum Command {
     Fmt(FmtArgs),
     /// Describe a program's inputs, state and delivery guarantees, and what it can lose
     Explain(ExplainArgs),
+    /// Explain what has made a result, or why the events of a key have made none
+    Why(WhyArgs),
+    /// Start a language server for editors, on standard input and output
+    #[command(after_help = "Example:\n  rarog lsp\n\nEditors start it themselves: see docs/editors.md.")]
+    Lsp(LspArgs),
+    /// Run one trial of the editor
+    #[command(hide = true)]
+    Trial,
     /// Draw the dataflow graph of a program, or show live operator metrics of a pipeline
     Graph(GraphArgs),
     /// Write a starter program and sample input to the current directory
@@ -244,13 +255,23 @@ pub struct FmtArgs {
 
 /// Arguments of `explain`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  rarog explain hot.vpl")]
+#[command(
+    after_help = "Examples:\n  rarog explain hot.vpl\n  rarog explain E0206         a wrong and a corrected example of a diagnostic"
+)]
 pub struct ExplainArgs {
-    /// Program file; `-` is standard input
+    /// Program file, or the code of a diagnostic; `-` is standard input
     #[arg(value_name = "PROGRAM")]
     pub program: PathBuf,
     #[command(flatten)]
     pub connectors: ConnectorArgs,
+}
+
+/// Arguments of `lsp`.
+#[derive(Debug, Args)]
+pub struct LspArgs {
+    /// The default; some editors pass it
+    #[arg(long, hide = true)]
+    pub stdio: bool,
 }
 
 /// Formats of a graph.

@@ -3,17 +3,20 @@
 use super::ConnectorArgs;
 use clap::{Args, ValueEnum};
 use rarog_connectors::settings::parse_duration;
+use rarog_connectors::text::LineFormat;
 use rarog_dataflow::text::TextFormat;
 use rarog_lang::eval::interpreter::EVAL_STEPS;
 use rarog_lang::plan::Plan;
+use rarog_runtime::chunks::text_format;
 use rarog_runtime::results::{ResultFormat, ResultTable};
+use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Formats of an input.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub enum InputFormat {
     /// One event per line: `Type { k: v }`, with `@offset` and BATCH
     Evt,
@@ -25,7 +28,7 @@ pub enum InputFormat {
 }
 
 /// What the end of the input does to event time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub enum InputEnd {
     /// Time runs to infinity: open windows close and absences fire
     Flush,
@@ -78,21 +81,16 @@ Examples:
   rarog run totals.vpl --input big.jsonl --output none --threads 2
   rarog run hot.vpl --connector broker=mqtt://localhost:1883 --name hot
   rarog run hot.vpl cold.vpl                 two pipelines side by side, live
+  rarog run hot.vpl --input events.jsonl --steps     how far the events came
+  rarog run hot.vpl --input events.jsonl --ui        edit and try the program in a browser
   rarog run hot.vpl --ui                     with a web UI at http://127.0.0.1:9180/
   rarog run hot.vpl --metrics 9090           with Prometheus metrics at http://127.0.0.1:9090/metrics
 
 Without --input the programs run live on their connectors. Ctrl-C stops the run and prints a summary.";
 
-/// Arguments of `run`.
-#[derive(Clone, Debug, Args)]
-#[command(after_help = EXAMPLES)]
-pub struct RunArgs {
-    /// Program files; each runs as a separate pipeline
-    #[arg(required_unless_present = "file", value_name = "PROGRAM")]
-    pub programs: Vec<PathBuf>,
-    /// Same as PROGRAM (for compatibility with Varpulis)
-    #[arg(short = 'f', long = "file", value_name = "FILE")]
-    pub file: Option<PathBuf>,
+/// The options that select and interpret input files.
+#[derive(Clone, Debug, Default, Args, Serialize, Deserialize)]
+pub struct FileInputArgs {
     /// Read events from this file instead of the `.from` sources; `-` is standard input. Repeat it to merge files by event time
     #[arg(short, long, value_name = "FILE")]
     pub input: Vec<PathBuf>,
@@ -115,9 +113,26 @@ pub struct RunArgs {
     /// Event type of input events that do not specify one [default: the only event type that the program reads]
     #[arg(long, value_name = "TYPE")]
     pub event: Option<String>,
+}
+
+/// Arguments of `run`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct RunArgs {
+    /// Program files; each runs as a separate pipeline
+    #[arg(required_unless_present = "file", value_name = "PROGRAM")]
+    pub programs: Vec<PathBuf>,
+    /// Same as PROGRAM (for compatibility with Varpulis)
+    #[arg(short = 'f', long = "file", value_name = "FILE")]
+    pub file: Option<PathBuf>,
+    #[command(flatten)]
+    pub files: FileInputArgs,
     /// Output format on stdout [default: jsonl; none if the program runs live and has a `.to`]
     #[arg(short, long, value_enum)]
     pub output: Option<OutputFormat>,
+    /// Add to the summary how many records have entered and left each operator
+    #[arg(long)]
+    pub steps: bool,
     /// Write dead letters to this file, one JSON object per line; a live run appends to it
     #[arg(long, value_name = "FILE")]
     pub dead_letters: Option<PathBuf>,
@@ -157,12 +172,16 @@ pub struct RunArgs {
     /// Serve /metrics (Prometheus), /health and /ready on a local port or HOST:PORT; 0 picks a free port
     #[arg(long, value_name = "ADDR", conflicts_with = "input")]
     pub metrics: Option<String>,
-    /// Serve the web UI at http://127.0.0.1:9180/, or on a free port if 9180 is in use
-    #[arg(long, conflicts_with = "input")]
+    /// Serve the web UI at http://127.0.0.1:9180/, or on a free port if 9180 is in use. With --input, it is an editor
+    /// for trying the program on the files
+    #[arg(long)]
     pub ui: bool,
     /// Address of the web UI: a local port, or HOST:PORT; 0 picks a free port
-    #[arg(long, value_name = "ADDR", conflicts_with = "input")]
+    #[arg(long, value_name = "ADDR")]
     pub ui_address: Option<String>,
+    /// With the web UI: memory in MiB for the recent input that `rarog why` replays; 0 turns it off [default: 512]
+    #[arg(long, value_name = "N", conflicts_with = "input", value_parser = clap::value_parser!(u32).range(..1 << 30))]
+    pub why_memory: Option<u32>,
     /// Key required to access the web UI [env: RAROG_UI_KEY]
     #[arg(long, value_name = "KEY", env = "RAROG_UI_KEY", hide_env = true, hide_env_values = true)]
     pub ui_key: Option<String>,
@@ -177,10 +196,45 @@ pub struct RunArgs {
     pub show_events: bool,
 }
 
-impl RunArgs {
+impl FileInputArgs {
+    /// Returns the declared format of an input file.
+    pub fn format(&self, input: &Path) -> Option<TextFormat> {
+        self.input_format.map(TextFormat::from).or_else(|| LineFormat::of_path(input).map(text_format))
+    }
+
+    /// Sets the default time zone and event type of a plan.
+    pub fn apply_to(&self, plan: &mut Plan) -> Result<(), String> {
+        plan.inputs.iter_mut().for_each(|input| input.times.zone = input.times.zone.take().or(self.time_zone.clone()));
+        let Some(event) = self.event.as_deref() else { return Ok(()) };
+        let known: Vec<&str> = plan.inputs.iter().map(|input| &*input.event).collect();
+        if !known.contains(&event) {
+            return Err(format!(
+                "--event {event}: the program has no event of this name; there are {}",
+                known.join(", ")
+            ));
+        }
+        plan.untyped_event = Some(event.into());
+        Ok(())
+    }
+
+    /// Checks that each `--table` names a table of these plans.
+    pub fn check_tables<'p>(&self, plans: impl IntoIterator<Item = &'p Plan>) -> Result<(), String> {
+        let known: Vec<&str> = plans.into_iter().flat_map(Plan::tables).map(|(_, name, _)| &**name).collect();
+        let unknown = self.tables.iter().find(|(name, _)| !known.contains(&name.as_str()));
+        unknown.map_or(Ok(()), |(name, _)| {
+            Err(format!("--table: {}", crate::client::unknown("table", name, known).message))
+        })
+    }
+
     /// Returns whether event time stops at the last event.
     pub fn keeps_time(&self) -> bool {
         self.end == Some(InputEnd::Keep)
+    }
+}
+
+impl RunArgs {
+    pub fn has_ui(&self) -> bool {
+        self.ui || self.ui_address.is_some()
     }
 }
 
@@ -219,13 +273,9 @@ impl From<SimulateArgs> for RunArgs {
         RunArgs {
             programs: vec![args.program],
             file: None,
-            input: vec![args.events],
-            sort: false,
-            time_zone: None,
-            end: None,
-            input_format: None,
-            tables: Vec::new(),
-            event: None,
+            files: FileInputArgs { input: vec![args.events], ..FileInputArgs::default() },
+            steps: false,
+            why_memory: None,
             output: args.quiet.then_some(OutputFormat::None),
             dead_letters: None,
             threads: args.workers,

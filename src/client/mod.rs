@@ -43,6 +43,7 @@ mod table;
 mod target;
 mod top;
 mod wait;
+mod why;
 mod wording;
 
 pub use apply::apply;
@@ -62,7 +63,7 @@ pub use logs::{logs, tap};
 pub use members::{members, workers};
 pub use moves::{drain, migrate, rebalance, rescale};
 pub use names::unknown;
-pub use project::programs_in;
+pub use project::{programs_in, source as flat_source};
 pub use query::query;
 pub use record::record;
 pub use screen::TerminalScreen;
@@ -73,6 +74,7 @@ pub use status::status;
 pub use style::{Style, unified};
 pub use table::table;
 pub use top::top;
+pub use why::explain_pipeline;
 
 /// What the demonstration of a cluster asks and shows it with.
 #[cfg(feature = "demo")]

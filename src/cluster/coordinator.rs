@@ -6,6 +6,7 @@ use super::{cannot_start, logging, signals, tls};
 use crate::args::CoordinatorArgs;
 use crate::connector_kinds;
 use crate::failure::Failure;
+use crate::trial::TrialProcess;
 use axum::Router;
 use futures_util::future::OptionFuture;
 use rarog_control::coordinator::{Coordinator, CoordinatorConfig};
@@ -15,6 +16,7 @@ use rarog_control::seams::{Seams, real};
 use rarog_ui::UiSettings;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -52,8 +54,12 @@ async fn until_stopped(args: &CoordinatorArgs, mut config: CoordinatorConfig) ->
         }
     }
     let (key, mut own_api) = (config.keys.admin().cloned(), Router::new());
-    let pages =
-        UiSettings { keys: config.keys.clone(), origins: config.origins(), is_secure: args.tls.tls_cert.is_some() };
+    let pages = UiSettings {
+        keys: config.keys.clone(),
+        origins: config.origins(),
+        is_secure: args.tls.tls_cert.is_some(),
+        draft: None,
+    };
     let coordinator = Coordinator::start_with(config, seams, |rest| {
         own_api = rest.clone();
         rarog_ui::beside(rest, pages)
@@ -90,6 +96,7 @@ fn config(args: &CoordinatorArgs) -> Result<CoordinatorConfig, Failure> {
             ..Timings::default()
         },
         scaling: args.scaling.options()?,
+        trials: Some(Arc::new(TrialProcess::default())),
         connector_rules: connector_kinds::rules(),
         ..CoordinatorConfig::alone(&format!("{}:{}", args.bind, args.port))
     })

@@ -7,6 +7,7 @@ use crate::args::ServerArgs;
 use crate::connector_kinds;
 use crate::exit;
 use crate::failure::Failure;
+use crate::trial::TrialProcess;
 use rarog_connectors::access::AccessPolicy;
 use rarog_control::agent::copies::CopyStore;
 use rarog_control::agent::engine::{Engine, EngineEvent};
@@ -85,7 +86,13 @@ async fn serve_until_stopped(args: &ServerArgs) -> Result<(), Failure> {
     say_what_is_unlimited(&policy);
     let max_memory = args.max_memory.map(|mib| mib << 20);
     let (dead_letters, mut disks) = (Some(Arc::new(dead_letters)), vec![seams.disk.clone()]);
-    let engine = EngineSettings { dead_letters, secrets_dir, max_memory, policy };
+    let engine = EngineSettings {
+        dead_letters,
+        secrets_dir,
+        max_memory,
+        why_memory: args.why_memory.map(|mib| mib << 20),
+        policy,
+    };
     let engine = Arc::new(LiveEngine::new(engine));
     let agent = join(args, (&name, &folder), &reached, engine.clone(), &seams, &mut disks)?;
     keys.warn_if_open("worker", &address);
@@ -98,8 +105,9 @@ async fn serve_until_stopped(args: &ServerArgs) -> Result<(), Failure> {
     }
     let overview = Overview::new(worker.clone(), seams.clock.clone());
     let is_secure = args.tls.tls_cert.is_some();
-    let pages = UiSettings { keys: worker.keys.clone(), origins: worker.origins.clone(), is_secure };
-    let served = rarog_ui::beside(worker.routes(handover.and(overview.routes())), pages);
+    let pages = UiSettings { keys: worker.keys.clone(), origins: worker.origins.clone(), is_secure, draft: None };
+    let served =
+        rarog_ui::beside(worker.routes(handover.and(overview.routes()).and(TrialProcess::default().routes())), pages);
     let serving = tokio::spawn(serve(listener, served, closed, ANSWERS));
     tokio::spawn(overview.keep_observing());
     tracing::info!(worker = name, %address, folder = %folder.display(), "the worker is up");

@@ -2,6 +2,7 @@
 
 use super::{event_time, probe, recording};
 use rarog_control::api::types::PartitionLag;
+use rarog_control::overview::Moment;
 use rarog_control::wire::PipelineLoad;
 use rarog_control::worker::{
     CallDurations, CheckpointPauses, FoundRows, OperatorFlow, OutputWatch, PipelineFlow, RecordFilter, RowRequest,
@@ -112,5 +113,6 @@ fn operator(passed: &OperatorCounts) -> OperatorFlow {
         processing_time_ns: passed.busy_ns,
         queue_time_ns: passed.waited_ns,
         state_bytes: passed.state_bytes,
+        last_emitted: passed.last_given.map(|ns| Moment(ns as u64 / 1_000_000)),
     }
 }

@@ -5,20 +5,24 @@
 
 use super::latest_results::RecentLines;
 use super::logs::LogSender;
+use crate::why::ResultReference;
 use parking_lot::{Mutex, MutexGuard};
 use rarog_control::agent::engine::InjectedRecord;
 use rarog_control::worker::{LatestResults, StreamResults};
 use rarog_dataflow::encode::ResultEncoder;
 use rarog_dataflow::rt::{CompletedChunk, DeadRecord, OutputRows};
 use rarog_lang::plan::{NodeId, Plan};
+use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::host::OutputObserver;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 pub struct Tap {
     /// By node; the nodes whose rows are outputs of the pipeline.
     encoders: Vec<Option<ResultEncoder>>,
     log: LogSender,
+    /// The id of the pipeline's retention, if it has one.
+    retention: OnceLock<u64>,
     /// By the same nodes, with the names of their streams.
     latest: Mutex<BTreeMap<NodeId, (Arc<str>, RecentLines)>>,
     /// By chunk, who waits for what it causes, and how many dead letters it has caused so far.
@@ -44,21 +48,39 @@ impl Tap {
         let latest =
             giving.map(|(id, node)| (id, (plan.streams[node.stream as usize].name.clone(), RecentLines::default())));
         let latest = Mutex::new(latest.collect());
-        Tap { encoders: ResultEncoder::of_nodes(plan), log, latest, expected: Mutex::default() }
+        Tap {
+            encoders: ResultEncoder::of_nodes(plan),
+            log,
+            retention: OnceLock::new(),
+            latest,
+            expected: Mutex::default(),
+        }
+    }
+
+    /// Must be called before the dataflow starts.
+    pub fn observe(self: &Arc<Self>, pipeline: &LivePipeline) {
+        pipeline.counters().retention.iter().for_each(|retention| _ = self.retention.set(retention.id));
+        pipeline.observe(self.clone());
     }
 
     /// What was put out last.
     pub fn latest(&self) -> LatestResults {
         let latest = self.latest.lock();
-        let streams =
-            latest.values().map(|(stream, lines)| StreamResults { stream: stream.to_string(), results: lines.lines() });
+        let streams = latest.values().map(|(stream, lines)| StreamResults {
+            stream: stream.to_string(),
+            results: lines.lines(),
+            references: lines
+                .rows()
+                .filter_map(|row| Some(ResultReference(*self.retention.get()?, row).to_string()))
+                .collect(),
+        });
         LatestResults { streams: streams.collect() }
     }
 
-    fn remember(&self, OutputRows { node, rows }: &OutputRows) {
+    fn remember(&self, chunk: u64, output @ OutputRows { node, .. }: &OutputRows) {
         let mut latest = self.latest.lock();
         if let (Some(encoder), Some((_, lines))) = (&self.encoders[*node as usize], latest.get_mut(node)) {
-            lines.take(encoder, rows);
+            lines.take(encoder, chunk, output);
         }
     }
 
@@ -102,7 +124,7 @@ impl Tap {
 
 impl OutputObserver for Tap {
     fn completed(&self, completed: &CompletedChunk) {
-        completed.outputs.iter().for_each(|output| self.remember(output));
+        completed.outputs.iter().for_each(|output| self.remember(completed.chunk.seq, output));
         if self.log.is_watched() {
             completed.outputs.iter().for_each(|output| self.log(output));
         }

@@ -6,7 +6,9 @@ use super::ui::{UiListener, WatchedPipeline};
 use super::{NamedPlan, checkpoints, metrics, signals};
 use crate::args::{OutputFormat, RunArgs};
 use crate::failure::Failure;
+use crate::why::steps::StepWatch;
 use rarog_connectors::client_identity::{ClientIdentity, SuccessorCheck};
+use rarog_dataflow::trace::RetentionBudget;
 use rarog_lang::plan::{Op, Plan};
 use rarog_runtime::dead_letters::DeadFile;
 use rarog_runtime::delivery::causes;
@@ -23,6 +25,13 @@ use std::time::{Duration, Instant};
 
 /// Time between checkpoints, unless the run says otherwise.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+
+const WHY_MIB: u32 = 512;
+
+/// Returns the budget for `--why-memory`.
+pub fn retention(mib: Option<u32>) -> Option<Arc<RetentionBudget>> {
+    Some(mib.unwrap_or(WHY_MIB) as usize).filter(|mib| *mib > 0).map(|mib| Arc::new(RetentionBudget::new(mib << 20)))
+}
 
 /// Runs the programs until they are stopped.
 pub fn run(
@@ -51,14 +60,17 @@ pub fn run(
         }
     }
     let metrics = args.metrics.as_deref().map(|address| RunListener::listen("--metrics", address)).transpose()?;
-    let has_ui = args.ui || args.ui_address.is_some();
-    let ui = has_ui
+    if args.why_memory.is_some() && !args.has_ui() {
+        return Err(Failure::usage("--why-memory needs --ui, which serves the explanations"));
+    }
+    let ui = args
+        .has_ui()
         .then(|| UiListener::listen("rarog run", args.ui_address.as_deref(), args.ui_key.as_deref()))
         .transpose()?;
     signals::stop_by(&context.stop, &context.reporter)?;
     let options = PipelineOptions {
-        sorts: args.sort,
-        keeps_time: args.keeps_time(),
+        sorts: args.files.sort,
+        keeps_time: args.files.keeps_time(),
         partition: None,
         stands_by: false,
         is_paused: false,
@@ -70,28 +82,31 @@ pub fn run(
         identity: None,
         notice: None,
         member: None,
+        retention: retention(args.why_memory).filter(|_| args.has_ui()),
         successor: Some(successor),
     };
-    run_in(&context, options, args.threads, pipelines, RunPorts { metrics, ui })
+    run_in(&context, options, args.threads, pipelines, RunViews { metrics, ui, steps: args.steps })
 }
 
 /// Refuses the options for files that end where they would have no effect.
 fn check_file_options(args: &RunArgs, pipelines: &[NamedPlan]) -> Result<(), Failure> {
-    if args.sort && args.checkpoint_dir.is_some() {
+    if args.files.sort && args.checkpoint_dir.is_some() {
         return Err(Failure::usage("--sort with --checkpoint-dir needs the files as --input"));
     }
     let has_end = |plan: &Plan| {
         let mut kinds = plan.subscriptions.iter().map(|of| &*plan.connectors[of.connector as usize].kind);
         kinds.any(|kind| matches!(kind, "file" | "stdin" | "generator"))
     };
-    if (args.sort || args.end.is_some()) && !pipelines.iter().any(|pipeline| has_end(&pipeline.plan)) {
+    if (args.files.sort || args.files.end.is_some()) && !pipelines.iter().any(|pipeline| has_end(&pipeline.plan)) {
         return Err(Failure::usage("--sort and --end need files: pass --input, or read them with a file connector"));
     }
     Ok(())
 }
 
-/// Where a run is to answer.
-pub struct RunPorts {
+/// What a run shows of itself.
+pub struct RunViews {
+    /// `--steps`.
+    pub steps: bool,
     /// `--metrics`.
     pub metrics: Option<RunListener>,
     /// `--ui`.
@@ -103,6 +118,7 @@ struct StartedPipeline {
     name: String,
     pipeline: Arc<LivePipeline>,
     run: PipelineRun,
+    steps: Arc<StepWatch>,
     /// If there are pages.
     watched: Option<Arc<WatchedPipeline>>,
 }
@@ -113,28 +129,30 @@ pub fn run_in(
     options: PipelineOptions,
     width: u16,
     pipelines: Vec<NamedPlan>,
-    ports: RunPorts,
+    views: RunViews,
 ) -> Result<(), Failure> {
     let (workers, began, several) = (WorkerPool::new(), Instant::now(), pipelines.len() > 1);
     let mut started = Vec::new();
     for pipeline in pipelines {
         let name = pipeline.name.clone();
-        let of_name = start(&workers, context, &options, (width, ports.ui.is_some()), pipeline);
+        let of_name = start(&workers, context, &options, (width, &views), pipeline);
         started.push(of_name.map_err(|message| Failure::usage(format!("{name}: {message}")))?);
     }
     let open: Vec<Arc<LivePipeline>> = started.iter().map(|started| started.pipeline.clone()).collect();
     let weak: Vec<Weak<LivePipeline>> = open.iter().map(Arc::downgrade).collect();
     let stop_waiting = move || weak.iter().filter_map(Weak::upgrade).for_each(|pipeline| pipeline.give_up());
     signals::limit_stopping(&context.stop, started.iter().map(|of| of.run.end().clone()).collect(), stop_waiting);
-    let _metrics = ports.metrics.map(|port| metrics::offer(port, open.clone(), &context.reporter)).transpose()?;
+    let _metrics = views.metrics.map(|port| metrics::offer(port, open.clone(), &context.reporter)).transpose()?;
     let watched = started.iter().filter_map(|started| started.watched.clone()).collect();
-    let _pages = ports.ui.map(|port| port.offer(watched, &context.reporter)).transpose()?;
+    let _pages = views.ui.map(|port| port.offer(watched, &context.reporter)).transpose()?;
     open.iter().for_each(|pipeline| ticker::look_after(&pipeline.intake()));
+    let steps: Vec<Arc<StepWatch>> = started.iter().map(|started| started.steps.clone()).collect();
     let failures = wait(started, context, several);
     let written = context.dead.flush().map_err(Failure::usage);
     let has_reader = !context.stop.reader_is_gone();
-    if has_reader {
-        open.iter().for_each(|pipeline| pipeline.summary(began.elapsed()));
+    for (pipeline, steps) in open.iter().zip(steps).filter(|_| has_reader) {
+        pipeline.summary(began.elapsed());
+        steps.report(&context.reporter, several.then(|| pipeline.name()));
     }
     failures.into_iter().next().map_or(written, Err)?;
     let unusable = open.iter().filter(|_| has_reader).find_map(|pipeline| pipeline.unusable_input());
@@ -147,7 +165,7 @@ fn start(
     workers: &WorkerPool,
     context: &RunContext,
     options: &PipelineOptions,
-    (width, is_watched): (u16, bool),
+    (width, views): (u16, &RunViews),
     NamedPlan { name, plan, source }: NamedPlan,
 ) -> Result<StartedPipeline, String> {
     let client = ClientIdentity { successor: options.successor.clone(), ..ClientIdentity::of_run(&name) };
@@ -159,16 +177,17 @@ fn start(
         .map_err(|error| error.to_string())?;
     let (pipeline, job) =
         LivePipeline::open(&name, wiring, begun, context, options).map_err(|error| error.to_string())?;
-    let watched = is_watched.then(|| Arc::new(WatchedPipeline::new(pipeline.clone(), source)));
+    let steps = StepWatch::start(pipeline.plan(), pipeline.counters(), views.steps);
+    let watched = views.ui.is_some().then(|| Arc::new(WatchedPipeline::new(pipeline.clone(), source)));
     let opened = OpenedPipeline { job, stop: pipeline.stop.clone() };
     let run = workers.start(opened, width).map_err(|error| error.to_string())?;
-    Ok(StartedPipeline { name, pipeline, run, watched })
+    Ok(StartedPipeline { name, pipeline, run, steps, watched })
 }
 
 /// Waits until all programs have ended. Each is closed when it ends: one that has failed is not to hold its connections while
 /// others go on.
 fn wait(started: Vec<StartedPipeline>, context: &RunContext, several: bool) -> Vec<Failure> {
-    let wait = |StartedPipeline { name, pipeline, run, watched }: StartedPipeline| {
+    let wait = |StartedPipeline { name, pipeline, run, watched, .. }: StartedPipeline| {
         let ended = signals::ended(&name, run.wait(), &context.stop, &context.reporter);
         pipeline.close(None);
         let of_engine = ended.err();

@@ -34,10 +34,13 @@ pub struct NamedPlan {
 pub fn main(args: &RunArgs) -> ExitCode {
     set_eval_steps(args.eval_steps);
     let programs: Vec<PathBuf> = args.file.iter().chain(&args.programs).cloned().collect();
-    let on_stdin = programs.iter().chain(&args.input).filter(|path| files::is_stdin(path)).count();
+    let on_stdin = programs.iter().chain(&args.files.input).filter(|path| files::is_stdin(path)).count();
     if on_stdin > 1 {
         say_line!("rarog run: only one input can be read from standard input; put the others into files");
         return ExitCode::from(exit::USAGE);
+    }
+    if args.has_ui() && !args.files.input.is_empty() {
+        return exit_code("run", ui::edit(args, &programs));
     }
     let named = spare(args, &programs).and_then(|()| names(args, &programs));
     let ended = match named {
@@ -56,7 +59,7 @@ fn known_connectors(args: &RunArgs, pipelines: &[NamedPlan]) -> Result<(), Failu
 }
 
 fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
-    match args.input.is_empty() {
+    match args.files.input.is_empty() {
         false => on_file::run(args, pipelines),
         true => {
             let programs: Vec<PathBuf> = args.file.iter().chain(&args.programs).cloned().collect();
@@ -83,8 +86,8 @@ fn spare(args: &RunArgs, programs: &[PathBuf]) -> Result<(), Failure> {
     let Some(dead) = args.dead_letters.as_deref().and_then(|dead| dead.canonicalize().ok()) else { return Ok(()) };
     match programs
         .iter()
-        .chain(&args.input)
-        .chain(args.tables.iter().map(|(_, path)| path))
+        .chain(&args.files.input)
+        .chain(args.files.tables.iter().map(|(_, path)| path))
         .find(|read| read.canonicalize().is_ok_and(|read| read == dead))
     {
         Some(read) if dead.is_file() => {
@@ -114,7 +117,7 @@ fn names(args: &RunArgs, programs: &[PathBuf]) -> Result<Vec<String>, Failure> {
     let names: Vec<String> = programs.iter().map(name).collect();
     for (index, name) in names.iter().enumerate() {
         if names[..index].contains(name) {
-            let way_out = if !args.input.is_empty() { "" } else { ", or run them separately with --name" };
+            let way_out = if !args.files.input.is_empty() { "" } else { ", or run them separately with --name" };
             let message = format!("two programs have the name {name}; rename one{way_out}");
             return Err(Failure::usage(message));
         }
@@ -122,24 +125,14 @@ fn names(args: &RunArgs, programs: &[PathBuf]) -> Result<Vec<String>, Failure> {
     Ok(names)
 }
 
-/// The event type of this name, if the program reads or declares it.
-fn known_event(plan: &Plan, event: &str) -> Result<Arc<str>, ExitCode> {
-    let known = plan.inputs.iter().map(|input| &input.event);
-    known.clone().find(|known| ***known == *event).cloned().ok_or_else(|| {
-        let known: Vec<&str> = known.map(|event| &**event).collect();
-        say_line!("rarog: --event {event}: the program has no event of this name; there are {}", known.join(", "));
-        ExitCode::from(exit::USAGE)
-    })
-}
-
 /// Compiles every program before any of them runs.
 fn compile(args: &RunArgs, programs: &[PathBuf], names: Vec<String>) -> Result<Vec<NamedPlan>, ExitCode> {
     let compile = |path: &Path| {
-        let (mut plan, source) = program::compile(path, &args.connectors, args.input.is_empty())?;
-        plan.inputs.iter_mut().for_each(|input| input.times.zone = input.times.zone.take().or(args.time_zone.clone()));
-        if let Some(event) = &args.event {
-            plan.untyped_event = Some(known_event(&plan, event)?);
-        }
+        let (mut plan, source) = program::compile(path, &args.connectors, args.files.input.is_empty())?;
+        args.files.apply_to(&mut plan).map_err(|message| {
+            say_line!("rarog: {message}");
+            ExitCode::from(exit::USAGE)
+        })?;
         // The programs of a run are one group.
         plan.group = Some("".into());
         Ok((Arc::new(plan), source))

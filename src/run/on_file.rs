@@ -7,13 +7,12 @@ use super::{NamedPlan, checkpoints, signals};
 use crate::args::{OutputFormat, RunArgs};
 use crate::failure::Failure;
 use crate::files;
-use rarog_connectors::text::LineFormat;
+use crate::why::steps::StepWatch;
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{Counters, PipelineJob, StartPoint};
 use rarog_dataflow::text::TextFormat;
 use rarog_lang::plan::Plan;
 use rarog_runtime::checkpoint::{Checkpoints, InputPosition, ResumePoint, StandardOutput, merged_checksum};
-use rarog_runtime::chunks::text_format;
 use rarog_runtime::dead_letters::DeadFile;
 use rarog_runtime::replay::host::ReplayHost;
 use rarog_runtime::replay::side_inputs::SideInputs;
@@ -35,6 +34,7 @@ struct FileRun {
     plan: Arc<Plan>,
     host: Arc<ReplayHost>,
     counters: Arc<Counters>,
+    steps: Arc<StepWatch>,
     replay: Arc<Replay>,
     start: StartPoint,
 }
@@ -59,7 +59,7 @@ pub fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
             "--forget with --input deletes checkpoints; specify their location with --checkpoint-dir",
         ));
     }
-    known_tables(args, &pipelines)?;
+    args.files.check_tables(pipelines.iter().map(|of| &*of.plan)).map_err(Failure::usage)?;
     let standard = StandardOutput::of_process();
     let merged = merged_inputs(args)?;
     let begun = begin(args, merged.as_ref(), pipelines, &standard, &reporter)?;
@@ -90,7 +90,10 @@ pub fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
     if context.stop.reader_is_gone() {
         return Ok(());
     }
-    runs.iter().for_each(|run| run.host.summary(&run.counters, elapsed));
+    for run in &runs {
+        run.host.summary(&run.counters, elapsed);
+        run.steps.report(&context.reporter, (runs.len() > 1).then_some(&run.name));
+    }
     // Before a checkpoint there may have been records that could be used.
     let mut whole = runs.iter().filter(|run| run.start.chunk == 0 && !args.accept_unusable);
     let unusable = whole.find_map(|run| run.host.unusable_input(&run.counters));
@@ -100,26 +103,18 @@ pub fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
 /// Returns `None` for a single file that is read as it is.
 fn merged_inputs(args: &RunArgs) -> Result<Option<MergedInputs>, Failure> {
     let has_checkpoints = args.checkpoint_dir.is_some();
-    if has_checkpoints && args.input.iter().any(|input| files::is_stdin(input)) {
+    if has_checkpoints && args.files.input.iter().any(|input| files::is_stdin(input)) {
         let message =
             "standard input cannot be reread, so a run cannot resume from it; use a file, or remove --checkpoint-dir";
         return Err(Failure::usage(message));
     }
-    if args.input.len() == 1 && !args.sort {
+    if args.files.input.len() == 1 && !args.files.sort {
         return Ok(None);
     }
-    let checksum = has_checkpoints.then(|| merged_checksum(args.input.iter().map(|input| &**input), args.sort));
-    let files = args.input.iter().map(|input| (input.clone(), format(args, input))).collect();
-    Ok(Some(MergedInputs { files, sorts: args.sort, checksum: checksum.transpose().map_err(Failure::usage)? }))
-}
-
-/// Each `--table` has to name one.
-fn known_tables(args: &RunArgs, pipelines: &[NamedPlan]) -> Result<(), Failure> {
-    let known: Vec<&str> = pipelines.iter().flat_map(|of| of.plan.tables()).map(|(_, name, _)| &**name).collect();
-    let unknown = args.tables.iter().find(|(name, _)| !known.contains(&name.as_str()));
-    unknown.map_or(Ok(()), |(name, _)| {
-        Err(Failure::usage(format!("--table: {}", crate::client::unknown("table", name, known).message)))
-    })
+    let checksum =
+        has_checkpoints.then(|| merged_checksum(args.files.input.iter().map(|input| &**input), args.files.sort));
+    let files = args.files.input.iter().map(|input| (input.clone(), args.files.format(input))).collect();
+    Ok(Some(MergedInputs { files, sorts: args.files.sort, checksum: checksum.transpose().map_err(Failure::usage)? }))
 }
 
 /// Opens the checkpoints of all programs, before anything is written, and leaves out those that have come to their end.
@@ -147,7 +142,7 @@ fn begin(
                 );
                 return Err(Failure::usage(message));
             };
-            at.check_all(&args.input[0], merged.and_then(|merged| merged.checksum)).map_err(Failure::usage)?;
+            at.check_all(&args.files.input[0], merged.and_then(|merged| merged.checksum)).map_err(Failure::usage)?;
             if at.ended {
                 reporter.report(&format!(
                     "{}: the input was already read to the end; use --forget to start over",
@@ -189,8 +184,8 @@ fn open(
     standard: &Arc<StandardOutput>,
 ) -> Result<Vec<Arc<FileRun>>, Failure> {
     let several = args.programs.len() + usize::from(args.file.is_some()) > 1;
-    let input = &args.input[0];
-    if several && args.input.iter().any(|input| files::is_stdin(input)) {
+    let input = &args.files.input[0];
+    if several && args.files.input.iter().any(|input| files::is_stdin(input)) {
         return Err(Failure::usage("several programs cannot share standard input; put the events into a file"));
     }
     // What the file is taken for is said once.
@@ -209,12 +204,13 @@ fn open(
         let side_inputs = SideInputs {
             plan: &pipeline.plan,
             recording: args
+                .files
                 .input
                 .iter()
                 .map(|of| &**of)
-                .find(|of| format(args, of) == Some(TextFormat::Evt) && of.is_file()),
-            given: &args.tables,
-            program_folder: program.and_then(|path| path.parent()).unwrap_or(Path::new("")),
+                .find(|of| args.files.format(of) == Some(TextFormat::Evt) && of.is_file()),
+            given: &args.files.tables,
+            program_folder: Some(program.and_then(|path| path.parent()).unwrap_or(Path::new(""))),
             start: &start,
             context,
         };
@@ -227,11 +223,11 @@ fn open(
             reporter: reporter.take(),
             shown_to: args.show_events.then(|| context.reporter.clone()),
             pace: counters.pace.clone(),
-            keeps_time: args.keeps_time(),
+            keeps_time: args.files.keeps_time(),
         };
         let replay = match merged {
             Some(inputs) => Replay::merged(inputs, &pipeline.plan, args.batch_rows, from),
-            None => Replay::open(input, format(args, input), pipeline.plan.clone(), args.batch_rows, from),
+            None => Replay::open(input, args.files.format(input), pipeline.plan.clone(), args.batch_rows, from),
         };
         let label = several.then(|| pipeline.name.clone());
         let origin = merged.map_or_else(|| input.display().to_string(), MergedInputs::name);
@@ -241,6 +237,7 @@ fn open(
             host: Arc::new(
                 ReplayHost::new(plan, label, origin, context.clone(), checkpoints, output).with_enrichment(enrichment),
             ),
+            steps: StepWatch::start(&pipeline.plan, &counters, args.steps),
             counters,
             replay: Arc::new(replay.map_err(|error| Failure::usage(error.to_string()))?),
             start,
@@ -251,12 +248,6 @@ fn open(
         Ok(Arc::new(run))
     };
     begun.into_iter().map(open).collect()
-}
-
-/// What the file is said to be.
-fn format(args: &RunArgs, input: &Path) -> Option<TextFormat> {
-    let by_extension = || LineFormat::of_path(input).map(text_format);
-    args.input_format.map(TextFormat::from).or_else(by_extension)
 }
 
 /// All start before the first is waited for.

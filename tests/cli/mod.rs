@@ -10,6 +10,7 @@ mod config;
 mod contexts;
 mod contract;
 mod demo;
+mod diagnostics;
 #[cfg(target_os = "linux")]
 mod disk;
 mod documents;
@@ -29,6 +30,7 @@ mod life;
 mod limits;
 mod look;
 mod looks;
+mod lsp;
 #[cfg(target_os = "linux")]
 mod memory;
 mod payloads;
@@ -45,6 +47,8 @@ pub mod stored;
 mod streams;
 mod tables;
 mod tour;
+mod why;
+mod why_random;
 
 use process::Finished;
 use rarog_mqtt_tests::ports;

@@ -26,7 +26,7 @@ mod json;
 mod messages;
 mod per_key;
 mod program;
-mod random;
+pub mod random;
 mod record;
 mod refused;
 mod run;

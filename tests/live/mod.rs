@@ -22,3 +22,4 @@ mod run;
 mod sources;
 mod stored;
 mod tls;
+mod why;

@@ -21,6 +21,7 @@ function showLocalTimes(root) {
     time.title = time.dateTime;
     time.textContent = localTime(date);
   }
+  for (const label of root.querySelectorAll("[data-time]")) label.textContent = clock.format(new Date(label.dataset.time));
 }
 
 function showTitle() {

@@ -1,4 +1,4 @@
-//! The style sheet, the script and the icon, from within the binary.
+//! The style sheet, the scripts and the icon, from within the binary.
 
 use axum::extract::Path;
 use axum::http::StatusCode;
@@ -7,9 +7,10 @@ use axum::response::{IntoResponse, Response};
 use std::sync::LazyLock;
 
 /// Name, type and content.
-const ASSETS: [(&str, &str, &str); 3] = [
+const ASSETS: [(&str, &str, &str); 4] = [
     ("style.css", "text/css; charset=utf-8", include_str!("../assets/style.css")),
     ("live.js", "text/javascript; charset=utf-8", include_str!("../assets/live.js")),
+    ("editor.js", "text/javascript; charset=utf-8", include_str!("../assets/editor.js")),
     ("icon.svg", "image/svg+xml", include_str!("../assets/icon.svg")),
 ];
 

@@ -10,11 +10,12 @@ use rarog_control::api::auth::Role;
 use rarog_control::api::types::StatusSummary;
 
 /// The parts of the navigation: address and name.
-const SECTIONS: [(&str, &str); 4] = [
+const SECTIONS: [(&str, &str); 5] = [
     (urls::OVERVIEW, "Overview"),
     (urls::PIPELINES, "Pipelines"),
     (urls::CONNECTORS, "Connectors"),
     (urls::TABLES, "Tables"),
+    (urls::EDITOR, "Editor"),
 ];
 
 /// What a page is called, and where it belongs.

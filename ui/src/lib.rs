@@ -44,6 +44,18 @@ pub struct UiSettings {
     pub origins: PageOrigins,
     /// Does it speak TLS?
     pub is_secure: bool,
+    /// What the editor opens with.
+    pub draft: Option<ProgramDraft>,
+}
+
+/// The program of `rarog run --ui --input`.
+#[derive(Clone, Debug)]
+pub struct ProgramDraft {
+    /// Its file.
+    pub name: String,
+    pub source: String,
+    /// The files that trials read.
+    pub input: String,
 }
 
 /// What all pages share.

@@ -99,7 +99,8 @@ pub async fn pause_for(pause: Duration) {
     }
 }
 
-fn shown(content: RegionContent) -> Markup {
+/// Returns the content, or its error.
+pub fn shown(content: RegionContent) -> Markup {
     content.unwrap_or_else(|error| html! { p.error { (parts::sentence(&error.message)) } })
 }
 

@@ -69,8 +69,17 @@ impl RestClient {
 
     /// The answer to an order, however long it takes.
     pub async fn post<T: DeserializeOwned>(&self, path: &str, body: impl Serialize) -> Result<T, PageError> {
+        self.send(Method::POST, path, body).await
+    }
+
+    pub async fn send<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: impl Serialize,
+    ) -> Result<T, PageError> {
         let body = serde_json::to_vec(&body).expect("orders can be written as JSON");
-        read(self.call(Method::POST, path, body.into()).await?).await
+        read(self.call(method, path, body.into()).await?).await
     }
 
     /// An answer that may go on.

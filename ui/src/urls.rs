@@ -10,6 +10,7 @@ pub const PIPELINES: &str = "/ui/pipelines";
 pub const CONNECTORS: &str = "/ui/connectors";
 /// All tables.
 pub const TABLES: &str = "/ui/tables";
+pub const EDITOR: &str = "/ui/editor";
 
 /// One pipeline.
 pub fn pipeline(id: Uuid) -> String {
@@ -18,6 +19,10 @@ pub fn pipeline(id: Uuid) -> String {
 
 pub fn dead_letters(id: Uuid) -> String {
     format!("{PIPELINES}/{id}/dead-letters")
+}
+
+pub fn why(id: Uuid) -> String {
+    format!("{PIPELINES}/{id}/why")
 }
 
 pub fn program(id: Uuid) -> String {
@@ -35,4 +40,13 @@ pub fn with_query(path: &str, query: impl Serialize) -> String {
         query if query.is_empty() => path.into(),
         query => format!("{path}{}{query}", if path.contains('?') { '&' } else { '?' }),
     }
+}
+
+/// Returns a URL with one query parameter replaced, or removed.
+pub fn with_parameter(url: &str, name: &str, value: Option<String>) -> String {
+    let (path, query) = url.split_once('?').unwrap_or((url, ""));
+    let mut parameters: Vec<(String, String)> = serde_urlencoded::from_str(query).unwrap_or_default();
+    parameters.retain(|(known, _)| known != name);
+    parameters.extend(value.map(|value| (name.into(), value)));
+    with_query(path, parameters)
 }

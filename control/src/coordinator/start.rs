@@ -10,12 +10,15 @@ use super::leader_loop::LeaderLoop;
 use super::limits::SHUTDOWN_GRACE;
 use super::liveness_reporter::LivenessReporter;
 use super::worker_liveness::Deadlines;
+use crate::api::RouteTable;
 use crate::api::auth::{ApiKeys, Role};
 use crate::api::cors::PageOrigins;
 use crate::api::limits::RateLimit;
 use crate::api::server;
 use crate::api::types::ScalingAdvice;
+use crate::compile::registered;
 use crate::compile::{ConnectorRules, ProgramCompiler};
+use crate::editor::{Editor, TrialRunner};
 use crate::http_client::HttpClient;
 use crate::model::ids::{CoordinatorId, Uuid, WorkerId};
 use crate::overview::Overview;
@@ -41,6 +44,8 @@ pub struct CoordinatorConfig {
     pub node: CoordinatorId,
     /// By number, where all coordinators are (`http://host:port`), this one included; none: a cluster of one.
     pub peers: BTreeMap<CoordinatorId, String>,
+    /// Runs the trials of the editor.
+    pub trials: Option<Arc<dyn TrialRunner>>,
     /// Who may do what.
     pub keys: ApiKeys,
     /// Changes per second from one address; 0: no limit.
@@ -77,6 +82,7 @@ impl CoordinatorConfig {
             node: 1,
             peers: BTreeMap::new(),
             keys: ApiKeys::none(),
+            trials: None,
             rate_limit: 0,
             cors_origins: Vec::new(),
             ping_interval: Duration::from_millis(250),
@@ -174,6 +180,7 @@ impl Coordinator {
         };
         let counters = Arc::new(OperationCounters::default());
         config.keys.warn_if_open("coordinator", &address);
+        let (rules, trials) = (config.connector_rules, config.trials);
         let others = consensus.routes().and(gateway.routes()).and(reporter.routes());
         let rest = Arc::new(RestContext {
             consensus: Arc::new(consensus.clone()),
@@ -199,7 +206,7 @@ impl Coordinator {
         });
         let (stop, stopped) = watch::channel(false);
         let overview = Overview::stored_on(Some(seams.disk), rest.clone(), rest.clock.clone());
-        let served = around(router(rest.clone(), others.and(overview.routes())));
+        let served = around(router(rest.clone(), others.and(overview.routes()).and(editor(&rest, rules, trials))));
         let serving = tokio::spawn(server::serve(listener, served, stopped, SHUTDOWN_GRACE));
         let mut states = consensus.watch();
         let loops = vec![
@@ -314,3 +321,10 @@ fn gateway(
 #[cfg(test)]
 #[path = "start_tests.rs"]
 mod tests;
+
+fn editor(rest: &Arc<RestContext>, rules: ConnectorRules, trials: Option<Arc<dyn TrialRunner>>) -> RouteTable {
+    let rest = rest.clone();
+    let connectors =
+        move || rest.state().connectors.values().flat_map(|of| registered(rules.kinds, &of.spec)).collect();
+    Editor::routes(rules, Box::new(connectors), trials)
+}

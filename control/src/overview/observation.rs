@@ -74,6 +74,13 @@ impl ObservedPipeline {
         if self.group.is_empty() { self.name.clone() } else { format!("{}/{}", self.group, self.name) }
     }
 
+    /// What all replicas of a pipeline have in common.
+    pub(super) fn without_replica(&self) -> (&str, &str, Option<Uuid>) {
+        let name = self.name.split('#').next().unwrap_or_default();
+        // Pipelines outside a group can have the same name.
+        (&self.group, name, self.group.is_empty().then_some(self.id))
+    }
+
     pub(super) fn named(&self) -> PipelineName {
         PipelineName { id: self.id, name: self.full_name() }
     }

@@ -16,7 +16,7 @@ use crate::model::ids::Uuid;
 use axum::Json;
 use axum::extract::State;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Where the calls begin, at every kind of server.
@@ -87,6 +87,8 @@ impl Overview {
             reason: observed.reason.clone(),
             since: observed.since,
             activity: of.activity,
+            events_in: observed.metrics.as_ref().map(|metrics| metrics.events_in),
+            events_out: observed.metrics.as_ref().map(|metrics| metrics.events_out),
             dead_letters_last_hour: of.dead_letters.0,
             state_bytes: observed.metrics.as_ref().and_then(|metrics| metrics.load.state_bytes),
             checkpoint: observed.checkpoint.clone(),
@@ -152,6 +154,9 @@ async fn status(State(overview): OverviewState) -> Json<StatusSummary> {
         problem_count: server.problems.len() + count(PipelineStatus::is_problem),
         problems: problems.take(PROBLEMS).collect(),
         pipeline_count: pipelines.len(),
+        distinct_pipeline_count: Some(
+            pipelines.iter().map(|of| of.observed.without_replica()).collect::<BTreeSet<_>>().len(),
+        ),
         under_way: count(|status| matches!(status, PipelineStatus::Deploying | PipelineStatus::Moving)),
         activity: *activity,
         dead_letters_last_hour: *dead_letters,

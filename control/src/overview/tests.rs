@@ -104,6 +104,7 @@ impl Watched {
             pipeline_count: 0,
             pipelines: Vec::new(),
             activity: Default::default(),
+            memory: None,
         };
         let spare = ConnectorSpec {
             name: "spare".into(),

@@ -6,14 +6,17 @@ use super::inspection::LocalState;
 use super::{CallDurations, FoundRows, OutputWatch, RowRequest, WorkerApi, logs};
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
+use crate::api::types::{Explanation, PartitionLag, PipelineSpread, WhyQuery};
 use crate::api::types::{FlowCounters, FlowList, OperatorFlow, RecordFilter, StreamClock};
-use crate::api::types::{PartitionLag, PipelineSpread};
 use crate::model::ids::PipelineKey;
 use axum::Json;
 use axum::extract::State;
+use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use rarog_lang::plan::Plan;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
 
 /// For how long a pipeline has stood still while it wrote down what a checkpoint has of its state.
 #[derive(Clone, Copy, Debug, Default)]
@@ -72,7 +75,15 @@ pub trait FlowObserver: Send + Sync {
     fn rows(&self, _pipeline: &PipelineKey, _request: &RowRequest) -> Option<Result<FoundRows, String>> {
         None
     }
+
+    /// Prepares the replay that answers a question; `None`: it does not run here.
+    fn why(&self, _pipeline: &PipelineKey, _query: WhyQuery) -> Option<ExplanationTask> {
+        None
+    }
 }
+
+/// Blocks while it replays.
+pub type ExplanationTask = Box<dyn FnOnce() -> Result<Explanation, ApiError> + Send>;
 
 impl PipelineFlow {
     /// Time that it has worked.
@@ -103,6 +114,23 @@ pub(super) async fn tap(
         Some(_) => logs::gathered_stream(watch).into_response(),
         None => logs::stream(watch).into_response(),
     })
+}
+
+pub(super) async fn why(
+    State(local): LocalState,
+    PathParams(id): PathParams<String>,
+    QueryParams(query): QueryParams<WhyQuery>,
+) -> Result<Json<Explanation>, ApiError> {
+    /// A replay takes a core and memory from the pipelines.
+    static REPLAYS: Semaphore = Semaphore::const_new(1);
+    let (key, permit) = (local.key(&id)?, REPLAYS.acquire().await);
+    let stopped =
+        || ApiError::new(StatusCode::CONFLICT, "not_running", "the pipeline is not running, so its input is gone");
+    let task = local.insight().why(&key, query).ok_or_else(stopped)?;
+    let answered = spawn_blocking(move || (task(), permit).0).await;
+    answered
+        .map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "replay_failed", error.to_string()))?
+        .map(Json)
 }
 
 /// All pipelines that run here, a line each.

@@ -3,8 +3,8 @@
 
 use super::flow::PipelineFlow;
 use crate::api::types::{
-    GraphOperator, OperatorFlow, PipelineGraph, StreamEdge, StreamEdgeType, StreamGraph, StreamMetrics, StreamNode,
-    StreamNodeType,
+    GraphOperator, OperatorFlow, OperatorPlace, PipelineGraph, StreamEdge, StreamEdgeType, StreamGraph, StreamMetrics,
+    StreamNode, StreamNodeType,
 };
 use crate::model::redaction;
 use rarog_lang::describe;
@@ -153,6 +153,17 @@ fn operation(plan: &Plan, node: &Node) -> String {
     without_secrets(&describe::operator(plan, node))
 }
 
+/// Returns an operator as it was written. An implicit one is described.
+pub fn operator_place(plan: &Plan, id: NodeId) -> OperatorPlace {
+    let (node, written) = (&plan.nodes[id as usize], plan.written.get(id as usize).and_then(Option::as_ref));
+    OperatorPlace {
+        stream: plan.streams.get(node.stream as usize).map_or_else(String::new, |stream| stream.name.to_string()),
+        line: written.map(|written| written.line),
+        file: written.and_then(|written| written.file.clone()),
+        text: written.map_or_else(|| operation(plan, node), |written| without_secrets(&written.text)),
+    }
+}
+
 fn without_secrets(operation: &str) -> String {
     redaction::program(&redaction::without_url_secrets(operation))
 }
@@ -180,6 +191,7 @@ fn operator(plan: &Plan, id: usize, node: &Node, flow: Option<&PipelineFlow>) ->
         stream,
         kind: Some(node.op.properties().kind.name().into()),
         operation: operation(plan, node),
+        written: Some(operator_place(plan, id as NodeId)).filter(|place| place.line.is_some()),
         waits_for_watermark: Some(node.op.waits_for_watermark()),
         inputs: node.inputs.iter().map(|input| *input as usize).collect(),
         metrics: flow.and_then(|flow| flow.operators.get(id)).copied(),

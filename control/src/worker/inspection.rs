@@ -6,8 +6,8 @@ use crate::api::auth::Role::{Operator, Viewer};
 use crate::api::error::ApiError;
 use crate::api::extract::PathParams;
 use crate::api::types::{
-    DeclaredTables, LatestResults, LetterList, LettersCleared, PipelineGraph, RecordFilter, ReplayRequest, Replayed,
-    RowPage, RowQuery, Selection,
+    DeclaredTables, Explanation, LatestResults, LetterList, LettersCleared, PipelineGraph, RecordFilter, ReplayRequest,
+    Replayed, RowPage, RowQuery, Selection, WhyQuery,
 };
 use crate::api::{ApiRoute, ResponseBody, below, delete, get, post};
 use crate::model::ids::PipelineKey;
@@ -52,6 +52,11 @@ pub(super) fn routes() -> Vec<ApiRoute<Arc<dyn LocalPipelines>>> {
             .asks::<RecordFilter>()
             .answers(200, ResponseBody::Events)
             .fails(&[404]),
+        get("/why", Viewer, flow::why)
+            .says("Explain a result, or what has become of the events of a key")
+            .asks::<WhyQuery>()
+            .gives::<Explanation>(200)
+            .fails(&[404, 409, 500, 504]),
         get("/tables", Viewer, tables::list)
             .says("List the tables and views of a pipeline")
             .gives::<DeclaredTables>(200)

@@ -29,7 +29,8 @@ pub use crate::api::types::{
     LatestResults, Letter, OperatorFlow, RecordFilter, RestoreOptions, RestoredOperators, StreamClock, StreamResults,
 };
 pub use exposition::CallDurations;
-pub use flow::{CheckpointPauses, FlowObserver, PipelineFlow};
+pub use flow::{CheckpointPauses, ExplanationTask, FlowObserver, PipelineFlow};
+pub use graph::operator_place;
 pub use inspection::LocalPipelines;
 pub use letters::Letters;
 pub use logs::{LogItem, OutputLogs, OutputWatch};
@@ -154,7 +155,7 @@ pub fn inspection_routes(pipelines: Arc<dyn LocalPipelines>, others: RouteTable,
 pub fn openapi() -> Value {
     let own = routes::routes().into_iter().map(|route| route.call);
     let inspection = inspection::routes().into_iter().map(|route| route.call);
-    api::openapi(TITLE, own.chain(inspection).chain(crate::overview::calls()))
+    api::openapi(TITLE, own.chain(inspection).chain(crate::overview::calls()).chain(crate::editor::calls()))
 }
 
 #[cfg(test)]

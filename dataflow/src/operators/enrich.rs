@@ -146,6 +146,7 @@ impl StatelessOperator for Enrich {
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let answers = self.answers.pop_front().expect("a chunk is announced before it is applied");
         let (rows, answers) = (ports.pop().flatten()?, answers.get().expect("it is applied when it is ready"));
+        context.shared.counters.retention.iter().for_each(|of| of.add_answers(chunk.seq, context.node, answers));
         let fallback = self.fallback.as_mut().map(|fallback| context.eval(fallback, chunk, &rows));
         let failed = answers.iter().filter(|answer| answer.fields.is_err()).count();
         context.shared.counters.no_answer.fetch_add(failed as u64, Ordering::Relaxed);

@@ -79,6 +79,12 @@ impl OperatorContext {
         }
         let count: usize = noted.iter().map(|noted| noted.late.len()).sum();
         self.shared.counters.late.fetch_add(count as u64, Ordering::Relaxed);
+        if let Some(tracer) = self.tracer() {
+            for LateRows { port, rows, late } in &noted {
+                let input = self.node().inputs[*port];
+                late.iter().for_each(|row| tracer.late((chunk.seq, self.node), input, rows, *row as usize));
+            }
+        }
         let order = (self.node().inputs.len() > 1).then(|| self.arrival_order());
         let has_ranks = noted.iter().any(|noted| noted.rows.rank.is_some());
         let parts = noted.into_iter().map(|LateRows { port, rows, late }| {

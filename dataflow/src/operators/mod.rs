@@ -9,11 +9,12 @@ use crate::kernel::Kernel;
 use crate::run_state::{DeadRecord, RunState};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::table::SharedTable;
+use crate::trace::{RunEndCounts, Tracer};
 use grid::Grid;
 use rarog_lang::eval::interpreter::{CALL_DEPTH, Evaluator, eval_steps};
 use rarog_lang::plan::{ClockTerm, Expr, Function, Layout, Node, NodeId, Op, Plan, Window};
 use segment_window::{SegmentBounds, SegmentWindow};
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;
 
 mod accumulator;
@@ -103,6 +104,8 @@ pub struct OperatorContext {
     feeds_aggregate: bool,
     /// Shared by the operators of all keys that have their own clocks.
     automaton: OnceCell<Result<Arc<sequence::Automaton>, String>>,
+    /// How the runs of a sequence have ended.
+    pub run_ends: RefCell<RunEndCounts>,
 }
 
 /// The number of source clocks and what drives them.
@@ -131,7 +134,12 @@ impl OperatorContext {
             placing,
             feeds_aggregate,
             automaton: OnceCell::new(),
+            run_ends: RefCell::default(),
         }
+    }
+
+    pub fn tracer(&self) -> Option<&Tracer> {
+        self.shared.counters.tracer.as_ref()
     }
 
     /// Compiles an expression for records of this layout. Its evaluation is cancelled when the run ends.
@@ -328,6 +336,9 @@ pub trait Operator {
     fn open(&self) -> u64 {
         0
     }
+
+    /// Called after the last chunk.
+    fn end(&self, _context: &OperatorContext) {}
 
     /// Returns the next watermark, in ns, at which something fires or expires.
     fn due(&mut self) -> Option<i128> {

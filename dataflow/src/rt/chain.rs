@@ -47,7 +47,9 @@ impl OperatorRunner {
             if let Some(order) = numbering {
                 arrival::number(order, &mut ports, None);
             }
-            let rows = operator.apply(&chunk, ports, context);
+            retain_state(&mut **operator, chunk.seq, context);
+            let mut rows = operator.apply(&chunk, ports, context);
+            context.tracer().iter().for_each(|of| of.output(context.plan(), (chunk.seq, context.node), &mut rows));
             let late = context.late_rows(&chunk);
             let gauges = &context.shared.counters.gauges;
             let is_copy = context.shared.layout.process > 0 && is_replicated(&context.node().op);
@@ -81,7 +83,26 @@ impl OperatorRunner {
 
     /// Nothing follows.
     fn end(&self) {
-        self.context.shared.discarded(self.operator.open());
+        let OperatorContext { shared, node, run_ends, .. } = &self.context;
+        shared.discarded(self.operator.open());
+        self.operator.end(&self.context);
+        for (state, counts) in run_ends.take().into_iter().enumerate() {
+            let mut all = shared.counters.run_ends.lock();
+            let totals = all.entry(*node).or_default();
+            totals.resize(totals.len().max(state + 1), Default::default());
+            totals[state].iter_mut().zip(counts).for_each(|(total, count)| *total += count);
+        }
+    }
+}
+
+/// Serializes an operator's state before a chunk, if a segment of the retained input begins there.
+fn retain_state(operator: &mut dyn Operator, chunk: u64, context: &OperatorContext) {
+    if let Some(retention) = context.shared.counters.retention.as_ref().filter(|of| of.wants_snapshot(chunk))
+        && let Some(version) = operator.state_version()
+    {
+        let (began, mut snapshot) = (Instant::now(), SnapshotWriter::new(version));
+        operator.snapshot(&mut snapshot, context);
+        retention.add_snapshot(chunk, context.node, snapshot, began.elapsed());
     }
 }
 
@@ -142,7 +163,7 @@ impl OperatorChain {
             self.turn.begin(node, stopwatch.last());
             batch = turns.turn(batch.chunk, ports);
             let gauges = &turns.context.shared.counters.gauges;
-            gauges.passed(node, taken, batch.rows.as_ref(), stopwatch.lap());
+            gauges.passed((node, &batch.chunk), taken, batch.rows.as_ref(), stopwatch.lap());
             self.turn.end();
             ports = vec![batch.rows.take()];
         }

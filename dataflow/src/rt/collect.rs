@@ -103,6 +103,7 @@ impl Collector {
             let written = (chunk.barrier != Barrier::None).then(|| self.shared.take_states(chunk.seq));
             let (states, pause) = written.map_or_else(Default::default, |(states, pause)| (Some(states), pause));
             let is_own = usize::from(chunk.sender.process) == self.shared.layout.process;
+            self.shared.counters.retention.iter().for_each(|retention| retention.complete(chunk.seq));
             self.shared.host.completed(CompletedChunk { chunk, outputs, states, pause });
             if is_own {
                 self.shared.chunk_through();

@@ -24,6 +24,8 @@ pub struct PreparedOperators {
     operators: Mutex<OperatorsByNode>,
     /// Those that have got a state.
     restored: Vec<NodeId>,
+    /// The serialized size of those states.
+    pub(crate) state_bytes: usize,
 }
 
 /// Operators that do not run tell nobody anything.
@@ -62,6 +64,7 @@ impl PreparedOperators {
             clock_mode,
             operators: Mutex::new(operators),
             restored: start.states.keys().copied().collect(),
+            state_bytes: start.states.values().map(OperatorState::len).sum(),
         })
     }
 

@@ -83,8 +83,9 @@ impl<'scope> GraphBuilder<'scope, '_> {
         let shared = self.shared.clone();
         let of = shared.plan.nodes[id as usize].inputs.first().and_then(|of| self.rendered.get(*of as usize)?.clone());
         let (edge, spread) = of.ok_or("a late() of the plan reads nothing")?;
-        let edge = flat_map(edge, "late", move |Batch { chunk, late, .. }, give| {
-            shared.counters.gauges.passed(id, count(&late), late.as_ref(), Lap::default());
+        let edge = flat_map(edge, "late", move |Batch { chunk, mut late, .. }, give| {
+            shared.counters.tracer.iter().for_each(|tracer| tracer.output(&shared.plan, (chunk.seq, id), &mut late));
+            shared.counters.gauges.passed((id, &chunk), count(&late), late.as_ref(), Lap::default());
             give(Batch { chunk, rows: late, late: None });
         });
         Ok((edge, spread))

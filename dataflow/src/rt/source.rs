@@ -9,7 +9,7 @@ use crate::batch::{Chunk, Rows};
 use crate::decode::DecodeNotes;
 use crate::decode::UnreadRecord;
 use crate::operators::key_times;
-use crate::run_state::{DeadRecord, RecordRemark, RunState};
+use crate::run_state::{Counters, DeadRecord, RecordRemark, RunState};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -90,7 +90,7 @@ pub struct SourceBatch {
 fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> SourceBatch {
     let began = Instant::now();
     let decoded = decode();
-    shared.counters.gauges.decoded(&decoded.inputs, began.elapsed());
+    shared.counters.gauges.decoded(&decoded.chunk, &decoded.inputs, began.elapsed());
     shared.counters.records.fetch_add(decoded.records, Ordering::Relaxed);
     let is_live = decoded.chunk.now.is_some();
     decoded.advice.into_iter().for_each(|advice| shared.host.log("warn", advice));
@@ -109,7 +109,11 @@ fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> Sou
         shared.host.dead(dead);
     }
     let key_times = key_times(&shared.plan, &decoded.inputs);
-    SourceBatch { chunk: Arc::new(Chunk { key_times, ..decoded.chunk }), inputs: Arc::new(decoded.inputs) }
+    let (chunk, inputs) = (Arc::new(Chunk { key_times, ..decoded.chunk }), Arc::new(decoded.inputs));
+    let Counters { tracer, retention, gauges, .. } = &*shared.counters;
+    tracer.iter().for_each(|tracer| tracer.begin_chunk(&shared.plan, &chunk, &inputs));
+    retention.iter().for_each(|retention| retention.add_chunk(&chunk, &inputs, gauges));
+    SourceBatch { chunk, inputs }
 }
 
 /// Builds the source operator of one peer.

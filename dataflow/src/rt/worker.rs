@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread::{JoinHandle, Thread};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use timely::WorkerConfig;
 use timely::communication::Allocator;
 use timely::worker::Worker;
@@ -111,6 +111,11 @@ impl RunOutcome {
     /// Returns the result if the run has ended.
     pub fn get(&self) -> Option<Result<(), RunError>> {
         self.result.lock().clone()
+    }
+
+    /// Blocks until the run ends or `timeout` has passed, and returns whether it has ended.
+    pub fn wait_for(&self, timeout: Duration) -> bool {
+        !self.ended.wait_while_for(&mut self.result.lock(), |result| result.is_none(), timeout).timed_out()
     }
 
     /// Blocks until the run ends.

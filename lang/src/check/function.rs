@@ -3,6 +3,7 @@
 use super::declared::FnType;
 use super::dependency::{DeclarationId, DependencyNode};
 use super::expression::{Expressions, Frame, Global, Local, Reassignment, is_within};
+use super::name_log::{NameMeaning, NameUse};
 use super::scope::{EmptyScope, Scope, TypedExpr};
 use super::types;
 use crate::ast::{self, Arg, AstExpr, ExprKind, Ident, LetKind, StmtKind};
@@ -38,14 +39,22 @@ impl Expressions<'_> {
         let FnType { params, ret } = FnType::clone(self.declared.signature(id));
         let result = (function.name.clone(), ret.clone());
         let mut frame = Frame::of_function(result);
-        for (name, ty) in &params {
+        for ((name, ty), written) in params.iter().zip(&function.params) {
             let slot = frame.slot();
             let (ty, declared) = (ty.clone(), ty.clone());
             if frame.find(name).is_some() {
                 continue;
             }
             let reassignment = Reassignment::Allowed;
-            frame.declare(Local { name: name.clone(), slot, ty, declared, reassignment, lambda: None });
+            frame.declare(Local {
+                name: name.clone(),
+                span: written.name.span,
+                slot,
+                ty,
+                declared,
+                reassignment,
+                lambda: None,
+            });
         }
         let fields = self.declared.record_fields(id).iter().map(|field| field.name.clone());
         let fields: Vec<(Arc<str>, Type)> = fields.map(|name| (name, Type::Any)).collect();
@@ -210,17 +219,18 @@ impl Expressions<'_> {
         let slot = self.frame.slot();
         let declared = declared.unwrap_or(Type::Any);
         let (name, stored) = (binding.name.name.clone(), declared.clone());
-        self.frame.declare(Local { name, slot, ty, declared, reassignment, lambda: None });
+        self.frame.declare(Local { name, span: binding.name.span, slot, ty, declared, reassignment, lambda: None });
         Stmt::Set(slot, stored, value.expr)
     }
 
     fn assignment(&mut self, name: &Ident, value: &AstExpr, scope: &mut dyn Scope) -> Option<Stmt> {
         let value = self.check(value, scope);
-        let local = self.frame.find(&name.name).map(|local| (local.slot, local.declared.clone(), local.reassignment));
-        let Some((slot, declared, reassignment)) = local else {
+        let Some(Local { slot, declared, reassignment, span, .. }) = self.frame.find(&name.name).cloned() else {
             self.no_such_variable(name);
             return None;
         };
+        let assigned = NameUse { span: name.span, kind: NameMeaning::Local(span), ty: Some(value.ty.clone()) };
+        self.problems.names.iter_mut().for_each(|names| names.uses.push(assigned.clone()));
         match reassignment {
             Reassignment::Allowed => {}
             Reassignment::Warned(word) => {
@@ -277,7 +287,15 @@ impl Expressions<'_> {
         let slot = self.frame.slot();
         let declared = Type::Any;
         let reassignment = Reassignment::Refused;
-        self.frame.declare(Local { name: name.name.clone(), slot, ty, declared, reassignment, lambda: None });
+        self.frame.declare(Local {
+            name: name.name.clone(),
+            span: name.span,
+            slot,
+            ty,
+            declared,
+            reassignment,
+            lambda: None,
+        });
         let body = self.loop_body(body, scope);
         self.frame.leave(block);
         Stmt::For(slot, iterated.expr, body)

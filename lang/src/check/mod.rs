@@ -12,6 +12,7 @@ pub mod declared;
 mod dependency;
 pub mod expression;
 mod function;
+pub mod name_log;
 pub mod problems;
 pub mod scope;
 mod stream;
@@ -22,9 +23,9 @@ pub mod types;
 
 pub use connector::{ConnectorOverride, KnownConnectors, registered as registered_connector};
 pub use function::item_name;
+pub use stream::chain::{is_sequence_operator, operator_names};
 
 use crate::ast::Item;
-use crate::diagnostic::Diagnostic;
 use crate::plan::Plan;
 use crate::span::Span;
 use declared::Declarations;
@@ -39,8 +40,7 @@ pub fn check(
     line: &dyn Fn(Span) -> String,
     known: KnownConnectors<'_>,
     mut problems: Problems,
-) -> (Plan, Vec<Diagnostic>) {
+) -> (Plan, Problems) {
     let declared = Declarations::new(items, line, &mut problems);
-    let (plan, problems) = stream::check(Expressions::new(&declared, known, problems));
-    (plan, problems.finish())
+    stream::check(Expressions::new(&declared, known, problems))
 }

@@ -1,5 +1,6 @@
 //! The list of what is wrong with a program: one code once per place, in order of position.
 
+use super::name_log::{NameLog, PLACEHOLDER};
 use super::suggestion::did_you_mean;
 use crate::diagnostic::{Diagnostic, Severity};
 use crate::span::Span;
@@ -14,9 +15,15 @@ const SUGGESTIONS: usize = 100;
 pub struct Problems {
     list: Vec<Diagnostic>,
     seen: HashSet<(&'static str, Span)>,
+    /// Set when an editor asks.
+    pub names: Option<NameLog>,
 }
 
 impl Problems {
+    pub fn with_name_log() -> Problems {
+        Problems { names: Some(NameLog::default()), ..Problems::default() }
+    }
+
     /// Notes a problem.
     pub fn report(&mut self, problem: Diagnostic) {
         if self.seen.insert((problem.code, problem.span)) {
@@ -27,6 +34,10 @@ impl Problems {
     /// The `help:` line for an unknown name: the nearest of `known`. A program with very many errors gets it for the first
     /// ones only, since comparing names is dear.
     pub fn did_you_mean<N: AsRef<str>>(&self, name: &str, known: impl FnOnce() -> Vec<N>) -> Option<String> {
+        if let Some(names) = self.names.as_ref().filter(|_| name == PLACEHOLDER) {
+            names.expected.borrow_mut().extend(known().iter().map(|name| name.as_ref().to_owned()));
+            return None;
+        }
         if self.list.len() >= SUGGESTIONS {
             return None;
         }

@@ -92,6 +92,11 @@ pub fn did_you_mean<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) ->
     meant.map(|meant| format!("did you mean `{meant}`?"))
 }
 
+/// The inverse of [`did_you_mean`].
+pub fn suggested(help: &str) -> Option<&str> {
+    help.strip_prefix("did you mean `")?.strip_suffix("`?")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

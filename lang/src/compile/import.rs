@@ -13,16 +13,16 @@ use std::sync::Arc;
 const PROGRAM_FILES: usize = 1000;
 
 /// A program with everything that it imports.
-pub(super) struct Loaded {
+pub(crate) struct Loaded {
     programs: Vec<Program>,
     /// For each file, the file that each of its imports brings in; `None`: it stands elsewhere already, or cannot be read.
     imports: Vec<Vec<Option<usize>>>,
-    pub(super) sources: Vec<SourceText>,
-    pub(super) diagnostics: Vec<Diagnostic>,
+    pub(crate) sources: Vec<SourceText>,
+    pub(crate) diagnostics: Vec<Diagnostic>,
 }
 
 /// Reads the program and, file by file, what is imported.
-pub(super) fn load(text: &str, options: &CompileOptions) -> Loaded {
+pub(crate) fn load(text: &str, options: &CompileOptions) -> Loaded {
     let mut loaded = Loaded { programs: Vec::new(), imports: Vec::new(), sources: Vec::new(), diagnostics: Vec::new() };
     let mut numbers: HashMap<String, usize> = HashMap::from([(options.name.clone(), 0)]);
     let mut unread: VecDeque<(String, String)> = VecDeque::from([(options.name.clone(), text.to_string())]);
@@ -86,7 +86,7 @@ fn read(importing: &str, import: &Import, options: &CompileOptions, files: usize
 
 impl Loaded {
     /// All declarations, imported ones in place of the `import`.
-    pub(super) fn items(&self) -> Vec<&Item> {
+    pub(crate) fn items(&self) -> Vec<&Item> {
         let mut items = Vec::new();
         // A file, its next item, its next import.
         let mut open = vec![(0, 0, 0)];

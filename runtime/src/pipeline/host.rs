@@ -19,10 +19,11 @@ use crate::sink::{OpenSink, SinkReports};
 use crate::wiring::{EndpointName, NodeOutput};
 use parking_lot::Mutex;
 use rarog_connectors::message::{Outcome, Output};
-use rarog_dataflow::batch::{Chunk, phase};
+use rarog_dataflow::batch::{Chunk, RecordCause, phase};
 use rarog_dataflow::operators::EnrichRequest;
 use rarog_dataflow::rt::{CompletedChunk, DeadRecord, Host, OutputRows, RecordRemark, SnapshotPause, outputs_in_order};
 use rarog_dataflow::snapshot::OperatorStates;
+use rarog_dataflow::trace::Retention;
 use rarog_lang::plan::{NodeId, Plan};
 use std::fs::File;
 use std::io;
@@ -70,6 +71,8 @@ pub struct HostParts {
     pub enrichment: Enrichment,
     /// The recorders of input.
     pub recorders: Arc<IntakeObservers>,
+    /// Keeps the ids of outputs with their input.
+    pub retention: Option<Arc<Retention>>,
     /// Set if the pipeline runs on several workers.
     pub member: Option<Arc<Member>>,
     pub intake: Weak<LiveIntake>,
@@ -305,7 +308,15 @@ impl LiveHost {
         if self.parts.member.is_some() {
             ids = ids.divided(chunk.sender.causes.as_deref().map(Vec::as_slice));
         }
-        let outputs = sender.content.outputs(rows, tags, |row, json| ids.next(rows, row, json).text().into());
+        let mut retained = vec![0; if self.parts.retention.is_some() { rows.len() } else { 0 }];
+        let outputs = sender.content.outputs(rows, tags, |row, json| {
+            let id = ids.next(rows, row, json);
+            retained.get_mut(row).into_iter().for_each(|retained| *retained = RecordCause::from(id).0);
+            id.text().into()
+        });
+        if let Some(retention) = &self.parts.retention {
+            retention.add_ids(chunk.seq, *node, retained);
+        }
         let mut refused = Vec::new();
         let outputs = outputs.into_iter().map(|output| output.map_err(|refusal| refused.push(refusal)).ok()).collect();
         if open.holding().is_some() {

@@ -136,7 +136,10 @@ impl LivePipeline {
             let told = (progress.clone(), Arc::downgrade(&sinks), Arc::downgrade(&trouble));
             tell_of_stored(checkpoints, told, options, wakers.clone());
         }
-        let counters = Arc::new(Counters::new(&plan));
+        let clock_mode = ClockMode { sources: idle.len(), replay: false };
+        let budget = options.retention.as_ref().filter(|_| member.is_none());
+        let retention = budget.map(|budget| budget.retention(clock_mode, start.state_bytes()));
+        let counters = Arc::new(Counters { retention: retention.clone(), ..Counters::new(&plan) });
         let observers = Arc::new(IntakeObservers::new(&plan, &counters.tables));
         let parts = intake::IntakeParts {
             observers: observers.clone(),
@@ -172,6 +175,7 @@ impl LivePipeline {
             storing: storing.map(Arc::new),
             enrichment: Enrichment::open(&plan, requests, context, &observers)?,
             recorders: observers,
+            retention,
             member: member.clone(),
             intake: Arc::downgrade(&intake),
         };
@@ -181,7 +185,7 @@ impl LivePipeline {
             host: host.clone(),
             counters: counters.clone(),
             intake: intake.clone(),
-            clock_mode: ClockMode { sources: idle.len(), replay: false },
+            clock_mode,
             start,
         };
         let pipeline = Arc::new(LivePipeline {
@@ -337,6 +341,10 @@ impl LivePipeline {
             }
             hook(state);
         })
+    }
+
+    pub fn counters(&self) -> &Arc<Counters> {
+        &self.counters
     }
 
     /// Registers an observer of the outputs. Must be called before the dataflow starts.

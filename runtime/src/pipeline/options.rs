@@ -5,6 +5,7 @@ use crate::delivery::output_id::ProducerIdentity;
 use crate::distributed::Member;
 use rarog_connectors::client_identity::SuccessorCheck;
 use rarog_dataflow::decode::ReplicaPartition;
+use rarog_dataflow::trace::RetentionBudget;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,4 +40,6 @@ pub struct PipelineOptions {
     pub successor: Option<SuccessorCheck>,
     /// Set if the pipeline runs on several workers.
     pub member: Option<Arc<Member>>,
+    /// Set if recent input is kept for explanations.
+    pub retention: Option<Arc<RetentionBudget>>,
 }

@@ -33,8 +33,9 @@ pub struct SideInputs<'s> {
     pub recording: Option<&'s Path>,
     /// The files given with `--table`, by table name.
     pub given: &'s [(String, PathBuf)],
-    /// The fallback directory for a table's relative path.
-    pub program_folder: &'s Path,
+    /// The fallback directory for a table's relative path. With `None`, no connector is opened: tables read only the
+    /// given and recorded rows, and `.enrich` gets only recorded responses.
+    pub program_folder: Option<&'s Path>,
     /// Tables that have a state here are not read again.
     pub start: &'s StartPoint,
     pub context: &'s RunContext,
@@ -66,7 +67,9 @@ impl SideInputs<'_> {
             );
         }
         let asks = |node: &NodeId| {
-            matches!(self.plan.nodes[*node as usize].op, Op::Enrich(_)) && !notes.answers.contains_key(node)
+            matches!(self.plan.nodes[*node as usize].op, Op::Enrich(_))
+                && !notes.answers.contains_key(node)
+                && self.program_folder.is_some()
         };
         let ends: Result<Vec<_>, WiringError> =
             (0..).take(self.plan.nodes.len()).filter(asks).map(|node| self.server(node)).collect();
@@ -130,13 +133,12 @@ impl SideInputs<'_> {
 
     /// The file that a `.from` reads, if it reads one.
     fn own_file(&self, of: &Subscription) -> Result<Option<(PathBuf, Option<LineFormat>)>, WiringError> {
-        if &*self.plan.connectors[of.connector as usize].kind != "file" {
-            return Ok(None);
-        }
+        let is_file = &*self.plan.connectors[of.connector as usize].kind == "file";
+        let Some(program_folder) = self.program_folder.filter(|_| is_file) else { return Ok(None) };
         let alone = self.filled(Plan { subscriptions: vec![of.clone()], ..Plan::default() })?;
         let setup = poll_setup(&alone, &alone.subscriptions[0])?;
         Ok(setup.as_ref().and_then(|setup| setup.file()).map(|(path, format)| {
-            let beside = self.program_folder.join(path);
+            let beside = program_folder.join(path);
             (if !path.exists() && beside.exists() { beside } else { path.into() }, format)
         }))
     }

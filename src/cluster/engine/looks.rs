@@ -2,7 +2,10 @@
 
 use super::LiveEngine;
 use crate::inspection::{flow, logs};
+use crate::why;
+use rarog_control::api::types::WhyQuery;
 use rarog_control::model::ids::PipelineKey;
+use rarog_control::worker::ExplanationTask;
 use rarog_control::worker::{
     FlowObserver, FoundRows, LatestResults, OutputLogs, OutputWatch, PipelineFlow, RecordFilter, RowRequest,
 };
@@ -32,6 +35,10 @@ impl FlowObserver for LiveEngine {
 
     fn rows(&self, pipeline: &PipelineKey, request: &RowRequest) -> Option<Result<FoundRows, String>> {
         flow::rows(&*self.live(pipeline)?, request)
+    }
+
+    fn why(&self, pipeline: &PipelineKey, query: WhyQuery) -> Option<ExplanationTask> {
+        Some(why::of_pipeline(&*self.live(pipeline)?, query))
     }
 
     fn look(&self, pipeline: &PipelineKey, glance: &RecordFilter) -> Option<Result<Box<dyn OutputWatch>, String>> {

@@ -3,6 +3,7 @@
 use super::EngineShared;
 use super::supervisor::PipelineSupervisor;
 use crate::pipeline_metrics;
+use rarog_control::api::types::WorkerMemory;
 use rarog_control::model::state::Phase;
 use rarog_control::wire::{PipelineLoad, PipelineMetrics, WorkerMetrics};
 use std::sync::Arc;
@@ -20,6 +21,7 @@ pub(super) fn read(shared: &EngineShared) -> WorkerMetrics {
         pipelines_running: u32::try_from(running).unwrap_or(u32::MAX),
         pipelines,
         is_brief: false,
+        memory: shared.memory.used().map(|used| WorkerMemory { bytes: used.bytes, limit_bytes: used.limit }),
         disk_problem: shared.disk_problem.lock().clone(),
     }
 }

@@ -48,6 +48,7 @@ use rarog_control::model::spec::ConnectorSpec;
 use rarog_control::model::state::{ClientSession, Phase, Tombstone};
 use rarog_control::seams::{BoxStream, Pending};
 use rarog_control::wire::{InstallOrder, WorkerMetrics};
+use rarog_dataflow::trace::RetentionBudget;
 use rarog_runtime::secrets::Secrets;
 use rarog_runtime::threads::WorkerPool;
 use session_remover::SessionRemover;
@@ -65,6 +66,9 @@ const PIPELINES_LIMIT: usize = 1024;
 /// How long an engine that is dropped waits for its pipelines.
 const DROP_LIMIT: Duration = Duration::from_secs(8);
 
+/// The default budget for retained input.
+const WHY_BYTES: u64 = 512 << 20;
+
 /// What is set for an engine.
 #[derive(Clone, Debug, Default)]
 pub struct EngineSettings {
@@ -74,11 +78,19 @@ pub struct EngineSettings {
     pub secrets_dir: Option<PathBuf>,
     /// Bytes of memory that the process may use; `None`: what the system leaves to it.
     pub max_memory: Option<u64>,
+    /// Bytes for the retained input of all pipelines; `None`: a share of the memory limit.
+    pub why_memory: Option<u64>,
     /// What programs may use.
     pub policy: AccessPolicy,
 }
 
 impl EngineSettings {
+    fn retention_budget(&self) -> Option<Arc<RetentionBudget>> {
+        let limit = MemoryLimit::of_process(self.max_memory).used().map_or(u64::MAX, |used| used.limit);
+        let bytes = self.why_memory.unwrap_or(WHY_BYTES.min(limit / 10));
+        (bytes > 0).then(|| Arc::new(RetentionBudget::new(usize::try_from(bytes).unwrap_or(usize::MAX))))
+    }
+
     /// What programs may read of this worker. It is read anew each time that something is opened.
     fn secrets(&self) -> Secrets {
         Secrets::of_worker(self.secrets_dir.clone())
@@ -103,6 +115,7 @@ struct EngineShared {
     /// Pipelines that may be opened at a time.
     opening: Semaphore,
     logs: Logs,
+    retention: Option<Arc<RetentionBudget>>,
     session_remover: SessionRemover,
     /// Held by whoever takes a state over for a pipeline that is to come.
     preparing: tokio::sync::Mutex<()>,
@@ -179,6 +192,7 @@ impl LiveEngine {
     pub fn new(settings: EngineSettings) -> LiveEngine {
         let memory = MemoryLimit::of_process(settings.max_memory);
         let shared = Arc::new(EngineShared {
+            retention: settings.retention_budget(),
             settings,
             workers: WorkerPool::new(),
             hook: OnceLock::new(),

@@ -22,6 +22,8 @@ const ALERT: Duration = Duration::from_secs(3);
 const SUSPICIOUS_SHARE: f64 = 0.02;
 /// A step that has taken this share is a runaway, which pausing the input would not stop.
 const RUNAWAY_SHARE: f64 = 0.25;
+/// Above this share of the memory limit, retained input is dropped.
+const RETENTION_SHARE: f64 = 0.7;
 const WAY_OUT: &str = "give the worker more memory (--max-memory sets its limit)";
 /// An operator that takes longer for a part of the input is said.
 pub const LONG_TURN: Duration = Duration::from_secs(3);
@@ -49,6 +51,8 @@ pub(super) async fn watch(shared: Weak<EngineShared>, alert: Arc<Notify>) {
         }
         if looked.elapsed() >= LOOK {
             supervisors.iter().for_each(|supervisor| supervisor.look_for_trouble());
+            let is_short = memory.last.is_some_and(|(_, used)| used.share() > RETENTION_SHARE);
+            shared.retention.iter().for_each(|retention| retention.expire(is_short));
             looked = Instant::now();
         }
     }

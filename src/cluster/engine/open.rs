@@ -192,10 +192,11 @@ fn start(
         is_paused: order.is_paused,
         partition: replica::partition(order),
         member: member.clone(),
+        retention: shared.retention.clone(),
         ..PipelineOptions::default()
     };
     let (pipeline, job) = LivePipeline::open(&shown(order), wiring, beginning, context, &options).map_err(failed)?;
-    pipeline.observe(tap.clone());
+    tap.observe(&pipeline);
     pipeline.gauges().view_limits.set(supervisor.max_state, shared.memory.used().map(MemoryUse::view_step_bytes));
     let (opened, threads) = (OpenedPipeline { job, stop: pipeline.stop.clone() }, order.parallelism.threads);
     let run = match member.map(|member| member.mesh.clone()) {

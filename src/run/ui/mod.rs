@@ -1,20 +1,22 @@
 //! `--ui`: the pages of a live run, and the part of a worker's REST interface that they read.
 
+mod editor;
 mod pipelines;
 mod recent_letters;
 
+pub use editor::edit;
 pub use pipelines::WatchedPipeline;
 
 use super::listener::{RunListener, RunServer};
 use crate::failure::Failure;
+use crate::trial::TrialProcess;
 use pipelines::RunPipelines;
 use rarog_control::api::auth::{ApiKeys, is_loopback};
-use rarog_control::api::cors::PageOrigins;
 use rarog_control::overview::Overview;
 use rarog_control::seams::real::SystemClock;
 use rarog_control::worker::inspection_routes;
 use rarog_runtime::reporter::Reporter;
-use rarog_ui::UiSettings;
+use rarog_ui::{ProgramDraft, UiSettings};
 use std::sync::Arc;
 
 /// Taken if it is free and no other one is asked for. It is none of those that coordinators and workers take.
@@ -46,6 +48,15 @@ impl UiListener {
     /// Shows these pipelines from now on.
     pub fn offer(self, pipelines: Vec<Arc<WatchedPipeline>>, reporter: &Reporter) -> Result<RunServer, Failure> {
         reporter.report(&self.invitation());
+        self.serve(pipelines, (TrialProcess::default(), None), reporter)
+    }
+
+    fn serve(
+        self,
+        pipelines: Vec<Arc<WatchedPipeline>>,
+        (trials, draft): (TrialProcess, Option<ProgramDraft>),
+        reporter: &Reporter,
+    ) -> Result<RunServer, Failure> {
         let UiListener { listener, keys, name } = self;
         if keys.is_open() && !is_loopback(&listener.address) {
             reporter
@@ -53,8 +64,8 @@ impl UiListener {
         }
         let pipelines = Arc::new(RunPipelines { name, has_key: !keys.is_open(), pipelines });
         let overview = Overview::new(pipelines.clone(), Arc::new(SystemClock));
-        let rest = inspection_routes(pipelines, overview.routes(), keys.clone());
+        let rest = inspection_routes(pipelines, overview.routes().and(trials.routes()), keys.clone());
         listener.spawn(overview.keep_observing());
-        listener.serve(rarog_ui::beside(rest, UiSettings { keys, origins: PageOrigins::default(), is_secure: false }))
+        listener.serve(rarog_ui::beside(rest, UiSettings { keys, draft, ..UiSettings::default() }))
     }
 }

@@ -5,14 +5,17 @@ use crate::inspection::logs::LogSender;
 use crate::inspection::tap::Tap;
 use crate::inspection::{flow, inject, logs};
 use crate::pipeline_metrics;
+use crate::why;
 use rarog_control::agent::engine::Refused;
 use rarog_control::api::error::ApiError;
+use rarog_control::api::types::WhyQuery;
 use rarog_control::api::types::{PipelineStatus, ServerKind};
 use rarog_control::model::ids::{PipelineKey, Uuid};
 use rarog_control::model::redaction::without_url_secrets;
 use rarog_control::overview::{Moment, Observation, ObservedPipeline, OverviewSource};
 use rarog_control::seams::real::SystemClock;
 use rarog_control::seams::{Clock, Pending};
+use rarog_control::worker::ExplanationTask;
 use rarog_control::worker::letters::{Letter, LetterPage, Letters, Selection};
 use rarog_control::worker::{
     FlowObserver, FoundRows, LatestResults, LocalPipelines, OutputLogs, OutputWatch, PipelineFlow, RecordFilter,
@@ -48,7 +51,7 @@ impl WatchedPipeline {
     pub fn new(live: Arc<LivePipeline>, source: Arc<str>) -> WatchedPipeline {
         let (log, letters) = (LogSender::default(), Arc::<RecentLetters>::default());
         let tap = Arc::new(Tap::new(live.plan(), log.clone()));
-        live.observe(tap.clone());
+        tap.observe(&live);
         live.copy_dead_letters(letters.clone());
         WatchedPipeline { live, source, began: Moment(SystemClock.now_ms()), tap, log, letters, end: OnceLock::new() }
     }
@@ -165,6 +168,10 @@ impl FlowObserver for RunPipelines {
 
     fn rows(&self, pipeline: &PipelineKey, request: &RowRequest) -> Option<Result<FoundRows, String>> {
         flow::rows(self.live(pipeline)?, request)
+    }
+
+    fn why(&self, pipeline: &PipelineKey, query: WhyQuery) -> Option<ExplanationTask> {
+        Some(why::of_pipeline(&self.get(pipeline.group)?.live, query))
     }
 
     fn look(&self, pipeline: &PipelineKey, glance: &RecordFilter) -> Option<Result<Box<dyn OutputWatch>, String>> {

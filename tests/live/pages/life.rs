@@ -76,7 +76,7 @@ fn see_records_flow(browser: &Browser) {
     // By keys alone; the focus stays while the graph changes.
     let has_focus = || browser.evaluate("return document.activeElement.id") == "operator-0";
     assert!(
-        (0..30).any(|_| {
+        (0..40).any(|_| {
             browser.press(TAB);
             has_focus()
         }),

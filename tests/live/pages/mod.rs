@@ -3,6 +3,7 @@
 mod alone;
 mod audit;
 mod doors;
+mod editor;
 mod life;
 mod many;
 mod plant;

@@ -1,13 +1,15 @@
 //! What it costs a pipeline at full speed that somebody looks into it.
 //!
 //! ```text
-//! looks_bench [ROUNDS]
+//! looks_bench [ROUNDS] [retention]
 //! ```
 //! A worker filters what a generator makes, as fast as it can. In turn nobody looks, `rarog graph --live` does, nobody does,
 //! `rarog tap` does, and so on; each look is held to the mean of its two neighbours. The rates of a shared machine leap now and
 //! then, so the median counts, with the interval that holds it 95 times of 100. All on one processor (`taskset -c 0`) is the
 //! steadiest, and the severest: whatever a look takes, the pipeline lacks. Build the binary first (`cargo build --release`), and
 //! say which with `RAROG_BIN`.
+//!
+//! With `retention`, two workers take turns: one retains input for `rarog why`, and the other has `--why-memory 0`.
 
 use rarog_mqtt_tests::Process;
 use rarog_mqtt_tests::cluster::{Cluster, Layout};
@@ -21,6 +23,8 @@ const TIME: Duration = Duration::from_millis(500);
 const START: Duration = Duration::from_millis(300);
 const PROGRAM: &str = "connector load = generator()\nstream Hot = SensorReading\n    .from(load)\n    \
                        .where(temperature > 50.0)\n    .emit(sensor_id, temperature)\n";
+const STATEFUL: &str = "connector load = generator()\nstream Mean = SensorReading\n    .from(load)\n    \
+                        .partition_by(sensor_id)\n    .window(100)\n    .aggregate(t: avg(temperature))\n    .emit(t)\n";
 const LOOKS: [(&str, &[&str]); 3] = [
     ("graph --live", &["graph", "hot", "--live"]),
     ("tap", &["tap", "hot"]),
@@ -29,14 +33,10 @@ const LOOKS: [(&str, &[&str]); 3] = [
 
 fn main() {
     let rounds = std::env::args().nth(1).map_or(40, |text| text.parse().expect("a number of rounds"));
-    let cluster = Cluster::start(&Layout::raft(1, &[0]));
-    cluster.wait_for_leader(PATIENCE);
-    cluster.wait_for_workers(0, 1, PATIENCE);
-    let group = json!({"name": "looked-at", "pipelines": [{"name": "hot", "source": PROGRAM}]});
-    let answer = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &group).expect("it answers");
-    assert!(matches!(answer.status, 200 | 201), "{answer}");
-    cluster.wait_placed(0, "hot", "", PATIENCE);
-
+    if std::env::args().any(|argument| argument == "retention") {
+        return [("filter", PROGRAM), ("window", STATEFUL)].into_iter().for_each(|of| compare_retention(of, rounds));
+    }
+    let cluster = running(PROGRAM, Vec::new());
     let mut shares = LOOKS.map(|_| Vec::new());
     let mut alone = vec![rate(&cluster)];
     for _ in 0..rounds {
@@ -53,6 +53,31 @@ fn main() {
         let [low, high] = interval(&shares).map(|share| 100.0 * share);
         println!("{name}: {middle:.1} % of that ({low:.1} to {high:.1})");
     }
+}
+
+fn running(program: &str, worker_options: Vec<String>) -> Cluster {
+    let cluster = Cluster::start(&Layout { worker_options, ..Layout::raft(1, &[0]) }.patient());
+    cluster.wait_for_leader(PATIENCE);
+    cluster.wait_for_workers(0, 1, PATIENCE);
+    let group = json!({"name": "looked-at", "pipelines": [{"name": "hot", "source": program}]});
+    let answer = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &group).expect("it answers");
+    assert!(matches!(answer.status, 200 | 201), "{answer}");
+    cluster.wait_placed(0, "hot", "", PATIENCE);
+    cluster
+}
+
+fn compare_retention((name, program): (&str, &str), rounds: usize) {
+    let mut clusters = ["512", "0"].map(|mib| running(program, vec!["--why-memory".into(), mib.into()]));
+    clusters.iter_mut().for_each(|cluster| cluster.workers[0].pause());
+    let turn = |cluster: &mut Cluster| {
+        cluster.workers[0].resume();
+        (rate(cluster), cluster.workers[0].pause()).0
+    };
+    let rates: Vec<[f64; 2]> = (0..rounds).map(|_| clusters.each_mut().map(turn)).collect();
+    let (mut shares, mut off): (Vec<f64>, Vec<f64>) = rates.iter().map(|[on, off]| (100.0 * on / off, *off)).unzip();
+    let (middle, off) = (median(&mut shares), median(&mut off) / 1e6);
+    let [low, high] = interval(&shares);
+    println!("{name}: {off:.2} M events/s without retention, {middle:.1} % of that with it ({low:.1} to {high:.1})");
 }
 
 fn rate_beside(cluster: &Cluster, command: &[&str]) -> f64 {

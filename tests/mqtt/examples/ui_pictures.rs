@@ -44,6 +44,11 @@ stream Overheating = Reading
     .to(broker, topic: "alerts/ovens")
 "#;
 
+const SAMPLE: &str = r#"Limit { oven: "oven-01", hall: "north", limit: 200.0 }
+Reading { oven: "oven-01", celsius: 214.5 }
+Reading { oven: "oven-02", celsius: 231.0 }
+"#;
+
 const BELTS: &str = r#"# Passes on strong vibrations of conveyor belts.
 event Vibration:
     belt: str
@@ -87,13 +92,23 @@ fn main() {
     browser.wait_for("#entries", "bad_field");
     take(&browser, &folder, "dead-letters", 900);
     browser.click(".tabs a");
+    browser.click("#stream-Overheating");
     browser.click("#operator-3");
     browser.wait_for("#records tbody", "oven");
-    browser.wait_until("#graph .rate", "all edges have rates", |rates| rates.lines().count() == 8);
+    browser.wait_until("#graph .rate", "all edges have rates", |rates| rates.lines().count() == 3);
     browser.evaluate("scrollTo(0, 0)");
-    take(&browser, &folder, "pipeline", 2500);
+    take(&browser, &folder, "pipeline", 2800);
+    browser.click("#results .why a");
+    browser.wait_for("#explanation", "row of Limits");
+    take(&browser, &folder, "why", 900);
     browser.click(".tabs a[href$='/program']");
     take(&browser, &folder, "program", 1000);
+    browser.click("#edit");
+    browser.fill("#events", SAMPLE);
+    browser.fill("#key", "oven=oven-02");
+    browser.wait_for("#explanation", "no row");
+    browser.evaluate("isEdited = false; scrollTo(0, 0)");
+    take(&browser, &folder, "editor", 1700);
     browser.click("nav a[href='/ui/tables']");
     take(&browser, &folder, "tables", 400);
     browser.click("#list tbody th a");

@@ -142,9 +142,14 @@ impl Browser {
     /// Types into an element, once it is there, in place of what it has.
     #[track_caller]
     pub fn fill(&self, selector: &str, text: &str) {
-        let element = self.element(selector);
-        self.order(&format!("{element}/clear"), json!({}));
-        self.order(&format!("{element}/value"), json!({"text": text}));
+        self.order(&format!("{}/clear", self.element(selector)), json!({}));
+        self.type_into(selector, text);
+    }
+
+    /// Types at the caret of an element, or chooses a file.
+    #[track_caller]
+    pub fn type_into(&self, selector: &str, text: &str) {
+        self.order(&format!("{}/value", self.element(selector)), json!({"text": text}));
     }
 
     /// Presses a key, wherever the focus is.

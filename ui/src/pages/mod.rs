@@ -1,6 +1,7 @@
 //! The pages, one file or folder each.
 
 mod connectors;
+mod editor;
 mod overview;
 mod pipeline;
 mod pipelines;
@@ -12,7 +13,7 @@ use crate::{Ui, urls};
 use axum::Router;
 use axum::http::StatusCode;
 use axum::response::Redirect;
-use axum::routing::get;
+use axum::routing::{get, post};
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -30,10 +31,14 @@ pub fn routes() -> Router<Arc<Ui>> {
         .route(urls::PIPELINES, get(pipelines::page))
         .route("/ui/pipelines/{id}", get(pipeline::page))
         .route("/ui/pipelines/{id}/dead-letters", get(pipeline::letters::page).post(pipeline::resend::send_again))
+        .route("/ui/pipelines/{id}/why", get(pipeline::why::page))
         .route("/ui/pipelines/{id}/program", get(pipeline::program::page))
         .route("/ui/pipelines/{id}/tables/{name}", get(tables::rows_page))
         .route(urls::CONNECTORS, get(connectors::page))
         .route(urls::TABLES, get(tables::page))
+        .route(urls::EDITOR, get(editor::page).post(editor::submit))
+        .route("/ui/editor/analysis", post(editor::analysis))
+        .route("/ui/editor/trial", post(editor::trial))
         .route("/ui", get(to_overview))
         .route("/ui/", get(to_overview))
         .route("/ui/{*rest}", get(no_such_page))

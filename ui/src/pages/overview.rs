@@ -7,12 +7,12 @@ use crate::live::{self, FAST, Region, RegionContent, SLOW};
 use crate::parts::{self, Tone, activity, last_hour};
 use crate::rest::RestClient;
 use crate::urls;
-use axum::response::Response;
+use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use rarog_control::api::types::{CoordinatorSummary, PipelineList, ServerKind, StatusSummary, WorkerSummary};
 use rarog_control::model::state::WorkerStatus;
 use rarog_control::overview::Problem;
-use rarog_control::units::{counted, percent, short};
+use rarog_control::units::{counted, percent, short, size};
 
 /// Pipelines that it lists.
 const BUSIEST: usize = 10;
@@ -21,24 +21,29 @@ const BUSIEST: usize = 10;
 const PROBLEMS: usize = 4;
 
 pub async fn page(visit: Visit) -> Response {
-    let [charts, timeline] = last_hour::regions(&visit.rest, None);
+    if visit.ui.settings.draft.is_some() {
+        return Redirect::to(urls::EDITOR).into_response();
+    }
+    let [charts, timeline] = last_hour::regions(&visit, None);
     let regions = [
         Region::polled("status", FAST, &visit.rest, status),
         Region::polled("busiest", SLOW, &visit.rest, busiest),
-        Region::polled("servers", SLOW, &visit.rest, servers),
+        Region::polled("servers", SLOW, &visit.rest, workers),
+        Region::polled("leaders", SLOW, &visit.rest, coordinators),
         charts,
         timeline,
     ];
-    live::page(&visit, Heading { title: "Overview", section: urls::OVERVIEW }, regions, |[status, busiest, servers, charts, timeline]| {
+    live::page(&visit, Heading { title: "Overview", section: urls::OVERVIEW }, regions, |[status, busiest, workers, coordinators, charts, timeline]| {
         html! {
             (status)
+            (workers)
             section.card aria-labelledby="pipelines" {
                 h2 #pipelines { "Pipelines" }
                 p.lead { "A pipeline is a running program that processes event streams. The busiest pipelines are listed first." }
                 (busiest)
             }
-            (last_hour::section(charts, timeline))
-            (servers)
+            (last_hour::section(&visit, charts, timeline))
+            (coordinators)
         }
     })
     .await
@@ -93,9 +98,16 @@ async fn status(rest: RestClient) -> RegionContent {
     })
 }
 
+fn pipeline_count(status: &StatusSummary) -> usize {
+    status.distinct_pipeline_count.unwrap_or(status.pipeline_count)
+}
+
 /// `3 pipelines on 2 workers, 3 coordinators.`
 fn inventory(status: &StatusSummary) -> String {
-    let pipelines = counted(status.pipeline_count, "pipeline");
+    let pipelines = match pipeline_count(status) {
+        count if count == status.pipeline_count => counted(count, "pipeline"),
+        count => format!("{} ({} with replicas)", counted(count, "pipeline"), status.pipeline_count),
+    };
     let there_is = match status.kind {
         ServerKind::Coordinator => {
             format!(
@@ -115,13 +127,14 @@ fn inventory(status: &StatusSummary) -> String {
 
 async fn busiest(rest: RestClient) -> RegionContent {
     let list: PipelineList = rest.overview(&format!("/pipelines?limit={BUSIEST}")).await?;
+    let count = pipeline_count(&rest.overview("").await?);
     Ok(html! {
         (pipelines::table(&list, &PipelineFilter::default()))
-        @if list.total > BUSIEST { p { a #all-pipelines href=(urls::PIPELINES) { "All " (list.total) " pipelines" } } }
+        @if list.total > BUSIEST { p { a #all-pipelines href=(urls::PIPELINES) { "All " (counted(count, "pipeline")) } } }
     })
 }
 
-async fn servers(rest: RestClient) -> RegionContent {
+async fn workers(rest: RestClient) -> RegionContent {
     let status: StatusSummary = rest.overview("").await?;
     Ok(html! {
         @if status.kind == ServerKind::Coordinator {
@@ -132,12 +145,20 @@ async fn servers(rest: RestClient) -> RegionContent {
                     table.cards {
                         thead { tr {
                             th scope="col" { "Worker" } th scope="col" { "Status" } th scope="col" { "Pipelines" }
-                            th.number scope="col" { "In/s" } th.number scope="col" { "CPU" }
+                            th.number scope="col" { "In/s" } th.number scope="col" { "CPU" } th.number scope="col" { "Memory" }
                         } }
                         tbody { @for of in &status.workers { (worker(of)) } }
                     }
                 }
             }
+        }
+    })
+}
+
+async fn coordinators(rest: RestClient) -> RegionContent {
+    let status: StatusSummary = rest.overview("").await?;
+    Ok(html! {
+        @if status.kind == ServerKind::Coordinator {
             section.card aria-labelledby="coordinators" {
                 h2 #coordinators { "Coordinators" }
                 p.lead { "Coordinators assign pipelines to workers. Events do not pass through them." }
@@ -167,6 +188,9 @@ fn worker(worker: &WorkerSummary) -> Markup {
             td.wide data-label="Pipelines" { (parts::pipelines(&worker.pipelines, worker.pipeline_count)) }
             td.number data-label="In/s" { (short(worker.activity.events_in_per_second)) }
             td.number data-label="CPU" { (percent(worker.activity.cpu)) }
+            td.number data-label="Memory" {
+                @if let Some(memory) = worker.memory { (size(Some(memory.bytes))) span.detail { "of " (size(Some(memory.limit_bytes))) } } @else { (activity::NOTHING) }
+            }
         }
     }
 }

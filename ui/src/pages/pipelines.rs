@@ -94,6 +94,8 @@ pub fn ends(pipeline: &PipelineSummary) -> Markup {
 fn row(pipeline: &PipelineSummary, most: f64) -> Markup {
     let shown = |of: fn(Activity) -> String| pipeline.activity.map_or_else(|| NOTHING.into(), of);
     let activity = pipeline.activity.unwrap_or_default();
+    let total =
+        |count: Option<u64>| html! { @if let Some(count) = count { span.detail { (parts::total(count)) " total" } } };
     html! {
         tr id={ "pipeline-" (pipeline.id) } {
             th scope="row" {
@@ -106,12 +108,12 @@ fn row(pipeline: &PipelineSummary, most: f64) -> Markup {
                 @if let Some(worker) = &pipeline.worker_id { span.detail { "on " (worker) } }
             }
             td.number data-label="In/s" {
-                (shown(|of| short(of.events_in_per_second)))
+                (shown(|of| short(of.events_in_per_second))) (total(pipeline.events_in))
                 svg.bar width="64" height="4" aria-hidden="true" {
                     rect width={ (format!("{:.0}", activity.events_in_per_second / most * 100.0)) "%" } height="4" rx="2" {}
                 }
             }
-            td.number data-label="Out/s" { (shown(|of| short(of.events_out_per_second))) }
+            td.number data-label="Out/s" { (shown(|of| short(of.events_out_per_second))) (total(pipeline.events_out)) }
             td.number data-label="CPU" { (shown(|of| percent(of.cpu))) }
             td.number data-label="Lag" { (lag(activity.lag_ms)) }
             td.number data-label="Dead letters" {

@@ -121,7 +121,7 @@ async fn rows(rest: &RestClient, table: &TableSummary, asked: &RowFilter) -> Reg
     let record = |row: Map<String, Value>| {
         let mut data: IndexMap<String, Value> = row.into_iter().collect();
         data.sort_by_cached_key(|field, _| declared.iter().position(|known| *known == field).unwrap_or(usize::MAX));
-        ShownRecord { timestamp: None, data }
+        ShownRecord { why: None, timestamp: None, data }
     };
     let rows: Vec<ShownRecord> = found.rows.into_iter().map(record).collect();
     let url =

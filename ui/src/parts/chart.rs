@@ -46,6 +46,8 @@ pub struct Chart<'h> {
     pub least: f64,
     /// Of the plot.
     pub height: u32,
+    /// The length of the time axis in minutes; by default, enough for the history.
+    pub range: Option<u64>,
 }
 
 /// The sign, the colour and the name of a kind of entry.
@@ -71,7 +73,24 @@ fn ceiling(value: f64) -> f64 {
 impl Chart<'_> {
     fn span_ms(&self) -> u64 {
         let known = self.history.until.0.saturating_sub(self.history.from.0);
-        SPANS.into_iter().map(|minutes| minutes * 60_000).find(|span| *span >= known).unwrap_or(3_600_000)
+        let fitting = SPANS.into_iter().find(|minutes| minutes * 60_000 >= known);
+        self.range.or(fitting).unwrap_or(60).clamp(1, 60) * 60_000
+    }
+
+    /// Returns the number of steps that end before the axis begins.
+    fn hidden_steps(&self) -> usize {
+        let History { from, until, step_ms, .. } = self.history;
+        (until.0.saturating_sub(from.0).saturating_sub(self.span_ms()) / step_ms.max(&1)) as usize
+    }
+
+    fn visible<'v>(&self, values: &'v [Option<f32>]) -> &'v [Option<f32>] {
+        values.get(self.hidden_steps()..).unwrap_or_default()
+    }
+
+    /// Returns a clock time on the axis, in UTC. The script converts it to the browser's time zone.
+    fn clock(&self, (x, anchor): (&str, &str), y: u32, ago_ms: u64) -> Markup {
+        let at = Moment(self.history.until.0.saturating_sub(ago_ms) / 1000 * 1000).to_string();
+        html! { text x=(x) y=(y) text-anchor=(anchor) data-time=(at) { (at.get(11..19).unwrap_or_default()) } }
     }
 
     /// Where a time is, from 0 to 1; `None`: before the axis begins.
@@ -84,8 +103,8 @@ impl Chart<'_> {
     fn paths(&self, values: &[Option<f32>], top: f64) -> (String, String) {
         let History { from, step_ms, .. } = self.history;
         let x = |ms: u64| (self.place(Moment(ms)).unwrap_or(0.0) * 1000.0).round() as u32;
-        let (mut line, mut area, mut step) = (String::new(), String::new(), 0);
-        for run in values.chunk_by(|a, b| a.is_some() == b.is_some()) {
+        let (mut line, mut area, mut step) = (String::new(), String::new(), self.hidden_steps() as u64);
+        for run in self.visible(values).chunk_by(|a, b| a.is_some() == b.is_some()) {
             let (begins, heights) = (from.0 + step * step_ms, run.iter().flatten());
             step += run.len() as u64;
             let heights: Vec<u32> =
@@ -106,7 +125,7 @@ impl Chart<'_> {
     fn description(&self) -> String {
         let mut text = format!("{} over the last {}.", self.title, span(Some(self.span_ms() as i64)));
         for ChartLine { name, values, .. } in &self.lines {
-            let known = || values.iter().flatten().map(|value| f64::from(*value));
+            let known = || self.visible(values).iter().flatten().map(|value| f64::from(*value));
             if let (Some(last), Some(highest)) = (known().next_back(), known().reduce(f64::max)) {
                 _ = write!(text, " {name}: latest {}, maximum {}.", (self.unit)(last), (self.unit)(highest));
             }
@@ -116,9 +135,9 @@ impl Chart<'_> {
 
     /// The picture with its caption.
     pub fn figure(&self) -> Markup {
-        let highest = self.lines.iter().flat_map(|line| line.values).flatten().fold(0.0, |a: f32, b| a.max(*b));
+        let highest =
+            self.lines.iter().flat_map(|line| self.visible(line.values)).flatten().fold(0.0, |a: f32, b| a.max(*b));
         let (top, bottom) = (ceiling((f64::from(highest) * 1.02).max(self.least)), self.above() + self.height);
-        let ago = |share: u64| format!("{} ago", span(Some((self.span_ms() / share) as i64)));
         let marks = &self.marks[self.marks.len().saturating_sub(MARKS)..];
         html! {
             figure.chart {
@@ -142,9 +161,9 @@ impl Chart<'_> {
                             }
                         }
                         @for entry in marks { (self.mark(entry)) }
-                        text x="0" y=(bottom + 16) { (ago(1)) }
-                        text x="50%" y=(bottom + 16) text-anchor="middle" { (ago(2)) }
-                        text x="100%" y=(bottom + 16) text-anchor="end" { "now" }
+                        (self.clock(("0", "start"), bottom + 16, self.span_ms()))
+                        (self.clock(("50%", "middle"), bottom + 16, self.span_ms() / 2))
+                        (self.clock(("100%", "end"), bottom + 16, 0))
                     }
                 }
             }
@@ -186,10 +205,24 @@ mod tests {
     #[test]
     fn lines_stand_at_their_times_and_have_gaps_where_nothing_is_known() {
         let history = History { from: Moment(60_000), until: Moment(120_000), step_ms: 12_000, ..History::default() };
-        let chart =
-            Chart { title: "", history: &history, lines: Vec::new(), marks: &[], unit: short, least: 1.0, height: 10 };
+        let chart = Chart {
+            title: "",
+            history: &history,
+            lines: Vec::new(),
+            marks: &[],
+            unit: short,
+            least: 1.0,
+            height: 10,
+            range: None,
+        };
         let (line, area) = chart.paths(&[Some(5.0), Some(10.0), None, None, Some(0.0)], 10.0);
         assert_eq!(line, "M500 500 550 500 650 0H700M900 1000 950 1000H1000");
         assert!(area.starts_with("M500 500 550 500 650 0H700V1000H500Z"), "{area}");
+        let history = History { from: Moment(0), step_ms: 30_000, ..history.clone() };
+        let last_minute = Chart { history: &history, range: Some(1), ..chart };
+        assert_eq!(
+            last_minute.paths(&[Some(9.0), Some(9.0), Some(5.0), Some(0.0)], 10.0).0,
+            "M0 500 250 500 750 1000H1000"
+        );
     }
 }

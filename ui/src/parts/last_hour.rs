@@ -1,13 +1,14 @@
 //! The last hour, of everything or of one pipeline: charts, and what has happened.
 
 use super::chart::{Chart, ChartLine, sign};
+use crate::access::Visit;
 use crate::live::{Region, RegionContent, SLOW};
-use crate::rest::RestClient;
 use crate::{parts, urls};
 use maud::{Markup, html};
 use rarog_control::api::types::{History, TimelineEntry};
 use rarog_control::model::ids::Uuid;
 use rarog_control::units::{percent, short, span};
+use serde::Deserialize;
 use std::time::Duration;
 
 /// Entries that are shown at once; older ones can be opened.
@@ -16,26 +17,50 @@ const NEWEST: usize = 8;
 /// Charts are drawn anew so often at least, also if their steps are longer.
 const CHARTS: Duration = Duration::from_secs(3);
 
+/// The ranges that are offered, in minutes.
+const RANGES: [u64; 3] = [2, 15, 60];
+
 /// Whose last hour.
-type HistorySubject = (RestClient, Option<Uuid>);
+type HistorySubject = (Visit, Option<Uuid>);
+
+#[derive(Deserialize)]
+struct ChartRange {
+    minutes: Option<u64>,
+}
 
 /// The charts, and the timeline in words.
-pub fn regions(rest: &RestClient, pipeline: Option<Uuid>) -> [Region; 2] {
-    let subject = (rest.clone(), pipeline);
+pub fn regions(visit: &Visit, pipeline: Option<Uuid>) -> [Region; 2] {
+    let subject = (visit.clone(), pipeline);
     [Region::polled("charts", CHARTS, &subject, charts), Region::polled("timeline", SLOW, &subject, timeline)]
 }
 
 /// Both in a section.
-pub fn section(charts: Markup, timeline: Markup) -> Markup {
-    html! { section.card aria-labelledby="last-hour" { h2 #last-hour { "History, up to an hour" } (charts) h3 { "Timeline" } (timeline) } }
+pub fn section(visit: &Visit, charts: Markup, timeline: Markup) -> Markup {
+    let chosen = visit.query::<ChartRange>().ok().and_then(|range| range.minutes);
+    let link = |minutes: Option<u64>| {
+        let url = urls::with_parameter(&visit.url, "minutes", minutes.map(|minutes| minutes.to_string()));
+        html! { a href={ (url) "#last-hour" } aria-current=[(minutes == chosen).then_some("true")] {
+            @if let Some(minutes) = minutes { (minutes) " min" } @else { "All" }
+        } }
+    };
+    html! {
+        section.card aria-labelledby="last-hour" {
+            div.title {
+                h2 #last-hour { "History, up to an hour" }
+                nav.choices aria-label="Range of the charts" { @for minutes in RANGES { (link(Some(minutes))) } (link(None)) }
+            }
+            (charts) h3 { "Timeline" } (timeline)
+        }
+    }
 }
 
 fn path(pipeline: Option<Uuid>) -> String {
     pipeline.map_or_else(|| "/history".into(), |id| format!("/pipelines/{id}/history"))
 }
 
-async fn charts((rest, pipeline): HistorySubject) -> RegionContent {
-    let history: &History = &rest.overview(&path(pipeline)).await?;
+async fn charts((visit, pipeline): HistorySubject) -> RegionContent {
+    let range = visit.query::<ChartRange>()?.minutes;
+    let history: &History = &visit.rest.overview(&path(pipeline)).await?;
     let small = |title, class, values, unit, least| {
         Chart {
             title,
@@ -45,6 +70,7 @@ async fn charts((rest, pipeline): HistorySubject) -> RegionContent {
             unit,
             least,
             height: 64,
+            range,
         }
         .figure()
     };
@@ -54,7 +80,7 @@ async fn charts((rest, pipeline): HistorySubject) -> RegionContent {
     ];
     let of_letters = format!("Dead letters per {}", span(Some(history.step_ms as i64)));
     Ok(html! {
-        (Chart { title: "Per second", history, lines, marks: &history.timeline, unit: short, least: 2.0, height: 130 }.figure())
+        (Chart { title: "Per second", history, lines, marks: &history.timeline, unit: short, least: 2.0, height: 130, range }.figure())
         div.charts {
             (small("CPU (% of one core)", "in", &history.cpu, percent, 0.02))
             @if history.lag_ms.iter().any(Option::is_some) { (small("Lag", "in", &history.lag_ms, lag, 100.0)) }
@@ -68,8 +94,8 @@ fn lag(ms: f64) -> String {
     if (1e3..1e4).contains(&ms) { format!("{:.1} s", ms / 1e3) } else { span(Some(ms as i64)) }
 }
 
-async fn timeline((rest, pipeline): HistorySubject) -> RegionContent {
-    let mut entries = rest.overview::<History>(&path(pipeline)).await?.timeline;
+async fn timeline((visit, pipeline): HistorySubject) -> RegionContent {
+    let mut entries = visit.rest.overview::<History>(&path(pipeline)).await?.timeline;
     entries.reverse();
     let (newest, older) = entries.split_at(entries.len().min(NEWEST));
     let list = |entries: &[TimelineEntry]| html! { ol.timeline { @for entry in entries { (line(entry, pipeline)) } } };

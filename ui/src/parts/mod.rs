@@ -2,14 +2,16 @@
 
 pub mod activity;
 pub mod chart;
+pub mod explanation;
 pub mod last_hour;
 pub mod records;
+pub mod source;
 
 use crate::urls;
 use maud::{Markup, html};
 use rarog_control::api::types::{PipelineName, PipelineStatus};
 use rarog_control::overview::{Moment, Problem};
-use rarog_control::units::span;
+use rarog_control::units::{short, span};
 
 /// Lines of a list on one page.
 pub const PAGE_LINES: usize = 50;
@@ -88,6 +90,11 @@ pub fn age(at: Moment, now: Moment) -> String {
         ..1000 => "under 1 s".into(),
         ms => span(i64::try_from(ms).ok()),
     }
+}
+
+/// Abbreviates a large count.
+pub fn total(count: u64) -> String {
+    if count < 10_000 { count.to_string() } else { short(count as f64) }
 }
 
 /// A link to a pipeline.

@@ -20,12 +20,15 @@ pub struct ShownRecord {
     pub timestamp: Option<String>,
     /// Its fields, in their order.
     pub data: IndexMap<String, Value>,
+    /// The control that explains it.
+    #[serde(skip)]
+    pub why: Option<Markup>,
 }
 
 impl ShownRecord {
     /// Of a line of JSON Lines. One that was cut off is shown as its text.
     pub fn of(line: &str) -> ShownRecord {
-        let as_text = |_| ShownRecord { timestamp: None, data: [("(truncated)".into(), line.into())].into() };
+        let as_text = |_| ShownRecord { data: [("(truncated)".into(), line.into())].into(), ..ShownRecord::default() };
         serde_json::from_str(line).unwrap_or_else(as_text)
     }
 }
@@ -35,12 +38,20 @@ pub fn shortened(text: &str, characters: usize) -> String {
     text.char_indices().nth(characters).map_or_else(|| text.into(), |(end, _)| format!("{}…", &text[..end]))
 }
 
+/// Rounds to six significant digits, but keeps the integer part and two decimals.
+fn rounded(value: f64) -> String {
+    let digits = (value.abs().log10().floor() + 1.0).clamp(1.0, 15.0) as usize;
+    let scientific = format!("{value:.*e}", (digits + 2).max(6) - 1);
+    format!("{:?}", scientific.parse().unwrap_or(value))
+}
+
 fn cell(value: Option<&Value>) -> Markup {
     html! {
         @match value {
             None => td {},
             Some(Value::String(text)) => td { (shortened(text, CELL_CHARS)) },
             Some(Value::Null) => td.faint { "null" },
+            Some(Value::Number(exact)) if exact.is_f64() => td.number title=(exact) { (rounded(exact.as_f64().unwrap_or_default())) },
             Some(other) => td.number[other.is_number()] { (shortened(&other.to_string(), CELL_CHARS)) },
         }
     }
@@ -51,6 +62,7 @@ pub fn table(name: &str, records: &[ShownRecord]) -> Markup {
     let fields: IndexSet<&String> = records.iter().flat_map(|record| record.data.keys()).collect();
     let columns: Vec<&String> = fields.iter().take(COLUMNS).copied().collect();
     let has_times = records.iter().any(|record| record.timestamp.is_some());
+    let has_why = records.iter().any(|record| record.why.is_some());
     let is_number = |field: &String| records.iter().any(|record| record.data.get(field).is_some_and(Value::is_number));
     let others = |record: &ShownRecord| {
         let others = record.data.iter().filter(|(field, _)| !columns.contains(field));
@@ -59,6 +71,7 @@ pub fn table(name: &str, records: &[ShownRecord]) -> Markup {
     let table = html! {
         table.records {
             thead { tr {
+                @if has_why { th scope="col" { "origin" } }
                 @if has_times { th scope="col" { "event time" } }
                 @for field in &columns {
                     th.number[is_number(field)] scope="col" { @if field.trim().is_empty() { "(no name)" } @else { (shortened(field, 60)) } }
@@ -66,6 +79,7 @@ pub fn table(name: &str, records: &[ShownRecord]) -> Markup {
                 @if fields.len() > COLUMNS { th scope="col" { "other fields" } }
             } }
             tbody { @for record in records { tr {
+                @if has_why { td.why { @if let Some(why) = &record.why { (why) } } }
                 @if has_times {
                     @let written = record.timestamp.as_deref().unwrap_or_default();
                     td { @if let Some(at) = Moment::parse(written) { (parts::time(at)) } @else { (written) } }
@@ -76,4 +90,16 @@ pub fn table(name: &str, records: &[ShownRecord]) -> Markup {
         }
     };
     parts::scrolling(name, table)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn floats_are_rounded_to_significant_digits() {
+        let values = [0.1 + 0.2, 60.0, -21.333333333, 1234567.8912, 0.000123456789, 0.0, 1e300];
+        assert_eq!(
+            values.map(super::rounded),
+            ["0.3", "60.0", "-21.3333", "1234567.89", "0.000123457", "0.0", "1e300"]
+        );
+    }
 }

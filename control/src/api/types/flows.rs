@@ -134,4 +134,7 @@ pub struct StreamResults {
     pub stream: String,
     /// One JSON line per output, newest last. Very long lines are truncated.
     pub results: Vec<String>,
+    /// For each output, the `result` by which `why` explains it. Empty if the pipeline retains no input.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub references: Vec<String>,
 }

@@ -1,6 +1,7 @@
 //! The operator graph of a pipeline. Counters start at zero with each placement.
 
-use super::{PartitionLag, PipelineSpread};
+use super::{OperatorPlace, PartitionLag, PipelineSpread};
+use crate::overview::Moment;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -102,6 +103,9 @@ pub struct GraphOperator {
     pub kind: Option<String>,
     /// What it does, in one line, with secrets redacted.
     pub operation: String,
+    /// Absent for an implicit operator, and before 0.3.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub written: Option<OperatorPlace>,
     /// Absent in 0.1.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waits_for_watermark: Option<bool>,
@@ -124,6 +128,9 @@ pub struct OperatorFlow {
     pub queue_time_ns: u64,
     /// Size of its state; null if it is stateless or was not measured.
     pub state_bytes: Option<u64>,
+    /// When it last emitted a record; absent if it has emitted none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_emitted: Option<Moment>,
 }
 
 /// The event-time progress of a stream whose windows, joins or sequences wait for a watermark.

@@ -9,6 +9,7 @@
 mod checkpoints;
 mod common;
 mod connectors;
+mod editor;
 mod events;
 mod flows;
 mod graph;
@@ -24,11 +25,13 @@ mod raft;
 mod summary;
 mod tables;
 mod topology;
+mod why;
 mod workers;
 
 pub use checkpoints::*;
 pub use common::*;
 pub use connectors::*;
+pub use editor::*;
 pub use events::*;
 pub use flows::*;
 pub use graph::*;
@@ -44,6 +47,7 @@ pub use raft::*;
 pub use summary::*;
 pub use tables::*;
 pub use topology::*;
+pub use why::*;
 pub use workers::*;
 
 #[cfg(test)]

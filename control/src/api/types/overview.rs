@@ -109,6 +109,9 @@ pub struct StatusSummary {
     pub problems: Vec<Problem>,
     /// Number of pipelines, counting each replica.
     pub pipeline_count: usize,
+    /// Number of pipelines, counting one for all its replicas. Absent before 0.3.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub distinct_pipeline_count: Option<usize>,
     /// Number of pipelines that are deploying or migrating.
     pub under_way: usize,
     /// The total of all pipelines; null if the running ones report no metrics.
@@ -165,6 +168,16 @@ pub struct WorkerSummary {
     /// The first of its pipelines.
     pub pipelines: Vec<PipelineName>,
     pub activity: Activity,
+    /// Absent if it is not heard, and before 0.3.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<WorkerMemory>,
+}
+
+/// The resident memory of a worker and its limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WorkerMemory {
+    pub bytes: u64,
+    pub limit_bytes: u64,
 }
 
 /// Query parameters that filter and sort pipelines.
@@ -230,6 +243,12 @@ pub struct PipelineSummary {
     pub since: Option<Moment>,
     /// Null if it reported no metrics in the last few seconds.
     pub activity: Option<Activity>,
+    /// Events received in the current placement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub events_in: Option<u64>,
+    /// Results produced in the current placement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub events_out: Option<u64>,
     /// Includes dead letters that are no longer stored.
     pub dead_letters_last_hour: u64,
     /// The last measured size of its state.

@@ -25,7 +25,17 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 const ACTION_CHARS: usize = 300;
 
 /// The ends of the routes that carry events or parts of a transfer, or that change nothing.
-const UNRECORDED: [&str; 7] = ["/heartbeat", "/inject", "/inject-batch", "/events", "/test", "/{part}", "/{transfer}"];
+const UNRECORDED: [&str; 9] = [
+    "/trials",
+    "/program/changes",
+    "/heartbeat",
+    "/inject",
+    "/inject-batch",
+    "/events",
+    "/test",
+    "/{part}",
+    "/{transfer}",
+];
 
 /// What a handler adds to its response for the audit log.
 #[derive(Clone)]

@@ -4,13 +4,15 @@ use super::views::{label, newest, placement, placements};
 use super::worker_call::{WorkerCall, parse_response};
 use super::{RestContext, RestState, groups};
 use crate::api::error::ApiError;
-use crate::api::extract::PathParams;
-use crate::api::types::{FlowCounters, FlowList, PlacementView, SilentWorker};
+use crate::api::extract::{PathParams, QueryParams};
+use crate::api::limits::STATE_TIMEOUT;
+use crate::api::types::{FlowCounters, FlowList, PlacementView, SilentWorker, WhyQuery};
 use crate::model::state::ClusterState;
 use crate::worker::graph::redact_earlier;
 use axum::extract::State;
-use axum::http::HeaderMap;
-use axum::response::Response;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderMap, Uri};
+use axum::response::{IntoResponse, Response};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 
@@ -43,6 +45,31 @@ pub(super) async fn results(
     ask(&rest, names, "results", &headers).await
 }
 
+pub(super) async fn why(
+    State(rest): RestState,
+    PathParams((group, name)): PathParams<(String, String)>,
+    QueryParams(_): QueryParams<WhyQuery>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let reading = rest.read().await;
+    let placement = place_on_worker(&rest, &reading.state, &group, &name)?;
+    let path = format!("/api/v1/pipelines/{}/why?{}", placement.pipeline_id, uri.query().unwrap_or_default());
+    let answer =
+        WorkerCall::get(&path, &headers).relay(&rest, &reading.state, &placement.worker_id, STATE_TIMEOUT).await?;
+    Ok(reading.mark(([(CONTENT_TYPE, "application/json")], answer).into_response()))
+}
+
+fn place_on_worker(
+    rest: &RestContext,
+    state: &ClusterState,
+    group: &str,
+    name: &str,
+) -> Result<PlacementView, ApiError> {
+    let placement = Some(place(rest, state, group, name)?).filter(|placement| !placement.worker_id.is_empty());
+    placement.ok_or_else(|| ApiError::routing(format!("no worker runs pipeline {name}")))
+}
+
 /// Hands on what the worker of a pipeline says of it.
 async fn ask(
     rest: &RestContext,
@@ -51,10 +78,7 @@ async fn ask(
     headers: &HeaderMap,
 ) -> Result<Response, ApiError> {
     let reading = rest.read().await;
-    let placement = place(rest, &reading.state, &group, &name)?;
-    if placement.worker_id.is_empty() {
-        return Err(ApiError::routing(format!("no worker runs pipeline {name}")));
-    }
+    let placement = place_on_worker(rest, &reading.state, &group, &name)?;
     let path = format!("/api/v1/pipelines/{}/{what}", placement.pipeline_id);
     let mut answer = WorkerCall::get(&path, headers).ask(rest, &reading.state, &placement.worker_id).await?;
     redact_earlier(&mut answer);

@@ -183,7 +183,10 @@ pub fn router(rest: Arc<RestContext>, others: RouteTable) -> Router {
 /// What coordinators offer, as an OpenAPI document.
 pub fn openapi() -> Value {
     let own = routes::routes().into_iter().map(|route| route.call);
-    api::openapi(TITLE, own.chain(crate::raft::calls_of_people()).chain(crate::overview::calls()))
+    api::openapi(
+        TITLE,
+        own.chain(crate::raft::calls_of_people()).chain(crate::overview::calls()).chain(crate::editor::calls()),
+    )
 }
 
 /// An answer with a status.

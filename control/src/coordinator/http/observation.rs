@@ -46,7 +46,7 @@ impl OverviewSource for RestContext {
             has_key: !self.keys.is_open(),
             problems,
             coordinators,
-            workers: state.workers.iter().map(worker).collect(),
+            workers: state.workers.iter().map(|of| worker(of, &health)).collect(),
             pipelines: pipelines(&state, &health, self.clock.now_ms()),
             moves: state.migrations.iter().filter_map(|(id, of)| moved(*id, of, &state)).collect(),
             registered: state.connectors.values().map(|connector| connector.spec.redacted()).collect(),
@@ -80,7 +80,7 @@ fn problems(
     problems
 }
 
-fn worker((id, worker): (&WorkerId, &WorkerRecord)) -> WorkerSummary {
+fn worker((id, worker): (&WorkerId, &WorkerRecord), health: &ClusterHealth) -> WorkerSummary {
     WorkerSummary {
         id: id.to_string(),
         address: without_passwords(&worker.address),
@@ -89,6 +89,7 @@ fn worker((id, worker): (&WorkerId, &WorkerRecord)) -> WorkerSummary {
         pipeline_count: 0,
         pipelines: Vec::new(),
         activity: Activity::default(),
+        memory: health.workers.get(id).filter(|seen| !seen.silent).and_then(|seen| seen.metrics.memory),
     }
 }
 

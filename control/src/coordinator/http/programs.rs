@@ -1,16 +1,31 @@
-//! What the front end says of a program that is not deployed: diagnostics and its graph.
+//! What the front end says of a program that is not deployed: diagnostics, its graph and its changes. Deploys one.
 
 use super::RestState;
+use super::groups::deploy;
 use crate::api::error::ApiError;
 use crate::api::extract::JsonBody;
+use crate::api::extract::PathParams;
 use crate::api::limits::PROGRAM_BYTES;
+use crate::api::types::{DeployOptions, ProgramChanges, ProgramUpdate};
 use crate::api::types::{
     DiagnosticView, ProgramEdge, ProgramGraph, ProgramNode, ProgramNodeConfig, ProgramText, Validated,
 };
+use crate::coordinator::limits::check_group;
+use crate::model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
+use crate::model::spec::PipelineSpec;
+use crate::model::state::ClusterState;
+use crate::state_changes::of_program;
 use axum::Json;
 use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::Response;
 use rarog_lang::describe::operator;
 use rarog_lang::plan::Plan;
+use similar::TextDiff;
+use std::time::Duration;
+
+/// After this time, the diff is still correct but no longer minimal.
+const DIFF_TIMEOUT: Duration = Duration::from_millis(200);
 
 pub(super) async fn validate(
     State(rest): RestState,
@@ -31,6 +46,66 @@ pub(super) async fn graph(
     let named = |problem: DiagnosticView| ("program".to_string(), problem);
     let plan = plan.ok_or_else(|| ApiError::diagnostics(&problems.into_iter().map(named).collect::<Vec<_>>()))?;
     Ok(Json(drawn(&plan)))
+}
+
+/// The group with the new program, and its revision and the pipeline before.
+fn updated(
+    state: &ClusterState,
+    (group, name): (String, String),
+    source: &str,
+) -> (GroupRequest, u64, Option<PipelineRequest>) {
+    let (mut request, revision) = match state.group_named(&group) {
+        Some((id, of)) => (GroupRequest::of(&of.spec, |name| state.settings_of(id, name)), of.revision),
+        None => (GroupRequest { name: group, pipelines: Vec::new(), routes: Vec::new() }, 0),
+    };
+    let before = request.pipelines.iter().find(|pipeline| *pipeline.spec.name == *name).cloned();
+    match request.pipelines.iter_mut().find(|pipeline| *pipeline.spec.name == *name) {
+        Some(pipeline) => pipeline.spec.source = source.into(),
+        None => {
+            let (name, source) = (name.into(), source.into());
+            let spec = PipelineSpec { name, source, worker_affinity: None, replicas: 1, partition_key: None };
+            request.pipelines.push(PipelineRequest { spec, settings: RequestedSettings::default() });
+        }
+    }
+    (request, revision, before)
+}
+
+pub(super) async fn changes(
+    State(rest): RestState,
+    PathParams(names): PathParams<(String, String)>,
+    JsonBody(update): JsonBody<ProgramUpdate>,
+) -> Result<Response, ApiError> {
+    let (reading, name) = (rest.read().await, names.1.clone());
+    let (request, revision, before) = updated(&reading.state, names, &update.source);
+    check_group(&request.spec()).map_err(ApiError::invalid)?;
+    let named = |problem: DiagnosticView| (name.clone(), problem);
+    let new = rest.compiler.admit(&update.source.as_str().into(), &reading.state.connectors);
+    let new = new.map_err(|problems| ApiError::diagnostics(&problems.into_iter().map(named).collect::<Vec<_>>()))?;
+    let old =
+        before.as_ref().and_then(|before| rest.compiler.compile(&before.spec.source, &reading.state.connectors).ok());
+    let (old, empty) = (old.map(|old| old.plan.clone()).unwrap_or_default(), Plan::default());
+    let old_source = before.as_ref().map_or("", |before| &before.spec.source);
+    let operators = match before.as_ref().is_some_and(|before| before.settings.settings().is_in_memory()) {
+        true => [of_program(&old, &empty), of_program(&empty, &new.plan)].concat(),
+        false => of_program(&old, &new.plan),
+    };
+    let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(old_source, &update.source);
+    let diff = diff.unified_diff().missing_newline_hint(false).to_string();
+    Ok(reading.answer(ProgramChanges { revision, is_new: before.is_none(), diff, operators }))
+}
+
+pub(super) async fn update(
+    State(rest): RestState,
+    PathParams(names): PathParams<(String, String)>,
+    JsonBody(update): JsonBody<ProgramUpdate>,
+) -> Result<Response, ApiError> {
+    let reading = rest.read().await;
+    let (request, revision, _) = updated(&reading.state, names, &update.source);
+    if let Some(seen) = update.revision.filter(|seen| *seen != revision) {
+        let message = format!("group {} is at revision {revision}, not {seen}: review the changes again", request.name);
+        return Err(ApiError::new(StatusCode::CONFLICT, "conflict", message));
+    }
+    deploy(&rest, reading, request, DeployOptions { replace: true, ..DeployOptions::default() }).await
 }
 
 fn check_size(source: &str) -> Result<(), ApiError> {

@@ -190,6 +190,21 @@ fn of_pipelines() -> Routes {
             .asks::<types::RecordFilter>()
             .answers(200, ResponseBody::Events)
             .fails(&[404, 502]),
+        get("/pipelines/{group}/{pipeline}/why", Viewer, flows::why)
+            .says("Explain a result, or what has become of the events of a key")
+            .asks::<types::WhyQuery>()
+            .gives::<types::Explanation>(200)
+            .fails(&[404, 409, 502, 504]),
+        post("/pipelines/{group}/{pipeline}/program/changes", Operator, programs::changes)
+            .says("Show what a new program would change, and which state it would keep")
+            .takes::<types::ProgramUpdate>()
+            .gives::<types::ProgramChanges>(200),
+        put("/pipelines/{group}/{pipeline}/program", Operator, programs::update)
+            .says("Deploy the program of one pipeline; the rest of its group is unchanged")
+            .takes::<types::ProgramUpdate>()
+            .gives::<types::GroupView>(200)
+            .gives::<types::GroupView>(201)
+            .fails(&[409, 503]),
         post("/pipelines/{group}/{pipeline}/migrate", Operator, migrations::migrate)
             .says("Migrate a pipeline to another worker")
             .takes::<types::MigrateRequest>()

@@ -1,13 +1,17 @@
 //! The rows that a join gives: combinations in the order in which they came about, and unmatched records.
 
 use super::formulas::{Formulas, Tuples, report_limits};
-use super::layout::{CellSource, JoinLayout};
+use super::layout::{CellSource, JoinInput, JoinLayout};
 use super::lookup::EnteringChunk;
+use super::records::StoredRecords;
 use super::side::JoinSide;
 use crate::batch::{Chunk, EventTypes, Rows};
+use crate::kernel::RowRecord;
 use crate::operators::OperatorContext;
 use crate::result_rank::{ResultRank, number_ties};
+use crate::trace::{RowId, Tracer};
 use crate::whole::Whole;
+use rarog_lang::eval::interpreter::RecordAccess;
 use rarog_lang::plan::{self, Expr};
 use rarog_lang::value::{Map, Value};
 use std::collections::HashMap;
@@ -76,7 +80,7 @@ impl JoinResults {
             hidden.rank.push(rank);
         }
         number_ties(&hidden.pos, &hidden.time, &mut hidden.rank);
-        self.rows(&found.rows, hidden, sides, entering.chunk, entering.context)
+        self.rows(&found.rows, hidden, (sides, layout), entering.chunk, entering.context)
     }
 
     /// Records of one input that nothing matched, with position and time of their rows.
@@ -101,14 +105,14 @@ impl JoinResults {
             time: left.iter().map(|(_, time, _)| *time).collect(),
             rank: left.iter().map(|(.., row)| rank(*row as usize)).collect(),
         };
-        self.rows(&rows, hidden, sides, chunk, context)
+        self.rows(&rows, hidden, (sides, layout), chunk, context)
     }
 
     fn rows(
         &mut self,
         rows: &[Vec<u32>],
         hidden: Hidden,
-        sides: &[JoinSide],
+        (sides, layout): (&[JoinSide], &JoinLayout),
         chunk: &Chunk,
         context: &OperatorContext,
     ) -> Option<Rows> {
@@ -122,6 +126,14 @@ impl JoinResults {
         for kernel in &mut self.items.kernels {
             columns.push(kernel.eval(&table));
             report_limits(chunk, &table, &kernel.limit_hits(), context);
+        }
+        if let Some(tracer) = context.tracer() {
+            let part = |index: usize, input: usize| {
+                let stored = (&layout.inputs[input], &sides[input].records, *rows[input].get(index)? as usize);
+                Some((input as u32, locate(tracer, input, stored, context)))
+            };
+            let parts = (0..table.len()).map(|index| (0..rows.len()).filter_map(|input| part(index, input)).collect());
+            columns.push(tracer.parts_column((chunk.seq, context.node), parts.collect()));
         }
         let event = EventTypes::One(context.stream());
         Some(Rows { columns, event, whole, rank: Some(Arc::new(rank)), ..table })
@@ -151,4 +163,25 @@ impl JoinResults {
         }
         map
     }
+}
+
+/// Finds a stored record in the trace of its input.
+fn locate(
+    tracer: &Tracer,
+    input: usize,
+    (join_input, records, stored): (&JoinInput, &StoredRecords, usize),
+    context: &OperatorContext,
+) -> Option<RowId> {
+    let (chunk, index) = records.began[stored].record();
+    tracer.locate((chunk, context.node().inputs[input]), index, |rows, row| {
+        let record = RowRecord { rows, layout: context.input_layout(input), row, parts: &[] };
+        let value = |source: &CellSource| match source {
+            CellSource::Column(column) => record.column(*column),
+            CellSource::Value(expr) => context.evaluator().eval(expr, &record),
+            CellSource::Whole => record.record(),
+            CellSource::Time => Value::Time(record.time()),
+        };
+        let mut cells = join_input.sources.iter().zip(&records.cells);
+        record.time() == records.time[stored] && cells.all(|(source, cells)| value(source) == cells.get(stored))
+    })
 }

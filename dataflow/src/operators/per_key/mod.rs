@@ -271,6 +271,10 @@ impl Operator for PerKey {
         Rows::in_order(parts)
     }
 
+    fn end(&self, context: &OperatorContext) {
+        self.held.values().flat_map(|of_key| &of_key.operator).for_each(|operator| operator.end(context));
+    }
+
     fn open(&self) -> u64 {
         self.held.values().filter_map(|of_key| of_key.operator.as_ref()).map(|operator| operator.open()).sum()
     }

@@ -7,6 +7,7 @@ use super::index::place;
 use super::predicate::{has_value, is_beyond};
 use super::runs::NewRun;
 use crate::operators::OperatorContext;
+use crate::trace::{RunChange, RunEnd};
 use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::{Expr, Note};
 use std::sync::Arc;
@@ -59,7 +60,7 @@ impl SequenceEngine {
 
     /// Step 2 of the matching algorithm for one run.
     pub(super) fn advance(&mut self, run: u32, incoming: &IncomingRecord, context: &OperatorContext) {
-        let Some(state) = self.watch(run, incoming) else { return };
+        let Some(state) = self.watch(run, incoming, context) else { return };
         if let Some(tests) = &state.prefix_tests {
             self.test_guards(run, tests, incoming);
         }
@@ -87,24 +88,29 @@ impl SequenceEngine {
             }
             self.go_on(run, candidate, incoming, context);
         } else if let Some(next) = state.on_skip {
-            self.switch(run, next, incoming);
+            self.switch(run, next, incoming, context);
         }
     }
 
     /// Applies guards and switches. Returns the run's state after that, unless it has ended.
     #[inline]
-    fn watch<'a>(&mut self, run: u32, incoming: &IncomingRecord<'a>) -> Option<&'a AutomatonState> {
+    fn watch<'a>(
+        &mut self,
+        run: u32,
+        incoming: &IncomingRecord<'a>,
+        context: &OperatorContext,
+    ) -> Option<&'a AutomatonState> {
         loop {
             let state = &incoming.automaton.states[self.store.runs.get(run).state as usize];
             if state.guards.iter().any(|&guard| self.takes(guard, Some(run), incoming)) {
-                self.store.end(run);
+                self.end_with_followers(run, RunEnd::Cancelled, context);
                 return None;
             }
             let Some(&(_, next)) = state.switches.iter().find(|(taker, _)| self.takes(*taker, Some(run), incoming))
             else {
                 return Some(state);
             };
-            if !self.switch(run, next, incoming) {
+            if !self.switch(run, next, incoming, context) {
                 return None;
             }
         }
@@ -129,16 +135,17 @@ impl SequenceEngine {
     }
 
     /// Moves a run to another state without a capture. Returns whether it is still open.
-    fn switch(&mut self, run: u32, next: u32, incoming: &IncomingRecord) -> bool {
+    fn switch(&mut self, run: u32, next: u32, incoming: &IncomingRecord, context: &OperatorContext) -> bool {
         let state = &incoming.automaton.states[next as usize];
         if !state.is_final {
             self.store.runs.get_mut(run).state = next;
             self.store.list(run, usize::MAX, incoming.automaton, &mut self.interpreter);
+            self.trace_change(run, RunChange::Switched);
         } else if state.reports {
             state.drops.into_iter().for_each(|group| self.drop_iteration(run, group));
-            self.end_all(run, incoming);
+            self.end_all(run, incoming, context);
         } else {
-            self.store.end(run);
+            self.end_with_followers(run, RunEnd::Interrupted, context);
         }
         !state.is_final
     }
@@ -165,10 +172,13 @@ impl SequenceEngine {
                 (step.next, step.emits)
             }
         };
-        let Some(state) = next else { return self.end_all(run, incoming) };
-        at.state = state;
+        at.state = next.unwrap_or(at.state);
+        self.trace_change(run, RunChange::Captured(step.element));
+        if next.is_none() {
+            return self.end_all(run, incoming, context);
+        }
         if self.store.follow(run, taker.into.slot, automaton) {
-            return;
+            return self.trace_change(run, RunChange::Follows);
         }
         if !automaton.signatures.is_empty() {
             self.store.list(run, taker.into.slot, automaton, &mut self.interpreter);
@@ -177,24 +187,25 @@ impl SequenceEngine {
             let end = MatchEnd { time: incoming.time(), pos: incoming.pos(), began: began(incoming) };
             let partition = self.store.runs.get(run).partition;
             self.report(run, &end);
-            self.end_used_up(partition);
+            self.end_used_up(partition, context);
         }
     }
 
     /// A run and those that follow it end with a match, the oldest first.
-    fn end_all(&mut self, run: u32, incoming: &IncomingRecord) {
+    fn end_all(&mut self, run: u32, incoming: &IncomingRecord, context: &OperatorContext) {
         let end = MatchEnd { time: incoming.time(), pos: incoming.pos(), began: began(incoming) };
         let partition = self.store.runs.get(run).partition;
-        self.complete(run, &end);
+        self.complete(run, &end, context);
         let mut last = run;
         while let Some((next, since)) = self.store.hand_over(last, incoming.automaton) {
             last = next;
-            if !self.is_part_of_last(next, &incoming.automaton.states[since as usize].ahead) {
-                self.complete(next, &end);
+            match self.is_part_of_last(next, &incoming.automaton.states[since as usize].ahead) {
+                true => self.count_end(next, RunEnd::Suppressed, context),
+                false => self.complete(next, &end, context),
             }
         }
         self.store.end(last);
-        self.end_used_up(partition);
+        self.end_used_up(partition, context);
     }
 
     /// Step 3: each step that can come first and takes the record opens a run. Gives the partition, if there is one now.

@@ -10,12 +10,14 @@ use super::reached;
 use super::record_queue::EventBatch;
 use super::runs::RunPartition;
 use super::store::RunStore;
+use super::tracing::RunTrace;
 use super::waited::WaitedRecords;
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Rows};
 use crate::clock::{FOREVER, Progress};
 use crate::operators::expiring_keys::ExpiringKeys;
 use crate::operators::{MAX_KEYS, OperatorContext};
+use crate::trace::RunEnd;
 use rarog_lang::plan::{Element, Sequence, SequenceEvent};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -103,6 +105,7 @@ pub struct SequenceEngine {
     pub(super) absences: Option<ExpiringKeys<LatestAbsences>>,
     /// The value of `moment` before the record that is being taken.
     moment_before: u64,
+    pub(super) trace: Option<Box<RunTrace>>,
 }
 
 impl SequenceEngine {
@@ -136,6 +139,7 @@ impl SequenceEngine {
             waited: WaitedRecords::default(),
             absences: automaton.absence_slot.map(|_| ExpiringKeys::new(sequence.within.map(|of| of.saturating_add(1)))),
             moment_before: u64::MAX,
+            trace: context.tracer().map(|tracer| Box::new(RunTrace::new(sequence, tracer))),
             automaton,
         }
     }
@@ -147,13 +151,21 @@ impl SequenceEngine {
 
     /// The records of all matches since the last call.
     pub fn rows(&mut self, chunk: &Chunk, context: &OperatorContext) -> Option<Rows> {
-        self.items.rows(chunk, context)
+        let Some((trace, tracer)) = self.trace.as_mut().zip(context.tracer()) else {
+            return self.items.rows(chunk, None, context);
+        };
+        let at = (chunk.seq, context.node);
+        tracer.run_events(at, std::mem::take(&mut trace.events));
+        self.items.rows(chunk, Some(tracer.parts_column(at, std::mem::take(&mut trace.matches))), context)
     }
 
     /// Takes the next record.
     pub fn take(&mut self, incoming: &IncomingRecord, chunk: &Chunk, context: &OperatorContext) {
-        self.expire(incoming.time(), incoming.progress);
+        self.expire(incoming.time(), incoming.progress, context);
         self.event += 1;
+        if self.trace.is_some() {
+            self.trace_record(incoming, context);
+        }
         self.used_up = 0;
         self.captured_by_lead = false;
         self.moment_before = self.moment;
@@ -202,6 +214,7 @@ impl SequenceEngine {
     fn tidy(&mut self, partition: u32, context: &OperatorContext) {
         while self.has_too_much(partition) {
             let Some(oldest) = self.store.runs.oldest(partition) else { break };
+            self.count_end(oldest, RunEnd::Dropped, context);
             self.end_one(oldest);
             context.shared.counters.run_dropped.fetch_add(1, Ordering::Relaxed);
         }
@@ -284,16 +297,16 @@ impl SequenceEngine {
     }
 
     /// Ends all runs whose deadline lies before a time; at the end of input, all.
-    pub fn expire(&mut self, time: i64, progress: &Progress) {
+    pub fn expire(&mut self, time: i64, progress: &Progress, context: &OperatorContext) {
         while let Some(&first) = self.deadlines.front() {
             if first.time >= time && time != FOREVER {
                 return;
             }
             self.deadlines.pop_front();
             if self.automaton.forks {
-                self.expire_copies(first.partition, first.time, progress);
+                self.expire_copies(first.partition, first.time, progress, context);
             } else if self.store.runs.is(first.run, first.generation) {
-                self.end_at_deadline(first.run, first.time, progress);
+                self.end_at_deadline(first.run, first.time, progress, context);
             }
         }
     }
@@ -306,29 +319,32 @@ impl SequenceEngine {
     }
 
     /// Copies began when their first run did, and have no deadlines of their own.
-    fn expire_copies(&mut self, partition: u32, time: i64, progress: &Progress) {
+    fn expire_copies(&mut self, partition: u32, time: i64, progress: &Progress, context: &OperatorContext) {
         let over = self.copies_over(partition, time).map(|run| (run, self.store.runs.get(run).generation));
         for (run, generation) in over.collect::<Vec<_>>() {
             if self.store.runs.is(run, generation) {
-                self.end_at_deadline(run, time, progress);
+                self.end_at_deadline(run, time, progress, context);
             }
         }
     }
 
-    fn end_at_deadline(&mut self, run: u32, time: i64, progress: &Progress) {
+    fn end_at_deadline(&mut self, run: u32, time: i64, progress: &Progress, context: &OperatorContext) {
         let partition = self.store.runs.get(run).partition;
         self.store.runs.touch(partition);
         let at = self.store.runs.get(run);
         let (state, began) = (&self.automaton.states[at.state as usize], at.began.at_deadline());
         let (reports, drops) = (state.reports, state.drops);
         self.used_up = 0;
+        self.trace.iter_mut().for_each(|trace| trace.cause = (None, time));
         if reports && !self.is_cancelled(run, time, progress) {
             let pos = reached(progress, time.saturating_add(1), 0);
             drops.into_iter().for_each(|group| self.drop_iteration(run, group));
-            self.complete(run, &MatchEnd { time, pos, began });
+            self.complete(run, &MatchEnd { time, pos, began }, context);
+        } else {
+            self.count_end(run, if reports { RunEnd::Cancelled } else { RunEnd::Expired }, context);
         }
         self.end_one(run);
-        self.end_used_up(partition);
+        self.end_used_up(partition, context);
         self.tidy_reported(partition);
         if self.store.runs.partition(partition).runs == 0 {
             self.store.runs.remove_partition(partition);
@@ -336,12 +352,14 @@ impl SequenceEngine {
     }
 
     /// Reports a run that is complete: one match, or one for each element.
-    pub(super) fn complete(&mut self, run: u32, end: &MatchEnd) {
+    pub(super) fn complete(&mut self, run: u32, end: &MatchEnd, context: &OperatorContext) {
+        let matches = self.items.len();
         let alternative = self.automaton.states[self.store.runs.get(run).state as usize].alternative;
         match self.automaton.alternatives[alternative].prefixes {
             Some(step) => self.report_prefixes(run, step, end),
             None => self.report(run, end),
         }
+        self.count_end(run, if self.items.len() > matches { RunEnd::Matched } else { RunEnd::Suppressed }, context);
     }
 
     /// Reports what a run has captured, unless a reported match contains it.
@@ -353,6 +371,9 @@ impl SequenceEngine {
         let rank = began.rank(0).numbered(pos, self.ordinal.1);
         let tried = self.store.matched(run, time);
         self.items.push(MatchPosition { pos, time, rank }, &tried, &mut self.interpreter);
+        if self.trace.is_some() {
+            self.trace_match(run);
+        }
         self.use_up(run);
     }
 

@@ -4,7 +4,7 @@
 use super::predicate::SequenceInterpreter;
 use super::run_view::{RunView, whole_match};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
-use crate::column::from_values;
+use crate::column::{Column, from_values};
 use crate::kernel::Kernel;
 use crate::operators::OperatorContext;
 use crate::result_rank::{ResultRank, number_ties};
@@ -140,8 +140,13 @@ impl MatchItems {
         self.rank.push(place.rank);
     }
 
-    /// The records of all matches since the last call, if there are any.
-    pub fn rows(&mut self, chunk: &Chunk, context: &OperatorContext) -> Option<Rows> {
+    /// The number of matches since the last call of [`MatchItems::rows`].
+    pub fn len(&self) -> usize {
+        self.pos.len()
+    }
+
+    /// The records of all matches since the last call, if there are any. A trace appends its column `parts`.
+    pub fn rows(&mut self, chunk: &Chunk, parts: Option<Column>, context: &OperatorContext) -> Option<Rows> {
         if self.pos.is_empty() {
             return None;
         }
@@ -170,6 +175,7 @@ impl MatchItems {
                 context.result_limit(chunk, rows.pos[row as usize] >> phase::BITS);
             }
         }
+        columns.extend(parts);
         rows.columns = columns;
         Some(in_order(rows))
     }

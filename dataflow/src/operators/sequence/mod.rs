@@ -30,6 +30,7 @@ mod skip;
 mod store;
 #[cfg(test)]
 mod tests;
+mod tracing;
 mod waited;
 
 use super::sparse::Sparse;
@@ -76,7 +77,8 @@ impl Sequence {
     /// taken over again, as at a checkpoint. What waits stays where it is.
     fn give_back(&mut self, records: usize, context: &OperatorContext) -> Result<(), SnapshotError> {
         let runs = &self.engine.store.runs;
-        if !self.sparse.is_due(runs.open(), runs.places(), records) {
+        // A trace refers to runs and records by their numbers.
+        if self.engine.trace.is_some() || !self.sparse.is_due(runs.open(), runs.places(), records) {
             return Ok(());
         }
         let Op::Sequence(plan) = &context.node().op else { return Ok(()) };
@@ -177,7 +179,7 @@ impl Operator for Sequence {
         }
         batches.iter().for_each(|batch| self.engine.waited.add(batch, &self.engine.automaton));
         self.take(&batches, chunk, &progress, context);
-        self.engine.expire(progress.last(), &progress);
+        self.engine.expire(progress.last(), &progress, context);
         self.watermark.pass(chunk);
         self.engine.absences.iter_mut().for_each(|absences| absences.expire(self.watermark.now(), records));
         self.engine.waited.pass(self.watermark.now());
@@ -187,6 +189,10 @@ impl Operator for Sequence {
             context.shared.fail(format!("stream {}: open runs cannot be moved: {error}", context.stream()));
         }
         matches
+    }
+
+    fn end(&self, context: &OperatorContext) {
+        self.engine.count_open(context);
     }
 
     fn open(&self) -> u64 {

@@ -330,6 +330,11 @@ impl Runs {
         std::iter::successors(self.oldest(partition), next)
     }
 
+    /// The runs of all partitions, without those that follow others.
+    pub fn leaders(&self) -> impl Iterator<Item = u32> + '_ {
+        self.by_key.iter().flat_map(|partition| self.of_partition(*partition))
+    }
+
     /// The runs that follow one, in order of creation.
     pub fn followers(&self, leader: u32) -> impl Iterator<Item = u32> + '_ {
         let some = |run: u32| Some(run).filter(|run| *run != NONE);

@@ -4,11 +4,13 @@
 //! is being taken begins none if it is used up itself.
 
 use super::engine::SequenceEngine;
+use crate::operators::OperatorContext;
+use crate::trace::RunEnd;
 use rarog_lang::plan::MatchSkip;
 
 impl SequenceEngine {
     /// Number of the first record of a run.
-    fn first_event(&self, run: u32) -> u64 {
+    pub(super) fn first_event(&self, run: u32) -> u64 {
         let chains = self.store.runs.chains(run)[..self.automaton.slots].iter().enumerate();
         let first = chains.filter_map(|(slot, chain)| self.store.buffer.event(slot, chain.first));
         first.min().unwrap_or(u64::MAX)
@@ -38,11 +40,11 @@ impl SequenceEngine {
     }
 
     /// Ends the runs of a partition that began with what is used up.
-    pub(super) fn end_used_up(&mut self, partition: u32) {
+    pub(super) fn end_used_up(&mut self, partition: u32, context: &OperatorContext) {
         if self.used_up == 0 {
             return;
         }
         let over: Vec<u32> = self.store.runs.of_partition(partition).filter(|run| self.is_used_up(*run)).collect();
-        over.into_iter().for_each(|run| self.store.end(run));
+        over.into_iter().for_each(|run| self.end_with_followers(run, RunEnd::Consumed, context));
     }
 }

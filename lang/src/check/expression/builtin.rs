@@ -301,7 +301,7 @@ pub(in crate::check) fn is_function(name: &str) -> bool {
 }
 
 /// All names, for did-you-mean.
-pub(super) fn names<'n>() -> impl Iterator<Item = &'n str> {
+pub fn names<'n>() -> impl Iterator<Item = &'n str> {
     SIGNATURES.iter().flat_map(|signature| signature.names.iter().copied()).chain(["event_time", "event_type"])
 }
 

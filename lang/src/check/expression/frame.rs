@@ -32,6 +32,8 @@ pub struct Frame {
 #[derive(Clone, Debug)]
 pub struct Local {
     pub name: Arc<str>,
+    /// Where it is declared.
+    pub span: crate::span::Span,
     /// Where it lives.
     pub slot: u32,
     /// What is known of its values.

@@ -107,6 +107,7 @@ impl Expressions<'_> {
             if seen.insert(&param.name) {
                 self.frame.declare(Local {
                     name,
+                    span: param.span,
                     slot,
                     ty,
                     declared,
@@ -160,6 +161,7 @@ impl Expressions<'_> {
         let slot = self.frame.slot();
         self.frame.declare(Local {
             name: name.name.clone(),
+            span: name.span,
             slot,
             ty: Type::Any,
             declared: Type::Any,

@@ -20,6 +20,7 @@ pub(super) use builtin::signatures;
 
 pub use arguments::{BoundArgs, Parameters};
 pub(super) use builtin::is_function;
+pub use builtin::names as function_names;
 pub use call::earlier_value_help;
 pub use constant::Constant;
 pub(super) use fold::is_within;
@@ -28,6 +29,7 @@ pub(super) use frame::{Local, Reassignment};
 
 use super::connector::KnownConnectors;
 use super::declared::{Declarations, FnType};
+use super::name_log::NameMeaning;
 use super::problems::Problems;
 use super::scope::{Resolution, Scope, TypedExpr};
 use super::types;
@@ -233,7 +235,10 @@ impl<'a> Expressions<'a> {
     /// An expression whose left side is `left`.
     fn link(&mut self, expr: &AstExpr, left: Resolution, scope: &mut dyn Scope) -> Resolution {
         let typed = match &expr.kind {
-            ExprKind::Member(receiver, name) => return self.member(left, receiver, name, scope),
+            ExprKind::Member(receiver, name) => {
+                let found = self.member(left, receiver, name, scope);
+                return self.log_name(name.span, NameMeaning::Member(receiver.span), found);
+            }
             ExprKind::Index(receiver, bracket, index) => {
                 return self.index((left, receiver), *bracket, index, scope);
             }

@@ -3,9 +3,11 @@
 
 use super::{Expressions, Global};
 use crate::ast::Ident;
+use crate::check::name_log::{NameMeaning, PLACEHOLDER};
 use crate::check::scope::{Resolution, Scope, TypedExpr};
 use crate::diagnostic::Diagnostic;
 use crate::plan::Expr;
+use crate::span::Span;
 use crate::value::Type;
 use std::sync::Arc;
 
@@ -15,35 +17,48 @@ const LISTED_NAMES: usize = 8;
 impl Expressions<'_> {
     /// What a bare name stands for.
     pub(super) fn name(&mut self, name: &Ident, scope: &mut dyn Scope) -> Resolution {
+        if *name.name == *PLACEHOLDER && self.problems.names.is_some() {
+            return Resolution::Value(self.unknown_name(name, scope));
+        }
+        let (kind, found) = self.find_name(name, scope);
+        self.log_name(name.span, kind, found)
+    }
+
+    /// Records a resolved name for an editor.
+    pub(in crate::check) fn log_name(&mut self, span: Span, kind: NameMeaning, found: Resolution) -> Resolution {
+        self.problems.names.iter_mut().for_each(|names| names.add(span, kind, &found));
+        found
+    }
+
+    fn find_name(&mut self, name: &Ident, scope: &mut dyn Scope) -> (NameMeaning, Resolution) {
         if let Some(local) = self.frame.find(&name.name) {
-            if local.lambda.is_some() {
-                return Resolution::Value(self.function_as_value(name));
-            }
-            return Resolution::Value(TypedExpr { expr: Expr::Local(local.slot), ty: local.ty.clone() });
+            let (kind, is_lambda) = (NameMeaning::Local(local.span), local.lambda.is_some());
+            let value = TypedExpr { expr: Expr::Local(local.slot), ty: local.ty.clone() };
+            return (kind, Resolution::Value(if is_lambda { self.function_as_value(name) } else { value }));
         }
         match scope.name(name, self) {
             Resolution::Unknown => {}
-            found => return found,
+            found => return (NameMeaning::Field, found),
         }
-        match self.globals.get(&name.name) {
-            Some(Global::Value(value, ty)) => {
-                return Resolution::Value(TypedExpr { expr: Expr::Const(value.clone()), ty: ty.clone() });
-            }
-            Some(Global::Lambda(..)) => return Resolution::Value(self.function_as_value(name)),
-            Some(Global::Refused) => return Resolution::Value(self.refused()),
-            None => {}
+        let global = match self.globals.get(&name.name) {
+            Some(Global::Value(value, ty)) => Some(TypedExpr { expr: Expr::Const(value.clone()), ty: ty.clone() }),
+            Some(Global::Lambda(..)) => Some(self.function_as_value(name)),
+            Some(Global::Refused) => Some(self.refused()),
+            None => None,
+        };
+        if let Some(global) = global {
+            return (NameMeaning::Global, Resolution::Value(global));
         }
         match scope.open_field(name, self) {
             Resolution::Unknown => {}
-            found => return found,
+            found => return (NameMeaning::Field, found),
         }
         if self.declared.function(&name.name).is_some() {
-            return Resolution::Value(self.function_as_value(name));
+            return (NameMeaning::Global, Resolution::Value(self.function_as_value(name)));
         }
-        if let Some(slot) = self.frame.record_fields.get(&name.name) {
-            return Resolution::Value(TypedExpr { expr: Expr::Local(*slot), ty: Type::Any });
-        }
-        Resolution::Value(self.unknown_name(name, scope))
+        let of_record = self.frame.record_fields.get(&name.name).map(|slot| Expr::Local(*slot));
+        let value = of_record.map_or_else(|| self.unknown_name(name, scope), |expr| TypedExpr { expr, ty: Type::Any });
+        (NameMeaning::Field, Resolution::Value(value))
     }
 
     /// E0306

@@ -528,6 +528,16 @@ pub(super) fn is_vague(ops: &[AstOp]) -> bool {
     ops.iter().any(|op| matches!(op, AstOp::Call(name, _) if !is_known(&name.name)))
 }
 
+pub fn is_sequence_operator(name: &str) -> bool {
+    OF_SEQUENCES.contains(&name)
+}
+
+/// Returns the names that can follow a dot in a stream, table or view.
+pub fn operator_names() -> impl Iterator<Item = &'static str> {
+    let of_tables = OF_TABLES.iter().map(|(name, _)| *name);
+    OPERATORS.into_iter().chain(OF_SEQUENCES).chain(StepClause::WORDS).chain(of_tables)
+}
+
 /// Is it an operator of this language?
 fn is_known(name: &str) -> bool {
     OPERATORS.contains(&name) || OF_SEQUENCES.contains(&name)

@@ -4,7 +4,6 @@ use super::chain::Chain;
 use super::from::argument;
 use super::time_notation::member_path;
 use crate::ast::{Arg, ExprKind, Ident};
-use crate::check::suggestion::did_you_mean;
 use crate::diagnostic::Diagnostic;
 use crate::plan::{AT_LEAST_ONCE, DELIVERY, EXACTLY_ONCE, Op, emit_before};
 use crate::value::Value;
@@ -115,7 +114,8 @@ impl Chain<'_, '_> {
         if !known.contains(&&*name.name) {
             let problem = Diagnostic::new("E0304", name.span, format!("{} has no parameter {}", word.name, name.name));
             let all = || format!("its parameters are {}", known.join(", "));
-            self.expressions.report(problem.help(did_you_mean(&name.name, known.iter().copied()).unwrap_or_else(all)));
+            let near = self.expressions.did_you_mean(&name.name, || known.to_vec());
+            self.expressions.report(problem.help(near.unwrap_or_else(all)));
             return None;
         }
         if argument(before, &name.name).is_some() {

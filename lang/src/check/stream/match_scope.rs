@@ -10,7 +10,6 @@ use super::match_shape::{MatchKind, MatchPart, MatchShape};
 use crate::ast::{Arg, AstExpr, ExprKind, Ident};
 use crate::check::expression::Expressions;
 use crate::check::scope::{Object, Resolution, Scope, TypedExpr};
-use crate::check::suggestion::did_you_mean;
 use crate::check::types;
 use crate::diagnostic::Diagnostic;
 use crate::plan::{Builtin, Capture, Expr, NodeId};
@@ -142,7 +141,7 @@ impl<'s> MatchScope<'s> {
         let of = self.name_of(object(part, PartForm::Itself));
         let part = self.part(part);
         let problem = Diagnostic::new("E0206", name.span, format!("{of} has no field {}", name.name));
-        let help = did_you_mean(&name.name, part.shape.fields.keys().map(|name| &**name));
+        let help = expressions.did_you_mean(&name.name, || part.shape.fields.keys().collect());
         expressions.report(problem.help(help.unwrap_or_else(|| "declare it in the event".into())));
         Resolution::Refused
     }

@@ -8,7 +8,7 @@
 
 mod aggregate;
 mod aggregate_call;
-mod chain;
+pub(super) mod chain;
 mod changes;
 mod composite;
 mod computed_time;

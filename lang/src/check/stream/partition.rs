@@ -6,7 +6,6 @@ use super::mentions;
 use super::record::{RecordScope, StreamRecord};
 use super::sequence::{DraftSequence, SequenceInput};
 use crate::ast::{Arg, AstExpr, AstOp, ExprKind, Ident, PatternDecl, StreamDecl};
-use crate::check::suggestion::did_you_mean;
 use crate::check::types;
 use crate::diagnostic::Diagnostic;
 use crate::plan::{ENRICH_FIELDS, Expr, SequenceKey};
@@ -150,7 +149,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     fn lacks_key(&mut self, key: &Ident, input: &SequenceInput) {
         let of = input.names.first().cloned().unwrap_or_default();
         let problem = Diagnostic::new("E0206", key.span, format!("{of} has no field {}", key.name));
-        let help = did_you_mean(&key.name, input.shape.fields.keys().map(|name| &**name));
+        let help = self.expressions.did_you_mean(&key.name, || input.shape.fields.keys().collect());
         self.expressions.report(problem.help(help.unwrap_or_else(|| "declare it in the event".into())));
     }
 

@@ -8,8 +8,8 @@ use super::match_shape::{MatchKind, MatchShape, REVISION};
 use super::shape::RecordShape;
 use crate::ast::{Arg, AstExpr, ExprKind, Ident};
 use crate::check::expression::Expressions;
+use crate::check::name_log::PLACEHOLDER;
 use crate::check::scope::{Object, Resolution, Scope, TypedExpr};
-use crate::check::suggestion::did_you_mean;
 use crate::check::types;
 use crate::diagnostic::Diagnostic;
 use crate::plan::{Expr, MessageProperty, NodeId};
@@ -311,6 +311,10 @@ impl Scope for RecordScope<'_> {
 
     fn member(&mut self, object: Object, name: &Ident, expressions: &mut Expressions) -> Resolution {
         if let Some(number) = added(object) {
+            if let Some(shape) = self.graph.added_field(number).members.as_ref().filter(|_| *name.name == *PLACEHOLDER)
+            {
+                expressions.did_you_mean(&name.name, || shape.fields.keys().collect());
+            }
             return self
                 .graph
                 .added_member(self.record.node, number, &name.name)
@@ -326,10 +330,8 @@ impl Scope for RecordScope<'_> {
         let of = &self.record.names[object.0 as usize];
         let known: Vec<Arc<str>> = self.record.shape.fields.keys().cloned().collect();
         let problem = Diagnostic::new("E0206", name.span, format!("{of} has no field {}", name.name));
-        expressions.report(match did_you_mean(&name.name, known.iter().map(|name| &**name)) {
-            Some(help) => problem.help(help),
-            None => problem.help("declare it in the event"),
-        });
+        let help = expressions.did_you_mean(&name.name, || known);
+        expressions.report(problem.help(help.unwrap_or_else(|| "declare it in the event".into())));
         Resolution::Refused
     }
 

@@ -74,6 +74,25 @@ pub struct StepCandidate {
 }
 
 impl StepGraph {
+    /// Returns for each state how many elements of its alternative a run has at least passed when it gets there.
+    pub fn progress(&self) -> Vec<usize> {
+        let mut progress = vec![usize::MAX; self.states.len()];
+        let mut open: VecDeque<(u32, usize)> = self.starts.iter().map(|start| (*start, 0)).collect();
+        while let Some((state, passed)) = open.pop_front() {
+            if progress[state as usize] <= passed {
+                continue;
+            }
+            progress[state as usize] = passed;
+            let state = &self.states[state as usize];
+            for candidate in &state.candidates {
+                open.extend(candidate.next.map(|next| (next, passed.max(candidate.element + 1))));
+                open.extend(candidate.unfinished.map(|next| (next, passed)));
+            }
+            open.extend(state.switches.iter().map(|(_, next)| *next).chain(state.on_skip).map(|next| (next, passed)));
+        }
+        progress
+    }
+
     /// Returns `None` if the graph would be too large.
     pub fn of(sequence: &Sequence) -> Option<StepGraph> {
         let alternatives: Vec<_> = (0..sequence.alternatives.len()).map(|of| StepTokens::new(sequence, of)).collect();

@@ -1,12 +1,14 @@
 //! One pipeline. Its pages have one head, and a tab each; the first has its graph, records, results and last hour.
 
 mod graph;
+mod graph_boxes;
 pub mod letters;
 mod operators;
 mod partitions;
 pub mod program;
 pub mod resend;
 mod tap;
+pub mod why;
 mod workers;
 
 use super::{connectors, pipelines, tables};
@@ -73,8 +75,12 @@ impl PipelineVisit {
     /// Links to its pages; the one at `current` is shown.
     fn tabs(&self, current: fn(Uuid) -> String) -> Markup {
         let id = self.id();
-        let tabs =
-            [(urls::pipeline(id), "Live"), (urls::dead_letters(id), "Dead letters"), (urls::program(id), "Program")];
+        let tabs = [
+            (urls::pipeline(id), "Live"),
+            (urls::why(id), "Why"),
+            (urls::dead_letters(id), "Dead letters"),
+            (urls::program(id), "Program"),
+        ];
         html! {
             nav.tabs aria-label="Pipeline" {
                 @for (url, name) in tabs { a href=(url) aria-current=[(url == current(id)).then_some("page")] { (name) } }
@@ -140,10 +146,11 @@ fn checkpoint(detail: &PipelineDetail) -> Markup {
 
 pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, PageError> {
     let (asked, of): (TapRequest, _) = (visit.query()?, PipelineVisit::of(visit, &id).await?);
-    let [charts, timeline] = last_hour::regions(&of.visit.rest, Some(of.id()));
+    let view: graph::GraphView = of.visit.query()?;
+    let [charts, timeline] = last_hour::regions(&of.visit, Some(of.id()));
     let regions = [
         of.head(),
-        graph::region(&of, asked.operator),
+        graph::region(&of, view.clone()),
         tap::region(&of, &asked),
         Region::polled("results", SLOW, &of, results),
         Region::polled("ends", SLOW, &of, ends),
@@ -153,18 +160,14 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
     let layout = |[head, graph, records, results, ends, charts, timeline]: [Markup; 7]| {
         html! {
             (head) (of.tabs(urls::pipeline))
-            div.columns {
-                section.card aria-labelledby="operators" {
-                    h2 #operators { "Graph" }
-                    p.lead { "The operators of the compiled program. Events flow from top to bottom. Select an operator to see its output." }
-                    (graph)
-                }
-                div {
-                    (tap::section(&of, &asked, records))
-                    section.card aria-labelledby="latest" { h2 #latest { "Latest results" } (results) }
-                    (last_hour::section(charts, timeline))
-                }
+            section.card aria-labelledby="operators" {
+                div.title { h2 #operators { "Graph" } (view.controls(&of.visit.url)) }
+                p.lead { "One box per stream. Select a stream to see its operators, and an operator to see its output." }
+                (graph)
             }
+            (tap::section(&of, &asked, records))
+            section.card aria-labelledby="latest" { h2 #latest { "Latest results" } (results) }
+            (last_hour::section(&of.visit, charts, timeline))
             (ends)
         }
     };
@@ -179,7 +182,7 @@ async fn results(of: PipelineVisit) -> RegionContent {
         @if streams.is_empty() { (parts::empty("No results: the pipeline is not running, or no stream has an `.emit` or a `.to`.")) }
         @for stream in streams.iter().take(STREAMS) {
             h3 { (stream.stream) }
-            @let newest: Vec<ShownRecord> = stream.results.iter().rev().map(|line| ShownRecord::of(line)).collect();
+            @let newest: Vec<ShownRecord> = (0..stream.results.len()).rev().map(|index| why::linked(&of, stream, index)).collect();
             @if newest.is_empty() { (parts::empty("No results since the pipeline started on its current worker.")) } @else {
                 (records::table(&format!("Results of {}", stream.stream), &newest))
             }

@@ -41,7 +41,7 @@ pub fn section(of: &PipelineVisit, asked: &TapRequest, records: Markup) -> Marku
     html! {
         @if let Some(operator) = asked.operator {
             section #passing.card aria-labelledby="passing-title" {
-                div.title { h2 #passing-title { "Live records" } a href=(url) { "Close" } }
+                div.title { h2 #passing-title { "Live records" } a href=(urls::with_parameter(&of.visit.url, "operator", None)) { "Close" } }
                 form.search action={ (url) "#passing" } {
                     input type="hidden" name="operator" value=(operator);
                     label for="where" { "Condition" }

@@ -1,0 +1,47 @@
+//! What the checker has resolved each name to, for editors.
+
+use super::scope::Resolution;
+use crate::span::Span;
+use crate::value::Type;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+/// Stands at the cursor. The checker then lists the names that it would accept there.
+pub const PLACEHOLDER: &str = "__cursor__";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NameMeaning {
+    /// A parameter or variable, with its declaration.
+    Local(Span),
+    Global,
+    /// An alias or a source.
+    Object,
+    Field,
+    /// A field of this receiver.
+    Member(Span),
+}
+
+#[derive(Clone, Debug)]
+pub struct NameUse {
+    pub span: Span,
+    pub kind: NameMeaning,
+    pub ty: Option<Type>,
+}
+
+#[derive(Debug, Default)]
+pub struct NameLog {
+    pub uses: Vec<NameUse>,
+    /// What could stand in place of [`PLACEHOLDER`].
+    pub expected: RefCell<BTreeSet<String>>,
+}
+
+impl NameLog {
+    pub(super) fn add(&mut self, span: Span, kind: NameMeaning, found: &Resolution) {
+        let (kind, ty) = match found {
+            Resolution::Value(value) => (kind, Some(value.ty.clone())),
+            Resolution::Object(_) if kind == NameMeaning::Field => (NameMeaning::Object, None),
+            Resolution::Object(_) | Resolution::Refused | Resolution::Unknown => return,
+        };
+        self.uses.push(NameUse { span, kind, ty });
+    }
+}

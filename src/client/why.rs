@@ -1,0 +1,38 @@
+//! `rarog why` for a running pipeline.
+
+use super::call::ClusterClient;
+use super::names;
+use crate::args::Cluster;
+use crate::failure::Failure;
+use rarog_control::api::types::{Explanation, WhyQuery};
+
+/// Asks every replica. The events of a key, or a result, can be in any of them.
+pub fn explain_pipeline(cluster: &Cluster, name: &str, query: &WhyQuery) -> Result<Explanation, Failure> {
+    let (client, query_text) =
+        (ClusterClient::of(cluster)?, serde_urlencoded::to_string(query).expect("it has only texts and numbers"));
+    let (mut answers, mut failures) = (Vec::new(), Vec::new());
+    for place in names::places(&client, name)? {
+        match client.get::<Explanation>(&format!("{}/why?{query_text}", place.path)) {
+            Ok(answer) if query.result.is_some() => return Ok(answer),
+            Ok(answer) => answers.push(answer),
+            Err(failure) => failures.push((place.pipeline, failure)),
+        }
+    }
+    if answers.iter().any(|answer| !answer.events.is_empty()) {
+        answers.retain(|answer| !answer.events.is_empty());
+    }
+    let merged = answers.into_iter().reduce(|mut all, answer| {
+        all.events.extend(answer.events);
+        all.omitted += answer.omitted;
+        answer.notes.into_iter().for_each(|note| all.notes.extend((!all.notes.contains(&note)).then_some(note)));
+        all
+    });
+    let mut failures = failures.into_iter();
+    let Some(mut merged) = merged else {
+        return Err(failures
+            .next()
+            .map_or_else(|| Failure::failed(format!("{name} has no replica")), |(_, failure)| failure));
+    };
+    merged.notes.extend(failures.map(|(replica, failure)| format!("{replica}: {}", failure.message)));
+    Ok(merged)
+}

@@ -1,0 +1,281 @@
+//! Follows the events of a key through the plan.
+
+use super::question::Question;
+use super::reader::{TraceReader, is_same_key, key_text, loose, time_text, value_text};
+use rarog_control::api::types::{EventStory, Explanation, StepOutcome, StoryStep, TracedRecord};
+use rarog_dataflow::batch::phase;
+use rarog_dataflow::rt::DeadRecord;
+use rarog_dataflow::trace::RowId;
+use rarog_lang::check::suggestion::nearest;
+use rarog_lang::describe::duration;
+use rarog_lang::eval::interpreter::RecordAccess;
+use rarog_lang::eval::text::to_text;
+use rarog_lang::plan::{Join, NodeId, Op};
+use rarog_lang::value::Value;
+use std::collections::{BTreeSet, HashSet};
+
+/// The results of one operator that are followed for one record.
+const BRANCHES: usize = 3;
+const STEPS_PER_EVENT: usize = 40;
+/// Values and fields that are remembered for hints.
+const SAMPLES: usize = 1000;
+const LISTED: usize = 8;
+
+/// What the input has instead of the wanted key.
+#[derive(Default)]
+struct KeySamples {
+    fields: BTreeSet<String>,
+    values: BTreeSet<String>,
+    similar: BTreeSet<String>,
+}
+
+impl TraceReader<'_> {
+    pub fn stories(&self, question: &Question, (field, wanted): (&str, &str)) -> Explanation {
+        let relevant = self.upstream_of(question.stream);
+        let inputs = relevant.iter().copied().filter(|node| matches!(self.node(*node).op, Op::Input(_)));
+        let mut samples = KeySamples::default();
+        let mut events: Vec<RowId> = inputs.flat_map(|node| self.all(node)).collect();
+        events
+            .retain(|id| question.times.contains(&self.time(*id)) && self.has_key(*id, (field, wanted), &mut samples));
+        events.sort_by_key(|id| self.place(*id));
+        // In a live pipeline, the latest events are of interest.
+        let omitted = events.len().saturating_sub(question.limit);
+        let shown = if self.is_live { &events[omitted..] } else { &events[..events.len() - omitted] };
+        let story = |id: &RowId| EventStory { event: self.shown(*id), steps: self.story(*id, &relevant) };
+        let is_undecoded = |dead: &&DeadRecord| dead.stream.is_none() && mentions(&dead.raw, wanted);
+        let dead = self.found.dead.iter().filter(is_undecoded).take(question.limit).map(undecoded);
+        let events: Vec<EventStory> = shown.iter().map(story).chain(dead).collect();
+        let notes = self.hints((field, wanted), &samples, shown.is_empty());
+        Explanation { origins: Vec::new(), events, omitted, notes }
+    }
+
+    /// Returns the nodes of a stream and of those that it reads; without a stream, all nodes.
+    fn upstream_of(&self, stream: Option<u32>) -> BTreeSet<NodeId> {
+        let mut nodes = BTreeSet::new();
+        for (id, node) in self.plan.nodes.iter().enumerate().rev().map(|(id, node)| (id as NodeId, node)) {
+            if stream.is_none_or(|stream| node.stream == stream && !matches!(node.op, Op::Input(_)))
+                || nodes.contains(&id)
+            {
+                nodes.extend(node.inputs.iter().copied().chain([id]));
+            }
+        }
+        nodes
+    }
+
+    fn has_key(&self, id: RowId, (field, wanted): (&str, &str), samples: &mut KeySamples) -> bool {
+        let fields = self.fields(id);
+        let nested = || {
+            field.split('.').try_fold(Value::Map(fields.clone()), |value, name| match value {
+                Value::Map(map) => map.get(name).cloned(),
+                _ => None,
+            })
+        };
+        let Some(value) = fields.get(field).cloned().or_else(nested) else {
+            samples
+                .fields
+                .extend(fields.keys().take(SAMPLES - samples.fields.len().min(SAMPLES)).map(ToString::to_string));
+            return false;
+        };
+        let text = to_text(&value);
+        let number = wanted.parse().ok().map(Value::Float).filter(|_| matches!(value, Value::Float(_)));
+        if text == wanted || value_text(&value) == wanted || number.as_ref() == Some(&value) {
+            return true;
+        }
+        if loose(std::slice::from_ref(&value)) == loose(&[Value::Str(wanted.into())]) {
+            samples.similar.extend((samples.similar.len() < LISTED).then(|| value_text(&value)));
+        }
+        samples.values.extend((samples.values.len() < SAMPLES).then_some(text));
+        false
+    }
+
+    fn hints(&self, (field, wanted): (&str, &str), samples: &KeySamples, found_none: bool) -> Vec<String> {
+        let listed = |name: &str, known: &BTreeSet<String>| match nearest(name, known.iter().map(String::as_str)) {
+            Some(meant) => format!("did you mean {meant}?"),
+            None => {
+                let more = if known.len() > LISTED { ", …" } else { "" };
+                format!("there are {}{more}", known.iter().take(LISTED).cloned().collect::<Vec<_>>().join(", "))
+            }
+        };
+        let similar = samples.similar.iter().cloned().collect::<Vec<_>>().join(", ");
+        let hint = match () {
+            () if !similar.is_empty() => format!("other events have {field} {similar}, which is not equal to {wanted}"),
+            () if !found_none => return Vec::new(),
+            () if !samples.values.is_empty() => {
+                format!("no event has {field}={wanted}; {}", listed(wanted, &samples.values))
+            }
+            () if samples.fields.is_empty() => "no event has reached the program in this time".into(),
+            () if self.is_live => {
+                format!("no event has a field {field} that the program reads; {}", listed(field, &samples.fields))
+            }
+            () => format!("no event has a field {field}; {}", listed(field, &samples.fields)),
+        };
+        vec![hint]
+    }
+
+    fn story(&self, event: RowId, relevant: &BTreeSet<NodeId>) -> Vec<StoryStep> {
+        let readers = |id: RowId| {
+            let nodes = relevant.range(id.node..).rev().filter(move |node| self.reads(**node, id.node));
+            nodes.map(move |node| (*node, id))
+        };
+        let (mut steps, mut open, mut seen) = (Vec::new(), readers(event).collect::<Vec<_>>(), HashSet::new());
+        while let Some((node, id)) = open.pop().filter(|_| steps.len() < STEPS_PER_EVENT) {
+            let (new, results) = self.enter(node, id, relevant);
+            new.into_iter().for_each(|step| steps.extend((!steps.contains(&step)).then_some(step)));
+            open.extend(
+                results.into_iter().take(BRANCHES).rev().filter(|result| seen.insert(*result)).flat_map(readers),
+            );
+        }
+        let index = self.place(event).1 >> phase::BITS;
+        let is_own = |dead: &&DeadRecord| {
+            (dead.chunk, dead.index) == (event.chunk, index) && dead.stream.is_some() && dead.reason != "late"
+        };
+        steps.extend(self.found.dead.iter().filter(is_own).map(dead_letter));
+        steps
+    }
+
+    /// Returns whether `node` gets the rows of `input` as records.
+    fn reads(&self, node: NodeId, input: NodeId) -> bool {
+        let node = self.node(node);
+        !matches!(node.op, Op::Late { .. } | Op::View(_) | Op::Changes(_)) && node.record_inputs().contains(&input)
+    }
+
+    /// Returns what a node has done with a row, and the rows that have come of it.
+    fn enter(&self, node: NodeId, id: RowId, relevant: &BTreeSet<NodeId>) -> (Vec<StoryStep>, Vec<RowId>) {
+        let (op, one) = (&self.node(node).op, |outcome, detail: String| vec![self.step(node, outcome, detail)]);
+        let downstream = |is_kind: fn(&Op) -> bool| {
+            relevant
+                .range(node..)
+                .copied()
+                .filter(move |reader| is_kind(&self.node(*reader).op) && self.node(*reader).inputs == [node])
+        };
+        if self.is_late(node, id) {
+            let rows = downstream(|op| matches!(op, Op::Late { .. })).flat_map(|reader| self.children(reader, id));
+            return (one(StepOutcome::Late, self.lateness(id)), rows.collect());
+        }
+        match op {
+            Op::Sequence(sequence) => (self.sequence_steps(node, sequence, id), self.results_with(node, id)),
+            Op::Join(join) => self.enter_join(node, join, id),
+            Op::Table(table) => {
+                let changes = downstream(|op| matches!(op, Op::Changes(of) if of.every.is_none()));
+                (vec![self.stored(node, table, id)], changes.flat_map(|reader| self.caused_with(id, reader)).collect())
+            }
+            Op::AggregateReleased { .. } => (Vec::new(), self.windows_with(node, id, 1)),
+            Op::Window { .. } => {
+                let results = self.windows_with(node, id, BRANCHES);
+                let detail = |first: &RowId| {
+                    let (bounds, more) = (self.bounds(*first), if results.len() > 1 { " and later ones" } else { "" });
+                    format!("is in the window from {} to {}{more}", time_text(bounds.start), time_text(bounds.end))
+                };
+                let waiting = || one(StepOutcome::Waiting, "is in a window that has not fired".into());
+                (results.first().map_or_else(waiting, |first| one(StepOutcome::Taken, detail(first))), results)
+            }
+            _ => match self.children(node, id) {
+                rows if rows.is_empty() => (self.dropped(node, id).into_iter().collect(), rows),
+                rows if op.is_sink() => (self.output(rows[0]).into_iter().collect(), rows),
+                rows => (Vec::new(), rows),
+            },
+        }
+    }
+
+    fn output(&self, id: RowId) -> Option<StoryStep> {
+        let detail = match (&self.node(id.node).op, self.found.numbers.get(&id).filter(|_| !self.is_live)) {
+            (_, Some(number)) => format!("gives result {number}: {}", self.shown(id)),
+            (Op::Alert { .. }, None) => "raises the alert".into(),
+            (Op::Send { connector, output: false, .. }, None) => {
+                format!("is sent to {}", self.plan.connectors[*connector as usize].name)
+            }
+            (_, None) => format!("gives {}", self.shown(id)),
+        };
+        Some(self.step(id.node, StepOutcome::Output, detail))
+    }
+
+    fn lateness(&self, id: RowId) -> String {
+        let (chunk, index) = (&self.trace.chunks[&id.chunk], (self.place(id).1 >> phase::BITS) as usize);
+        let clock = chunk.chunk.clocks.get(index).map_or(chunk.clock_before, |clock| chunk.clock_before.max(*clock));
+        match clock.saturating_sub(self.time(id)) {
+            ..=0 => "is late: the watermark had passed its time; .watermark(out_of_order: d) waits longer".into(),
+            behind => {
+                let (reached, behind) = (time_text(clock), duration(behind));
+                format!(
+                    "is late: the input had already reached {reached}, {behind} later; .watermark(out_of_order: {behind}) would wait for it"
+                )
+            }
+        }
+    }
+
+    fn enter_join(&self, node: NodeId, join: &Join, id: RowId) -> (Vec<StoryStep>, Vec<RowId>) {
+        let results = self.results_with(node, id);
+        let partners = results.iter().flat_map(|result| self.parts(*result)).filter(|(_, part)| *part != Some(id));
+        let partners: Vec<String> = partners.take(BRANCHES + 1).map(|(_, part)| self.label(*part)).collect();
+        if partners.is_empty() {
+            let ports = (0..).zip(&self.node(node).inputs).filter(|(_, input)| **input == id.node);
+            return (ports.map(|(port, _)| self.missing_partner(node, join, port, id)).collect(), results);
+        }
+        let more = if partners.len() > BRANCHES { " and more" } else { "" };
+        let detail = format!("is joined with {}{more}", partners[..partners.len().min(BRANCHES)].join(", "));
+        (vec![self.step(node, StepOutcome::Taken, detail)], results)
+    }
+
+    /// Explains why an operator has not passed a row on.
+    fn dropped(&self, node: NodeId, id: RowId) -> Option<StoryStep> {
+        let of = self.node(node);
+        let (outcome, detail) = match &of.op {
+            Op::Filter(_) if self.plan.leaves_out_table_records(of) || self.plan.kept_subscriptions(of).is_some() => {
+                return None;
+            }
+            Op::Filter(condition) => (StepOutcome::Condition, self.failure(condition, id)?),
+            Op::Merge(branches) => {
+                let own = branches.iter().filter(|branch| of.inputs[branch.input as usize] == id.node);
+                (
+                    StepOutcome::Condition,
+                    own.filter_map(|branch| self.failure(branch.condition.as_ref()?, id))
+                        .collect::<Vec<_>>()
+                        .join("; "),
+                )
+            }
+            Op::ReleasedFilter(_) => (StepOutcome::Condition, "the condition over its window is not true".into()),
+            Op::Distinct { by, .. } if by.is_empty() => {
+                (StepOutcome::Dropped, "is a duplicate of an earlier record".into())
+            }
+            Op::Distinct { by, .. } => {
+                let key = self.values(by, id);
+                let similar = self.with_similar_key(node, by, &key);
+                let first = similar.iter().rfind(|row| row.place <= self.place(id) && is_same_key(&row.key, &key));
+                (
+                    StepOutcome::Dropped,
+                    format!("is a duplicate: {} had {} too", self.label(first.map(|row| row.id)), key_text(&key)),
+                )
+            }
+            Op::Limit(limit) => (StepOutcome::Dropped, format!("comes after the first {limit}")),
+            Op::Lookup(_) => return self.missing_row(node, id),
+            Op::Enrich(_) => (StepOutcome::DeadLetter, "got no response, and there is no fallback:".into()),
+            Op::Process { .. } => {
+                (StepOutcome::Dropped, format!("the function emits nothing for this {}", self.record(id).event_type()))
+            }
+            _ => (StepOutcome::Waiting, "waits for the watermark".into()),
+        };
+        Some(self.step(node, outcome, detail))
+    }
+}
+
+/// Returns whether a text contains a value as a whole word.
+fn mentions(raw: &[u8], value: &str) -> bool {
+    let text = String::from_utf8_lossy(raw);
+    let is_border = |letter: Option<char>| letter.is_none_or(|letter| !letter.is_alphanumeric());
+    text.match_indices(value)
+        .any(|(at, _)| is_border(text[..at].chars().next_back()) && is_border(text[at + value.len()..].chars().next()))
+}
+
+fn dead_letter(dead: &DeadRecord) -> StoryStep {
+    StoryStep {
+        operator: None,
+        outcome: StepOutcome::DeadLetter,
+        detail: format!("is a dead letter ({}): {}", dead.reason, dead.detail),
+    }
+}
+
+fn undecoded(dead: &DeadRecord) -> EventStory {
+    let data = [("raw".into(), String::from_utf8_lossy(&dead.raw).trim_end().into())].into();
+    let event = TracedRecord { number: None, event_type: "undecoded".into(), timestamp: None, data };
+    EventStory { event, steps: vec![dead_letter(dead)] }
+}

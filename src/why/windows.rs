@@ -1,0 +1,186 @@
+//! Which records are in which window, derived from the keys and bounds of the results.
+
+use super::reader::{KeyedRow, TraceReader, is_same_key};
+use rarog_dataflow::batch::Released;
+use rarog_dataflow::trace::RowId;
+use rarog_lang::eval::interpreter::RecordAccess;
+use rarog_lang::eval::order::same_key;
+use rarog_lang::plan::{Expr, Key, NodeId, Op, Window, result_producers};
+use rarog_lang::value::Value;
+use std::collections::HashMap;
+
+/// A window firing of one key: its chunk and position, and its bounds.
+type Firing = ((u64, u64), i64, i64);
+
+/// The records of the sessions or state windows of a key.
+pub type Segments = HashMap<Firing, Vec<RowId>>;
+
+impl TraceReader<'_> {
+    /// Returns the key of a stateful operator over its input and over its output.
+    fn keys(&self, node: NodeId) -> (Vec<Expr>, Vec<Expr>) {
+        let (key, aggregate): (&[Key], _) = match &self.node(node).op {
+            Op::Window { key, aggregate, .. } => (key, aggregate.as_ref()),
+            Op::AggregateReleased { key, aggregate } | Op::AggregateRunning { key, aggregate } => {
+                (key, Some(aggregate))
+            }
+            Op::Remember(remember) => (&remember.key, None),
+            _ => (&[], None),
+        };
+        let inputs: Vec<Expr> = key.iter().map(|key| key.value.clone()).collect();
+        let Some(aggregate) = aggregate else { return (inputs.clone(), inputs) };
+        let column = |item: Expr| Some(Expr::Column(aggregate.items.iter().position(|known| *known == item)? as u32));
+        (0..).zip(inputs).filter_map(|(index, input)| Some((input, column(Expr::Key(index))?))).unzip()
+    }
+
+    fn of_key(&self, node: NodeId, exprs: &[Expr], key: &[Value]) -> Vec<KeyedRow> {
+        self.with_similar_key(node, exprs, key).iter().filter(|row| is_same_key(&row.key, key)).cloned().collect()
+    }
+
+    /// Returns the input rows of a node that have the key of one of them, and precede it.
+    pub fn earlier_of_key(&self, node: NodeId, id: RowId) -> Vec<RowId> {
+        let exprs = self.keys(node).0;
+        self.of_key(id.node, &exprs, &self.values(&exprs, id))
+            .iter()
+            .map(|row| row.id)
+            .filter(|row| *row < id)
+            .collect()
+    }
+
+    pub fn bounds(&self, id: RowId) -> Released {
+        self.rows(id).released.as_ref().map_or(Released::NONE, |released| released[id.row as usize])
+    }
+
+    fn firing(&self, id: RowId) -> Firing {
+        (self.place(id), self.bounds(id).start, self.bounds(id).end)
+    }
+
+    /// Returns the instant by which a time window places a row.
+    fn instant(&self, row: &KeyedRow, reads_results: bool) -> i64 {
+        row.time.saturating_sub((reads_results && self.bounds(row.id) != Released::NONE).into())
+    }
+
+    /// Returns the records of the window or group that has produced a row.
+    pub fn members(&self, result: RowId) -> Vec<RowId> {
+        let (node, (of_input, of_output)) = (self.node(result.node), self.keys(result.node));
+        let (key, firing @ (place, start, end)) = (self.values(&of_output, result), self.firing(result));
+        let similar = self.with_similar_key(node.inputs[0], &of_input, &key);
+        let before = similar[..similar.partition_point(|row| row.place <= place)].iter();
+        let before = before.filter(|row| is_same_key(&row.key, &key) && !self.is_late(result.node, row.id));
+        match &node.op {
+            Op::Window { window: Window::Time { .. } | Window::Calendar(_), aggregate, .. } => {
+                let reads_results = !result_producers(&self.plan.nodes, node.inputs[0]).is_empty();
+                let held = aggregate.as_ref().filter(|aggregate| aggregate.holds_values());
+                let carried =
+                    held.and_then(|_| before.clone().filter(|row| row.time < start).max_by_key(|row| row.time));
+                let within = before.filter(|row| (start..end).contains(&self.instant(row, reads_results)));
+                carried.into_iter().chain(within).map(|row| row.id).collect()
+            }
+            Op::Window { window: Window::Count { size, .. }, .. } => {
+                // Several results of one firing upstream share a position.
+                let last = before
+                    .rev()
+                    .skip_while(|row| row.place == place && row.time != self.time(result) && row.time != end);
+                let mut members: Vec<RowId> =
+                    last.take(usize::try_from(*size).unwrap_or(usize::MAX)).map(|row| row.id).collect();
+                members.reverse();
+                members
+            }
+            Op::Window { window, .. } => {
+                let segments = self
+                    .segments
+                    .get((result.node, format!("{key:?}")), || self.assign_segments(result.node, window, &key));
+                segments.get(&firing).cloned().unwrap_or_default()
+            }
+            _ => before
+                .rev()
+                .take_while(|row| row.place == place)
+                .filter(|row| self.firing(row.id) == firing)
+                .map(|row| row.id)
+                .collect::<Vec<_>>()
+                .into_iter()
+                .rev()
+                .collect(),
+        }
+    }
+
+    /// Each record is in one such window: the first that fires after it and covers it.
+    fn assign_segments(&self, node: NodeId, window: &Window, key: &[Value]) -> Segments {
+        let (of_input, of_output) = self.keys(node);
+        let mut arriving = self.of_key(self.node(node).inputs[0], &of_input, key).into_iter().peekable();
+        let (mut segments, mut waiting) = (Segments::new(), Vec::new());
+        for firing @ (place, start, end) in
+            self.of_key(node, &of_output, key).iter().map(|result| self.firing(result.id))
+        {
+            waiting.extend(
+                std::iter::from_fn(|| arriving.next_if(|row| row.place <= place))
+                    .filter(|row| !self.is_late(node, row.id)),
+            );
+            let members = |waiting: &mut Vec<KeyedRow>| match window {
+                Window::WhileSame { value, max } => {
+                    waiting.drain(..waiting.iter().take_while(|row| row.time < start).count());
+                    let first = waiting.first().map(|row| self.eval(value, row.id)).unwrap_or_default();
+                    let is_within = |row: &KeyedRow| max.is_none_or(|max| row.time < start.saturating_add(max));
+                    let same =
+                        waiting.iter().take_while(|row| is_within(row) && same_key(&self.eval(value, row.id), &first));
+                    waiting.drain(..same.count()).map(|row| row.id).collect()
+                }
+                _ => waiting.extract_if(.., |row| (start..end).contains(&row.time)).map(|row| row.id).collect(),
+            };
+            segments.entry(firing).or_insert_with(|| members(&mut waiting));
+        }
+        segments
+    }
+
+    /// Returns whether a row that a window has released is a copy of an input row.
+    fn is_copy(&self, released: RowId, input: RowId) -> bool {
+        let (copy, original) = (self.record(released), self.record(input));
+        let has_own_time = copy.time() != self.bounds(released).end;
+        (0..original.rows.columns.len() as u32).all(|column| copy.column(column) == original.column(column))
+            && (!has_own_time || copy.time() == original.time())
+            && (copy.rows.whole.is_none() || original.rows.whole.is_none() || copy.record() == original.record())
+    }
+
+    /// Returns the input row of which a window has released a copy.
+    pub fn released_original(&self, id: RowId) -> Option<RowId> {
+        let equal: Vec<RowId> = self.members(id).into_iter().filter(|member| self.is_copy(id, *member)).collect();
+        let firing =
+            self.caused_with(id, id.node).filter(|other| *other > id && self.firing(*other) == self.firing(id));
+        let later = if equal.len() > 1 { firing.filter(|other| self.is_copy(*other, equal[0])).count() } else { 0 };
+        equal.iter().rev().nth(later).or(equal.first()).copied()
+    }
+
+    /// Returns the results of a window or a released aggregate that contain an input row.
+    pub fn windows_with(&self, node: NodeId, id: RowId, limit: usize) -> Vec<RowId> {
+        let (op, (of_input, of_output)) = (&self.node(node).op, self.keys(node));
+        let key = self.values(&of_input, id);
+        let own = KeyedRow { id, time: self.time(id), place: self.place(id), key };
+        let similar = self.with_similar_key(node, &of_output, &own.key);
+        let later = similar[similar.partition_point(|result| result.place < own.place)..].iter();
+        let instant =
+            self.instant(&own, op.is_time_window() && !result_producers(&self.plan.nodes, id.node).is_empty());
+        let is_release = matches!(op, Op::Window { aggregate: None, .. });
+        let mut later =
+            later.filter(|result| is_same_key(&result.key, &own.key) && (!is_release || self.is_copy(result.id, id)));
+        let covers = |result: RowId| (self.bounds(result).start..self.bounds(result).end).contains(&instant);
+        let mut found: Vec<RowId> = match op {
+            _ if op.is_time_window() => {
+                later.map(|result| result.id).filter(|result| covers(*result)).take(limit).collect()
+            }
+            Op::Window { window: Window::Count { .. }, .. } => later
+                .map(|result| result.id)
+                .take_while(|result| self.members(*result).contains(&id))
+                .take(limit)
+                .collect(),
+            Op::Window { .. } => {
+                later.find(|result| self.members(result.id).contains(&id)).map(|result| result.id).into_iter().collect()
+            }
+            _ => later
+                .find(|result| self.firing(result.id) == self.firing(id))
+                .map(|result| result.id)
+                .into_iter()
+                .collect(),
+        };
+        found.dedup_by_key(|result| self.firing(*result));
+        found
+    }
+}

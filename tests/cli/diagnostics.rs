@@ -1,0 +1,71 @@
+//! The examples of `rarog explain CODE`.
+
+use crate::cli::scratch::Scratch;
+use crate::cli::{checkout, process, rarog, rarog_with};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+fn documented() -> BTreeSet<String> {
+    include_str!("../../docs/diagnostics.md")
+        .lines()
+        .filter_map(|line| line.strip_prefix("### "))
+        .map(String::from)
+        .collect()
+}
+
+fn codes_of(example: &str) -> Vec<String> {
+    let program: String =
+        example.lines().map(|line| format!("{}\n", line.strip_prefix("    ").unwrap_or(line))).collect();
+    let code =
+        |line: &str| serde_json::from_str::<Value>(line).expect("JSON")["code"].as_str().unwrap_or_default().into();
+    rarog_with(&["check", "--format", "json", "-"], &program).stdout.lines().map(code).collect()
+}
+
+#[test]
+fn each_wrong_example_has_its_diagnostic_and_each_corrected_one_has_none() {
+    let is_wrong = |code: &String| {
+        let text = rarog(&["explain", code]).exits(0).stdout;
+        let (wrong, corrected) = text
+            .split_once("Wrong:\n\n")
+            .and_then(|(_, rest)| rest.split_once("Corrected:\n\n"))
+            .expect("two examples");
+        // Examples leave out the outputs that are beside their point.
+        let is_left = |left: &String| left != "W0201" || code == "W0201";
+        !codes_of(wrong).contains(code) || codes_of(corrected).iter().any(is_left)
+    };
+    assert_eq!(documented().into_iter().filter(is_wrong).collect::<Vec<_>>(), [""; 0]);
+}
+
+fn add_codes(path: &Path, codes: &mut BTreeSet<String>) {
+    for entry in fs::read_dir(path).into_iter().flatten().flatten() {
+        add_codes(&entry.path(), codes);
+    }
+    let text = fs::read_to_string(path).unwrap_or_default();
+    let is_code = |word: &&str| {
+        word.len() == 5 && (word.starts_with("E0") || word.starts_with("W0")) && word[1..].parse::<u16>().is_ok()
+    };
+    codes.extend(text.split('"').filter(is_code).map(String::from));
+}
+
+#[test]
+fn every_code_is_documented() {
+    let mut codes = BTreeSet::new();
+    ["lang/src", "runtime/src", "control/src", "src"]
+        .iter()
+        .for_each(|folder| add_codes(&checkout().join(folder), &mut codes));
+    assert!(codes.len() > 100, "{codes:?}");
+    assert_eq!(codes.difference(&documented()).collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
+fn check_points_to_explain_and_a_file_wins_over_a_code() {
+    let checked = rarog_with(&["check", "-"], "event E:\n    a: int\nstream S = E .emit(b)\n").exits(1);
+    assert!(checked.stderr.ends_with("`rarog explain E0206` shows an example\n"), "{}", checked.stderr);
+    rarog(&["explain", "E9999"]).exits(2).says(&["no diagnostic E9999"]);
+    let scratch = Scratch::new("explain-code");
+    scratch.file("E0206", "stream FromFile = E .emit(b)\n");
+    let explained = process::rarog(Path::new(&scratch.path("")), &["explain".into(), "E0206".into()], Vec::new());
+    assert!(explained.expect("rarog ends").exits(0).stdout.contains("FromFile"));
+}

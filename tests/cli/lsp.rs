@@ -1,0 +1,81 @@
+//! `rarog lsp`, with Neovim as its client.
+
+use crate::cli::scratch::Scratch;
+use crate::cli::{checkout, rarog, rarog_with};
+use serde_json::{Value, json};
+use std::process::{Command, Stdio};
+
+const EVENTS: &str = "event Reading:\n    room: str\n    # At the ceiling.\n    celsius: float\n    ts: timestamp\n";
+const PROGRAM: &str = "import \"events.vpl\"
+stream Broken = Reading .select(room ==)
+stream Hot = Reading .where(room != \"😀\" and celsus > 1) .emit(room)
+stream Peak = Reading .window(1m, sliding: 10s) .aggregate(top: max(celsius)) .emit(top)
+";
+
+#[test]
+fn neovim_checks_completes_fixes_renames_and_formats() {
+    let scratch = Scratch::new("lsp ä");
+    let (program, _) = (scratch.file("main.vpl", PROGRAM), scratch.file("events.vpl", EVENTS));
+    scratch.file("client.lua", include_str!("lsp.lua"));
+    let mut neovim = Command::new("nvim");
+    neovim
+        .args(["--headless", "--clean", "-n", "-c", "luafile client.lua"])
+        .current_dir(scratch.path(""))
+        .stdin(Stdio::null());
+    let homes = ["XDG_CACHE_HOME", "XDG_STATE_HOME"].map(|name| (name, scratch.path("")));
+    let output = neovim.envs(homes).env("RAROG", env!("CARGO_BIN_EXE_rarog")).output().expect("./test installs neovim");
+    let seen: Value = serde_json::from_str(&scratch.read("seen.json")).expect("JSON");
+    assert_eq!(seen["failure"], Value::Null, "{output:?}");
+    let column = PROGRAM.lines().nth(2).and_then(|line| line.find("celsus"));
+    assert_eq!((&seen["diagnostics"][0][0], &seen["diagnostics"][1]), (&json!(2), &json!([3, column, "E0206"])));
+    let expected = [
+        ("fields", "\"celsius\",\"room\","),
+        ("operators", "\"window\""),
+        ("parameters", "\"sliding\""),
+        ("type", "celsius: float\\n```\\nAt the ceiling."),
+        ("documentation", "Keeps the records"),
+        ("refusal", "new problem"),
+    ];
+    for (name, part) in expected {
+        assert!(seen[name].to_string().contains(part), "{name}: {}", seen[name]);
+    }
+    assert!(seen["definition"]["uri"].as_str().is_some_and(|uri| uri.ends_with("/events.vpl")), "{seen}");
+    assert_eq!(seen["definition"]["range"]["start"], json!({"line": 3, "character": 4}));
+    assert_eq!(scratch.read("events.vpl"), EVENTS.replace("celsius", "degrees"));
+    assert_eq!(scratch.read("main.vpl").matches("degrees").count(), 2);
+    rarog(&["check", &program]).exits(0);
+    rarog(&["fmt", "--check", &program]).exits(0);
+}
+
+#[test]
+fn invalid_requests_get_errors_and_the_server_continues() {
+    let at = json!({"textDocument": {"uri": "untitled:1"}, "position": {"line": 99, "character": 99}});
+    let messages = [
+        json!({"id": 1, "method": "initialize", "params": {}}),
+        json!({"method": "initialized"}),
+        json!({"id": 2, "method": "textDocument/hover", "params": at}),
+        json!({"method": "textDocument/didOpen", "params": 7}),
+        json!({"method": "textDocument/didOpen", "params": {"textDocument": {"uri": "untitled:1", "text": "\u{feff}stream ä = ("}}}),
+        json!({"id": 3, "method": "textDocument/hover", "params": at}),
+        json!({"id": 4, "method": "workspace/unknown"}),
+        json!({"id": 5, "method": "shutdown"}),
+        json!({"method": "exit"}),
+    ];
+    let framed = messages.map(|message| format!("Content-Length: {}\r\n\r\n{message}", message.to_string().len()));
+    let served = rarog_with(&["lsp"], &framed.concat()).exits(0).says(&["invalid notification"]);
+    for part in ["untitled:1 is not open", "publishDiagnostics", "\"id\":3,\"result\":null", "-32601"] {
+        assert!(served.stdout.contains(part), "{part}: {}", served.stdout);
+    }
+    rarog_with(&["lsp"], "not the protocol\n").exits(1);
+}
+
+#[test]
+fn the_extension_names_files_that_exist() {
+    let read = |name: &Value| -> Value {
+        let path = checkout().join("packaging/editors/vscode").join(name.as_str().unwrap_or_default());
+        serde_json::from_slice(&std::fs::read(path).expect("the file exists")).expect("JSON")
+    };
+    let contributes = &read(&json!("package.json"))["contributes"];
+    assert_eq!(read(&contributes["grammars"][0]["path"])["scopeName"], contributes["grammars"][0]["scopeName"]);
+    assert_eq!(read(&contributes["languages"][0]["configuration"])["comments"]["lineComment"], "#");
+}

@@ -1,0 +1,73 @@
+//! `rarog run --steps` and `rarog why` on files.
+
+use crate::cli::scratch::Scratch;
+use crate::cli::{Finished, rarog, shown};
+
+const PROGRAM: &str = r#"event Login:
+    user: str
+    status: str
+event Transfer:
+    user: str
+    eur: float
+
+stream Failed = Login
+    .where(status == "failed")
+stream Takeover = Failed as f -> Transfer where eur > 1000.0 as t
+    .partition_by(user)
+    .within(5m)
+    .emit(user: f.user, eur: t.eur)
+"#;
+
+const EVENTS: &str = r#"@0s Login { user: "ada", status: "failed" }
+@10s Login { user: "bob", status: "failed" }
+@20s Login { user: "bob", status: "ok" }
+@60s Transfer { user: "ada", eur: 2500.0 }
+@70s Transfer { user: "bob", eur: 900.0 }
+@80s Transfer { user: "bob", eur: "much" }
+@352s Transfer { user: "bob", eur: 4000.0 }
+"#;
+
+fn on(events: &str, command: &str, options: &[&str]) -> Finished {
+    let scratch =
+        Scratch::new(&format!("why-{command}-{}", crc32fast::hash([events, &options.concat()].concat().as_bytes())));
+    rarog(&[&[command, &scratch.file("p.vpl", PROGRAM), "--input", &scratch.file("e.evt", events)], options].concat())
+}
+
+fn table(run: &Finished) -> &str {
+    &run.stderr[run.stderr.find("         in ").unwrap_or_else(|| panic!("{}", run.stderr))..]
+}
+
+#[test]
+fn steps_count_records_and_runs_on_any_number_of_threads() {
+    let run = on(EVENTS, "run", &["--steps"]).exits(0);
+    shown::check("why/steps.txt", table(&run));
+    assert_eq!(table(&on(EVENTS, "run", &["--steps", "--threads", "3", "--batch-rows", "2"]).exits(0)), table(&run));
+    assert!(!on(EVENTS, "run", &[]).exits(0).stderr.contains("line 9"));
+}
+
+#[test]
+fn a_run_without_output_shows_the_dead_end_and_the_texts_that_occurred() {
+    let run = on(&EVENTS.replace("failed", "FAILED"), "run", &[]).exits(0);
+    run.says(&["no output", "Failed, line 9: .where(status == \"failed\")", "status was \"FAILED\" (2), \"ok\" (1)"]);
+}
+
+#[test]
+fn keys_and_results_are_explained() {
+    shown::check("why/key.txt", &on(EVENTS, "why", &["--key", "user=bob"]).exits(0).stdout);
+    shown::check("why/result.txt", &on(EVENTS, "why", &["--result", "1", "--stream", "Takeover"]).exits(0).stdout);
+    let part =
+        ["--key", "user=bob", "--stream", "Failed", "--from", "1970-01-01T00:00:15Z", "--to", "1970-01-01T00:01:00Z"];
+    let story = on(EVENTS, "why", &part).exits(0).stdout;
+    assert!(story.starts_with("#3 ") && !story.contains("#2") && !story.contains("Takeover"), "{story}");
+}
+
+#[test]
+fn wrong_questions_say_what_there_is() {
+    on(EVENTS, "why", &["--key", "bob"]).exits(2).says(&["FIELD=VALUE"]);
+    on(EVENTS, "why", &["--result", "2"]).exits(1).says(&["the last one is 1"]);
+    on(EVENTS, "why", &["--result", "1", "--stream", "Takover"]).exits(2).says(&["did you mean Takeover?"]);
+    for (key, hint) in [("user=Bob", "other events have user \"bob\""), ("usr=bob", "did you mean user?")] {
+        assert!(on(EVENTS, "why", &["--key", key]).exits(0).stdout.contains(hint), "{key}");
+    }
+    on(EVENTS, "run", &["--ui", "--threads", "2"]).exits(2).says(&["--threads has no effect in the editor"]);
+}

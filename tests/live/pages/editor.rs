@@ -1,0 +1,119 @@
+//! The editor: in a browser on a cluster, and its trials on a file.
+
+use crate::live::pages::PATIENCE;
+use crate::live::pages::alone::{after, page_with};
+use crate::live::pages::audit::audit;
+use crate::live::pages::plant::{self, MARKUP, OPERATOR, VIEWER};
+use rarog_mqtt_tests::browser::{Browser, ENTER, TAB};
+use rarog_mqtt_tests::rest::Rest;
+use rarog_mqtt_tests::{Broker, Process, program};
+use serde_json::json;
+use std::net::TcpListener;
+
+#[test]
+fn a_program_is_written_tried_deployed_and_explained() {
+    let (cluster, broker, browser) = (plant::cluster(1, false), Broker::start(), Browser::start());
+    browser.open(&format!("http://127.0.0.1:{}/ui/editor", cluster.coordinators[0].port));
+    browser.fill("#key", &format!("{OPERATOR}{ENTER}"));
+    browser.wait_for("#counts", "2 events in, 1 result out");
+    write_and_try(&browser, &broker);
+    deploy(&browser, "A new pipeline", "new");
+    plant::with_readings(&broker, || {
+        browser.click("#list tbody th a");
+        browser.wait_for("#results", "Why?");
+        browser.click("#results .why a");
+        let origins = browser.wait_for("#explanation", "window");
+        assert_eq!(origins.matches("Reading { celsius: 80.0, sensor: \"hot\" }").count(), 2, "{origins}");
+        audit(&browser);
+        browser.fill("#key", &format!("sensor={MARKUP}{ENTER}"));
+        browser.wait_for("#explanation", "celsius is 60");
+        browser.click(".tabs a[href$='/program']");
+        browser.click("#edit");
+        browser.click("#capture");
+        browser.wait_for("#captured", "events from kitchen/pairs");
+        browser.wait_for("#results", "hot");
+    });
+    browser.type_into("#source", "# edited\n");
+    deploy(&browser, "+# edited", "kept");
+    let viewer = Rest { key: Some(VIEWER.into()), ..cluster.coordinator(0) };
+    let trial = viewer.post("/api/v1/editor/trials", &json!({"source": ""}));
+    assert_eq!([trial, viewer.get("/ui/editor")].map(|answer| answer.expect("it answers").status), [403, 403]);
+}
+
+fn write_and_try(browser: &Browser, broker: &Broker) {
+    let head = format!(
+        "connector plant = mqtt(host: \"127.0.0.1\", port: {})\nevent Reading:\n    sensor: str\n    celsius: float\n\
+         stream Pairs = Reading .from(plant, topic: \"ovens/in\")\n    .where(cel",
+        broker.port()
+    );
+    browser.fill("#source", &head);
+    browser.wait_for("#completions", "celsius");
+    browser.wait_for("#diagnostics", "line 6");
+    browser.press(TAB);
+    browser.type_into("#source", " > 70.0) .partition_by(sensor) .window(2) .aggregate(n: count()) .emit(sensor, n)\n");
+    browser.wait_for("#diagnostics", "No problems");
+    browser.wait_for("#highlighted .call", "emit");
+    assert_eq!(browser.evaluate("return highlighted.textContent === source.value"), true);
+    browser.fill("#events", &format!("sensor,celsius\n{MARKUP},20\n"));
+    browser.wait_for("#steps", "nothing passes");
+    let file = broker.directory().join("sample.csv");
+    std::fs::write(&file, format!("sensor,celsius\n{MARKUP},20\nup,90\nup,91\n")).expect("the directory is writable");
+    browser.type_into("#upload", &file.display().to_string());
+    browser.wait_for("#counts", "3 events in, 1 result out");
+    browser.click("#results .why button");
+    browser.wait_for("#explanation", "celsius: 91");
+    browser.fill("#key", &format!("sensor={MARKUP}"));
+    browser.wait_for("#explanation", "celsius is 20");
+    audit(browser);
+}
+
+fn deploy(browser: &Browser, change: &str, state: &str) {
+    browser.fill("#group", "kitchen");
+    browser.fill("#name", "pairs");
+    browser.click("#review");
+    browser.wait_for("#changes", change);
+    assert_eq!(browser.text("#changes .badge"), state);
+    audit(browser);
+    browser.click("#deploy");
+    browser.wait_for("#list", "running");
+}
+
+#[test]
+fn trials_read_the_file_open_no_connector_and_are_limited() {
+    let directory = rarog_mqtt_tests::broker::fresh_directory();
+    let (input, output) = (directory.join("e.csv"), directory.join("out.jsonl"));
+    std::fs::write(&input, "x\n1\n2\n").expect("the directory is writable");
+    let path = program::write(&directory, "p", "stream S = E .where(x > 1) .emit(x)\n").display().to_string();
+    let mut run = Process::rarog(
+        &directory,
+        "run",
+        &["run", &path, "--input", &input.display().to_string(), "--ui-address", "0"],
+    );
+    run.wait_for_stderr("/ui/editor", PATIENCE);
+    let rest = Rest::at(after(&run.stderr(), "http://127.0.0.1:").parse().expect("a port"));
+    page_with(&rest, "/ui/editor", &["(x &gt; 1)", "2 events in, 1 result out"]);
+    let trial = |source: &str| {
+        let body = json!({"source": source, "events": "{\"x\": 7}\n".repeat(2000)}).to_string();
+        rest.raw("POST", "/api/v1/editor/trials", &[("content-type", "application/json")], body.as_bytes(), PATIENCE)
+            .expect("it answers")
+    };
+    let server = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let url = format!("http://{}", server.local_addr().expect("an address"));
+    let connected = trial(&format!(
+        "connector api = http(url: \"{url}\")\nconnector out = file(path: {output:?})\n\
+         stream S = E .enrich(api, key: x, fields: [y], fallback: 0) .alert(webhook: \"{url}\", message: \"m\") .emit(x, y) .to(out)\n"
+    ));
+    assert_eq!(connected.json()["result_count"], 2000, "{connected}");
+    assert!(server.set_nonblocking(true).is_ok() && server.accept().is_err() && !output.exists());
+    assert_eq!(trial(&format!("import {path:?}\n")).json()["diagnostics"][0]["code"], "E0218");
+    let slow = "fn f(x):\n    var s = 0\n    for i in 0..200000:\n        s := s + x\n    s\nstream S = E .emit(a: f(x), b: f(x + 1), c: f(x + 2))\n";
+    let large = "fn f(x):\n    var s = to_string(x)\n    for i in 0..21:\n        s := s + s\n    s\n\
+                 stream S = E .select(s: f(x)) .window(5000) .aggregate(all: collect(s)) .emit(n: len(all))\n";
+    for (source, limit) in [(slow, "more than 10 s"), (large, "MiB of memory")] {
+        let refused = trial(source);
+        assert!(refused.status == 409 && refused.body.contains(limit), "{refused}");
+    }
+    run.signal("TERM");
+    assert_eq!(run.wait(PATIENCE).code(), Some(0), "{}", run.stderr());
+    _ = std::fs::remove_dir_all(directory);
+}

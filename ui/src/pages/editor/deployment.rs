@@ -1,0 +1,103 @@
+//! Deploys the program of the editor, after showing the diff and what becomes of the state.
+
+use super::EditorForm;
+use crate::live::RegionContent;
+use crate::parts::{self, Tone};
+use crate::rest::{PageError, RestClient};
+use crate::urls;
+use axum::http::{Method, StatusCode};
+use axum::response::Redirect;
+use maud::{Markup, html};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use rarog_control::api::types::{GroupView, PipelineDetail, ProgramChanges, ProgramUpdate};
+use rarog_control::model::ids::Uuid;
+use rarog_control::state_changes::{StateChange, StatefulOperator};
+
+const CLUSTER: &str = "/api/v1/cluster";
+
+fn segment(name: &str) -> String {
+    utf8_percent_encode(name.trim(), NON_ALPHANUMERIC).to_string()
+}
+
+/// Fills the form with a deployed pipeline. Its source is not redacted, so that it can be deployed again.
+pub async fn open(rest: &RestClient, id: Uuid, form: &mut EditorForm) -> Result<(), PageError> {
+    let PipelineDetail { pipeline, .. } = rest.overview(&format!("/pipelines/{id}")).await?;
+    let (group, name) = pipeline.name.split('#').next().and_then(|name| name.split_once('/')).unwrap_or_default();
+    let mut deployed: GroupView = rest.get(&format!("{CLUSTER}/pipeline-groups/{}", segment(group))).await?;
+    (form.group, form.name, form.source) =
+        (group.into(), name.into(), deployed.sources.remove(name).unwrap_or_default());
+    Ok(())
+}
+
+pub fn section(form: &EditorForm, review: Markup) -> Markup {
+    html! {
+        section.card aria-labelledby="deployment" {
+            h2 #deployment { "Deployment" }
+            div.search {
+                label for="group" { "Group" } input #group name="group" value=(form.group) autocapitalize="off" spellcheck="false";
+                label for="name" { "Pipeline" } input #name name="name" value=(form.name) autocapitalize="off" spellcheck="false";
+                button #review name="do" value="review" formaction={ (urls::EDITOR) "#deployment" } { "Review changes" }
+            }
+            div #changes { (review) }
+        }
+    }
+}
+
+fn path(form: &EditorForm) -> Result<String, PageError> {
+    match [&form.group, &form.name].map(|name| segment(name)) {
+        [group, name] if !group.is_empty() && !name.is_empty() => {
+            Ok(format!("{CLUSTER}/pipelines/{group}/{name}/program"))
+        }
+        _ => Err(PageError::new(StatusCode::BAD_REQUEST, "enter the names of the group and of the pipeline")),
+    }
+}
+
+fn fingerprint(form: &EditorForm) -> u32 {
+    crc32fast::hash(format!("{}/{}/{}", form.group, form.name, form.source).as_bytes())
+}
+
+pub async fn review(rest: &RestClient, form: &EditorForm) -> RegionContent {
+    let update = ProgramUpdate { source: form.source.clone(), revision: None };
+    let changes: ProgramChanges = rest.post(&format!("{}/changes", path(form)?), update).await?;
+    if changes.diff.is_empty() {
+        return Ok(parts::empty("This program is deployed already."));
+    }
+    let tone = |line: &str| match line.chars().next() {
+        Some('+') => Tone::Good.class(),
+        Some('-') => Tone::Bad.class(),
+        _ => "",
+    };
+    let loses_state = changes.operators.iter().any(StatefulOperator::is_lost);
+    Ok(html! {
+        h3 { @if changes.is_new { "A new pipeline" } @else { "Changes" } }
+        (parts::scrolling("Diff", html! { pre.diff { @for line in changes.diff.lines() { span class=(tone(line)) { (line) "\n" } } } }))
+        h3 { "State" }
+        @if changes.operators.is_empty() { (parts::empty("The program has no state.")) } @else {
+            ul.problems { @for operator in &changes.operators { li { (state(operator)) } } }
+        }
+        input type="hidden" name="revision" value=(changes.revision);
+        input type="hidden" name="reviewed" value=(fingerprint(form));
+        p { button #deploy.primary name="do" value="deploy" formaction={ (urls::EDITOR) "#deployment" } { "Deploy" @if loses_state { " and lose this state" } } }
+    })
+}
+
+fn state(operator: &StatefulOperator) -> Markup {
+    let badge = match operator.state {
+        StateChange::Kept => parts::badge(Tone::Good, "kept"),
+        StateChange::New => parts::badge(Tone::Plain, "new"),
+        StateChange::Lost | StateChange::Split => parts::badge(Tone::Bad, "lost"),
+    };
+    html! { (badge) " " (operator.stream) ": " code { (operator.does) } @for note in &operator.notes { span.detail { (note) } } }
+}
+
+pub async fn deploy(rest: &RestClient, form: &EditorForm) -> Result<Redirect, PageError> {
+    if form.reviewed != Some(fingerprint(form)) {
+        return Err(PageError::new(
+            StatusCode::CONFLICT,
+            "nothing was deployed, because the form has changed: review the changes again",
+        ));
+    }
+    let update = ProgramUpdate { source: form.source.clone(), revision: form.revision };
+    let group: GroupView = rest.send(Method::PUT, &path(form)?, update).await?;
+    Ok(Redirect::to(&urls::with_query(urls::PIPELINES, [("filter", format!("{}/{}", group.name, form.name.trim()))])))
+}

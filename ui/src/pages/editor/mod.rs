@@ -1,0 +1,228 @@
+//! The editor: a program, sample events, and what the program makes of them.
+//!
+//! The page is one form, which works without scripts. Its script sends the same form after each change, to get the
+//! highlighting, diagnostics and completions, and the outcome of a trial.
+
+mod capture;
+mod deployment;
+mod outcome;
+
+use crate::access::Visit;
+use crate::frame::{self, Heading};
+use crate::parts::source::coloured;
+use crate::rest::PageError;
+use crate::{assets, live, parts, urls};
+use axum::Json;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{Html, IntoResponse, Response};
+use maud::{Markup, html};
+use rarog_control::api::auth::Role;
+use rarog_control::api::extract::RawBody;
+use rarog_control::api::limits::BATCH_BODY_BYTES;
+use rarog_control::api::types::{
+    AnalysisRequest, PipelineList, ProgramAnalysis, ProgramText, ServerKind, StatusSummary,
+};
+use rarog_control::editor::EDITOR_BASE;
+use rarog_control::model::ids::Uuid;
+use serde::{Deserialize, Serialize};
+
+const EXAMPLE: &str = "event Reading:\n    sensor: str\n    celsius: float\n\nstream Hot = Reading\n    \
+                       .where(celsius > 50.0)\n    .emit(sensor, celsius)\n";
+const EXAMPLE_EVENTS: &str = "{\"sensor\": \"s1\", \"celsius\": 21.5}\n{\"sensor\": \"s2\", \"celsius\": 80.0}\n";
+
+/// Pipelines that are offered for capturing.
+const PIPELINES: usize = 200;
+
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum EditorAction {
+    #[default]
+    Try,
+    Capture,
+    Download,
+    Review,
+    Deploy,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct EditorForm {
+    #[serde(rename = "do")]
+    action: EditorAction,
+    source: String,
+    cursor: Option<u32>,
+    events: String,
+    /// `FIELD=VALUE` to follow.
+    key: String,
+    /// The number of the result to explain.
+    result: Option<String>,
+    /// The pipeline to capture events from, or to open.
+    pipeline: Option<Uuid>,
+    group: String,
+    name: String,
+    /// The revision of the group, and the fingerprint of the form, when the changes were reviewed.
+    revision: Option<u64>,
+    reviewed: Option<u32>,
+}
+
+impl EditorForm {
+    fn read(visit: &Visit, headers: &HeaderMap, body: &[u8]) -> Result<EditorForm, PageError> {
+        check_role(visit)?;
+        let form: EditorForm = visit.form(headers, body)?;
+        // Browsers submit line breaks as CRLF.
+        Ok(EditorForm { source: form.source.replace("\r\n", "\n"), events: form.events.replace("\r\n", "\n"), ..form })
+    }
+}
+
+fn check_role(visit: &Visit) -> Result<(), PageError> {
+    match visit.role >= Role::Operator {
+        true => Ok(()),
+        false => {
+            Err(PageError::new(StatusCode::FORBIDDEN, "the editor requires the operator role; log in with such a key"))
+        }
+    }
+}
+
+pub async fn page(visit: Visit) -> Result<Response, PageError> {
+    check_role(&visit)?;
+    let mut form = EditorForm { pipeline: visit.query::<EditorForm>()?.pipeline, ..EditorForm::default() };
+    match (form.pipeline, &visit.ui.settings.draft) {
+        (Some(id), _) if is_coordinator(&visit).await? => deployment::open(&visit.rest, id, &mut form).await?,
+        (Some(id), _) => {
+            form.source = visit.rest.overview::<ProgramText>(&format!("/pipelines/{id}/program")).await?.source
+        }
+        (None, Some(draft)) => form.source = draft.source.clone(),
+        (None, None) => (form.source, form.events) = (EXAMPLE.into(), EXAMPLE_EVENTS.into()),
+    }
+    show(&visit, &form, EditorNotices::default()).await
+}
+
+/// What an action has to say, by the section that shows it.
+#[derive(Default)]
+struct EditorNotices {
+    events: Markup,
+    deployment: Markup,
+}
+
+pub async fn submit(
+    visit: Visit,
+    headers: HeaderMap,
+    RawBody(body): RawBody<BATCH_BODY_BYTES>,
+) -> Result<Response, PageError> {
+    let (mut form, mut notices) = (EditorForm::read(&visit, &headers, &body)?, EditorNotices::default());
+    match form.action {
+        EditorAction::Try => {}
+        EditorAction::Download => {
+            let headers = [
+                (CONTENT_TYPE, "text/plain; charset=utf-8"),
+                (CONTENT_DISPOSITION, "attachment; filename=program.vpl"),
+            ];
+            return Ok((headers, form.source).into_response());
+        }
+        EditorAction::Capture => notices.events = live::shown(capture::capture(&visit.rest, &mut form).await),
+        EditorAction::Review => notices.deployment = live::shown(deployment::review(&visit.rest, &form).await),
+        EditorAction::Deploy => match deployment::deploy(&visit.rest, &form).await {
+            Ok(redirect) => return Ok(redirect.into_response()),
+            Err(error) => notices.deployment = live::shown(Err(error)),
+        },
+    }
+    show(&visit, &form, notices).await
+}
+
+/// The parts of the page that depend only on the program, as HTML.
+#[derive(Serialize)]
+pub struct AnalysedParts {
+    highlighted: String,
+    numbers: String,
+    diagnostics: String,
+    completions: Vec<String>,
+}
+
+pub async fn analysis(
+    visit: Visit,
+    headers: HeaderMap,
+    RawBody(body): RawBody<BATCH_BODY_BYTES>,
+) -> Result<Json<AnalysedParts>, PageError> {
+    let form = EditorForm::read(&visit, &headers, &body)?;
+    let ([highlighted, numbers, diagnostics], completions) = analyse(&visit, &form).await;
+    Ok(Json(AnalysedParts { highlighted: highlighted.0, numbers: numbers.0, diagnostics: diagnostics.0, completions }))
+}
+
+pub async fn trial(
+    visit: Visit,
+    headers: HeaderMap,
+    RawBody(body): RawBody<BATCH_BODY_BYTES>,
+) -> Result<Html<String>, PageError> {
+    let form = EditorForm::read(&visit, &headers, &body)?;
+    Ok(Html(live::shown(outcome::of_trial(&visit, &form).await).0))
+}
+
+async fn analyse(visit: &Visit, EditorForm { source, cursor, .. }: &EditorForm) -> ([Markup; 3], Vec<String>) {
+    let request = AnalysisRequest { source: source.clone(), cursor: *cursor };
+    let analysis = visit.rest.post::<ProgramAnalysis>(&format!("{EDITOR_BASE}/analysis"), request).await;
+    let (problems, completions) = match &analysis {
+        Ok(analysis) => (&analysis.diagnostics[..], analysis.completions.clone()),
+        Err(_) => (&[][..], Vec::new()),
+    };
+    let numbers = outcome::line_numbers(source, problems);
+    (
+        [coloured(source), numbers, live::shown(analysis.map(|analysis| outcome::diagnostics(&analysis.diagnostics)))],
+        completions,
+    )
+}
+
+async fn is_coordinator(visit: &Visit) -> Result<bool, PageError> {
+    Ok(visit.rest.overview::<StatusSummary>("").await?.kind == ServerKind::Coordinator)
+}
+
+async fn show(visit: &Visit, form: &EditorForm, notices: EditorNotices) -> Result<Response, PageError> {
+    let (([highlighted, numbers, diagnostics], _), draft) = (analyse(visit, form).await, &visit.ui.settings.draft);
+    let outcome = live::shown(outcome::of_trial(visit, form).await);
+    // What was typed is not lost to a server that cannot tell.
+    let pipelines = visit.rest.overview::<PipelineList>(&format!("/pipelines?sort=name&limit={PIPELINES}")).await;
+    let (pipelines, deploys) =
+        (pipelines.map(|list| list.pipelines).unwrap_or_default(), is_coordinator(visit).await.unwrap_or(true));
+    let content = html! {
+        h1 { "Editor" }
+        form #editor method="post" action=(urls::EDITOR) {
+            input type="hidden" name="token" value=(visit.form_token());
+            div.halves {
+                section.card aria-labelledby="program" {
+                    div.title {
+                        h2 #program { label for="source" { "Program" } }
+                        // The first button is the one that Enter presses.
+                        div.buttons { button name="do" value="try" { "Run" } button name="do" value="download" { "Download" } }
+                    }
+                    p #keys.lead {
+                        @if let Some(draft) = draft { "A copy of " code { (draft.name) } "; the file is not changed. " }
+                        "Ctrl-Space lists completions, and Tab accepts one."
+                    }
+                    div.source {
+                        pre #numbers.faint aria-hidden="true" { (numbers) }
+                        pre #highlighted aria-hidden="true" { span { (highlighted) } }
+                        textarea #source name="source" wrap="off" spellcheck="false" autocapitalize="off" autocomplete="off" aria-describedby="keys" { "\n" (form.source) }
+                    }
+                    ul #completions role="listbox" aria-label="Completions" hidden {}
+                    div #diagnostics role="status" { (diagnostics) }
+                }
+                div {
+                    (capture::section(form, draft.as_ref(), &pipelines, notices.events))
+                    section.card aria-labelledby="outcome-title" {
+                        h2 #outcome-title { "Trial" }
+                        div.search {
+                            label for="key" { "Why not? Follow the key" }
+                            input #key name="key" value=(form.key) placeholder="sensor=s1" autocapitalize="off" spellcheck="false";
+                        }
+                        div #outcome { (outcome) }
+                    }
+                }
+            }
+            @if deploys { (deployment::section(form, notices.deployment)) } @else {
+                (parts::empty("To deploy the program, download it and run `rarog apply`, or use the editor of a coordinator."))
+            }
+        }
+        script src=(assets::url("editor.js")) defer {}
+    };
+    Ok(frame::page(visit, Heading { title: "Editor", section: urls::EDITOR }, content).await)
+}
