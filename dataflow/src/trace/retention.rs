@@ -24,6 +24,10 @@ const PIPELINE_BYTES: usize = 64 << 20;
 const SNAPSHOT_SPACING: u32 = 100;
 /// How long to wait after a snapshot that was too large.
 const BACKOFF: Duration = Duration::from_secs(60);
+/// Beyond this many bytes per second, retention pauses: it would keep large segments out of the CPU's caches for the sake of
+/// less than a second of input.
+const MAX_RATE: f64 = (128 << 20) as f64;
+const LARGE_SEGMENT_BYTES: usize = 16 << 20;
 const NO_CHUNK: u64 = u64::MAX;
 
 /// The memory that all pipelines of a process share for retention.
@@ -192,6 +196,8 @@ impl Retention {
         while let Some(oldest) = state.segments.front()
             && (state.bytes > limit || now.saturating_duration_since(oldest.began) > MAX_AGE)
         {
+            let paid_off = oldest.began + Duration::from_secs_f64(oldest.bytes as f64 / MAX_RATE);
+            state.next_snapshot = state.next_snapshot.max((oldest.bytes >= LARGE_SEGMENT_BYTES).then_some(paid_off));
             state.bytes -= oldest.bytes;
             self.budget.used.fetch_sub(oldest.bytes, Relaxed);
             state.segments.pop_front();
@@ -232,7 +238,8 @@ impl Retention {
     pub(crate) fn complete(&self, chunk: u64) {
         if self.wants_snapshot(chunk) {
             let mut state = self.state.lock();
-            state.next_snapshot = Some(Instant::now() + state.snapshot_time * SNAPSHOT_SPACING);
+            state.next_snapshot =
+                state.next_snapshot.max(Some(Instant::now() + state.snapshot_time * SNAPSHOT_SPACING));
             if let Some(segment) = state.segments.back_mut().filter(|segment| segment.first == chunk) {
                 let parts = std::mem::take(&mut segment.parts).into_iter();
                 segment.states = Arc::new(parts.map(|(node, parts)| (node, OperatorState::of(parts))).collect());
