@@ -9,6 +9,8 @@ use rarog_lang::check::ConnectorOverride;
 use rarog_lang::check::suggestion::nearest;
 use rarog_lang::compile::{CompileOptions, Compiled, compile as compile_lang};
 use rarog_lang::diagnostic::Diagnostic;
+use rarog_lang::embedded::EmbeddedFile;
+use rarog_lang::model;
 use rarog_lang::plan::{Connector, Plan};
 use rarog_lang::render::{SourceText, render_human};
 use rarog_runtime::settings;
@@ -93,14 +95,26 @@ fn with_imports(name: String, text: &str, registered: &[Connector], given: &[Con
         connector_overrides: given,
         connector_kinds: connector_kinds::all(),
         codecs: codec::infos(),
-        schemas: Some(&schema),
+        files: Some(&embedded),
     };
     compile_lang(text, &options)
 }
 
-/// Reads a `schema:`, which is relative to the file that names it.
-pub fn schema(program: &str, path: &str) -> Result<String, String> {
-    codec::inline_schema(&Path::new(program).parent().unwrap_or(Path::new("")).join(path))
+/// Reads a schema or a model. Its path is relative to the file that names it.
+pub fn embedded(kind: EmbeddedFile, program: &str, path: &str) -> Result<String, String> {
+    embedded_as(kind, program, path, false)
+}
+
+/// `compress` applies to models.
+pub fn embedded_as(kind: EmbeddedFile, program: &str, path: &str, compress: bool) -> Result<String, String> {
+    let path = Path::new(program).parent().unwrap_or(Path::new("")).join(path);
+    match kind {
+        EmbeddedFile::Schema => codec::inline_schema(&path),
+        EmbeddedFile::Model if path.exists() && !path.is_file() => Err("it is not a regular file".into()),
+        EmbeddedFile::Model => {
+            fs::File::open(path).and_then(|file| model::inline(file, compress)).map_err(|error| error.to_string())
+        }
+    }
 }
 
 /// What is wrong with connectors of the command line that none of the programs has.

@@ -219,7 +219,7 @@ impl ProgramCompiler {
             cluster_connectors: &registered,
             connector_kinds: self.rules.kinds,
             codecs: self.rules.codecs,
-            schemas: None,
+            files: None,
             ..CompileOptions::default()
         };
         let compiled = aside(|| compile(source, &options));

@@ -130,6 +130,8 @@ pub struct Counters {
     pub no_row: AtomicU64,
     /// Records for which an `.enrich` received no response.
     pub no_answer: AtomicU64,
+    /// Records for which `.score` has added nulls.
+    pub unscored: AtomicU64,
     /// CSV cells such as `n/a` that became null.
     pub missing_cells: AtomicU64,
     /// Gaps in the sequence numbers of Sparkplug nodes.
@@ -159,7 +161,8 @@ impl Counters {
     /// The totals that the processes of a computation add up.
     fn totals(&self) -> impl Iterator<Item = &AtomicU64> {
         let of_input = [&self.records, &self.no_reader, &self.missing_cells, &self.sequence_gaps];
-        let of_operators = [&self.no_row, &self.no_answer, &self.late, &self.discarded, &self.run_dropped];
+        let of_operators =
+            [&self.no_row, &self.no_answer, &self.late, &self.discarded, &self.run_dropped, &self.unscored];
         of_input.into_iter().chain(of_operators).chain(self.streams.iter().flat_map(|of| [&of.out, &of.alerts]))
     }
 

@@ -1,12 +1,7 @@
 //! Describes the payload formats that the caller of the compiler implements. JSON, text, CSV and hex are built in.
 
-use crate::ast::{Arg, AstOp, ExprKind, Item, Program};
-use crate::span::Span;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-
-/// The prefix of a `schema:` that holds the schema itself instead of a path.
-pub const INLINE_SCHEMA: &str = "data:";
 
 /// What the checker knows about a codec.
 #[derive(Clone, Copy, Debug)]
@@ -57,22 +52,4 @@ pub struct CodecUse {
 pub enum Measurement {
     Constant(Arc<str>),
     Field(Arc<str>),
-}
-
-/// Returns the `schema:` literals of a program that are paths, so that they can be replaced with the schemas.
-pub fn schema_paths(program: &mut Program) -> impl Iterator<Item = (&mut Arc<str>, Span)> {
-    let ops = program.items.iter_mut().flat_map(|item| match item {
-        Item::Stream(stream) => &mut stream.ops[..],
-        _ => &mut [],
-    });
-    let args = ops.flat_map(|op| match op {
-        AstOp::Call(word, args) if matches!(&*word.name, "from" | "to") => &mut args[..],
-        _ => &mut [],
-    });
-    args.filter_map(|Arg { name, value }| match &mut value.kind {
-        ExprKind::Str(path) if &*name.as_ref()?.name == "schema" && !path.starts_with(INLINE_SCHEMA) => {
-            Some((path, value.span))
-        }
-        _ => None,
-    })
 }

@@ -15,6 +15,7 @@ use crate::check::{ConnectorOverride, KnownConnectors, check};
 use crate::codec::CodecInfo;
 use crate::connector_kind::ConnectorKindInfo;
 use crate::diagnostic::{Diagnostic, Severity};
+use crate::embedded::EmbeddedFile;
 use crate::plan::{Connector, Plan};
 use crate::render::SourceText;
 use crate::span::Span;
@@ -23,8 +24,8 @@ use crate::span::Span;
 /// display name and text of the imported file, or an error message. Equal display names denote the same file.
 pub type ReadImport<'o> = &'o dyn Fn(&str, &str) -> Result<(String, String), String>;
 
-/// Callback that reads a `schema:`. It takes the same arguments as [`ReadImport`], and returns a `data:` URL.
-pub type ReadSchema<'o> = &'o dyn Fn(&str, &str) -> Result<String, String>;
+/// Gets the name of a program and a path in it, and returns the file as a `data:` URL.
+pub type ReadEmbedded<'o> = &'o dyn Fn(EmbeddedFile, &str, &str) -> Result<String, String>;
 
 /// The environment in which a program is compiled.
 #[derive(Clone, Default)]
@@ -41,8 +42,8 @@ pub struct CompileOptions<'o> {
     pub connector_kinds: &'o [ConnectorKindInfo],
     /// The available payload formats, apart from the built-in ones.
     pub codecs: &'o [CodecInfo],
-    /// Reads schema files. With `None`, schemas must be inline.
-    pub schemas: Option<ReadSchema<'o>>,
+    /// Reads schemas and models. With `None`, they must be inline.
+    pub files: Option<ReadEmbedded<'o>>,
 }
 
 /// The result of a compilation.

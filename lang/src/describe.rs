@@ -340,6 +340,7 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
         Op::View(view) => describe_tables::view(plan, node, view),
         Op::Lookup(lookup) => describe_tables::lookup(plan, node, lookup),
         Op::Changes(changes) => describe_tables::changes(plan, node, changes),
+        Op::Score(score) => describe_tables::score(plan, node, score),
         Op::Enrich(enrich) => describe_tables::enrich(plan, node, enrich),
         Op::Sequence(sequence) => composed::sequence(plan, node, sequence),
         Op::Late { of, .. } => format!("late({})", plan.streams.get(*of as usize).map_or("?", |stream| &stream.name)),
@@ -436,7 +437,7 @@ pub fn state(plan: &Plan, node: &Node) -> Option<String> {
         }
         Op::Input(_) | Op::Merge(_) | Op::Filter(_) | Op::Project { .. } | Op::Retype(_) => return None,
         Op::AggregateReleased { .. } | Op::ReleasedFilter(_) | Op::Process { .. } => return None,
-        Op::Print(_) | Op::Log { .. } => return None,
+        Op::Print(_) | Op::Log { .. } | Op::Score(_) => return None,
         Op::Alert { .. } | Op::Send { .. } | Op::Emit | Op::Late { .. } => return None,
     };
     Some(format!("{stream} {what}"))

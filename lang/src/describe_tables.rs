@@ -100,6 +100,13 @@ pub fn enrich(plan: &Plan, node: &Node, enrich: &Enrich) -> String {
     )
 }
 
+pub fn score(plan: &Plan, node: &Node, score: &crate::plan::Score) -> String {
+    let inputs: Vec<String> =
+        score.inputs.iter().map(|input| over(plan, input_layout(plan, node)).expr(input)).collect();
+    let model = crate::embedded::fingerprint(&score.model);
+    format!(".score(model: {model}, inputs: [{}], outputs: [{}])", inputs.join(", "), score.outputs.join(", "))
+}
+
 /// What one of these keeps. `delay`: how far its watermark runs behind, ns.
 pub fn state(op: &Op, delay: i64) -> Option<String> {
     Some(match op {

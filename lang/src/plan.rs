@@ -45,7 +45,7 @@ pub use subscription::{
     ComputedTime, Input, MessageForm, MessageFormat, MessageProperty, Subscription, UntypedMessage,
 };
 pub use table::{
-    CHANGE_MEMBER, Changes, ColumnSource, ColumnSources, ENRICH_FIELDS, Enrich, Lookup, LookupWait, ROW_MEMBER,
+    CHANGE_MEMBER, Changes, ColumnSource, ColumnSources, ENRICH_FIELDS, Enrich, Lookup, LookupWait, ROW_MEMBER, Score,
     TABLE_MEMBER, Table, TableCommand, TableField, TableSubscription, View, ViewStep,
 };
 pub use window::{Calendar, DAY, Period, Window};

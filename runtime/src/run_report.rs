@@ -159,6 +159,9 @@ impl RunReport {
         if count(&counters.no_row) > 0 {
             line(format!("{} dropped by a lookup that found no row; outer: true keeps them", count(&counters.no_row)));
         }
+        if count(&counters.unscored) > 0 {
+            line(format!("{} got null from .score, because an input was not a number", count(&counters.unscored)));
+        }
         if count(&counters.missing_cells) > 0 {
             line(format!("CSV cells read as null (n/a, NaN, -, #N/A): {}", count(&counters.missing_cells)));
         }

@@ -96,7 +96,7 @@ impl Documents {
             connector_overrides: &[],
             connector_kinds: connector_kinds::all(),
             codecs: codec::infos(),
-            schemas: Some(&program::schema),
+            files: Some(&program::embedded),
         })
     }
 

@@ -38,6 +38,7 @@ mod payloads;
 mod process;
 mod projects;
 mod run;
+mod score;
 mod scratch;
 mod screens;
 mod shown;

@@ -19,6 +19,7 @@ mod other_brokers;
 mod pages;
 mod postgres;
 mod run;
+mod score;
 mod sources;
 mod stored;
 mod tls;

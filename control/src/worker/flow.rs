@@ -56,6 +56,8 @@ pub struct PipelineFlow {
     pub enrich_failures: u64,
     /// CSV cells such as `n/a` that were read as null.
     pub missing_cells: u64,
+    /// Records for which `.score` has added nulls.
+    pub unscored: u64,
     /// Gaps in the sequence numbers of Sparkplug nodes.
     pub sequence_gaps: u64,
     pub partitions: Vec<PartitionLag>,

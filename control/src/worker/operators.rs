@@ -43,6 +43,11 @@ pub fn text(pipelines: &[RunningPipeline]) -> String {
             pipelines.iter().map(|it| (it.labels(&[]), it.flow.enrich_failures)),
         ),
         counter(
+            "rarog_unscored_total",
+            "Records that got null from .score, because an input was not a number.",
+            pipelines.iter().map(|it| (it.labels(&[]), it.flow.unscored)),
+        ),
+        counter(
             "rarog_csv_missing_cells_total",
             "CSV cells such as n/a that were read as null.",
             pipelines.iter().map(|it| (it.labels(&[]), it.flow.missing_cells)),

@@ -56,6 +56,7 @@ mod reorder;
 mod retype;
 mod rewrite_round;
 mod row_search;
+mod score;
 mod segment_window;
 mod sequence;
 mod session_window;
@@ -441,6 +442,7 @@ fn build_operator(context: &OperatorContext) -> Result<Box<dyn Operator + Send>,
         Op::Table(table) => Box::new(table::Table::new(table, context)),
         Op::Lookup(lookup) => Box::new(lookup::Lookup::new(lookup, context)),
         Op::Changes(changes) => Box::new(changes::TableChanges::new(changes, context)),
+        Op::Score(score) => Box::new(score::Score::new(score, context)?),
         Op::Enrich(enrich) => Box::new(enrich::Enrich::new(enrich, context)),
         Op::Remember(remember) => Box::new(remember::Remember::new(remember, context)),
         Op::Reorder { key } => Box::new(reorder::Reorder::new(key, context)),

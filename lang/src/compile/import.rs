@@ -2,8 +2,8 @@
 
 use super::CompileOptions;
 use crate::ast::{Import, Item, Program};
-use crate::codec::schema_paths;
 use crate::diagnostic::Diagnostic;
+use crate::embedded;
 use crate::parser::parse;
 use crate::render::SourceText;
 use std::collections::{HashMap, VecDeque};
@@ -30,7 +30,7 @@ pub(crate) fn load(text: &str, options: &CompileOptions) -> Loaded {
         let file = loaded.programs.len();
         let (mut program, diagnostics) = parse(&text, u16::try_from(file).expect("PROGRAM_FILES is below 2^16"));
         loaded.diagnostics.extend(diagnostics);
-        inline_schemas(&name, &mut program, options, &mut loaded.diagnostics);
+        inline_files(&name, &mut program, options, &mut loaded.diagnostics);
         let mut imports = Vec::new();
         for import in program.items.iter().filter_map(import_of) {
             imports.push(match read(&name, import, options, numbers.len()) {
@@ -55,14 +55,14 @@ pub(crate) fn load(text: &str, options: &CompileOptions) -> Loaded {
     loaded
 }
 
-/// Replaces the paths of schemas with their contents. The checker skips those that cannot be read.
-fn inline_schemas(name: &str, program: &mut Program, options: &CompileOptions, diagnostics: &mut Vec<Diagnostic>) {
-    let unavailable = "files are not available here: deploy with `rarog apply`, or write the descriptor set as \
+/// Replaces the paths of schemas and models with their contents. The checker skips those that cannot be read.
+fn inline_files(name: &str, program: &mut Program, options: &CompileOptions, diagnostics: &mut Vec<Diagnostic>) {
+    let unavailable = "files are not available here: deploy with `rarog apply`, or write the file as \
                        \"data:;base64,…\"";
-    let mut known: HashMap<Arc<str>, Result<Arc<str>, String>> = HashMap::new();
-    for (path, span) in schema_paths(program) {
-        let read = || options.schemas.ok_or(unavailable)?(name, path).map(Arc::from);
-        *path = known.entry(path.clone()).or_insert_with(read).clone().unwrap_or_else(|why| {
+    let mut known: HashMap<_, Result<Arc<str>, String>> = HashMap::new();
+    for (kind, path, span) in embedded::paths(program) {
+        let read = || options.files.ok_or(unavailable)?(kind, name, path).map(Arc::from);
+        *path = known.entry((kind, path.clone())).or_insert_with(read).clone().unwrap_or_else(|why| {
             diagnostics.push(Diagnostic::new("E0218", span, format!("cannot read {path}")).help(why));
             "".into()
         });

@@ -28,6 +28,8 @@ pub(super) struct Mode {
 
 /// Reads one text.
 pub(super) struct Parser<'a> {
+    /// Whether the current declaration has had an `as _`.
+    pub has_blank_alias: bool,
     pub text: &'a str,
     pub tokens: Vec<Token>,
     pub lines: Vec<SourceLine>,

@@ -14,6 +14,7 @@ use std::sync::Arc;
 impl Parser<'_> {
     /// One declaration.
     pub(super) fn item(&mut self) -> ParseResult<Item> {
+        self.has_blank_alias = false;
         if self.kind() == TokenKind::Word && self.kind_at(1) == TokenKind::Assign {
             return Err(self.top_level_assignment());
         }
@@ -78,7 +79,7 @@ impl Parser<'_> {
             let help = "the members of a group have conditions, not the group: (B where v > 1 OR C where v > 1) as x";
             return self.fail_with("a declaration", help);
         }
-        if self.word() == "within" {
+        if matches!(self.word(), "within" | "WITHIN") {
             return self.fail_with("a declaration", "in a stream it is an operator: .within(5s)");
         }
         let foreign = expected("a declaration", &token, self.text);
@@ -140,7 +141,7 @@ impl Parser<'_> {
         self.expect(TokenKind::Colon, what)?;
         if self.kind() != TokenKind::End && !self.is_first_of_line() {
             fields.push(self.field("a field")?);
-            while self.eat(TokenKind::Comma) {
+            while self.eat(TokenKind::Comma) || self.kind_at(1) == TokenKind::Colon && !self.is_first_of_line() {
                 fields.push(self.field("a field")?);
             }
             return Ok(fields);

@@ -86,6 +86,7 @@ impl<'a> Parser<'a> {
         Parser {
             text,
             tokens: lexed.tokens,
+            has_blank_alias: false,
             lines: lexed.lines,
             at: 0,
             depth: 0,

@@ -21,7 +21,7 @@ impl Parser<'_> {
         let mut pattern = PatternDecl { name, expr: *expr, within: Vec::new(), partition: Vec::new() };
         loop {
             match self.word() {
-                "within" => {
+                "within" | "WITHIN" => {
                     let word = self.bump().span;
                     pattern.within.push((word, self.expr()?));
                 }

@@ -177,7 +177,9 @@ impl Parser<'_> {
             return Err(self.fail_with("one alias", "it already has an alias: remove one of the two as"));
         }
         self.bump();
-        *alias = Some(self.name("a name")?);
+        // Only the first `_` is a name.
+        *alias = Some(self.name("a name")?)
+            .filter(|name| &*name.name != "_" || !std::mem::replace(&mut self.has_blank_alias, true));
         Ok(())
     }
 
@@ -309,7 +311,8 @@ impl Parser<'_> {
     fn is_prefix(&self) -> bool {
         let next = self.tokens.get(self.at + 1);
         let begins_line = next.is_some_and(|next| next.start == self.lines[next.line as usize].start);
-        let suffix = matches!(self.word_at(1), "as" | "where" | "within" | "partition" | "AND" | "OR" | "on");
+        let suffix =
+            matches!(self.word_at(1), "as" | "where" | "within" | "WITHIN" | "partition" | "AND" | "OR" | "on");
         !self.word_at(1).is_empty() && !suffix && !begins_line
     }
 
@@ -388,7 +391,7 @@ impl Parser<'_> {
     /// Does `within DUR ->` come, in a pattern, or `within DUR` and another suffix? At its end it limits the pattern.
     fn is_step_limit(&self, place: StepContext) -> bool {
         place == StepContext::Pattern
-            && self.word() == "within"
+            && matches!(self.word(), "within" | "WITHIN")
             && self.kind_at(1) == TokenKind::Duration
             && (self.kind_at(2) == TokenKind::Arrow || matches!(self.word_at(2), "as" | "where"))
     }
@@ -413,7 +416,7 @@ impl Parser<'_> {
         self.glue(Glue::Apart);
         self.bump();
         let word = self.token().span;
-        if self.word() != "within" {
+        if !matches!(self.word(), "within" | "WITHIN") {
             return Err(self.fail("within, increasing or decreasing"));
         }
         self.bump();

@@ -5,8 +5,8 @@
 
 use super::Payload;
 use super::{
-    Aggregate, AlertPart, Branch, Changes, Enrich, Expr, InputId, Join, Key, Lookup, LookupWait, Remember, Sequence,
-    SequenceKey, StreamId, Table, View, Window, join_key,
+    Aggregate, AlertPart, Branch, Changes, Enrich, Expr, InputId, Join, Key, Lookup, LookupWait, Remember, Score,
+    Sequence, SequenceKey, StreamId, Table, View, Window, join_key,
 };
 use crate::value::Value;
 use serde::{Deserialize, Serialize};
@@ -163,6 +163,7 @@ pub enum Op {
         /// The key of that operator.
         key: Vec<Key>,
     },
+    Score(Score),
 }
 
 /// A part of the topic template of a sink.
@@ -223,6 +224,7 @@ pub enum OperatorKind {
     Enrich,
     Remember,
     Reorder,
+    Score,
 }
 
 /// The kind of state that an operator keeps between records.
@@ -362,6 +364,7 @@ impl Op {
                 (Kind::Changes, Stateless, Single, Timeless, Numbered, OfRecord)
             }
             Op::Changes(_) => (Kind::Changes, Records, Single, Versions, Fired, OfRecord),
+            Op::Score(_) => (Kind::Score, Stateless, Anywhere, Timeless, Direct, OfInput),
             Op::Enrich(_) => (Kind::Enrich, Stateless, Single, Timeless, Direct, OfInput),
             Op::Remember(Remember { key, ttl, .. }) => {
                 let time = if ttl.is_some() { Forgets } else { Timeless };
@@ -439,6 +442,7 @@ impl OperatorKind {
             OperatorKind::Lookup => "lookup",
             OperatorKind::Changes => "changes",
             OperatorKind::Enrich => "enrich",
+            OperatorKind::Score => "score",
             OperatorKind::Remember => "remember",
             OperatorKind::Reorder => "reorder",
         }
@@ -453,7 +457,7 @@ impl OperatorKind {
             OperatorKind::Source | OperatorKind::Timer | OperatorKind::Select | OperatorKind::Window => false,
             OperatorKind::Aggregate | OperatorKind::Process | OperatorKind::Log | OperatorKind::Sink => false,
             OperatorKind::Join | OperatorKind::Pattern | OperatorKind::Late => false,
-            OperatorKind::Remember | OperatorKind::Reorder => false,
+            OperatorKind::Remember | OperatorKind::Reorder | OperatorKind::Score => false,
         }
     }
 }

@@ -32,7 +32,9 @@ impl Node {
     pub fn placing_inputs(&self) -> &[NodeId] {
         match &self.op {
             Op::Window { .. } if self.op.is_time_window() => &self.inputs,
-            Op::Merge(_) | Op::Filter(_) | Op::Project { .. } | Op::Retype(_) | Op::Enrich(_) => &self.inputs,
+            Op::Merge(_) | Op::Filter(_) | Op::Project { .. } | Op::Retype(_) | Op::Enrich(_) | Op::Score(_) => {
+                &self.inputs
+            }
             Op::AggregateReleased { .. } | Op::ReleasedFilter(_) | Op::Distinct { .. } | Op::Limit(_) => &self.inputs,
             Op::Process { .. } | Op::Print(_) | Op::Log { .. } | Op::Alert { .. } | Op::Send { .. } => &self.inputs,
             Op::Emit | Op::Lookup(_) | Op::Remember(_) | Op::Reorder { .. } => self.record_inputs(),

@@ -233,6 +233,18 @@ pub struct Enrich {
     pub columns: ColumnSources,
 }
 
+/// `.score`: extends records with the outputs of a model.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Score {
+    /// The ONNX file as a `data:` URL.
+    pub model: Arc<str>,
+    /// Evaluated on the input layout.
+    pub inputs: Vec<Expr>,
+    /// The names of the model's last outputs. [`ColumnSource::Answer`] numbers all of them.
+    pub outputs: Vec<Arc<str>>,
+    pub columns: ColumnSources,
+}
+
 impl Op {
     /// Returns the column sources of an operator that adds fields to records or builds records from rows.
     pub fn column_sources(&self) -> Option<&ColumnSources> {
@@ -240,6 +252,7 @@ impl Op {
             Op::Lookup(Lookup { columns, .. })
             | Op::Changes(Changes { columns, .. })
             | Op::Remember(Remember { columns, .. })
+            | Op::Score(Score { columns, .. })
             | Op::Enrich(Enrich { columns, .. }) => Some(columns),
             _ => None,
         }

@@ -171,7 +171,13 @@ impl IdTable<'_> {
         };
         match &of.op {
             Op::Project { items, .. } => by_item(items, None),
-            Op::Table(_) | Op::View(_) | Op::Lookup(_) | Op::Changes(_) | Op::Enrich(_) | Op::Remember(_) => {
+            Op::Table(_)
+            | Op::View(_)
+            | Op::Lookup(_)
+            | Op::Changes(_)
+            | Op::Enrich(_)
+            | Op::Score(_)
+            | Op::Remember(_) => {
                 let passed = |index: usize| {
                     Some(self.columns[of.inputs[0] as usize][of.op.passed_column(index as u32)? as usize])
                 };
@@ -357,6 +363,8 @@ impl IdText<'_> {
                 self.exprs(&lookup.key, 0);
             }
             Op::Changes(changes) => self.add(&("changes", changes.every, changes.snapshots)),
+            // The state after it survives a new model, and new inputs for it.
+            Op::Score(_) => self.add(&"score"),
             Op::Enrich(enrich) => {
                 self.add(&("enrich", &self.known.plan.connectors[enrich.connector as usize].name));
                 self.expr(&enrich.key, 0);

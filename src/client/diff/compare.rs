@@ -12,6 +12,7 @@ use rarog_control::model::spec::{ConnectorSpec, PipelineSpec};
 use rarog_control::state_changes::{self, StatefulOperator};
 use rarog_control::units::counted;
 use rarog_lang::compile::{CompileOptions, compile};
+use rarog_lang::embedded::abbreviated;
 use rarog_lang::plan::Plan;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -153,7 +154,7 @@ fn started(new: &PipelineSpec) -> PipelineDiff {
         change: PipelineChange::New,
         effects: vec!["starts on the least loaded worker".into()],
         operators: Vec::new(),
-        program: unified("", &new.source),
+        program: unified("", &abbreviated(&new.source)),
         is_required: false,
     }
 }
@@ -162,7 +163,7 @@ fn removed(old: RunningVersion, planned: impl Fn(&str) -> Plan) -> PipelineDiff 
     PipelineDiff {
         effects: vec![format!("stops on {}, and its broker sessions are removed", old.on)],
         operators: state_changes::of_program(&planned(&old.source), &Plan::default()),
-        program: unified(&old.source, ""),
+        program: unified(&abbreviated(&old.source), ""),
         is_required: old.wanted.state == StateSetting::Required,
         pipeline: old.wanted.name,
         change: PipelineChange::Removed,
@@ -186,7 +187,7 @@ fn changed(
     };
     (!effects.is_empty()).then(|| PipelineDiff {
         operators,
-        program: unified(&old.source, &new.source),
+        program: unified(&abbreviated(&old.source), &abbreviated(&new.source)),
         pipeline: old.wanted.name,
         change: PipelineChange::Changed,
         effects,

@@ -3,8 +3,9 @@
 use crate::failure::Failure;
 use crate::program::Imports;
 use crate::{files, program};
+use rarog_control::api::limits::PROGRAM_BYTES;
 use rarog_lang::ast::Item;
-use rarog_lang::codec::schema_paths;
+use rarog_lang::embedded;
 use rarog_lang::parser::parse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -33,7 +34,7 @@ pub fn flat(path: &Path) -> Result<FlatProgram, Failure> {
 
 /// Each file stands where it is imported first. A text with errors stays as it is: who compiles it says what is wrong.
 fn in_one_piece(name: &str, text: String, imports: &Imports, seen: &mut BTreeSet<String>) -> Result<String, Failure> {
-    let text = with_schemas(name, text)?;
+    let text = with_files(name, text)?;
     let (tree, _) = parse(&text, 0);
     let (mut whole, mut at) = (String::new(), 0);
     for item in &tree.items {
@@ -54,17 +55,25 @@ fn in_one_piece(name: &str, text: String, imports: &Imports, seen: &mut BTreeSet
     Ok(whole)
 }
 
-/// Replaces the path of each `schema:` with the schema.
-fn with_schemas(name: &str, mut text: String) -> Result<String, Failure> {
+/// Replaces the path of each schema and model with the file.
+fn with_files(name: &str, mut text: String) -> Result<String, Failure> {
     let (mut tree, _) = parse(&text, 0);
-    let paths: BTreeMap<_, _> =
-        schema_paths(&mut tree).map(|(path, span)| ((span.start as usize, span.end as usize), path)).collect();
-    for ((start, end), path) in paths.into_iter().rev() {
-        let failed = |why| Failure::usage(format!("{name} needs the schema {path}, which cannot be read: {why}"));
+    let paths =
+        embedded::paths(&mut tree).map(|(kind, path, span)| ((span.start as usize, span.end as usize), (kind, path)));
+    for ((start, end), (kind, path)) in paths.collect::<BTreeMap<_, _>>().into_iter().rev() {
+        let what = kind.parameter();
+        let failed = |why| Failure::usage(format!("{name} needs the {what} {path}, which cannot be read: {why}"));
         if text[start..end].contains('{') && !path.contains('{') {
-            return Err(failed("a for template cannot vary a schema".into()));
+            return Err(failed(format!("a for template cannot vary a {what}")));
         }
-        text.replace_range(start..end, &format!("\"{}\"", program::schema(name, path).map_err(failed)?));
+        let url = program::embedded_as(kind, name, path, true).map_err(failed)?;
+        if url.len() > PROGRAM_BYTES {
+            let (needed, limit) = (url.len() >> 10, PROGRAM_BYTES >> 10);
+            let message =
+                format!("the {what} {path} takes {needed} KiB of {name}, and a deployed program may have {limit} KiB");
+            return Err(Failure::usage(format!("{message}; make it smaller, or use rarog run")));
+        }
+        text.replace_range(start..end, &format!("\"{url}\""));
     }
     Ok(text)
 }

@@ -20,6 +20,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use rarog_lang::describe::operator;
+use rarog_lang::embedded::abbreviated;
 use rarog_lang::plan::Plan;
 use similar::TextDiff;
 use std::time::Duration;
@@ -89,7 +90,8 @@ pub(super) async fn changes(
         true => [of_program(&old, &empty), of_program(&empty, &new.plan)].concat(),
         false => of_program(&old, &new.plan),
     };
-    let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(old_source, &update.source);
+    let sources = [old_source, &update.source].map(abbreviated);
+    let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(&sources[0], &sources[1]);
     let diff = diff.unified_diff().missing_newline_hint(false).to_string();
     Ok(reading.answer(ProgramChanges { revision, is_new: before.is_none(), diff, operators }))
 }

@@ -106,11 +106,10 @@ pub(super) struct Chain<'c, 'a> {
 }
 
 /// Operators of other systems that are known and refused.
-const UNSUPPORTED: [&str; 13] = [
+const UNSUPPORTED: [&str; 12] = [
     "fork",
     "forecast",
     "trend_aggregate",
-    "score",
     "map",
     "tap",
     "collect",
@@ -122,7 +121,7 @@ const UNSUPPORTED: [&str; 13] = [
     "subsets",
 ];
 
-const OPERATORS: [&str; 27] = [
+const OPERATORS: [&str; 28] = [
     "from",
     "to",
     "where",
@@ -148,6 +147,7 @@ const OPERATORS: [&str; 27] = [
     "pattern",
     "lookup",
     "enrich",
+    "score",
     "remember",
     "ttl",
 ];
@@ -422,6 +422,7 @@ impl<'c, 'a> Chain<'c, 'a> {
             "context" => self.context(word, args),
             "on" => self.on(word, args),
             "lookup" => self.lookup(word, args),
+            "score" => self.score(word, args),
             "enrich" => self.enrich(word, args),
             "remember" => self.remember(word, args),
             "pattern" => self.condition_on_window(word, args),

@@ -21,7 +21,7 @@ impl Chain<'_, '_> {
             self.expressions.bind(word, Parameters { names: &PARAMETERS, positional: 1, required: 3, given: 0 }, args);
         let connector = bound.args[0].and_then(|arg| self.connector_name(word, arg));
         let key = bound.args[1].map(|arg| self.check(&arg.value).expr);
-        let fields = bound.args[2].and_then(|arg| self.asked_fields(&arg.value));
+        let fields = bound.args[2].and_then(|arg| self.field_names("fields", &arg.value, &ENRICH_FIELDS));
         let cache_ttl = bound.args[3].and_then(|arg| self.expressions.duration_or_zero("cache_ttl", &arg.value));
         let timeout = bound.args[4].and_then(|arg| self.expressions.positive_duration("timeout", &arg.value));
         let fallback = bound.args[5].map(|arg| self.check(&arg.value).expr);
@@ -51,19 +51,19 @@ impl Chain<'_, '_> {
     }
 
     /// `[a, "b"]`
-    fn asked_fields(&mut self, list: &AstExpr) -> Option<Vec<Arc<str>>> {
+    pub(super) fn field_names(&mut self, parameter: &str, list: &AstExpr, taken: &[&str]) -> Option<Vec<Arc<str>>> {
         let (what, help) = ("an array of names", "for example `[name, tier]`");
         let ExprKind::Array(items) = &list.kind else {
-            self.expressions.misfit("fields", what, help, list.span);
+            self.expressions.misfit(parameter, what, help, list.span);
             return None;
         };
         let mut names = IndexSet::new();
         for item in items {
             let (ExprKind::Name(name) | ExprKind::Str(name)) = &item.kind else {
-                self.expressions.misfit("fields", what, help, item.span);
+                self.expressions.misfit(parameter, what, help, item.span);
                 return None;
             };
-            if !names.insert(name.clone()) || ENRICH_FIELDS.contains(&&**name) {
+            if !names.insert(name.clone()) || taken.contains(&&**name) {
                 let problem = Diagnostic::new("E0217", item.span, format!("field {name} is given twice"));
                 self.expressions.report(problem.help("leave it out"));
             }

@@ -9,7 +9,7 @@ use crate::check::scope::TypedExpr;
 use crate::check::types;
 use crate::plan::{
     Changes, ColumnDef, ColumnSource, ColumnSources, Enrich, Expr, Layout, LayoutId, Lookup, NodeId, Op, Remember,
-    StreamId, TableField, View,
+    Score, StreamId, TableField, View,
 };
 use crate::span::Span;
 use crate::value::Type;
@@ -233,6 +233,7 @@ impl Graph {
             | Op::View(View { columns, .. })
             | Op::Changes(Changes { columns, .. })
             | Op::Remember(Remember { columns, .. })
+            | Op::Score(Score { columns, .. })
             | Op::Enrich(Enrich { columns, .. }) = &mut self.nodes[of.node as usize].op
             {
                 columns.clone_from(&of.columns);

@@ -305,8 +305,10 @@ impl Graph {
                 // What fires in time is never late.
                 Op::Window { allowed_lateness: 0, .. } | Op::Join(_) | Op::Sequence(_) | Op::Reorder { .. } => {}
                 Op::Window { .. } | Op::Changes(_) => self.need_whole(node),
-                Op::Lookup(_) | Op::Enrich(_) | Op::Remember(_) if self.came_in(node) => nodes.push(draft.inputs[0]),
-                Op::Lookup(_) | Op::Enrich(_) | Op::Remember(_) => self.need_whole(node),
+                Op::Lookup(_) | Op::Enrich(_) | Op::Score(_) | Op::Remember(_) if self.came_in(node) => {
+                    nodes.push(draft.inputs[0])
+                }
+                Op::Lookup(_) | Op::Enrich(_) | Op::Score(_) | Op::Remember(_) => self.need_whole(node),
                 _ => nodes.extend(&draft.inputs),
             }
         }

@@ -194,7 +194,9 @@ impl Graph {
             Op::Process { carried, .. } => same(carried.get(column as usize)),
             Op::Input(_) | Op::Timer { .. } | Op::Late { .. } => None,
             Op::Table(_) | Op::View(_) | Op::Changes(_) => None,
-            Op::Lookup(_) | Op::Enrich(_) | Op::Remember(_) => Some(vec![(first, of.op.passed_column(column)?)]),
+            Op::Lookup(_) | Op::Enrich(_) | Op::Score(_) | Op::Remember(_) => {
+                Some(vec![(first, of.op.passed_column(column)?)])
+            }
             Op::Filter(_)
             | Op::Retype(_)
             | Op::Reorder { .. }

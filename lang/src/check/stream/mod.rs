@@ -42,6 +42,7 @@ mod rollups;
 mod routing;
 mod row_shape;
 mod row_versions;
+mod score;
 mod sequence;
 mod shape;
 mod simple;

@@ -96,7 +96,13 @@ fn time_source(graph: &Graph, table: NodeId) -> Option<&Input> {
         node = &graph.nodes[*node.inputs.first()? as usize];
         match &node.op {
             Op::Input(input) => return graph.inputs.get(*input as usize),
-            Op::Filter(_) | Op::Project { .. } | Op::Retype(_) | Op::Emit | Op::Lookup(_) | Op::Enrich(_) => {}
+            Op::Filter(_)
+            | Op::Project { .. }
+            | Op::Retype(_)
+            | Op::Emit
+            | Op::Lookup(_)
+            | Op::Enrich(_)
+            | Op::Score(_) => {}
             Op::Remember(_) | Op::Reorder { .. } => {}
             _ => return None,
         }

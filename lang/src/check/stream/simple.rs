@@ -86,7 +86,8 @@ impl Chain<'_, '_> {
     pub(super) fn limit(&mut self, word: &Ident, args: &[Arg]) {
         let bound = self.bind(word, &["n"], 1, args);
         let Some(n) = bound.args[0] else { return };
-        if let Some(n) = self.expressions.positive_integer("limit", &n.value) {
+        let zero = matches!(n.value.kind, ExprKind::Int(0)).then_some(0);
+        if let Some(n) = zero.or_else(|| self.expressions.positive_integer("limit", &n.value)) {
             self.pass(Op::Limit(n), word.span);
         }
     }
@@ -159,8 +160,16 @@ impl Chain<'_, '_> {
     }
 
     pub(super) fn watermark(&mut self, word: &Ident, args: &[Arg]) {
-        let bound = self.bind_named(word, &["out_of_order", "idle", "per"], args);
-        if let Some(value) = bound.args[0] {
+        let bound = self.bind_named(word, &["out_of_order", "idle", "per", "delay"], args);
+        if let (Some(_), Some(delay)) = (bound.args[0], bound.args[3]) {
+            self.expressions.misfit(
+                "watermark",
+                "either out_of_order: or delay:",
+                "they mean the same",
+                delay.value.span,
+            );
+        }
+        if let Some(value) = bound.args[0].or(bound.args[3]) {
             self.out_of_order = self.expressions.duration_or_zero("out_of_order", &value.value).unwrap_or(0);
         }
         if let Some(value) = bound.args[1] {

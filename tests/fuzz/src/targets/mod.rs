@@ -3,6 +3,7 @@
 pub mod checkpoints;
 pub mod folders;
 pub mod letters;
+pub mod models;
 pub mod payloads;
 pub mod programs;
 pub mod records;
@@ -11,7 +12,7 @@ pub mod sockets;
 
 use crate::Target;
 
-pub static TARGETS: [&Target; 22] = [
+pub static TARGETS: [&Target; 23] = [
     &programs::PROGRAMS,
     &records::EVT,
     &records::JSON_LINES,
@@ -25,6 +26,7 @@ pub static TARGETS: [&Target; 22] = [
     &payloads::AVRO,
     &payloads::SPARKPLUG,
     &payloads::BYTES,
+    &models::MODELS,
     &checkpoints::CHECKPOINTS,
     &checkpoints::STATES,
     &letters::DEAD_LETTERS,

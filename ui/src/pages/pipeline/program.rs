@@ -11,6 +11,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use rarog_control::api::auth::Role;
 use rarog_control::api::types::ProgramText;
+use rarog_lang::embedded::abbreviated;
 use std::time::Duration;
 
 /// How often it is looked whether another one was deployed.
@@ -39,6 +40,6 @@ async fn program(of: PipelineVisit) -> RegionContent {
     let numbers: String = (1..=source.lines().count()).map(|number| format!("{number}\n")).collect();
     Ok(parts::scrolling(
         "Program source",
-        html! { div.program { pre.faint aria-hidden="true" { (numbers) } pre { code { (coloured(&source)) } } } },
+        html! { div.program { pre.faint aria-hidden="true" { (numbers) } pre { code { (coloured(&abbreviated(&source))) } } } },
     ))
 }
