@@ -11,11 +11,14 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
-/// A program and the files that it needs, as names and texts; the program is the first.
-struct Example(Vec<(String, String)>);
+/// A program and the files that it needs, as names and contents; the program is the first.
+struct Example(Vec<(String, Vec<u8>)>);
+
+/// The one model of the recipes.
+const MODEL: (&str, &[u8]) = ("fraud.onnx", include_bytes!("../examples/fraud.onnx"));
 
 macro_rules! files {
-    ($($name:literal),+) => { Example(vec![$(($name.into(), include_str!(concat!("../examples/", $name)).into())),+]) };
+    ($($name:literal),+) => { Example(vec![$(($name.into(), include_str!(concat!("../examples/", $name)).replace(FOLDER, "").into())),+]) };
 }
 
 fn examples() -> Vec<Example> {
@@ -41,7 +44,13 @@ fn recipe(section: &str) -> Option<Example> {
     let (title, name) = (section.lines().next()?, between("`rarog example ", "`")?);
     let (program, input) = (between("```vpl\n", "```")?, between("```evt\n", "```")?);
     let program = format!("# {title}.\n#   rarog run {name}.vpl --input {name}.evt\n{program}");
-    Some(Example(vec![(format!("{name}.vpl"), program), (format!("{name}.evt"), input.into())]))
+    let model = program.contains(MODEL.0).then(|| (MODEL.0.into(), MODEL.1.into()));
+    Some(Example(
+        [(format!("{name}.vpl"), program.into()), (format!("{name}.evt"), input.into())]
+            .into_iter()
+            .chain(model)
+            .collect(),
+    ))
 }
 
 /// Where they are in a checkout, which their texts say.
@@ -54,8 +63,8 @@ impl Example {
 
     /// A line of the comment that the program begins with.
     fn comment(&self, line: usize) -> String {
-        let line = self.0[0].1.lines().nth(line).unwrap_or_default();
-        line.trim_start_matches(['#', ' ']).replace(FOLDER, "")
+        let program = String::from_utf8_lossy(&self.0[0].1);
+        program.lines().nth(line).unwrap_or_default().trim_start_matches(['#', ' ']).into()
     }
 
     /// Writes all of its files, or none if there is one of these names.
@@ -65,12 +74,12 @@ impl Example {
             let there = there.display();
             return Err(Failure::usage(format!("{there} already exists; move it, or use another directory")));
         }
-        for (path, (_, text)) in paths.iter().zip(&self.0) {
+        for (path, (_, content)) in paths.iter().zip(&self.0) {
             let written = path
                 .parent()
                 .map_or(Ok(()), fs::create_dir_all)
                 .and_then(|()| File::create_new(path))
-                .and_then(|mut file| file.write_all(text.replace(FOLDER, "").as_bytes()));
+                .and_then(|mut file| file.write_all(content));
             written.map_err(|error| Failure::usage(files::cannot_write(path, &error)))?;
         }
         Ok(())

@@ -7,7 +7,8 @@ use crate::eval::text::to_text;
 use crate::plan::Payload;
 use crate::plan::{
     Aggregate, AggregateCall, AggregateFn, AggregateMemory, AggregateProperties, AlertPart, Body, Builtin, Calendar,
-    Capture, Expr, Key, Layout, Node, Op, Period, Plan, Remember, Sequence, Subscription, UnOp, Window,
+    Capture, Expr, Key, Layout, Node, Op, Period, Plan, Remember, Sequence, SequenceSummary, Subscription, TrendFn,
+    UnOp, Window,
 };
 use crate::value::Value;
 use std::fmt::Write;
@@ -342,7 +343,7 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
         Op::Changes(changes) => describe_tables::changes(plan, node, changes),
         Op::Score(score) => describe_tables::score(plan, node, score),
         Op::Enrich(enrich) => describe_tables::enrich(plan, node, enrich),
-        Op::Sequence(sequence) => composed::sequence(plan, node, sequence),
+        Op::Sequence(sequence) => composed::sequence(plan, node, sequence) + &summary(sequence),
         Op::Late { of, .. } => format!("late({})", plan.streams.get(*of as usize).map_or("?", |stream| &stream.name)),
     }
 }
@@ -431,7 +432,16 @@ pub fn state(plan: &Plan, node: &Node) -> Option<String> {
                 duration(span)
             )
         }
-        Op::Sequence(sequence) => runs(plan, node, sequence),
+        Op::Sequence(sequence) => {
+            let more = match sequence.summary {
+                Some(SequenceSummary::Trends(_)) => {
+                    "; runs that later events cannot tell apart are merged into counts and sums"
+                }
+                Some(SequenceSummary::Forecast(_)) => "; one model for all keys, and the forecasts of the last horizon",
+                None => "",
+            };
+            runs(plan, node, sequence) + more
+        }
         Op::Table(_) | Op::View(_) | Op::Lookup(_) | Op::Changes(_) | Op::Enrich(_) => {
             describe_tables::state(&node.op, delay(plan, node))?
         }
@@ -513,4 +523,30 @@ fn function_name(function: Builtin) -> String {
         name.push(letter.to_ascii_lowercase());
     }
     name
+}
+
+fn summary(sequence: &Sequence) -> String {
+    match &sequence.summary {
+        Some(SequenceSummary::Trends(trends)) => {
+            let name = |(function, _): &(TrendFn, u32)| {
+                TrendFn::NAMES.iter().find(|(_, known)| known == function).map(|(name, _)| *name)
+            };
+            let (size, slide) = (duration(trends.size), duration(trends.slide));
+            let sliding = if trends.slide == trends.size { String::new() } else { format!(", sliding: {slide}") };
+            format!(
+                " .window({size}{sliding}) .trend_aggregate({})",
+                trends.calls.iter().filter_map(name).collect::<Vec<_>>().join(", ")
+            )
+        }
+        Some(SequenceSummary::Forecast(of)) => {
+            format!(
+                " .forecast(confidence: {}, horizon: {}, warmup: {}, max_depth: {})",
+                of.confidence,
+                duration(of.horizon),
+                of.warmup,
+                of.max_depth
+            )
+        }
+        None => String::new(),
+    }
 }

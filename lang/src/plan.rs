@@ -21,6 +21,7 @@ mod remember;
 mod step_graph;
 mod step_rules;
 mod subscription;
+mod summary;
 mod table;
 mod window;
 
@@ -44,6 +45,7 @@ pub use step_rules::{Ending, StepGroup, StepRules};
 pub use subscription::{
     ComputedTime, Input, MessageForm, MessageFormat, MessageProperty, Subscription, UntypedMessage,
 };
+pub use summary::{Forecast, SequenceSummary, TrendArgument, TrendFn, Trends};
 pub use table::{
     CHANGE_MEMBER, Changes, ColumnSource, ColumnSources, ENRICH_FIELDS, Enrich, Lookup, LookupWait, ROW_MEMBER, Score,
     TABLE_MEMBER, Table, TableCommand, TableField, TableSubscription, View, ViewStep,
@@ -391,6 +393,8 @@ pub struct Sequence {
     /// The `.after_match` skip strategy. With `None`, a match consumes no events.
     #[serde(default)]
     pub skip: Option<MatchSkip>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<SequenceSummary>,
     /// One expression per output column, evaluated for each match in terms of [`Expr::Of`], [`Expr::Captured`],
     /// [`Expr::Key`], [`Expr::Partition`], [`Expr::MatchStart`] and [`Expr::EventTime`] (the end of the match).
     pub items: Vec<Expr>,

@@ -179,7 +179,8 @@ mod tests {
                        table T = R .key(k)\n\
                        stream C = join(E, F) .on(E.k == F.k) .window(2s) .emit(E.k)\n";
         let plan = compile(program, &CompileOptions::default()).plan.expect("it compiles");
-        let written: Vec<_> = plan.written.iter().flatten().map(|of| (of.line, of.text.as_str())).collect();
+        let mut written: Vec<_> = plan.written.iter().flatten().map(|of| (of.line, of.text.as_str())).collect();
+        written.sort_by_key(|(line, _)| *line);
         let expected = [
             (1, "E where x > 1"),
             (3, ".partition_by(k) .window(1m) .aggregate(n: count())"),

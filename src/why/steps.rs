@@ -202,7 +202,9 @@ impl StepWatch {
             let comparisons = self.comparisons.lock();
             let in_vain = comparisons.iter().filter(|of| of.node == id && of.sampled > 0).map(|of| of.describe(plan));
             let runs = match &node.op {
-                Op::Sequence(sequence) => runs(plan, node, sequence, run_ends.get(&id).unwrap_or(&Vec::new())),
+                Op::Sequence(sequence) if sequence.trends().is_none() => {
+                    runs(plan, node, sequence, run_ends.get(&id).unwrap_or(&Vec::new()))
+                }
                 _ => Vec::new(),
             };
             let given = counters.tables.count(id).map_or(given, |rows| rows as u64);

@@ -10,7 +10,7 @@ use rarog_lang::check::suggestion::nearest;
 use rarog_lang::describe::duration;
 use rarog_lang::eval::interpreter::RecordAccess;
 use rarog_lang::eval::text::to_text;
-use rarog_lang::plan::{Join, NodeId, Op};
+use rarog_lang::plan::{Join, NodeId, Op, Sequence};
 use rarog_lang::value::Value;
 use std::collections::{BTreeSet, HashSet};
 
@@ -153,6 +153,7 @@ impl TraceReader<'_> {
             return (one(StepOutcome::Late, self.lateness(id)), rows.collect());
         }
         match op {
+            Op::Sequence(sequence) if sequence.trends().is_some() => self.enter_trends(node, sequence, id),
             Op::Sequence(sequence) => (self.sequence_steps(node, sequence, id), self.results_with(node, id)),
             Op::Join(join) => self.enter_join(node, join, id),
             Op::Table(table) => {
@@ -201,6 +202,19 @@ impl TraceReader<'_> {
                 )
             }
         }
+    }
+
+    /// Runs are merged, so only the conditions on the event itself can be told apart.
+    fn enter_trends(&self, node: NodeId, sequence: &Sequence, id: RowId) -> (Vec<StoryStep>, Vec<RowId>) {
+        let (results, inputs) = (self.results_with(node, id), &self.node(node).inputs);
+        let own = sequence.events().filter(|event| inputs[event.input as usize] == id.node);
+        let failures: Option<Vec<String>> = own.map(|event| self.failure(event.filter.as_ref()?, id)).collect();
+        let (outcome, detail) = match failures {
+            _ if !results.is_empty() => (StepOutcome::Taken, "is captured by runs whose trends are counted".into()),
+            Some(failures) => (StepOutcome::Condition, failures.join("; ")),
+            None => (StepOutcome::NoPartner, "is in no trend of a window that has fired".into()),
+        };
+        (vec![self.step(node, outcome, detail)], results)
     }
 
     fn enter_join(&self, node: NodeId, join: &Join, id: RowId) -> (Vec<StoryStep>, Vec<RowId>) {

@@ -43,7 +43,7 @@ fn diagnostics_for_people_show_the_place() {
     assert_eq!(text.matches("error[E").count(), 10, "{text}");
     assert!(text.contains(" --> examples/mistakes.vpl:14:12\n"), "{text}");
     assert!(text.contains("celsius") && text.contains("^^^^^^^"), "{text}");
-    assert!(text.ends_with("\n10 errors, 2 warnings\n"), "{text}");
+    assert!(text.ends_with("\n10 errors, 2 warnings; `rarog explain E0211` shows an example\n"), "{text}");
 }
 
 #[test]

@@ -67,6 +67,7 @@ fn programs_that_give_other_results_than_in_varpulis_put_out_what_is_shown() {
 fn programs_put_out_what_is_shown(page: &str, least: usize) {
     let text = fs::read_to_string(checkout().join(page)).expect("the page");
     let scratch = Scratch::new(&page.replace(['/', '.'], "-"));
+    scratch.file("fraud.onnx", include_bytes!("../../examples/fraud.onnx"));
     let examples = examples(&text);
     assert!(examples.len() > least, "{page} has examples");
     let mut blessed = text.clone();

@@ -18,6 +18,7 @@ mod define;
 mod engine;
 mod events;
 mod expr;
+mod forecasts;
 mod generate;
 mod golden;
 #[allow(dead_code, reason = "the golden cases need more of it")]
@@ -33,6 +34,7 @@ mod run;
 mod shrink;
 mod shuffled;
 mod text;
+mod trends;
 mod value;
 mod zones;
 
@@ -61,6 +63,11 @@ fn sequences() {
 #[test]
 fn steps() {
     run::area(Area::Steps, 400);
+}
+
+#[test]
+fn trend_aggregates() {
+    trends::all(300);
 }
 
 #[test]

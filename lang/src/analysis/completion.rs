@@ -7,7 +7,7 @@ use crate::check::operator_names;
 use crate::compile::CompileOptions;
 use crate::expand::{DECLARATIONS, SOFT_DECLARATIONS};
 use crate::lexer::{OriginMap, Token, TokenKind, lex};
-use crate::plan::AggregateFn;
+use crate::plan::{AggregateFn, TrendFn};
 use std::collections::BTreeSet;
 
 const SOURCES: [&str; 8] = ["merge", "join", "left_join", "right_join", "full_join", "timer", "late", "sequence"];
@@ -103,6 +103,10 @@ pub fn complete(text: &str, cursor: usize, options: &CompileOptions) -> Vec<Comp
             }
             _ => {
                 add(CompletionKind::Function, &mut function_names().chain(AggregateFn::names().map(|of| of.name)));
+                add(
+                    CompletionKind::Function,
+                    &mut TrendFn::NAMES.iter().map(|(name, _)| *name).filter(|_| own.contains(".trend_aggregate(")),
+                );
                 let functions = text.lines().filter(|line| line.starts_with("fn "));
                 add(CompletionKind::Function, &mut functions.filter_map(name_in_line));
             }

@@ -16,7 +16,8 @@ use crate::span::Span;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// The operators whose named arguments define fields.
-const DEFINING: [&str; 7] = ["select", "emit", "aggregate", "remember", "partition_by", "group_by", "key"];
+const DEFINING: [&str; 8] =
+    ["trend_aggregate", "select", "emit", "aggregate", "remember", "partition_by", "group_by", "key"];
 
 /// An occurrence of a name.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -347,6 +347,10 @@ impl Op {
                 (Kind::Sink, Stateless, Anywhere, Timeless, Direct, OfInput)
             }
             Op::Join(join) => (Kind::Join, Records, PartitionKey::Join(join).distribution(), Fires, Fired, OfRecord),
+            // All keys teach one model.
+            Op::Sequence(sequence) if sequence.forecast().is_some() => {
+                (Kind::Pattern, Records, Single, Fires, Fired, OfRecord)
+            }
             Op::Sequence(sequence) => {
                 let key = PartitionKey::Sequence(&sequence.key);
                 (Kind::Pattern, Records, key.distribution(), Fires, Fired, OfRecord)

@@ -10,9 +10,13 @@ impl Op {
         matches!(self, Op::Window { window: Window::Time { .. } | Window::Calendar(_), .. })
     }
 
-    /// Returns whether this is a time or session window.
+    /// Returns whether this is a time or session window, or aggregates the trends of a window.
     pub fn produces_window_results(&self) -> bool {
-        self.is_time_window() || matches!(self, Op::Window { window, .. } if window.is_session())
+        match self {
+            Op::Window { window, .. } => self.is_time_window() || window.is_session(),
+            Op::Sequence(sequence) => sequence.trends().is_some(),
+            _ => false,
+        }
     }
 
     /// Returns whether the operator emits a record only when the watermark is past its timestamp, rather than at it.

@@ -418,6 +418,16 @@ impl IdText<'_> {
         let Sequence { within, mode, each, max_runs, whole, .. } = sequence;
         self.add(&("sequence", within, mode, each, max_runs, whole, sequence.parts()));
         sequence.skip.iter().for_each(|skip| self.add(skip));
+        sequence.forecast().iter().for_each(|of| self.add(&("forecast", of.horizon, of.max_depth)));
+        if let Some(trends) = sequence.trends() {
+            self.add(&("trends", trends.size, trends.slide, &sequence.slots));
+            for (measure, argument) in
+                trends.measures.iter().enumerate().flat_map(|(index, of)| of.iter().map(move |of| (index, of)))
+            {
+                self.add(&(measure, argument.slot));
+                self.expr(&argument.value, argument.input as usize);
+            }
+        }
         for elements in &sequence.alternatives {
             self.add(&"alternative");
             for element in elements {

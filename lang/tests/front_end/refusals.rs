@@ -82,6 +82,11 @@ fn functions() {
 }
 
 #[test]
+fn trends_and_forecasts() {
+    check("summaries.vpl");
+}
+
+#[test]
 fn operators() {
     check("operators.vpl");
 }

@@ -3,6 +3,7 @@
 use super::automaton::{AutomatonState, Candidate};
 use super::buffer::NONE;
 use super::engine::{IncomingRecord, MatchEnd, SequenceEngine, began};
+use super::forecast::AdvancedRun;
 use super::index::place;
 use super::predicate::{has_value, is_beyond};
 use super::runs::NewRun;
@@ -176,6 +177,10 @@ impl SequenceEngine {
         self.trace_change(run, RunChange::Captured(step.element));
         if next.is_none() {
             return self.end_all(run, incoming, context);
+        }
+        if let Some(forecaster) = &mut self.forecaster {
+            let generation = self.store.runs.get(run).generation;
+            forecaster.advanced.push(AdvancedRun { run, generation, slot: taker.into.slot, element: step.element });
         }
         if self.store.follow(run, taker.into.slot, automaton) {
             return self.trace_change(run, RunChange::Follows);

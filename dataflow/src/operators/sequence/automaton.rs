@@ -31,6 +31,8 @@ pub struct Taker {
     pub monotone: Vec<(bool, Option<u32>, u32)>,
     /// What the condition says beside the filter.
     pub predicate: Predicate,
+    /// For merged runs: the predicate and `monotone` as expressions.
+    pub conditions: Vec<Expr>,
     /// The slots that the predicate reads.
     pub reads: Vec<usize>,
     /// What is said of a captured record.
@@ -181,7 +183,8 @@ impl Automaton {
             states: Vec::new(),
             alternatives: Vec::new(),
             signatures: Vec::new(),
-            traits: RunTraits::of(sequence),
+            // Each run has its own forecasts.
+            traits: RunTraits::of(sequence).filter(|_| sequence.summary.is_none()),
             filters: vec![Vec::new(); ports],
             probes: vec![Vec::new(); ports],
             by_partition: vec![0; ports],
@@ -272,6 +275,7 @@ impl Automaton {
             within: event.within,
             monotone: monotone.collect(),
             predicate: Predicate::of(&event.equalities, event.condition.as_ref()),
+            conditions: event.conditions().split_off(event.filter.iter().count()),
             reads: slots_of(&captured.cloned().collect::<Vec<_>>()),
             notes: event.notes.clone(),
             lookup: lookup.and_then(|keyed| self.lookup(event, port, keyed)),

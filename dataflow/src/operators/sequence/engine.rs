@@ -4,6 +4,7 @@ use super::absences::LatestAbsences;
 use super::aggregate;
 use super::automaton::{Automaton, Taker};
 use super::buffer::{CaptureBuffer, NONE, SlotShape};
+use super::forecast::Forecaster;
 use super::matches::{MatchItems, MatchPosition, ReportedMatch};
 use super::predicate::SequenceInterpreter;
 use super::reached;
@@ -11,6 +12,7 @@ use super::record_queue::EventBatch;
 use super::runs::RunPartition;
 use super::store::RunStore;
 use super::tracing::RunTrace;
+use super::trends::TrendEngine;
 use super::waited::WaitedRecords;
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Rows};
@@ -82,7 +84,7 @@ struct Deadline {
 pub struct SequenceEngine {
     pub(super) automaton: Arc<Automaton>,
     pub(super) store: RunStore,
-    items: MatchItems,
+    pub(super) items: MatchItems,
     pub(super) interpreter: SequenceInterpreter,
     /// In order of time.
     deadlines: VecDeque<Deadline>,
@@ -106,6 +108,10 @@ pub struct SequenceEngine {
     /// The value of `moment` before the record that is being taken.
     moment_before: u64,
     pub(super) trace: Option<Box<RunTrace>>,
+    /// Takes the records in place of the runs.
+    pub(super) trends: Option<Box<TrendEngine>>,
+    /// Takes the matches in place of the items.
+    pub(super) forecaster: Option<Box<Forecaster>>,
 }
 
 impl SequenceEngine {
@@ -140,13 +146,22 @@ impl SequenceEngine {
             absences: automaton.absence_slot.map(|_| ExpiringKeys::new(sequence.within.map(|of| of.saturating_add(1)))),
             moment_before: u64::MAX,
             trace: context.tracer().map(|tracer| Box::new(RunTrace::new(sequence, tracer))),
+            trends: sequence.trends().map(|trends| Box::new(TrendEngine::new(sequence, trends, &automaton))),
+            forecaster: sequence.forecast().map(|forecast| Box::new(Forecaster::new(sequence, forecast))),
             automaton,
         }
     }
 
     /// Number of open runs.
     pub fn open(&self) -> u64 {
-        self.store.runs.open() as u64
+        self.store.runs.open() as u64 + self.trends.as_ref().map_or(0, |trends| trends.open_windows())
+    }
+
+    /// Frees the keys that have expired at the watermark, after a chunk of so many records.
+    pub fn expire_keys(&mut self, w: i64, records: usize) {
+        self.absences.iter_mut().for_each(|absences| absences.expire(w, records));
+        self.trends.iter_mut().for_each(|trends| trends.keys.expire(w, records));
+        self.forecaster.iter_mut().for_each(|forecaster| forecaster.contexts.expire(w, records));
     }
 
     /// The records of all matches since the last call.
@@ -166,6 +181,19 @@ impl SequenceEngine {
         if self.trace.is_some() {
             self.trace_record(incoming, context);
         }
+        match &mut self.trends {
+            Some(trends) => trends.take(incoming, &mut self.interpreter, self.trace.as_deref(), context),
+            None => self.advance_runs(incoming, context),
+        }
+        if self.interpreter.limit_hit() || self.store.inner.borrow().limit_hit() {
+            self.interpreter.reset();
+            self.store.inner.borrow_mut().reset();
+            context.limit_hits_of(incoming.batch.port, chunk, &incoming.batch.rows, &[incoming.row as u32]);
+        }
+    }
+
+    #[inline]
+    fn advance_runs(&mut self, incoming: &IncomingRecord, context: &OperatorContext) {
         self.used_up = 0;
         self.captured_by_lead = false;
         self.moment_before = self.moment;
@@ -193,10 +221,8 @@ impl SequenceEngine {
         if self.absences.is_some() {
             self.note_absences(incoming);
         }
-        if self.interpreter.limit_hit() || self.store.inner.borrow().limit_hit() {
-            self.interpreter.reset();
-            self.store.inner.borrow_mut().reset();
-            context.limit_hits_of(batch.port, chunk, &batch.rows, &[incoming.row as u32]);
+        if self.forecaster.is_some() {
+            self.forecast(incoming, context);
         }
     }
 
@@ -298,6 +324,9 @@ impl SequenceEngine {
 
     /// Ends all runs whose deadline lies before a time; at the end of input, all.
     pub fn expire(&mut self, time: i64, progress: &Progress, context: &OperatorContext) {
+        if let Some(trends) = &mut self.trends {
+            return trends.fire((time, progress), &mut self.items, &mut self.interpreter, self.trace.as_deref_mut());
+        }
         while let Some(&first) = self.deadlines.front() {
             if first.time >= time && time != FOREVER {
                 return;
@@ -353,6 +382,11 @@ impl SequenceEngine {
 
     /// Reports a run that is complete: one match, or one for each element.
     pub(super) fn complete(&mut self, run: u32, end: &MatchEnd, context: &OperatorContext) {
+        if self.forecaster.is_some() {
+            let outcome = if self.ends_too_soon(run) { RunEnd::Suppressed } else { RunEnd::Matched };
+            self.report(run, end);
+            return self.count_end(run, outcome, context);
+        }
         let matches = self.items.len();
         let alternative = self.automaton.states[self.store.runs.get(run).state as usize].alternative;
         match self.automaton.alternatives[alternative].prefixes {
@@ -364,7 +398,17 @@ impl SequenceEngine {
 
     /// Reports what a run has captured, unless a reported match contains it.
     pub(super) fn report(&mut self, run: u32, &MatchEnd { time, pos, began }: &MatchEnd) {
-        if self.ends_too_soon(run) || self.automaton.contains && self.is_contained(run) {
+        if self.ends_too_soon(run) {
+            return;
+        }
+        let is_contained = self.automaton.contains && self.is_contained(run);
+        if let Some(forecaster) = &mut self.forecaster {
+            forecaster.succeed(self.store.runs.get(run).creation, time);
+            return if !is_contained {
+                self.use_up(run)
+            };
+        }
+        if is_contained {
             return;
         }
         self.ordinal = if self.ordinal.0 == began { (began, self.ordinal.1 + 1) } else { (began, 0) };

@@ -9,6 +9,7 @@ use crate::kernel::Kernel;
 use crate::operators::OperatorContext;
 use crate::result_rank::{ResultRank, number_ties};
 use crate::whole::Whole;
+use rarog_lang::eval::interpreter::RecordAccess;
 use rarog_lang::plan::{Capture, ColumnDef, Expr, Layout, Sequence};
 use rarog_lang::value::{Type, Value};
 use serde::{Deserialize, Serialize};
@@ -91,9 +92,12 @@ impl MatchItems {
             Expr::Column(column as u32)
         };
         let lower = |expr: &Expr| match expr {
-            Expr::Of(..) | Expr::Captured(..) | Expr::Key(_) | Expr::Partition | Expr::MatchStart => {
-                Some(as_column(expr))
-            }
+            Expr::Of(..)
+            | Expr::Captured(..)
+            | Expr::Key(_)
+            | Expr::Partition
+            | Expr::MatchStart
+            | Expr::Aggregate(_) => Some(as_column(expr)),
             _ => None,
         };
         let lowered = |item: &Expr| if item.captures_by_local() { as_column(item) } else { item.map(&lower) };
@@ -124,6 +128,7 @@ impl MatchItems {
         for (leaf, column) in self.leaves.iter().zip(&mut self.values) {
             column.push(match leaf {
                 Leaf::Last(slot, index) => tried.last(*slot, *index).clone(),
+                Leaf::Other(Expr::Aggregate(result)) => tried.aggregate(*result),
                 Leaf::Other(expr) => interpreter.eval(expr, tried),
             });
         }
@@ -135,6 +140,27 @@ impl MatchItems {
             tried.inner.borrow_mut().reset();
             self.hits.push(place.pos >> phase::BITS);
         }
+        self.place(place);
+    }
+
+    /// Adds the result of a window of trends.
+    pub fn push_summary(
+        &mut self,
+        place: MatchPosition,
+        summary: &dyn RecordAccess,
+        interpreter: &mut SequenceInterpreter,
+    ) {
+        for (leaf, column) in self.leaves.iter().zip(&mut self.values) {
+            column.push(match leaf {
+                Leaf::Last(slot, index) => summary.of(*slot as u32, *index as u32),
+                Leaf::Other(expr) => interpreter.eval(expr, summary),
+            });
+        }
+        self.place(place);
+    }
+
+    #[inline]
+    fn place(&mut self, place: MatchPosition) {
         self.pos.push(place.pos);
         self.time.push(place.time);
         self.rank.push(place.rank);

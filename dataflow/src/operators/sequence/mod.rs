@@ -15,10 +15,12 @@ mod automaton;
 mod buffer;
 mod engine;
 mod followers;
+mod forecast;
 mod index;
 mod iterations;
 mod look_ahead;
 mod matches;
+mod outcome_tree;
 mod predicate;
 mod prefixes;
 mod record_pool;
@@ -31,6 +33,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod tracing;
+mod trends;
 mod waited;
 
 use super::sparse::Sparse;
@@ -92,6 +95,7 @@ impl Sequence {
         fresh.engine.store.runs.replace_all(&mut self.engine.store.runs);
         fresh.engine.waited = std::mem::take(&mut self.engine.waited);
         std::mem::swap(&mut fresh.engine.absences, &mut self.engine.absences);
+        fresh.engine.forecaster = self.engine.forecaster.take();
         self.engine = fresh.engine;
         Ok(())
     }
@@ -152,9 +156,9 @@ impl Operator for Sequence {
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
         into.common(&(self.watermark.saved(), saved::columns(context)));
-        let absences = saved::changed_absences(&mut self.engine, into);
+        let keys = saved::changed_keys(&mut self.engine, into);
         saved::write_runs(&mut self.engine, into);
-        absences.iter().for_each(|(id, entry)| into.entry(*id, entry));
+        keys.iter().for_each(|(id, entry)| into.entry(*id, entry));
         saved::write_waiting(&mut self.queue, &self.engine.waited, self.watermark.now(), into);
     }
 
@@ -181,10 +185,13 @@ impl Operator for Sequence {
         self.take(&batches, chunk, &progress, context);
         self.engine.expire(progress.last(), &progress, context);
         self.watermark.pass(chunk);
-        self.engine.absences.iter_mut().for_each(|absences| absences.expire(self.watermark.now(), records));
+        self.engine.expire_keys(self.watermark.now(), records);
         self.engine.waited.pass(self.watermark.now());
         self.ended |= chunk.end;
-        let matches = self.engine.rows(chunk, context);
+        let mut matches = self.engine.rows(chunk, context);
+        if let Some((rows, trends)) = matches.as_mut().zip(self.engine.trends.as_ref()) {
+            rows.released = Some(Arc::new(rows.time.iter().map(|end| trends.window(*end)).collect()));
+        }
         if let Err(error) = self.give_back(records, context) {
             context.shared.fail(format!("stream {}: open runs cannot be moved: {error}", context.stream()));
         }
@@ -201,7 +208,8 @@ impl Operator for Sequence {
 
     fn due(&mut self) -> Option<i128> {
         let absences = self.engine.absences.as_ref().and_then(|absences| absences.due());
-        self.queue.first().into_iter().chain(self.engine.due()).map(i128::from).chain(absences).min()
+        let trends = self.engine.trends.as_ref().and_then(|trends| trends.due());
+        self.queue.first().into_iter().chain(self.engine.due()).map(i128::from).chain(absences).chain(trends).min()
     }
 
     fn rewind(&mut self, watermark: i64) {

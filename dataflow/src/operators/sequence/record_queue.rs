@@ -6,7 +6,7 @@
 //!                                                                          └──► kept with a copy of their rows
 //! ```
 //! What comes in order and waits for nothing is never copied. Rows that nothing can take are dropped here, except in strict
-//! mode, where they end runs.
+//! mode, where they end runs, and for forecasts, where they are context.
 
 use super::automaton::Automaton;
 use crate::arrival_order::ArrivalOrder;
@@ -109,7 +109,7 @@ impl RecordQueue {
                     .collect(),
             });
         }
-        let (arrival_order, strict) = (context.arrival_order(), automaton.is_strict);
+        let (arrival_order, strict) = (context.arrival_order(), automaton.is_strict || sequence.forecast().is_some());
         let (waiting, kept, free) = Default::default();
         RecordQueue { ports, arrival_order, taken_over: 0, strict, waiting, kept, free }
     }

@@ -50,6 +50,8 @@ pub struct RunView<'t> {
     pub end: i64,
     /// Evaluates arguments of aggregates.
     pub inner: &'t RefCell<SequenceInterpreter>,
+    /// Those of a forecast.
+    pub results: &'t [Value],
 }
 
 impl<'t> RunView<'t> {
@@ -87,6 +89,10 @@ impl RecordAccess for RunView<'_> {
 
     fn partition(&self) -> Value {
         partition_text(self.key)
+    }
+
+    fn aggregate(&self, result: u32) -> Value {
+        self.results.get(result as usize).cloned().unwrap_or_default()
     }
 
     fn match_start(&self) -> i64 {
@@ -182,7 +188,16 @@ impl RecordAccess for OneOf<'_> {
 
 /// Fields of a match as a whole record: `alias_f`, `_count_alias`, keys, `_partition`.
 pub fn whole_match(tried: &RunView, names: &MatchNames) -> Value {
-    let mut map = Map::default();
+    let mut map = match tried.results.last() {
+        Some(Value::Int(slot)) => match tried.buffer.whole(*slot as usize, tried.slots[*slot as usize].last) {
+            Value::Map(event) => Map::clone(&event),
+            _ => Map::default(),
+        },
+        _ => Map::default(),
+    };
+    let results =
+        rarog_lang::plan::Forecast::FIELDS.into_iter().zip(tried.results).filter(|(_, value)| **value != Value::Null);
+    map.extend(results.map(|((name, _), value)| (name.into(), value.clone())));
     for (slot, (name, many)) in names.slots.iter().enumerate() {
         let chain = tried.slots[slot];
         if let Value::Map(fields) = tried.buffer.whole(slot, chain.last) {

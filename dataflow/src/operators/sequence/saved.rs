@@ -8,17 +8,19 @@ use super::absences::LatestAbsences;
 use super::automaton::Automaton;
 use super::buffer::{CaptureBuffer, CaptureChain, NONE};
 use super::engine::SequenceEngine;
+use super::forecast::ForecastModel;
 use super::matches::ReportedMatch;
 use super::record_pool::CapturedRecord;
 use super::record_queue::{EventBatch, RecordQueue};
 use super::runs::NewRun;
+use super::trends::KeyTrends;
 use super::waited::WaitedRecords;
 use crate::arrival::Arrival;
 use crate::batch::{EventTypes, Released, Rows};
 use crate::column::from_values;
 use crate::key_hash::hash_values;
 use crate::operators::OperatorContext;
-use crate::operators::expiring_keys::SavedExpiringKey;
+use crate::operators::expiring_keys::{ExpiringKeys, SavedExpiringKey};
 use crate::snapshot::{EntryId, SnapshotError, SnapshotReader, SnapshotWriter, bin};
 use crate::whole::Whole;
 use rarog_lang::plan::{ColumnDef, Op};
@@ -29,6 +31,8 @@ use std::sync::Arc;
 
 /// The bit of [`SavedRecord::pos`] that marks one of the [`WaitedRecords`]. Version 0.2.0 ignores it.
 const HAS_WAITED: u128 = 1 << 96;
+
+const MODEL_ENTRY: EntryId = EntryId { hash: 0, check: u64::MAX };
 
 type ColumnNames = Vec<Arc<str>>;
 
@@ -52,6 +56,9 @@ pub enum SavedEntry {
     /// Records that came together and waited when this was written.
     Batch(Vec<SavedRecord>),
     Absences(SavedExpiringKey<LatestAbsences>),
+    Trends(SavedExpiringKey<KeyTrends>),
+    Context(SavedExpiringKey<Vec<u64>>),
+    Model(Box<ForecastModel>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -140,10 +147,21 @@ fn value(values: &[Value], place: Option<usize>) -> Value {
     place.and_then(|place| values.get(place).cloned()).unwrap_or_default()
 }
 
-/// Writes the tombstones for the events of leading `not` steps, and returns their entries.
-pub fn changed_absences(engine: &mut SequenceEngine, into: &mut SnapshotWriter) -> Vec<(EntryId, SavedEntry)> {
-    let changed = engine.absences.iter_mut().flat_map(|absences| absences.take_changed(into));
-    changed.map(|(id, (key, active, times))| (id, SavedEntry::Absences((key, active, times.clone())))).collect()
+/// Writes the tombstones of the state that is kept apart from runs, and returns its entries.
+pub fn changed_keys(engine: &mut SequenceEngine, into: &mut SnapshotWriter) -> Vec<(EntryId, SavedEntry)> {
+    fn changed<T: Clone + Default>(
+        keys: Option<&mut ExpiringKeys<T>>,
+        entry: fn(SavedExpiringKey<T>) -> SavedEntry,
+        into: &mut SnapshotWriter,
+    ) -> Vec<(EntryId, SavedEntry)> {
+        let changed = keys.into_iter().flat_map(|keys| keys.take_changed(into));
+        changed.map(|(id, (key, active, value))| (id, entry((key, active, value.clone())))).collect()
+    }
+    let mut entries = changed(engine.absences.as_mut(), SavedEntry::Absences, into);
+    entries.extend(changed(engine.trends.as_mut().map(|trends| &mut trends.keys), SavedEntry::Trends, into));
+    entries.extend(changed(engine.forecaster.as_mut().map(|of| &mut of.contexts), SavedEntry::Context, into));
+    entries.extend(engine.forecaster.iter().map(|of| (MODEL_ENTRY, SavedEntry::Model(Box::new(of.model.clone())))));
+    entries
 }
 
 /// Writes runs, by partition.
@@ -283,6 +301,16 @@ pub fn read(
                 engine.absences.as_mut().ok_or(SnapshotError::Damaged)?.restore(saved);
                 return Ok(());
             }
+            SavedEntry::Trends(saved) => {
+                return engine.trends.as_mut().map(|trends| trends.restore(saved)).ok_or(SnapshotError::Damaged);
+            }
+            SavedEntry::Context(saved) => {
+                return engine.forecaster.as_mut().map(|of| of.contexts.restore(saved)).ok_or(SnapshotError::Damaged);
+            }
+            SavedEntry::Model(model) => {
+                let forecaster = engine.forecaster.as_mut().filter(|_| model.tree.is_valid());
+                return forecaster.map(|of| of.model = *model).ok_or(SnapshotError::Damaged);
+            }
             SavedEntry::Partition { key, runs, reported } => {
                 (key, runs.into_iter().map(|run| (run, Vec::new())).collect(), reported)
             }
@@ -309,6 +337,8 @@ pub fn read(
     engine.store.buffer.read_state(false);
     engine.store.runs.go_on_since(from.goes_on_since());
     engine.absences.iter_mut().for_each(|absences| absences.go_on_since(from.goes_on_since()));
+    engine.trends.iter_mut().for_each(|trends| trends.keys.go_on_since(from.goes_on_since()));
+    engine.forecaster.iter_mut().for_each(|of| of.contexts.go_on_since(from.goes_on_since()));
     engine.sort_deadlines();
     for ((port, seq), records) in waiting {
         let places = ports.get(port).ok_or(SnapshotError::Damaged)?;

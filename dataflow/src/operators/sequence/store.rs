@@ -62,6 +62,7 @@ impl RunStore {
                 start: end,
                 end,
                 inner: &self.inner,
+                results: &[],
             },
         }
     }
@@ -77,6 +78,7 @@ impl RunStore {
             start: self.runs.get(run).start,
             end,
             inner: &self.inner,
+            results: &[],
         }
     }
 

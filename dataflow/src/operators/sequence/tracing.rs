@@ -94,6 +94,7 @@ impl SequenceEngine {
     /// Called before a run ends alone.
     #[inline]
     pub(super) fn count_end(&mut self, run: u32, end: RunEnd, context: &OperatorContext) {
+        self.forecaster.iter_mut().for_each(|forecaster| forecaster.end(self.store.runs.get(run).creation));
         self.count(run, end, 1, context);
         self.trace_change(run, RunChange::Ended(end));
     }

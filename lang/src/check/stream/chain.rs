@@ -106,20 +106,8 @@ pub(super) struct Chain<'c, 'a> {
 }
 
 /// Operators of other systems that are known and refused.
-const UNSUPPORTED: [&str; 12] = [
-    "fork",
-    "forecast",
-    "trend_aggregate",
-    "map",
-    "tap",
-    "collect",
-    "on_error",
-    "order_by",
-    "any",
-    "all",
-    "concurrent",
-    "subsets",
-];
+const UNSUPPORTED: [&str; 10] =
+    ["fork", "map", "tap", "collect", "on_error", "order_by", "any", "all", "concurrent", "subsets"];
 
 const OPERATORS: [&str; 28] = [
     "from",
@@ -165,7 +153,9 @@ const OF_TABLES: [(&str, &str); 8] = [
 ];
 
 /// Operators that act on sequences only.
-pub(super) const OF_SEQUENCES: [&str; 11] = [
+pub(super) const OF_SEQUENCES: [&str; 13] = [
+    "forecast",
+    "trend_aggregate",
     "within",
     "not",
     "strict",
@@ -241,7 +231,10 @@ impl<'c, 'a> Chain<'c, 'a> {
             _ => false,
         });
         let last_arrow = self.ast.ops.iter().rposition(|op| matches!(op, AstOp::Then(..)));
-        let keys = self.record.matched.as_ref().map(|matched| matched.key_operators.clone()).unwrap_or_default();
+        let matched = self.record.matched.iter();
+        let mut keys: Vec<usize> =
+            matched.flat_map(|of| of.key_operators.iter().copied().chain(of.window_operator)).collect();
+        keys.sort_unstable();
         for (index, op) in self.ast.ops.iter().enumerate().skip(super::changes::head(self.ast, self.tables).len()) {
             self.at = index;
             if sequence && self.belongs_to_sequence(index, last_arrow, &keys) {
@@ -450,6 +443,9 @@ impl<'c, 'a> Chain<'c, 'a> {
     fn sequence_only(&mut self, word: &Ident) {
         let message = format!(".{} needs a sequence (->)", word.name);
         self.expressions.report(Diagnostic::new("E0401", word.span, message).help("write A -> B before it"));
+        if super::summary::SUMMARIES.contains(&&*word.name) {
+            self.forget();
+        }
     }
 
     /// Nothing is known of the records any more: an operator before this place was refused, and nothing follows from it.

@@ -5,7 +5,7 @@
 //! by its item. Columns that are fields of the record as a whole are visible and have a field's name.
 
 use super::graph::{Graph, LayoutKind, column, count};
-use super::match_shape::{MatchKind, MatchShape, REVISION};
+use super::match_shape::{MatchKind, MatchShape, REVISION, SummaryKind};
 use super::member_slots;
 use crate::plan::{
     Builtin, Capture, ColumnDef, Element, Expr, Layout, Node, NodeId, Op, Sequence, SequenceEvent, Slot, StreamId,
@@ -76,6 +76,7 @@ impl Graph {
         let kept = |node: &NodeId| self.layouts[self.nodes[*node as usize].layout as usize].open;
         composite.closed = !match matched.of {
             MatchKind::Join => inputs.iter().any(kept),
+            _ if matched.summary == Some(SummaryKind::Trends) => false,
             _ => composite.slots.iter().flat_map(|slot| &slot.nodes).any(kept),
         };
         composite.matched = Some(matched.clone());

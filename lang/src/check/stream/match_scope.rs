@@ -195,6 +195,12 @@ impl<'s> MatchScope<'s> {
             MatchKind::Join => {
                 self.first_of_inputs(name, false).or_else(|| self.matched.record_field(self.graph, name))
             }
+            // Constants go before the undeclared fields of a forecast's event.
+            MatchKind::Sequence
+                if self.matched.summary.is_some() && !self.matched.has_field(name) && &**name != "_partition" =>
+            {
+                None
+            }
             MatchKind::Sequence => {
                 let field = self.matched.record_field(self.graph, name);
                 field.or_else(|| self.matched.match_bound(name))
@@ -225,7 +231,7 @@ impl Scope for MatchScope<'_> {
         match self.matched.of {
             _ if self.own.is_some() => self.own_value(&name.name, true),
             MatchKind::Join => self.first_of_inputs(&name.name, true),
-            MatchKind::Sequence => None,
+            MatchKind::Sequence => self.matched.summary.and_then(|_| self.matched.record_field(self.graph, &name.name)),
         }
         .map_or(Resolution::Unknown, Resolution::Value)
     }

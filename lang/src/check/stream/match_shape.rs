@@ -7,6 +7,7 @@ use super::composite::CompositeId;
 use super::graph::Graph;
 use super::shape::RecordShape;
 use crate::check::scope::TypedExpr;
+use crate::check::types;
 use crate::plan::{BinOp, Builtin, Capture, Expr, NodeId};
 use crate::value::{Type, Value};
 use std::collections::HashMap;
@@ -40,6 +41,13 @@ pub(super) enum MatchKind {
     Join,
 }
 
+/// What a sequence produces in place of its matches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SummaryKind {
+    Trends,
+    Forecast,
+}
+
 /// The parts.
 #[derive(Debug)]
 pub(super) struct MatchShape {
@@ -55,6 +63,11 @@ pub(super) struct MatchShape {
     pub keys: Vec<(Arc<str>, Type)>,
     /// Indices of the stream's `.partition_by` operators that define these keys, ascending.
     pub key_operators: Vec<usize>,
+    pub summary: Option<SummaryKind>,
+    /// The fields of the summary. The nth is [`Expr::Aggregate`] n.
+    pub results: Vec<(Arc<str>, Type)>,
+    /// The index of the `.window` of `.trend_aggregate`.
+    pub window_operator: Option<usize>,
 }
 
 /// How often a window had fired before: a field of the results of windows that are corrected.
@@ -73,6 +86,9 @@ impl MatchShape {
             by_prefix,
             keys: Vec::new(),
             key_operators: Vec::new(),
+            summary: None,
+            results: Vec::new(),
+            window_operator: None,
         }
     }
 
@@ -108,7 +124,13 @@ impl MatchShape {
 
     /// The fields of such a record: `part_f` of every part, and of a match what was counted and its keys.
     pub fn shape(&self) -> RecordShape {
-        let mut fields: Vec<(Arc<str>, Type)> = Vec::new();
+        if self.summary == Some(SummaryKind::Trends) {
+            let (items, bounds) = self.results.split_at(self.results.len().saturating_sub(2));
+            return RecordShape::of([&self.keys, items, &[("_partition".into(), Type::Str)], bounds].concat());
+        }
+        let own = self.event_parts().flat_map(|part| self.parts[part].shape.fields.keys());
+        let own = own.filter(|name| !self.results.iter().any(|(result, _)| result == *name));
+        let mut fields: Vec<(Arc<str>, Type)> = own.map(|name| (name.clone(), self.event_field_type(name))).collect();
         for part in self.parts.iter().filter(|part| part.shown) {
             let own = |(field, ty): (&Arc<str>, &Type)| (format!("{}_{field}", part.prefix).into(), ty.clone());
             fields.extend(part.shape.fields.iter().map(own));
@@ -119,6 +141,7 @@ impl MatchShape {
         if self.of == MatchKind::Sequence {
             fields.extend(self.keys.iter().cloned());
             fields.push(("_partition".into(), Type::Str));
+            fields.extend(self.results.iter().cloned());
         }
         RecordShape { open: self.parts.iter().any(|part| part.shown && part.shape.open), ..RecordShape::of(fields) }
     }
@@ -130,6 +153,9 @@ impl MatchShape {
 
     /// A field of the record as a whole: `alias_f`, `_count_alias`, keys, `_partition`.
     pub fn record_field(&self, graph: &mut Graph, name: &Arc<str>) -> Option<TypedExpr> {
+        if let Some((place, (_, ty))) = (0..).zip(&self.results).find(|(_, (result, _))| result == name) {
+            return Some(TypedExpr { expr: Expr::Aggregate(place), ty: ty.clone() });
+        }
         if self.of == MatchKind::Sequence {
             if let Some((place, (_, ty))) = (0..).zip(&self.keys).find(|(_, (key, _))| key == name) {
                 return Some(TypedExpr { expr: Expr::Key(place), ty: ty.clone() });
@@ -138,18 +164,49 @@ impl MatchShape {
                 return Some(TypedExpr { expr: Expr::Partition, ty: Type::Str });
             }
         }
+        if self.summary == Some(SummaryKind::Trends) {
+            return None;
+        }
         if let Some(&part) = name.strip_prefix("_count_").and_then(|prefix| self.by_prefix.get(prefix))
             && self.parts[part].repeats
         {
             return Some(TypedExpr { expr: Expr::Captured(self.parts[part].place, Capture::Count), ty: Type::Int });
         }
-        self.split(name).into_iter().find_map(|(part, field)| self.field(graph, part, &field.into(), Expr::Of))
+        let of_part =
+            self.split(name).into_iter().find_map(|(part, field)| self.field(graph, part, &field.into(), Expr::Of));
+        of_part.or_else(|| self.event_field(graph, name))
+    }
+
+    /// Returns the parts that the event of a forecast can be in.
+    fn event_parts(&self) -> impl Iterator<Item = usize> {
+        (0..self.parts.len()).filter(|_| self.summary == Some(SummaryKind::Forecast))
+    }
+
+    fn event_field_type(&self, name: &Arc<str>) -> Type {
+        types::join_all(self.event_parts().filter_map(|part| self.parts[part].field_type(name)))
+    }
+
+    /// A field of the event that has caused a forecast.
+    fn event_field(&self, graph: &mut Graph, name: &Arc<str>) -> Option<TypedExpr> {
+        let mut expr = None;
+        for part in self.event_parts() {
+            let Some(value) = self.field(graph, part, name, Expr::Of) else { continue };
+            let slots =
+                [Expr::Aggregate(self.results.len() as u32), Expr::Const(Value::Int(self.parts[part].place.into()))];
+            let [captured, own] = slots.map(Box::new);
+            let otherwise = Box::new(expr.unwrap_or(Expr::Const(Value::Null)));
+            expr = Some(Expr::If(Box::new(Expr::Binary(BinOp::Eq, captured, own)), Box::new(value.expr), otherwise));
+        }
+        expr.map(|expr| TypedExpr { expr, ty: self.event_field_type(name) })
     }
 
     /// Is this a field of the record as a whole, whatever else its parts may bring?
     pub fn declares(&self, name: &str) -> bool {
         let is_declared = |(part, field): (usize, &str)| self.parts[part].shape.fields.contains_key(field);
-        self.keys.iter().any(|(key, _)| **key == *name) || self.split(name).into_iter().any(is_declared)
+        let is_of_event = self.event_parts().any(|part| self.parts[part].shape.fields.contains_key(name));
+        is_of_event
+            || self.keys.iter().chain(&self.results).any(|(key, _)| **key == *name)
+            || self.split(name).into_iter().any(is_declared)
     }
 
     /// Returns whether a match can have this field, declared or not.

@@ -82,6 +82,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 }
                 "strict" => self.select(&mut modes, "strict", word, args),
                 "skip_till_next" | "stnm" => self.select(&mut modes, "skip_till_next", word, args),
+                "trend_aggregate" => self.select(&mut modes, "skip_till_any", word, &[]),
                 "skip_till_any" | "stam" => self.select(&mut modes, "skip_till_any", word, args),
                 "each" | "longest" => {
                     self.no_arguments(word, args);

@@ -65,11 +65,13 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 replaced |= matches!(op, AstOp::EmitAs { .. });
                 continue;
             };
-            replaced |= matches!(&*word.name, "emit" | "select" | "aggregate" | "process" | "window" | "remember");
+            let precedes_summary = super::summary::position(ast).is_some_and(|summary| index < summary);
+            replaced |= !precedes_summary
+                && matches!(&*word.name, "emit" | "select" | "aggregate" | "process" | "window" | "remember");
             if &*word.name != "partition_by" {
                 continue;
             }
-            let inside = last_arrow.is_some_and(|last| index < last);
+            let inside = precedes_summary || last_arrow.is_some_and(|last| index < last);
             let first_behind = found.is_empty() && !replaced;
             if inside || (first_behind && self.reads_events(args, &ast.ops[..index], draft)) {
                 found.push(index);

@@ -119,6 +119,15 @@ impl RecordScope<'_> {
             expressions.report(Diagnostic::new("E0900", span, message));
             return expressions.refused();
         }
+        if matched.summary == Some(super::match_shape::SummaryKind::Trends)
+            && super::trends::reads_one_match(&typed.expr)
+        {
+            let problem =
+                Diagnostic::new("E0404", span, "this describes a single match, and .trend_aggregate has merged them");
+            expressions
+                .report(problem.help("use an item of .trend_aggregate, such as count_events(b), or window_start"));
+            return expressions.refused();
+        }
         let column = self.graph.item(matched.composite, typed.expr, &typed.ty);
         let column = self.graph.lift(self.record.node, None, column);
         TypedExpr { expr: Expr::Column(column), ty: typed.ty }

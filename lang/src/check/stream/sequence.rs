@@ -194,12 +194,14 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             each: modes.is_each(),
             max_runs: modes.max_runs(),
             skip: self.match_skip(ast, &draft.matched),
+            summary: None,
             items: Vec::new(),
             whole: false,
         };
         self.check_modes(&elements.alternatives, &sequence, &mut modes, ast);
         sequence.each = modes.is_each();
         self.check_steps(&elements.alternatives, &sequence, &modes, ast);
+        sequence.summary = self.summary(ast, &sequence, &mut draft);
         let inputs = draft.inputs.iter().map(|input| input.node).collect();
         let matched = Arc::new(draft.matched);
         let op = Op::Sequence(Box::new(sequence));

@@ -90,6 +90,7 @@ pub fn sequence(pattern: &str) -> Sequence {
         mode: SelectionStrategy::Next,
         each: false,
         max_runs: 10_000,
+        summary: None,
         skip: None,
         whole: false,
     }

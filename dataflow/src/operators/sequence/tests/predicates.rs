@@ -88,6 +88,7 @@ fn agrees(condition: &Expr, columns: Vec<Vec<Value>>, captured: &[Value]) -> Res
             start: 0,
             end: 0,
             inner: &inner,
+            results: &[],
         };
         let expected = interpreter.holds(condition, &tried);
         prop_assert_eq!(predicate.holds(&tried, &mut interpreter), expected, "row {}", row);

@@ -1,0 +1,302 @@
+//! `.trend_aggregate`: counts and sums over all matches of a sequence, without listing them (ADR 30).
+//!
+//! ```text
+//! key ──► a cohort per first event ──► merged runs, each with a tally ──► completed trends ──► a tally per window
+//! ```
+
+mod merged_runs;
+mod tally;
+
+use super::automaton::{Automaton, Taker, TakerSlot};
+use super::engine::{IncomingRecord, began};
+use super::matches::{MatchItems, MatchPosition};
+use super::predicate::SequenceInterpreter;
+use super::reached;
+use super::run_view::EventRow;
+use super::tracing::RunTrace;
+use crate::arrival::Arrival;
+use crate::batch::Released;
+use crate::clock::{FOREVER, Progress};
+use crate::column::from_values;
+use crate::operators::expiring_keys::{ExpiringKeys, SavedExpiringKey};
+use crate::operators::grid::{Grid, clamp};
+use crate::operators::{KeyColumns, OperatorContext, partition_text};
+use crate::trace::RowPart;
+use merged_runs::{Cohort, MergedRuns, RunIdentity, TakerShare, TrendRules, TrendStep};
+use rarog_lang::eval::interpreter::RecordAccess;
+use rarog_lang::plan::{Capture, Expr, Sequence, Trends};
+use rarog_lang::value::Value;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use tally::{StepEvent, Tally};
+
+/// Per key.
+const MAX_MERGED_RUNS: usize = 1_000_000;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct KeyTrends {
+    key: Arc<[Value]>,
+    /// The number of its events so far.
+    events: i64,
+    /// Oldest first.
+    cohorts: VecDeque<Cohort>,
+    /// By their end, each with the event that has completed its first trend.
+    windows: BTreeMap<i64, (Arrival, Tally)>,
+    /// In a replay with a trace, the captured events with their times.
+    #[serde(skip)]
+    traced: Vec<(i64, RowPart)>,
+}
+
+pub struct TrendEngine {
+    plan: Arc<TrendPlan>,
+    pub keys: ExpiringKeys<KeyTrends>,
+    /// By the end of a window, the keys that have trends in it.
+    due: BTreeMap<i64, Vec<Arc<[Value]>>>,
+    shares: Vec<TakerShare>,
+}
+
+struct TrendPlan {
+    trends: Trends,
+    rules: TrendRules,
+    grid: Grid,
+    within: i64,
+    /// By slot: whether its events are kept, whether as maps too, and whether it is that of a first step.
+    slots: Vec<(bool, bool, bool)>,
+}
+
+impl TrendEngine {
+    pub fn new(sequence: &Sequence, trends: &Trends, automaton: &Automaton) -> TrendEngine {
+        let is_first = |slot: u32| {
+            sequence
+                .alternatives
+                .iter()
+                .flat_map(|elements| elements.first())
+                .flat_map(|of| of.events())
+                .any(|of| of.slot == slot)
+        };
+        let (within, rules) = (sequence.within.unwrap_or(i64::MAX), TrendRules::new(sequence, automaton));
+        let is_read = |slot: u32| {
+            let reads = |part: &Expr| matches!(part, Expr::Captured(of, _) if *of == slot);
+            sequence.items.iter().any(|item| item.map(&|part| reads(part).then_some(Expr::EventTime)) != *item)
+        };
+        let slots = (0..)
+            .zip(&sequence.slots)
+            .map(|(slot, of)| (!of.columns.is_empty() || is_read(slot), of.whole, is_first(slot)))
+            .collect();
+        TrendEngine {
+            keys: ExpiringKeys::new(Some(within.max(trends.size).saturating_add(1))),
+            plan: Arc::new(TrendPlan {
+                trends: trends.clone(),
+                rules,
+                grid: Grid::new(trends.size, trends.slide),
+                within,
+                slots,
+            }),
+            due: BTreeMap::new(),
+            shares: automaton.takers.iter().map(|_| TakerShare::default()).collect(),
+        }
+    }
+
+    pub fn restore(&mut self, saved: SavedExpiringKey<KeyTrends>) {
+        saved.2.windows.keys().for_each(|end| self.due.entry(*end).or_default().push(saved.2.key.clone()));
+        self.keys.restore(saved);
+    }
+
+    pub fn window(&self, end: i64) -> Released {
+        Released::first(clamp(self.plan.grid.start(end.into())), end)
+    }
+
+    pub fn open_windows(&self) -> u64 {
+        self.due.values().map(|keys| keys.len() as u64).sum()
+    }
+
+    pub fn due(&self) -> Option<i128> {
+        self.due.keys().next().map(|end| i128::from(*end)).into_iter().chain(self.keys.due()).min()
+    }
+
+    pub fn take(
+        &mut self,
+        incoming: &IncomingRecord,
+        interpreter: &mut SequenceInterpreter,
+        trace: Option<&RunTrace>,
+        context: &OperatorContext,
+    ) {
+        let (plan, automaton, batch, time) = (&*self.plan, incoming.automaton, incoming.batch, incoming.time());
+        let of_key = self.keys.touch(&batch.keys, incoming.row, time);
+        if of_key.events == 0 {
+            of_key.key = batch.keys.values(incoming.row);
+        }
+        of_key.events += 1;
+        while of_key.cohorts.front().is_some_and(|oldest| oldest.start.saturating_add(plan.within) < time) {
+            of_key.cohorts.pop_front();
+        }
+        let event = EventRow { rows: &batch.rows, row: incoming.row, layout: context.input_layout(batch.port) };
+        let (rules, shares) = (&plan.rules, &mut self.shares[..]);
+        let mut step = TrendStep {
+            rules,
+            incoming,
+            event,
+            interpreter,
+            shares,
+            moved: Default::default(),
+            next: RunIdentity::default(),
+        };
+        for (index, taker) in automaton.takers.iter().enumerate() {
+            step.shares[index] = if incoming.passes(taker) {
+                plan.share(taker, &mut step, of_key.events, context)
+            } else {
+                TakerShare::default()
+            };
+        }
+        of_key.cohorts.iter_mut().for_each(|cohort| step.advance(cohort));
+        of_key.cohorts.push_back(Cohort { start: time, runs: begin(&mut step) });
+        of_key.drop_excess(automaton.max_runs, context);
+        let mut completed = Tally::default();
+        for (share, taker) in self.shares.iter_mut().zip(&automaton.takers).filter(|(share, _)| share.is_used) {
+            of_key.traced.extend(trace.map(|trace| (time, (taker.into.slot as u32, trace.cause.0))));
+            let mut tally = std::mem::take(&mut share.completed);
+            if !tally.is_empty() {
+                share.add_to(&mut tally);
+                completed.merge(&tally);
+            }
+        }
+        for end in plan.grid.ends(time.into()).map(clamp).take_while(|_| !completed.is_empty()) {
+            let open =
+                || (self.due.entry(end).or_default().push(of_key.key.clone()), (began(incoming), Tally::default())).1;
+            of_key.windows.entry(end).or_insert_with(open).1.merge(&completed);
+        }
+    }
+
+    /// Produces the results of the windows that end at or before `time`.
+    pub fn fire(
+        &mut self,
+        (time, progress): (i64, &Progress),
+        items: &mut MatchItems,
+        interpreter: &mut SequenceInterpreter,
+        mut trace: Option<&mut RunTrace>,
+    ) {
+        while let Some((end, keys)) = self
+            .due
+            .first_entry()
+            .filter(|first| *first.key() <= time || time == FOREVER)
+            .map(|first| first.remove_entry())
+        {
+            let bounds = (self.window(end).start, end);
+            for key in keys {
+                let columns = KeyColumns::new(key.iter().map(|value| from_values(vec![value.clone()])).collect(), 1);
+                let of_key = self.keys.touch(&columns, 0, i64::MIN);
+                let Some((first, tally)) = of_key.windows.remove(&end) else { continue };
+                let position =
+                    MatchPosition { pos: reached(progress, end, 0), time: end, rank: first.rank(columns.hashes[0]) };
+                items.push_summary(
+                    position,
+                    &WindowTrends { tally: &tally, trends: &self.plan.trends, key: &key, bounds },
+                    interpreter,
+                );
+                if let Some(trace) = &mut trace {
+                    of_key.traced.retain(|(time, _)| time.saturating_add(self.plan.within) >= bounds.0);
+                    of_key.traced.dedup_by_key(|(_, (_, row))| *row);
+                    trace.matches.push(of_key.traced.iter().map(|(_, part)| *part).collect());
+                }
+            }
+        }
+    }
+}
+
+/// Returns the runs that the event begins.
+fn begin(step: &mut TrendStep) -> MergedRuns {
+    let (automaton, time, mut runs) = (step.incoming.automaton, step.incoming.time(), MergedRuns::default());
+    for alternative in &automaton.alternatives {
+        let (run, mut taken) = (step.rules.beginning(alternative.first), None);
+        for candidate in &automaton.states[alternative.first as usize].candidates {
+            let is_ended = |step: &mut TrendStep| {
+                candidate.step.unless.iter().any(|until| step.takes(automaton.untils[*until as usize], &run, time))
+            };
+            if taken != Some(candidate.step.element) && step.takes(candidate.taker, &run, time) && !is_ended(step) {
+                taken = Some(candidate.step.element);
+                step.capture(candidate, &run, &Tally::one());
+            }
+        }
+    }
+    step.settle(&mut runs);
+    runs
+}
+
+impl KeyTrends {
+    fn drop_excess(&mut self, max_runs: usize, context: &OperatorContext) {
+        self.cohorts.retain(|cohort| !cohort.runs.is_empty());
+        let mut merged: usize = self.cohorts.iter().map(|cohort| cohort.runs.len()).sum();
+        while self.cohorts.len() > max_runs || merged > MAX_MERGED_RUNS {
+            merged -= self.cohorts.pop_front().map_or(0, |oldest| oldest.runs.len());
+            context.shared.counters.run_dropped.fetch_add(1, Relaxed);
+        }
+    }
+}
+
+impl TrendPlan {
+    /// `number` is that of the event among those of its key.
+    fn share(&self, taker: &Taker, step: &mut TrendStep, number: i64, context: &OperatorContext) -> TakerShare {
+        let (inputs, event, mut share) = (&context.node().inputs, step.event, TakerShare::default());
+        for (measure, arguments) in self.trends.measures.iter().enumerate() {
+            let own = arguments
+                .iter()
+                .find(|of| of.slot as usize == taker.into.slot && inputs[of.input as usize] == inputs[taker.port]);
+            share.values.extend(own.map(|argument| (measure, step.eval(&argument.value))));
+        }
+        let kept = |into: &TakerSlot| {
+            let (_, is_whole, is_first) = *self.slots.get(into.slot).filter(|(is_kept, ..)| *is_kept)?;
+            let (values, whole) = (
+                StepEvent::values(&into.columns, event.rows, event.row),
+                if is_whole { event.record() } else { Value::Null },
+            );
+            let (order, time) = (if is_first { number } else { -number }, step.incoming.time());
+            Some((into.slot, Arc::new(StepEvent { order, time, values, whole })))
+        };
+        share.events = std::iter::once(&taker.into).chain(&taker.member).filter_map(kept).collect();
+        share
+    }
+}
+
+/// What the items of a result read.
+struct WindowTrends<'w> {
+    tally: &'w Tally,
+    trends: &'w Trends,
+    key: &'w [Value],
+    bounds: (i64, i64),
+}
+
+impl RecordAccess for WindowTrends<'_> {
+    fn column(&self, _: u32) -> Value {
+        Value::Null
+    }
+
+    fn of(&self, slot: u32, column: u32) -> Value {
+        self.tally.event(slot).and_then(|event| event.values.get(column as usize)).cloned().unwrap_or_default()
+    }
+
+    fn time(&self) -> i64 {
+        self.bounds.1
+    }
+
+    fn aggregate(&self, call: u32) -> Value {
+        self.tally.result(self.trends.calls[call as usize], self.bounds)
+    }
+
+    fn key(&self, key: u32) -> Value {
+        self.key.get(key as usize).cloned().unwrap_or_default()
+    }
+
+    fn partition(&self) -> Value {
+        partition_text(self.key)
+    }
+
+    fn captured(&self, slot: u32, capture: &Capture) -> Value {
+        match (capture, self.tally.event(slot)) {
+            (Capture::Last(column), _) => self.of(slot, *column),
+            (Capture::Time, Some(event)) => Value::Time(event.time),
+            (_, event) => event.map(|event| event.whole.clone()).unwrap_or_default(),
+        }
+    }
+}
