@@ -8,6 +8,7 @@ export NEXTEST_PROFILE=long
 PARTS=$(cat << 'END'
 programs        1,500 random programs per area against the reference implementation
 nexmark         the 23 Nexmark queries against DuckDB, on 50,000 events and on 200,000 with two threads
+instructions    the instructions per event of seven jobs, which may exceed the stored counts by 5 %
 states          30 random inputs per stateful operator, interrupted by checkpoints
 schedules       200,000 random schedules of the checkpoint state machine, and of several workers
 clusters        20 simulated clusters with one fault of each kind, and 12 Raft simulations
@@ -63,6 +64,10 @@ run_part() {
             install_duckdb && cargo build --release --locked --workspace --bin rarog &&
                 "$DUCKDB/bin/python" tests/nexmark/check.py "$CARGO_TARGET_DIR/release/rarog" 50000 &&
                 WORKERS=2 "$DUCKDB/bin/python" tests/nexmark/check.py "$CARGO_TARGET_DIR/release/rarog" 200000
+            ;;
+        instructions)
+            install_programs valgrind && cargo build --release --locked --workspace --bin rarog &&
+                benches/instructions.py "$CARGO_TARGET_DIR/release/rarog"
             ;;
         states) RAROG_PROGRAMS=30 optimized snapshot:: ;;
         schedules) RAROG_SCHEDULES=200000 run_tests --lib -- checkpoint:: distributed:: ;;

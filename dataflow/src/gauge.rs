@@ -230,6 +230,11 @@ impl Gauges {
         Some((node, FIRST.elapsed().saturating_sub(Duration::from_nanos(began))))
     }
 
+    /// Counts rows that an index has dropped on behalf of a filter.
+    pub(crate) fn excluded(&self, node: NodeId, rows: u64) {
+        self.nodes[node as usize].taken.fetch_add(rows, Relaxed);
+    }
+
     /// A node has taken so many rows and given these.
     pub(crate) fn passed(&self, (node, chunk): (NodeId, &Chunk), taken: u64, given: Option<&Rows>, lap: Lap) {
         let Some(gauge) = self.nodes.get(node as usize) else { return };

@@ -73,7 +73,7 @@ pub struct CompletedChunk {
 }
 
 impl CompletedChunk {
-    /// Adds the outputs that another process has computed.
+    /// Adds the outputs that another process or a rule set has computed.
     pub fn add_outputs(&mut self, outputs: Vec<OutputRows>) {
         for OutputRows { node, rows } in outputs {
             match self.outputs.binary_search_by_key(&node, |known| known.node) {

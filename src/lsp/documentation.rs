@@ -46,10 +46,12 @@ mod tests {
     #[test]
     fn headings_and_table_rows_document_operators_and_functions() {
         assert!(of_operator("filter").is_some_and(|text| text.ends_with("drops the record.")));
-        for name in ["window", "aggregate", "emit", "within", "lookup", "max_runs", "from", "to", "key"] {
+        for name in
+            ["window", "aggregate", "emit", "within", "lookup", "max_runs", "from", "to", "key", "score", "forecast"]
+        {
             assert!(of_operator(name).is_some_and(|text| !text.contains("](")), "{name}");
         }
-        for name in ["sqrt", "coalesce", "count", "parse_json", "distance"] {
+        for name in ["sqrt", "coalesce", "count", "parse_json", "distance", "count_trends"] {
             assert!(of_function(name).is_some_and(|text| text.contains(name)), "{name}");
         }
     }

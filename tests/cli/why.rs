@@ -71,3 +71,15 @@ fn wrong_questions_say_what_there_is() {
     }
     on(EVENTS, "run", &["--ui", "--threads", "2"]).exits(2).says(&["--threads has no effect in the editor"]);
 }
+
+#[test]
+fn forecasts_and_trends_are_explained_by_their_fields() {
+    let scratch = Scratch::new("why-summaries");
+    let program = "stream F = A -> B .within(1m) .forecast(warmup: 0) .where(forecast_probability > 0.9 or v > 1) .emit(v)\n\
+                   stream T = A+ where v > 0 as a .within(1m) .trend_aggregate(n: count_trends()) .where(n > 1) .emit(n)";
+    let input = scratch.file("e.evt", "A { k: 1, v: 0 }\nA { k: 1, v: 1 }\n");
+    let story = rarog(&["why", &scratch.file("p.vpl", program), "--input", &input, "--key", "k=1"]).exits(0).stdout;
+    for part in ["forecast_probability is 0.5", ", v is 1", "v > 0 is false", "n > 1 is false: n is 1"] {
+        assert!(story.contains(part), "{part}: {story}");
+    }
+}

@@ -30,6 +30,7 @@ mod program;
 pub mod random;
 mod record;
 mod refused;
+mod rules;
 mod run;
 mod shrink;
 mod shuffled;
@@ -68,6 +69,11 @@ fn steps() {
 #[test]
 fn trend_aggregates() {
     trends::all(300);
+}
+
+#[test]
+fn many_rules() {
+    rules::all(100);
 }
 
 #[test]

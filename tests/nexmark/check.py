@@ -57,12 +57,18 @@ def csv_rows(folder):
             yield {name: int(text) if text.isdigit() else text for name, text in list(row.items())[2:]}
 
 
+def write_inputs(folder, count):
+    with (folder / "events.jsonl").open("w") as file:
+        file.writelines(json.dumps(e) + "\n" for e in gen.events(count, int(os.environ.get("SEED", 1))))
+    (folder / "side.jsonl").write_text("".join(f'{{"key":{i},"value":"{i}"}}\n' for i in range(oracle.SIDE_ROWS)))
+
+
+def inputs(query):
+    return [] if query == "q10" else ["--input", "events.jsonl"] + (["--table", "Side=side.jsonl"] if query == "q13" else [])
+
+
 def verdict(binary, query, folder, db):
-    command = [binary, "run", HERE / "vpl" / f"{query}.vpl", "--output", "jsonl", "--workers", os.environ.get("WORKERS", "1")]
-    if query != "q10":
-        command += ["--input", "events.jsonl"]
-    if query == "q13":
-        command += ["--table", "Side=side.jsonl"]
+    command = [binary, "run", HERE / "vpl" / f"{query}.vpl", "--output", "jsonl", "--workers", os.environ.get("WORKERS", "1"), *inputs(query)]
     before = resource.getrusage(resource.RUSAGE_CHILDREN).ru_utime
     run = subprocess.run(command, cwd=folder, capture_output=True, text=True)
     seconds = resource.getrusage(resource.RUSAGE_CHILDREN).ru_utime - before
@@ -82,9 +88,7 @@ def main(binary, n="50000", *only):
     right = 0
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
-        events = gen.events(int(n), int(os.environ.get("SEED", 1)))
-        (folder / "events.jsonl").write_text("".join(json.dumps(e) + "\n" for e in events))
-        (folder / "side.jsonl").write_text("".join(f'{{"key":{i},"value":"{i}"}}\n' for i in range(oracle.SIDE_ROWS)))
+        write_inputs(folder, int(n))
         db = oracle.load(folder / "events.jsonl")
         for query in queries:
             result = verdict(Path(binary).resolve(), query, folder, db)

@@ -5,7 +5,7 @@ use std::process::Command;
 
 /// A folder of files.
 pub struct Inputs {
-    folder: PathBuf,
+    pub folder: PathBuf,
 }
 
 impl Inputs {

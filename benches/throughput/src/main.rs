@@ -8,6 +8,7 @@
 mod anchor;
 mod inputs;
 mod measure;
+mod ratios;
 mod report;
 mod rows;
 mod soak;
@@ -39,6 +40,14 @@ enum Part {
         /// Count rows only
         #[arg(long)]
         count: bool,
+    },
+    /// Measure pairs of programs: many rules, forecasts, trends, and growth with the input
+    Ratios {
+        /// Groups; by default all
+        groups: Vec<String>,
+        /// The program to run [default: the one that was built with this]
+        #[arg(long, value_name = "FILE")]
+        rarog: Option<PathBuf>,
     },
     /// Flood each operator with a million keys, and see that its memory goes with them
     Soak {
@@ -85,6 +94,7 @@ fn main() -> ExitCode {
         Some(Part::Anchor { workload, file, count }) => {
             anchor::run(workload, &file, count).map(|rows| println!("{rows}"))
         }
+        Some(Part::Ratios { groups, rarog }) => ratios::compare(&rarog.unwrap_or_else(report::beside), &groups),
         Some(Part::Soak { operators, rarog }) => soak::run(&rarog.unwrap_or_else(report::beside), &operators),
         None => report::compare(&options),
     };

@@ -34,7 +34,7 @@ pub fn negated(op: BinOp) -> BinOp {
 }
 
 /// The operator with its operands exchanged.
-fn mirrored(op: BinOp) -> BinOp {
+pub fn mirrored(op: BinOp) -> BinOp {
     match op {
         BinOp::Lt => BinOp::Gt,
         BinOp::Gt => BinOp::Lt,

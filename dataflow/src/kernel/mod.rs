@@ -25,6 +25,8 @@ mod select;
 mod texts;
 mod traits;
 
+pub(crate) use compare::mirrored;
+
 use crate::batch::Rows;
 use crate::column::{Column, from_values};
 use eval::Evaluation;

@@ -474,14 +474,19 @@ fn extreme_int(max: bool, best: &mut Best, int: i64) {
     }
 }
 
+/// Returns the kind of a value for `min` and `max`, which use the lowest kind that occurs.
+pub fn extreme_class(value: &Value) -> Option<u8> {
+    match value {
+        Value::Int(_) | Value::Float(_) => Some(0),
+        Value::Str(_) => Some(1),
+        Value::Time(_) => Some(2),
+        Value::Duration(_) => Some(3),
+        _ => None,
+    }
+}
+
 fn extreme(max: bool, best: &mut Best, value: Value) {
-    let slot = match value {
-        Value::Int(_) | Value::Float(_) => 0,
-        Value::Str(_) => 1,
-        Value::Time(_) => 2,
-        Value::Duration(_) => 3,
-        _ => return,
-    };
+    let Some(slot) = extreme_class(&value).map(usize::from) else { return };
     let better = best[slot].as_ref().is_none_or(|current| match compare(&value, current) {
         Ordering::Less => !max,
         Ordering::Greater => max,

@@ -250,7 +250,9 @@ impl OperatorContext {
 
     /// Reports the records of input `port` whose evaluation exceeded a limit.
     pub fn limit_hits_of(&self, port: usize, chunk: &Chunk, rows: &Rows, hits: &[u32]) {
-        self.limit_hits_over(self.input_layout(port), chunk, rows, hits);
+        if !hits.is_empty() {
+            self.limit_hits_over(self.input_layout(port), chunk, rows, hits);
+        }
     }
 
     /// Makes a dead letter of a record.

@@ -7,6 +7,7 @@ use super::wire::{self, WireError};
 use crate::arrival::ArrivalPlace;
 use crate::batch::{Chunk, Rows};
 use crate::operators::PartialAggregates;
+use crate::run_state::OutputRows;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -19,6 +20,7 @@ pub struct CompleteChunk {
     pub places: Vec<ArrivalPlace>,
     /// Only a single sender combines rows.
     pub partials: Option<PartialAggregates>,
+    pub outputs: Vec<OutputRows>,
 }
 
 struct IncompleteChunk {
@@ -28,6 +30,7 @@ struct IncompleteChunk {
     ports: Vec<Vec<Rows>>,
     places: Vec<ArrivalPlace>,
     partials: Option<PartialAggregates>,
+    outputs: Vec<OutputRows>,
 }
 
 /// Collects envelopes until a chunk is complete.
@@ -61,8 +64,9 @@ impl ChunkAligner {
             ports: (0..ports).map(|_| Vec::new()).collect(),
             places: Vec::new(),
             partials: None,
+            outputs: Vec::new(),
         });
-        let SentRows { rows, places, partials } = match content {
+        let SentRows { rows, places, partials, outputs } = match content {
             EnvelopeContent::Packed(bytes) => wire::unpack_rows(&bytes)?,
             EnvelopeContent::Local(chunk, sent) => {
                 entry.chunk.get_or_insert(chunk);
@@ -70,6 +74,7 @@ impl ChunkAligner {
             }
         };
         entry.arrived += 1;
+        entry.outputs.extend(outputs);
         if let Some(places) = places {
             entry.places.extend_from_slice(&places);
         }
@@ -100,8 +105,8 @@ impl ChunkAligner {
             *self.pending.iter().find(|(_, pending)| self.is_complete(pending))?.0
         };
         self.next = seq + 1;
-        let IncompleteChunk { chunk, ports, places, partials, .. } = self.pending.remove(&seq)?;
-        Some(CompleteChunk { chunk: chunk?, ports, places, partials })
+        let IncompleteChunk { chunk, ports, places, partials, outputs, .. } = self.pending.remove(&seq)?;
+        Some(CompleteChunk { chunk: chunk?, ports, places, partials, outputs })
     }
 }
 

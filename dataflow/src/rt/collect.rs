@@ -2,11 +2,12 @@
 //! chunks, hands it to the host and gives the chunk's credit back.
 
 use super::align::{ChunkAligner, CompleteChunk};
-use super::envelope::Envelope;
-use super::exchange::{BatchStream, Batches, EnvelopeStream, enclose};
+use super::envelope::{Envelope, SentRows};
+use super::exchange::{BatchStream, Batches, EnvelopeStream, enclose, flat_map};
 use super::route::Spread;
+use super::rules::RuleSet;
 use super::tick::Tick;
-use crate::batch::{Barrier, Rows};
+use crate::batch::{Barrier, Batch, Rows};
 use crate::run_state::{CompletedChunk, OutputRows, RunState};
 use rarog_lang::plan::NodeId;
 use std::sync::Arc;
@@ -40,6 +41,20 @@ impl<'scope> CollectorInputs<'scope> {
     /// Leads an edge to the collector of the same process.
     pub fn add(&mut self, edge: BatchStream<'scope>, spread: Spread, output: Option<NodeId>) {
         self.connect(edge, self.shared.layout.first_peer(), output);
+        self.expect(spread);
+    }
+
+    /// Applies rules to an edge, and leads their outputs to the collector of the same process.
+    pub fn add_rules(&mut self, edge: BatchStream<'scope>, spread: Spread, mut rules: RuleSet) {
+        let (to, shared) = (self.shared.layout.first_peer(), self.shared.clone());
+        self.edges.push(flat_map(edge, "rules", move |batch: Batch, give| {
+            let outputs = shared.guard(|| "the index of filters".into(), || rules.apply(&batch)).unwrap_or_default();
+            give(Envelope::local(0, to, batch.chunk, SentRows { outputs, ..SentRows::default() }));
+        }));
+        self.expect(spread);
+    }
+
+    fn expect(&mut self, spread: Spread) {
         self.expected += spread.local_senders(self.shared.layout);
         self.expected_of_own += usize::from(spread == Spread::Local);
     }
@@ -89,7 +104,7 @@ impl Collector {
     /// Takes an envelope; chunks that it completes go to the host.
     fn push(&mut self, envelope: Envelope) {
         self.align.push(envelope).unwrap_or_else(|error| self.shared.fail(error.to_string()));
-        while let Some(CompleteChunk { chunk, ports, .. }) = self.align.pop() {
+        while let Some(CompleteChunk { chunk, ports, outputs: of_rules, .. }) = self.align.pop() {
             let outputs = self
                 .nodes
                 .iter()
@@ -104,7 +119,9 @@ impl Collector {
             let (states, pause) = written.map_or_else(Default::default, |(states, pause)| (Some(states), pause));
             let is_own = usize::from(chunk.sender.process) == self.shared.layout.process;
             self.shared.counters.retention.iter().for_each(|retention| retention.complete(chunk.seq));
-            self.shared.host.completed(CompletedChunk { chunk, outputs, states, pause });
+            let mut completed = CompletedChunk { chunk, outputs, states, pause };
+            completed.add_outputs(of_rules);
+            self.shared.host.completed(completed);
             if is_own {
                 self.shared.chunk_through();
             }

@@ -115,7 +115,7 @@ impl CombiningExchange {
             Some(scatter) => envelopes.extend(scatter.envelopes(&chunk, rows, groups.as_ref(), &self.shared)),
             None => {
                 let partials = groups.map(|groups| groups.of_rows(0..rows.as_ref().map_or(0, Rows::len)));
-                envelopes.push(seal(self.shared.layout, 0, 0, &chunk, SentRows { rows, places: None, partials }));
+                envelopes.push(seal(self.shared.layout, 0, 0, &chunk, SentRows { partials, ..SentRows::of(rows) }));
             }
         }
     }

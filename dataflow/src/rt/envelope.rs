@@ -3,6 +3,7 @@
 use crate::arrival::ArrivalPlace;
 use crate::batch::{Chunk, Rows};
 use crate::operators::PartialAggregates;
+use crate::run_state::OutputRows;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -35,6 +36,8 @@ pub struct SentRows {
     /// Where the rows stand that the sender has for all peers, if their numbers are asked for.
     pub places: Option<Arc<Vec<ArrivalPlace>>>,
     pub partials: Option<PartialAggregates>,
+    /// Those of a rule set, for the collector of the same process.
+    pub outputs: Vec<OutputRows>,
 }
 
 impl SentRows {

@@ -139,7 +139,7 @@ impl KeyScatter {
         self.until_sample = (self.until_sample + SAMPLING_STRIDE - rows.len() % SAMPLING_STRIDE) % SAMPLING_STRIDE;
         let sent = |part: &Vec<u32>| {
             let partials = groups.map(|groups| groups.of_rows(part.iter().map(|row| *row as usize)));
-            SentRows { rows: rows.clone().select(part), places: places.clone(), partials }
+            SentRows { rows: rows.clone().select(part), places: places.clone(), partials, outputs: Vec::new() }
         };
         parts.iter().map(sent).collect()
     }

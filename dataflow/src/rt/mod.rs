@@ -21,6 +21,7 @@ mod readers;
 mod render;
 mod replicas;
 pub mod route;
+mod rules;
 mod run;
 pub mod source;
 #[cfg(test)]

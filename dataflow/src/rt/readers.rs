@@ -26,6 +26,22 @@ impl Readers {
         self.0[id as usize].is_empty()
     }
 
+    /// Returns the rules that read a node: each is a filter and the stateless nodes that follow it in a line, up to a leaf.
+    pub fn rules(&self, plan: &Plan, id: NodeId) -> Vec<Vec<NodeId>> {
+        let op = |node: &NodeId| &plan.nodes[*node as usize].op;
+        let is_by_row = |op: &Op| {
+            op.is_sink()
+                || matches!(op, Op::Filter(_) | Op::Project { .. } | Op::Retype(_) | Op::Print(_) | Op::Log { .. })
+        };
+        let line = |filter: &NodeId| {
+            let only_reader =
+                |node: &NodeId| if let [reader] = self.0[*node as usize][..] { Some(reader) } else { None };
+            std::iter::successors(Some(*filter), only_reader).take_while(|node| is_by_row(op(node))).collect()
+        };
+        let filters = self.0[id as usize].iter().filter(|reader| matches!(op(reader), Op::Filter(_)));
+        filters.map(line).filter(|line: &Vec<NodeId>| line.last().is_some_and(|last| self.is_leaf(*last))).collect()
+    }
+
     /// The node that may go on in the same operator: it reads nothing else, and nobody else reads this one.
     pub fn next(&self, plan: &Plan, id: NodeId) -> Option<NodeId> {
         let [reader] = self.0[id as usize][..] else { return None };

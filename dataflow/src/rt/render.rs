@@ -9,6 +9,7 @@ use super::exchange::{BatchStream, Batches, EnvelopeStream, address, broadcast_c
 use super::prepared::restore;
 use super::readers::Readers;
 use super::route::{self, InputRouting, Spread};
+use super::rules::RuleSet;
 use super::source::{self, Intake, SourceBatch};
 use super::tick::Tick;
 use crate::arrival;
@@ -25,6 +26,9 @@ use timely::dataflow::channels::pact::{Exchange, Pipeline};
 use timely::dataflow::operators::Concatenate;
 use timely::dataflow::operators::generic::{Operator as _, OperatorInfo};
 use timely::dataflow::{Scope, Stream};
+
+/// Fewer rules over one stream are operators of their own.
+const LEAST_RULES: usize = 4;
 
 /// The output of a node, and where it is.
 type RenderedNode<'scope> = (BatchStream<'scope>, Spread);
@@ -54,6 +58,7 @@ pub fn render<'scope>(
     let chunks = (shared.layout.processes > 1).then(|| broadcast_chunks(source.clone(), shared));
     let (readers, rendered) = (Readers::of(&shared.plan), vec![None; shared.plan.nodes.len()]);
     let mut graph = GraphBuilder { scope, shared, clock_mode, readers, source, chunks, rendered };
+    let mut collected = CollectorInputs::new(shared.clone());
     let mut done = vec![false; shared.plan.nodes.len()];
     for (id, node) in (0..).zip(&shared.plan.nodes) {
         let (chain, last) = match node.op {
@@ -62,10 +67,12 @@ pub fn render<'scope>(
             Op::Late { .. } => (vec![id], graph.late(id)?),
             _ => graph.operator(id)?,
         };
-        chain.iter().for_each(|&node| done[node as usize] = true);
-        graph.rendered[chain[chain.len() - 1] as usize] = Some(last);
+        let end = chain[chain.len() - 1];
+        let of_rules = graph.rules((end, &last), gathered, &mut collected)?;
+        chain.iter().chain(&of_rules).for_each(|&node| done[node as usize] = true);
+        graph.rendered[end as usize] = Some(last);
     }
-    graph.collector(gathered);
+    graph.collector(collected, gathered);
     Ok(())
 }
 
@@ -205,6 +212,31 @@ impl<'scope> GraphBuilder<'scope, '_> {
         Ok((ids, (edge, spread)))
     }
 
+    /// Builds one operator for the rules that read a node, if there are many, and returns their nodes.
+    fn rules(
+        &self,
+        (id, (edge, spread)): (NodeId, &RenderedNode<'scope>),
+        gathered: &[NodeId],
+        collected: &mut CollectorInputs<'scope>,
+    ) -> Result<Vec<NodeId>, String> {
+        let plan = &self.shared.plan;
+        let mut rules = self.readers.rules(plan, id);
+        rules.retain(|rule| !rule.iter().any(|node| gathered.contains(node)));
+        if rules.len() < LEAST_RULES || *spread == Spread::Replicated || self.shared.counters.tracer.is_some() {
+            return Ok(Vec::new());
+        }
+        let chain = |nodes: &[NodeId]| Ok(self.chain(nodes[0], InputRouting::InPlace, &[*spread])?.0);
+        let chains = |rule: &Vec<NodeId>| {
+            rule.split_inclusive(|node| plan.nodes[*node as usize].op.is_sink()).map(chain).collect()
+        };
+        collected.add_rules(
+            edge.clone(),
+            *spread,
+            RuleSet::new(rules.iter().map(chains).collect::<Result<_, String>>()?),
+        );
+        Ok(rules.concat())
+    }
+
     /// Sends the inputs of a node to the peers that take them.
     fn addressed(
         &self,
@@ -221,8 +253,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
     }
 
     /// Leads every output, every leaf and the chunks to the collector.
-    fn collector(self, gathered: &[NodeId]) {
-        let mut inputs = CollectorInputs::new(self.shared.clone());
+    fn collector(self, mut inputs: CollectorInputs<'scope>, gathered: &[NodeId]) {
         let (chunks, spread) = self.chunks.clone().map_or_else(|| self.input(None), |chunks| (chunks, Spread::All));
         inputs.add(chunks, spread, None);
         for (id, node) in (0..).zip(self.rendered) {
@@ -288,7 +319,7 @@ impl AlignedChain {
                 pushed.unwrap_or_else(|error| self.chain.context().shared.fail(error.to_string()));
             });
             if let Some(capability) = &mut capability {
-                while let Some(CompleteChunk { chunk, ports, places, partials }) = self.align.pop() {
+                while let Some(CompleteChunk { chunk, ports, places, partials, .. }) = self.align.pop() {
                     let mut ports: Vec<Option<Rows>> = ports.into_iter().map(Rows::in_order).collect();
                     if let Some(order) = &self.numbering {
                         arrival::number(order, &mut ports, Some(places));

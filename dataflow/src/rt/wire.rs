@@ -88,7 +88,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireError> {
     Ok(postcard::from_bytes(bytes)?)
 }
 
-pub(super) fn pack_rows(SentRows { rows, places, partials }: &SentRows) -> Bytes {
+pub(super) fn pack_rows(SentRows { rows, places, partials, .. }: &SentRows) -> Bytes {
     if rows.is_none() && places.is_none() {
         return Bytes::new();
     }
@@ -101,7 +101,7 @@ pub(super) fn unpack_rows(bytes: &[u8]) -> Result<SentRows, WireError> {
         return Ok(SentRows::default());
     }
     let (rows, places, partials): (Option<PackedBatch>, _, _) = decode(bytes)?;
-    Ok(SentRows { rows: rows.map(PackedBatch::unpack), places, partials })
+    Ok(SentRows { rows: rows.map(PackedBatch::unpack), places, partials, outputs: Vec::new() })
 }
 
 /// A chunk with differences in place of its clocks, and only some of its records.

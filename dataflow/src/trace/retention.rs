@@ -25,8 +25,8 @@ const SNAPSHOT_SPACING: u32 = 100;
 /// How long to wait after a snapshot that was too large.
 const BACKOFF: Duration = Duration::from_secs(60);
 /// Beyond this many bytes per second, retention pauses: it would keep large segments out of the CPU's caches for the sake of
-/// less than a second of input.
-const MAX_RATE: f64 = (128 << 20) as f64;
+/// a second or two of input.
+const MAX_RATE: f64 = (32 << 20) as f64;
 const LARGE_SEGMENT_BYTES: usize = 16 << 20;
 const NO_CHUNK: u64 = u64::MAX;
 

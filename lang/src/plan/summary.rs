@@ -22,6 +22,15 @@ pub struct Trends {
     pub calls: Vec<(TrendFn, u32)>,
 }
 
+impl Trends {
+    /// Returns whether an item is the minimum or maximum of a measure.
+    pub fn has_extremes(&self, measure: usize) -> bool {
+        self.calls
+            .iter()
+            .any(|(function, of)| matches!(function, TrendFn::Min | TrendFn::Max) && *of as usize == measure)
+    }
+}
+
 /// The value of a measure for the records of one input that a slot captures.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TrendArgument {

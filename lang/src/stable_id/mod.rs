@@ -424,7 +424,7 @@ impl IdText<'_> {
             for (measure, argument) in
                 trends.measures.iter().enumerate().flat_map(|(index, of)| of.iter().map(move |of| (index, of)))
             {
-                self.add(&(measure, argument.slot));
+                self.add(&(measure, argument.slot, trends.has_extremes(measure)));
                 self.expr(&argument.value, argument.input as usize);
             }
         }

@@ -105,6 +105,8 @@ pub struct SequenceEngine {
     pub(super) waited: WaitedRecords,
     /// For a sequence with leading `not` steps.
     pub(super) absences: Option<ExpiringKeys<LatestAbsences>>,
+    /// With a skip strategy, the runs that the record has yet to be tried on, with their generations; the oldest last.
+    pub(super) pending: Vec<(u32, u32)>,
     /// The value of `moment` before the record that is being taken.
     moment_before: u64,
     pub(super) trace: Option<Box<RunTrace>>,
@@ -140,6 +142,7 @@ impl SequenceEngine {
             used_up: 0,
             ordinal: (Arrival::default(), 0),
             touched: Vec::new(),
+            pending: Vec::new(),
             captured_by_lead: false,
             compared: Vec::new(),
             waited: WaitedRecords::default(),
@@ -228,8 +231,8 @@ impl SequenceEngine {
 
     /// Lets the record advance runs, as long as no match of an older one has used up what they began with.
     fn advance_unused(&mut self, touched: &[u32], incoming: &IncomingRecord, context: &OperatorContext) {
-        let generations: Vec<u32> = touched.iter().map(|run| self.store.runs.get(*run).generation).collect();
-        for (&run, generation) in touched.iter().zip(generations) {
+        self.pending.extend(touched.iter().rev().map(|&run| (run, self.store.runs.get(run).generation)));
+        while let Some((run, generation)) = self.pending.pop() {
             if self.store.runs.is(run, generation) {
                 self.advance(run, incoming, context);
             }
@@ -260,15 +263,16 @@ impl SequenceEngine {
             || *captured > MAX_CAPTURED && self.store.runs.of_partition(partition).nth(1).is_some()
     }
 
-    /// Ends a run; the first of those that follow it goes on in its place.
-    fn end_one(&mut self, run: u32) {
+    /// Ends a run. Returns the first of those that follow it, which goes on in its place.
+    pub(super) fn end_one(&mut self, run: u32) -> Option<u32> {
         if self.store.runs.get(run).followers.0 == NONE {
-            return self.store.end(run);
+            self.store.end(run);
+            return None;
         }
         let automaton = self.automaton.clone();
-        if let Some((next, _)) = self.store.hand_over(run, &automaton) {
-            self.store.list(next, usize::MAX, &automaton, &mut self.interpreter);
-        }
+        let (next, _) = self.store.hand_over(run, &automaton)?;
+        self.store.list(next, usize::MAX, &automaton, &mut self.interpreter);
+        Some(next)
     }
 
     /// Forgets reported matches that happened before every open run.

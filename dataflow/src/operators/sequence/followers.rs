@@ -35,7 +35,9 @@ impl RunTraits {
     pub fn of(sequence: &Sequence) -> Option<RunTraits> {
         let has_hidden_slots = Automaton::hidden_slots(sequence) > 0;
         let forks = sequence.uses(SelectionStrategy::Any);
-        if !sequence.has_loops() || sequence.each || forks || sequence.skip.is_some() || has_hidden_slots {
+        // Other runs are found by the index, or end at the first record that is tried on them.
+        let is_tried_often = sequence.has_loops() || sequence.events().any(|event| event.condition.is_some());
+        if !is_tried_often || sequence.each || forks || has_hidden_slots {
             return None;
         }
         let (traits, is_own) = (RefCell::new(RunTraits::default()), Cell::new(false));

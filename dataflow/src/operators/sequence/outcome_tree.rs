@@ -81,12 +81,9 @@ impl OutcomeTree {
 
     /// Checks a tree that was read from a checkpoint.
     pub fn is_valid(&self) -> bool {
-        let is_valid = |(node, ((parent, _), counts)): (u32, (&(u32, u64), &[Vec<f32>; 3]))| {
-            (*parent == ROOT || *parent < node)
-                && counts
-                    .iter()
-                    .all(|counts| counts.len() == TIMES && counts.iter().all(|count| (0.0..1e9).contains(count)))
-        };
-        (0..).zip(&self.nodes).all(is_valid)
+        let is_count =
+            |counts: &Vec<f32>| counts.len() == TIMES && counts.iter().all(|count| (0.0..1e9).contains(count));
+        self.nodes.values().flatten().all(is_count)
+            && (0..).zip(self.nodes.keys()).all(|(node, (parent, _))| *parent == ROOT || *parent < node)
     }
 }

@@ -45,6 +45,17 @@ impl SequenceEngine {
             return;
         }
         let over: Vec<u32> = self.store.runs.of_partition(partition).filter(|run| self.is_used_up(*run)).collect();
-        over.into_iter().for_each(|run| self.end_with_followers(run, RunEnd::Consumed, context));
+        for run in over {
+            let (leader, mut next) = ((run, self.store.runs.get(run).generation), Some(run));
+            while let Some(run) = next.filter(|run| self.is_used_up(*run)) {
+                self.count_end(run, RunEnd::Consumed, context);
+                next = self.end_one(run);
+            }
+            if let Some(next) = next
+                && let Some(pending) = self.pending.iter_mut().rfind(|pending| **pending == leader)
+            {
+                *pending = (next, self.store.runs.get(next).generation);
+            }
+        }
     }
 }

@@ -2,20 +2,18 @@
 //!
 //! ```text
 //! count, sum, avg, variance ── differences ──────────────┬─► count ─┐
-//! count_distinct ───────────── distinct ─────────────────┘          ├─► the row of a group goes, another one comes
-//! min, max ─────────────────── reduce 4096 ► reduce 64 ──┬─► reduce ┘
-//! collect, top_k, percentile ────────────────────────────┘
+//! count_distinct ───────────── distinct ─────────────────┘          │
+//! collect, top_k, percentile ── reduce ─────────────────────────────┼─► the row of a group goes, another one comes
+//! min, max, max_by, top_by ──── an ordered set ─────────────────────┘
 //! ```
-//! A change costs `reduce` as much as a key has values, so the extremes of a group are those of the extremes of its buckets.
 
-use super::collections::{CapturedUpdates, NestedWorker, Pair, PairInput, Pairs, Round, capture, map};
+use super::collections::{CapturedUpdates, NestedWorker, Pair, PairInput, Pairs, Round, capture};
 use super::memory::{ViewMemory, row_bytes};
-use super::ranking::Rankings;
+use super::ranking::{Rankings, is_ranked};
 use super::totals::Totals;
 use super::{Deltas, ViewTurn};
 use crate::column::{Column, from_values};
 use crate::kernel::Kernel;
-use crate::key_hash::hash_bytes;
 use crate::operators::OperatorContext;
 use crate::operators::accumulator::aggregate_of;
 use crate::table::packed::{CellForm, Packed, PackedRows, cell, compare_cells, unpack, unpack_key};
@@ -29,10 +27,6 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use timely::dataflow::operators::vec::Map;
 
-/// Buckets that one bucket of the next level has.
-const BUCKETS: u8 = 64;
-/// Levels of buckets; the key of a value ends with a byte for each.
-const LEVELS: usize = 2;
 /// Stands for a call where the rows of a group are counted.
 const ROWS: u32 = u32::MAX;
 /// The memory of a group for each call and once more for its key: its totals and its current results.
@@ -45,7 +39,6 @@ pub struct ViewAggregate {
     totals: InputSession<u64, Packed, Totals>,
     /// The values of calls, by call and group.
     distinct: PairInput,
-    extremes: PairInput,
     values: PairInput,
     rankings: Rankings,
     counted: CapturedUpdates<(Packed, Totals)>,
@@ -64,11 +57,7 @@ enum PartialResult {
 
 /// Does `reduce` compute it?
 fn is_reduced(function: AggregateFn) -> bool {
-    matches!(function.accumulator(), AccumulatorKind::Extreme(_) | AccumulatorKind::Values | AccumulatorKind::Numbers)
-}
-
-fn is_extreme(function: &AggregateFn) -> bool {
-    matches!(function, AggregateFn::Min | AggregateFn::Max)
+    matches!(function.accumulator(), AccumulatorKind::Values | AccumulatorKind::Numbers)
 }
 
 /// The call and the group of a value's key.
@@ -82,22 +71,13 @@ fn reduce<'scope>(values: Pairs<'scope>, functions: &Rc<[AggregateFn]>, memory: 
     let (functions, memory) = (functions.clone(), memory.clone());
     values.reduce(move |key, values, results| {
         let function = functions[call_and_group(key).0 as usize];
-        let result = if is_extreme(&function) {
-            aggregate_of(function, values.iter().map(|(value, _)| unpack(value)))
-        } else {
-            let bytes = values
-                .iter()
-                .map(|(value, count)| (size_of::<Value>() + value.len()).saturating_mul(count.unsigned_abs()));
-            memory.charge_briefly(bytes.fold(0, usize::saturating_add) as u64);
-            let mut values = values.to_vec();
-            values.sort_by(|a, b| compare_cells(a.0, b.0));
-            aggregate_of(
-                function,
-                values
-                    .into_iter()
-                    .flat_map(|(value, count)| std::iter::repeat_n(unpack(value), count.max(0).unsigned_abs())),
-            )
-        };
+        let bytes =
+            values.iter().map(|(value, count)| (size_of::<Value>() + value.len()).saturating_mul(count.unsigned_abs()));
+        memory.charge_briefly(bytes.fold(0, usize::saturating_add) as u64);
+        let mut values = values.to_vec();
+        values.sort_by(|a, b| compare_cells(a.0, b.0));
+        let each = |(value, count): (&Packed, isize)| std::iter::repeat_n(unpack(value), count.max(0).unsigned_abs());
+        let result = aggregate_of(function, values.into_iter().flat_map(each));
         let result = Packed::of(&result, CellForm::Exact);
         memory.charge(row_bytes(key, &result));
         results.push((result, 1));
@@ -123,7 +103,6 @@ impl ViewAggregate {
                 .collect(),
             totals: InputSession::new(),
             distinct: PairInput::new(),
-            extremes: PairInput::new(),
             values: PairInput::new(),
             rankings: Rankings::default(),
             counted: CapturedUpdates::default(),
@@ -152,15 +131,7 @@ impl ViewAggregate {
             if !self.functions.iter().copied().any(is_reduced) {
                 return;
             }
-            let mut values = self.values.to_collection(scope);
-            if self.functions.iter().any(is_extreme) {
-                let level = |below, _| {
-                    map(reduce(below, &self.functions, &self.memory), |(key, value)| {
-                        (key[..key.len() - 1].into(), value)
-                    })
-                };
-                values = values.concat((0..LEVELS).fold(self.extremes.to_collection(scope), level));
-            }
+            let values = self.values.to_collection(scope);
             capture(reduce(values, &self.functions, &self.memory), &self.reduced, &self.nested.probe);
         });
     }
@@ -177,7 +148,7 @@ impl ViewAggregate {
             self.put(group, values, round.time(*moment), *count);
         }
         round.close(&mut self.totals);
-        [&mut self.distinct, &mut self.extremes, &mut self.values].into_iter().for_each(|input| round.close(input));
+        [&mut self.distinct, &mut self.values].into_iter().for_each(|input| round.close(input));
         self.nested.run();
         let before = self.groups.len() as i64;
         let changed = self.changed_groups(round, turn);
@@ -191,22 +162,20 @@ impl ViewAggregate {
         for ((call, &function), value) in
             (0_u32..).zip(&*self.functions).zip(arguments).filter(|(_, value)| *value != Value::Null)
         {
-            let (input, form, levels) = match function {
-                AggregateFn::CountDistinct => (&mut self.distinct, CellForm::Key, 0),
-                _ if function.ranks() => {
+            let (input, form) = match function {
+                AggregateFn::CountDistinct => (&mut self.distinct, CellForm::Key),
+                _ if is_ranked(function) => {
                     self.rankings.update((time, count), (group.into(), call as usize), function, &value);
                     continue;
                 }
-                _ if is_extreme(&function) => (&mut self.extremes, CellForm::Exact, LEVELS),
-                _ if is_reduced(function) => (&mut self.values, CellForm::Exact, 0),
+                _ if is_reduced(function) => (&mut self.values, CellForm::Exact),
                 _ => {
                     totals.add_value(call, function, &value, count);
                     continue;
                 }
             };
             let value = Packed::of(&value, form);
-            let buckets = hash_bytes(&value).to_le_bytes().map(|byte| byte % BUCKETS);
-            input.update_at((Packed::join(&[&call.to_le_bytes(), group, &buckets[..levels]]), value), time, count);
+            input.update_at((Packed::join(&[&call.to_le_bytes(), group]), value), time, count);
         }
         self.totals.update_at(group.into(), time, totals);
     }
@@ -260,7 +229,7 @@ impl ViewAggregate {
                 (true, PartialResult::Totals(totals)) => {
                     has_rows = true;
                     for (call, &function) in
-                        (0..).zip(&*self.functions).filter(|(_, of)| !is_reduced(**of) && !of.ranks())
+                        (0..).zip(&*self.functions).filter(|(_, of)| !is_reduced(**of) && !is_ranked(**of))
                     {
                         calls[call as usize] =
                             totals.result(if function == AggregateFn::Count { ROWS } else { call }, function);

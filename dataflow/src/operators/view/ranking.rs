@@ -1,8 +1,8 @@
-//! `max_by`, `min_by` and `top_by` in views.
+//! `min`, `max`, `max_by`, `min_by` and `top_by` in views.
 //!
 //! Differential's `reduce` reads all values of a key for each change, so these keep an ordered set of their own.
 
-use crate::operators::accumulator::{pair, ranked};
+use crate::operators::accumulator::{extreme_class, pair, ranked};
 use crate::table::packed::{CellForm, Packed, cell, compare_cells, unpack};
 use foldhash::fast::FixedState;
 use rarog_lang::plan::{AccumulatorKind, AggregateFn};
@@ -14,9 +14,14 @@ use std::collections::{BTreeMap, HashMap};
 /// The memory of a row beside its bytes.
 const ROW_BYTES: i64 = 64;
 
-/// The cells `by` and `x` of a row. The best row is the least.
+pub fn is_ranked(function: AggregateFn) -> bool {
+    function.ranks() || matches!(function, AggregateFn::Min | AggregateFn::Max)
+}
+
+/// The cells `by` and `x` of a row, or the value of `min` or `max`. The best row is the least.
 #[derive(PartialEq, Eq)]
 struct RankedRow {
+    class: u8,
     cells: Packed,
     largest: bool,
 }
@@ -25,7 +30,7 @@ impl Ord for RankedRow {
     fn cmp(&self, other: &RankedRow) -> Ordering {
         let compare = |place| compare_cells(cell(&self.cells, place), cell(&other.cells, place));
         let by = if self.largest { compare(0).reverse() } else { compare(0) };
-        by.then_with(|| compare(1)).then_with(|| self.cells[..].cmp(&other.cells))
+        self.class.cmp(&other.class).then(by).then_with(|| compare(1)).then_with(|| self.cells[..].cmp(&other.cells))
     }
 }
 
@@ -47,11 +52,17 @@ pub struct Rankings {
 }
 
 impl Rankings {
-    /// Queues a change in the number of rows that have the argument `[by, x]`.
+    /// Queues a change in the number of rows that have this argument.
     pub fn update(&mut self, (time, count): (u64, isize), of: GroupCall, function: AggregateFn, argument: &Value) {
-        let Some((by, value)) = pair(argument).filter(|(by, _)| **by != Value::Null) else { return };
-        let cells = Packed::join(&[&Packed::of(by, CellForm::Exact), &Packed::of(value, CellForm::Exact)]);
-        self.pending.push((time, of, RankedRow { cells, largest: function != AggregateFn::MinBy }, count));
+        let packed = |value| Packed::of(value, CellForm::Exact);
+        let row = match function.ranks() {
+            true => pair(argument)
+                .filter(|(by, _)| **by != Value::Null)
+                .map(|(by, x)| (0, Packed::join(&[&packed(by), &packed(x)]))),
+            false => extreme_class(argument).map(|class| (class, packed(argument))),
+        };
+        let largest = !matches!(function, AggregateFn::MinBy | AggregateFn::Min);
+        self.pending.extend(row.map(|(class, cells)| (time, of, RankedRow { class, cells, largest }, count)));
     }
 
     /// Applies the queued changes, and passes on each new result with its time. Returns the change in memory, in bytes.
@@ -73,7 +84,8 @@ impl Rankings {
             if rows.is_empty() {
                 self.rows.remove(&of);
             }
-            if after != before {
+            // 2 equals 2.0, but is another result.
+            if Packed::of(&after, CellForm::Exact) != Packed::of(&before, CellForm::Exact) {
                 changed(time, of, after);
             }
         }
@@ -82,7 +94,9 @@ impl Rankings {
 }
 
 fn result(function: AggregateFn, rows: &BTreeMap<RankedRow, isize>) -> Value {
-    let AccumulatorKind::Ranking { k, .. } = function.accumulator() else { return Value::Null };
+    let AccumulatorKind::Ranking { k, .. } = function.accumulator() else {
+        return rows.keys().next().map_or(Value::Null, |row| unpack(&row.cells));
+    };
     let values = rows.iter().flat_map(|(row, count)| (0..*count).map(|_| unpack(cell(&row.cells, 1))));
     ranked(function, values.take(usize::try_from(k).unwrap_or(usize::MAX)))
 }

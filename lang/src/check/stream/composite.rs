@@ -198,6 +198,14 @@ impl Graph {
                 let keys = composite.matched.iter().flat_map(|matched| &matched.keys);
                 keys.into_iter().nth(*key as usize).map_or_else(String::new, |(name, _)| name.to_string())
             }
+            Expr::Aggregate(result) => {
+                let results = composite.matched.iter().flat_map(|matched| &matched.results);
+                results.into_iter().nth(*result as usize).map_or_else(String::new, |(name, _)| name.to_string())
+            }
+            // A field of the event that has caused a forecast.
+            Expr::If(_, value, _) if composite.matched.iter().any(|of| of.summary.is_some()) => {
+                self.label(id, value).rsplit('.').next().unwrap_or_default().to_string()
+            }
             Expr::Partition => "_partition".to_string(),
             Expr::EventTime => "match_end()".to_string(),
             Expr::Call(Builtin::Millis, _) => "match_duration_ms()".to_string(),

@@ -5,11 +5,14 @@ use super::patterns::*;
 use crate::batch::Chunk;
 use crate::operators::Operator;
 use crate::snapshot::SnapshotWriter;
-use rarog_lang::plan::{BinOp, Capture, Expr, Note, SelectionStrategy, Sequence};
+use rarog_lang::plan::{BinOp, Capture, Expr, MatchSkip, Note, SelectionStrategy, Sequence};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-const PATTERNS: [&str; 14] = [
+const PATTERNS: [&str; 17] = [
+    "A A",
+    "A B C",
+    "A B? !N C A",
     "A+ B",
     "A B+ C",
     "A+ B+ C",
@@ -67,13 +70,16 @@ fn pattern(seed: &mut u64) -> Sequence {
         }
         slots = own;
     }
+    let slot = random(seed, u64::from(slots) + 1) as u32;
+    let skips = [MatchSkip::PastLast, MatchSkip::ToNext, MatchSkip::ToFirst(slot), MatchSkip::ToLast(slot)];
+    pattern.skip = skips.get(random(seed, 8) as usize).copied();
     pattern
 }
 
 #[test]
 fn followers_match_as_runs_of_their_own() {
     let (mut seed, mut matches, mut with_followers) = (7, 0, 0);
-    for round in 0..600 {
+    for round in 0..1500 {
         let pattern = pattern(&mut seed);
         // What is printed of a record is printed for every run, so that none follows another one.
         let mut alone = pattern.clone();
@@ -121,6 +127,20 @@ fn what_runs_have_in_common_is_held_once() {
     assert_eq!(give(1, 'A'), (1000, 1000, 1));
     assert_eq!(give(2, 'A'), (2000, 2000, 1));
     assert_eq!(give(3, 'B'), (2000, 2001, 1));
+}
+
+#[test]
+fn runs_that_wait_for_another_value_are_tried_once() {
+    let mut pattern = sequence("A A");
+    event_mut(&mut pattern, 1).condition = Some(Expr::Binary(BinOp::Ne, Box::new(column(1)), Box::new(Expr::Of(0, 1))));
+    pattern.skip = Some(MatchSkip::ToLast(1));
+    let context = context(pattern.clone(), 0);
+    let mut operator = Operation::new(&pattern, &context).unwrap();
+    let records: Vec<Record> = (0..1000).map(|number| Record('A', number, 7, 1)).collect();
+    let chunk = Chunk { clocks: vec![SECOND; 1000], ..Chunk::default() };
+    let ports = TYPES.iter().map(|name| rows(&records, name.chars().next().unwrap())).collect();
+    assert!(operator.apply(&Arc::new(chunk), ports, &context).is_none());
+    assert_eq!((operator.engine.store.runs.open(), operator.engine.store.runs.leaders().count()), (1000, 1));
 }
 
 #[test]

@@ -136,7 +136,8 @@ impl RecordAccess for MergedRunView<'_> {
 /// What an event adds to the trends in which a taker captures it.
 #[derive(Default)]
 pub struct TakerShare {
-    pub values: Vec<(usize, Value)>,
+    /// Each with its measure, and whether that has extremes.
+    pub values: Vec<(usize, Value, bool)>,
     pub events: Vec<(usize, Arc<StepEvent>)>,
     /// The trends that end with it, before it is added to them.
     pub completed: Tally,
@@ -146,7 +147,7 @@ pub struct TakerShare {
 impl TakerShare {
     #[inline]
     pub fn add_to(&self, tally: &mut Tally) {
-        self.values.iter().for_each(|(measure, value)| tally.add_value(*measure, value));
+        self.values.iter().for_each(|(measure, value, has_extremes)| tally.add_value(*measure, value, *has_extremes));
         self.events.iter().for_each(|(slot, event)| tally.add_event(*slot, event));
     }
 }

@@ -243,7 +243,9 @@ impl TrendPlan {
             let own = arguments
                 .iter()
                 .find(|of| of.slot as usize == taker.into.slot && inputs[of.input as usize] == inputs[taker.port]);
-            share.values.extend(own.map(|argument| (measure, step.eval(&argument.value))));
+            share
+                .values
+                .extend(own.map(|argument| (measure, step.eval(&argument.value), self.trends.has_extremes(measure))));
         }
         let kept = |into: &TakerSlot| {
             let (_, is_whole, is_first) = *self.slots.get(into.slot).filter(|(is_kept, ..)| *is_kept)?;

@@ -31,6 +31,9 @@ impl WideFloat {
 
     #[inline]
     fn add(&mut self, other: WideFloat) {
+        if self.exponent == other.exponent {
+            return *self = WideFloat::new(self.mantissa + other.mantissa, self.exponent);
+        }
         let exponent = self.exponent.max(other.exponent);
         *self = WideFloat::new(self.scaled(exponent) + other.scaled(exponent), exponent);
     }
@@ -80,21 +83,26 @@ impl WideCount {
 struct MeasureTally {
     values: WideCount,
     sum: WideFloat,
-    min: Value,
-    max: Value,
+    /// The minimum and maximum, if an item needs them.
+    extremes: Option<[Value; 2]>,
 }
 
 impl MeasureTally {
     #[inline]
-    fn add(&mut self, values: WideCount, sum: WideFloat, [min, max]: [&Value; 2]) {
-        if self.values.exact == 0 || compare(min, &self.min).is_lt() {
-            self.min = min.clone();
-        }
-        if self.values.exact == 0 || compare(max, &self.max).is_gt() {
-            self.max = max.clone();
-        }
+    fn add(&mut self, values: WideCount, sum: WideFloat, extremes: Option<[&Value; 2]>) {
         self.values.add(values);
         self.sum.add(sum);
+        extremes.into_iter().for_each(|extremes| self.widen(extremes));
+    }
+
+    fn widen(&mut self, [low, high]: [&Value; 2]) {
+        let [min, max] = self.extremes.get_or_insert_with(|| [low.clone(), high.clone()]);
+        if compare(low, min).is_lt() {
+            *min = low.clone();
+        }
+        if compare(high, max).is_gt() {
+            *max = high.clone();
+        }
     }
 }
 
@@ -126,8 +134,11 @@ pub struct Tally {
     events: Vec<Option<Arc<StepEvent>>>,
 }
 
+#[inline]
 fn at<T: Default>(list: &mut Vec<T>, index: usize) -> &mut T {
-    list.resize_with(list.len().max(index + 1), T::default);
+    while list.len() <= index {
+        list.push(T::default());
+    }
     &mut list[index]
 }
 
@@ -152,7 +163,7 @@ impl Tally {
     pub fn merge(&mut self, other: &Tally) {
         self.trends.add(other.trends);
         for (index, of) in other.measures.iter().enumerate().filter(|(_, of)| of.values.exact > 0) {
-            at(&mut self.measures, index).add(of.values, of.sum, [&of.min, &of.max]);
+            at(&mut self.measures, index).add(of.values, of.sum, of.extremes.as_ref().map(<[Value; 2]>::each_ref));
         }
         for (slot, event) in other.events.iter().enumerate() {
             event.iter().for_each(|event| self.add_event(slot, event));
@@ -161,13 +172,17 @@ impl Tally {
 
     /// Adds a value to each trend, if it is a number.
     #[inline]
-    pub fn add_value(&mut self, measure: usize, value: &Value) {
+    pub fn add_value(&mut self, measure: usize, value: &Value, has_extremes: bool) {
         let number = match *value {
             Value::Int(int) => int as f64,
             Value::Float(float) => float,
             _ => return,
         };
-        at(&mut self.measures, measure).add(self.trends, self.trends.wide.times(number), [value; 2]);
+        at(&mut self.measures, measure).add(
+            self.trends,
+            self.trends.wide.times(number),
+            has_extremes.then_some([value; 2]),
+        );
     }
 
     #[inline]
@@ -193,8 +208,8 @@ impl Tally {
             TrendFn::PerTrend | TrendFn::Mean if of.values.exact == 0 => Value::Null,
             TrendFn::PerTrend => of.sum.over(self.trends.wide),
             TrendFn::Mean => of.sum.over(of.values.wide),
-            TrendFn::Min => of.min,
-            TrendFn::Max => of.max,
+            TrendFn::Min => of.extremes.map_or(Value::Null, |[min, _]| min),
+            TrendFn::Max => of.extremes.map_or(Value::Null, |[_, max]| max),
             TrendFn::WindowStart => Value::Time(start),
             TrendFn::WindowEnd => Value::Time(end),
         }
@@ -212,7 +227,7 @@ mod tests {
         [Value::Float(1e-300), Value::Float(-f64::MAX), Value::Int(0)]
             .iter()
             .enumerate()
-            .for_each(|(index, value)| tally.add_value(index, value));
+            .for_each(|(index, value)| tally.add_value(index, value, false));
         let calls = [
             (TrendFn::Count, 0),
             (TrendFn::Log2, 0),

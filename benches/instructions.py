@@ -1,0 +1,42 @@
+#!/usr/bin/env python3
+"""instructions.py RAROG: the instructions per event of a release build, counted by valgrind, beside those in instructions.json.
+
+Fails if a job needs over 5 % more. BLESS=1 stores the counts, which also depend on the compiler and the architecture.
+"""
+import json
+import os
+import re
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+JOBS = {"w1": "sensors", "w3": "sensors", "w6": "clicks", "w8": "auth", "w9": "ticks", "w10": "orders", "w12": "sensors"}
+SMALL, LARGE, TOLERANCE = 20_000, 120_000, 1.05
+
+
+def instructions(rarog, job, events, folder):
+    data = f"{folder}/{JOBS[job]}-{events}.jsonl"
+    if not os.path.exists(data):
+        subprocess.run([rarog, "generate", JOBS[job], "--count", str(events), "--output", data], check=True, capture_output=True)
+    command = [rarog, "run", HERE / f"throughput/programs/{job}.vpl", "--input", data, "--output", "none", "--threads", "1"]
+    valgrind = ["valgrind", "--tool=cachegrind", "--cache-sim=no", f"--cachegrind-out-file={folder}/out"]
+    report = subprocess.run(valgrind + command, check=True, capture_output=True, text=True).stderr
+    return int(re.search(r"I +refs: +([\d,]+)", report)[1].replace(",", ""))
+
+
+def main(rarog):
+    path = HERE / "instructions.json"
+    with tempfile.TemporaryDirectory() as folder:
+        counts = {job: (instructions(rarog, job, LARGE, folder) - instructions(rarog, job, SMALL, folder)) // (LARGE - SMALL) for job in JOBS}
+    if os.environ.get("BLESS") == "1":
+        path.write_text(json.dumps(counts, indent=2) + "\n")
+    ratios = {job: counts[job] / stored for job, stored in json.loads(path.read_text()).items()}
+    for job, ratio in ratios.items():
+        print(f"{job:4} {counts[job]:6} instructions per event, {ratio:.3f} of the stored count")
+    return int(max(ratios.values()) > TOLERANCE)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1]) if len(sys.argv) == 2 else __doc__)

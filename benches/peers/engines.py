@@ -1,0 +1,111 @@
+"""The engines of the comparison. `run` returns the CPU seconds of a job, and its final rows if they are collected."""
+import json
+import re
+import resource
+import shutil
+import subprocess
+import time
+from collections import Counter
+from importlib import metadata
+from pathlib import Path
+from string import Template
+
+import check
+import duckdb
+import oracle
+
+HERE = Path(__file__).resolve().parent
+
+
+def sections(name):
+    parts = re.split(r"^-- (\w+)\n", (HERE / name).read_text(), flags=re.M)
+    return dict(zip(parts[1::2], parts[2::2]))
+
+
+def timed(command, folder):
+    def cpu():
+        return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+
+    before, run = cpu(), subprocess.run(command, cwd=folder, capture_output=True, text=True)
+    if run.returncode:
+        raise SystemExit(f"{command[0]} has failed: {run.stderr}")
+    return cpu() - before, run.stdout
+
+
+class Rarog:
+    name = "rarog"
+
+    def __init__(self, binary):
+        self.binary, self.version = binary, timed([binary, "--version"], ".")[1].split()[1]
+
+    def has(self, job):
+        return True
+
+    def run(self, job, data, folder, collects):
+        programs = check.HERE / "vpl" if data == "nexmark" else HERE.parent / "throughput/programs"
+        command = [self.binary, "run", programs / f"{job}.vpl", "--threads", "1", "--output", "jsonl" if collects else "none"]
+        shutil.rmtree(folder / "bids", ignore_errors=True)
+        cpu, output = timed(command + check.inputs(job), folder)
+        rows = check.csv_rows(folder / "bids") if job == "q10" else (json.loads(line)["data"] for line in output.splitlines())
+        return cpu, check.final(job, rows) if collects else None
+
+
+class HandWritten:
+    """`rarog-bench` compares its rows with those of rarog."""
+    name, version = "hand-written", "Rust"
+
+    def __init__(self, binary):
+        self.binary = binary
+
+    def has(self, job):
+        return job.startswith("w")
+
+    def run(self, job, data, folder, collects):
+        return timed([self.binary, "anchor", "--count", job, "events.jsonl"], folder)[0], None
+
+
+class DuckDB:
+    name, version, SQL = "DuckDB", duckdb.__version__, sections("duckdb.sql") | oracle.SQL
+    COLUMNS = dict(type="VARCHAR", sensor_id="VARCHAR", symbol="VARCHAR", user_id="VARCHAR", order_id="VARCHAR", temperature="DOUBLE",
+                   price="DOUBLE", amount="DOUBLE", ts="BIGINT", seq="BIGINT", volume="BIGINT", value="BIGINT")
+
+    def has(self, job):
+        return True
+
+    def run(self, job, data, folder, collects):
+        if data == "nexmark":
+            db = oracle.load(folder / "events.jsonl", "view")
+        else:
+            db = duckdb.connect(config={"threads": 1})
+            db.read_json(str(folder / "events.jsonl"), format="newline_delimited", columns=self.COLUMNS).create_view("e")
+        before = time.process_time()
+        cursor = db.execute(self.SQL[job] if collects else f"select count(columns(*)) from ({self.SQL[job]})")
+        rows = [dict(zip((column[0] for column in cursor.description), row)) for row in cursor.fetchall()]
+        return time.process_time() - before, rows
+
+
+class Flink:
+    name, SQL = "Flink", sections("flink.sql")
+
+    def __init__(self):
+        package = metadata.distribution("apache-flink-libraries")
+        opens = [f"--add-opens=java.base/java.{name}=ALL-UNNAMED" for name in "lang util util.concurrent util.concurrent.atomic time nio".split()]
+        command = ["java", "-Xms4g", "-Xmx4g", "-XX:+UseParallelGC", *opens, "-cp", f"{package.locate_file('pyflink/lib')}/*", HERE / "FlinkRunner.java"]
+        self.version, self.jvm = package.version, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+
+    def has(self, job):
+        return job in self.SQL
+
+    def run(self, job, data, folder, collects):
+        def file(name):
+            return f"'connector' = 'filesystem', 'path' = '{folder}/{name}.jsonl', 'format' = 'json'"
+
+        report, bids = (re.sub(r"filter \(", "filter (where ", calls) for calls in (oracle.REPORT, oracle.BIDS))
+        script = Template(f"{self.SQL[data]};{self.SQL[job]}").safe_substitute(input=file("events"), side=file("side"), report=report, bids=bids)
+        print(json.dumps(["collect" if collects else "discard", *script.split(";")]), file=self.jvm.stdin, flush=True)
+        changes = Counter()
+        for line in self.jvm.stdout:
+            if line[0] == "=":
+                return float(line[1:]), [json.loads(row) for row in changes.elements()]
+            changes[line[1:]] += {"+": 1, "-": -1}.get(line[0], 0)
+        raise SystemExit(f"Flink has failed in {job}")

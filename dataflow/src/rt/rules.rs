@@ -1,0 +1,145 @@
+//! Many stateless rules over one stream, as one operator of timely (ADR 31).
+//!
+//! ```text
+//! rows ──► index of the filters ──► candidates of a rule ──► its filter ► … ► its outputs ──► one envelope for the collector
+//! ```
+//! Invariant: the index only excludes rows that a filter would drop. A rule without candidates does not run.
+
+use super::chain::{OperatorChain, count};
+use crate::batch::{Batch, Rows};
+use crate::column::Column;
+use crate::key_hash::hash_values;
+use crate::operators::KeyColumns;
+use crate::run_state::OutputRows;
+use foldhash::HashMap;
+use rarog_lang::plan::{BinOp, Expr, Op};
+use rarog_lang::value::Value;
+use std::collections::BTreeMap;
+
+/// The rules whose conditions compare one column with constants.
+#[derive(Default)]
+struct ColumnIndex {
+    /// By the hash of the constant.
+    equal: HashMap<u64, Vec<u32>>,
+    /// The lower bounds of the value, and of its negation; ascending.
+    bounds: [Vec<(f64, u32)>; 2],
+}
+
+impl ColumnIndex {
+    fn find(&self, column: &Column, rows: usize, candidates: &mut [Vec<u32>]) {
+        if !self.equal.is_empty() {
+            for (row, hash) in (0..).zip(KeyColumns::new(vec![column.clone()], rows).hashes) {
+                self.equal.get(&hash).into_iter().flatten().for_each(|rule| candidates[*rule as usize].push(row));
+            }
+        }
+        for (bounds, sign) in self.bounds.iter().zip([1.0, -1.0]).filter(|(bounds, _)| !bounds.is_empty()) {
+            let mut add = |row: u32, value: f64| {
+                let met = bounds.iter().take_while(|(bound, _)| *bound <= value * sign);
+                met.for_each(|(_, rule)| candidates[*rule as usize].push(row));
+            };
+            match column {
+                Column::Float(floats) => (0..).zip(floats.values.iter()).for_each(|(row, value)| add(row, *value)),
+                Column::Int(ints) => (0..).zip(ints.values.iter()).for_each(|(row, value)| add(row, *value as f64)),
+                Column::Any(values) => (0..)
+                    .zip(values.iter())
+                    .for_each(|(row, value)| number(value).into_iter().for_each(|value| add(row, value))),
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Rounding keeps the order, so no candidate is missed.
+fn number(value: &Value) -> Option<f64> {
+    match *value {
+        Value::Int(int) => Some(int as f64),
+        Value::Float(float) => Some(float),
+        _ => None,
+    }
+}
+
+/// Appends the comparisons of a column with a constant that a conjunction starts with. Returns whether it has nothing else.
+/// What follows another part is left out, because that part could produce a dead letter.
+fn leading_comparisons<'e>(condition: &'e Expr, found: &mut Vec<(u32, BinOp, &'e Value)>) -> bool {
+    match condition {
+        Expr::And(first, second) => leading_comparisons(first, found) && leading_comparisons(second, found),
+        Expr::Binary(op, a, b) => {
+            let comparison = match (&**a, &**b) {
+                (Expr::Column(column), Expr::Const(value)) => Some((*column, *op, value)),
+                (Expr::Const(value), Expr::Column(column)) => Some((*column, crate::kernel::mirrored(*op), value)),
+                _ => None,
+            };
+            found.extend(comparison);
+            comparison.is_some()
+        }
+        _ => false,
+    }
+}
+
+pub struct RuleSet {
+    /// Each is a filter and what follows it, split after every sink.
+    rules: Vec<Vec<OperatorChain>>,
+    columns: BTreeMap<u32, ColumnIndex>,
+    /// By rule.
+    is_indexed: Vec<bool>,
+    candidates: Vec<Vec<u32>>,
+}
+
+impl RuleSet {
+    pub fn new(rules: Vec<Vec<OperatorChain>>) -> RuleSet {
+        let mut columns: BTreeMap<u32, ColumnIndex> = BTreeMap::new();
+        let index = |(rule, chains): (u32, &Vec<OperatorChain>)| {
+            let (mut found, Op::Filter(condition)) = (Vec::new(), &chains[0].context().node().op) else { return None };
+            leading_comparisons(condition, &mut found);
+            if let Some((column, _, value)) = found.iter().find(|(_, op, _)| *op == BinOp::Eq) {
+                columns
+                    .entry(*column)
+                    .or_default()
+                    .equal
+                    .entry(hash_values(&[(*value).clone()]))
+                    .or_default()
+                    .push(rule);
+                return Some(());
+            }
+            let (column, side, bound) = found.into_iter().find_map(|(column, op, value)| match op {
+                BinOp::Gt | BinOp::Ge => Some((column, 0, number(value)?)),
+                BinOp::Lt | BinOp::Le => Some((column, 1, -number(value)?)),
+                _ => None,
+            })?;
+            columns.entry(column).or_default().bounds[side].push((bound, rule));
+            Some(())
+        };
+        let is_indexed = (0..).zip(&rules).map(index).map(|indexed| indexed.is_some()).collect();
+        columns
+            .values_mut()
+            .flat_map(|index| &mut index.bounds)
+            .for_each(|bounds| bounds.sort_by(|a, b| a.0.total_cmp(&b.0)));
+        RuleSet { candidates: vec![Vec::new(); rules.len()], rules, columns, is_indexed }
+    }
+
+    pub fn apply(&mut self, Batch { chunk, rows, .. }: &Batch) -> Vec<OutputRows> {
+        let (mut outputs, Some(rows)) = (Vec::new(), rows) else { return Vec::new() };
+        for (column, index) in &self.columns {
+            index.find(&rows.columns[*column as usize], rows.len(), &mut self.candidates);
+        }
+        for ((chains, candidates), is_indexed) in self.rules.iter_mut().zip(&mut self.candidates).zip(&self.is_indexed)
+        {
+            let mut passed: Option<Rows> = match candidates.len() {
+                0 if *is_indexed => None,
+                found if found == 0 || found == rows.len() => Some(rows.clone()),
+                _ => Some(rows.take(candidates)),
+            };
+            candidates.clear();
+            let filter = chains[0].context();
+            filter.shared.counters.gauges.excluded(filter.node, rows.len() as u64 - count(&passed));
+            for chain in chains {
+                let Some(taken) = passed else { break };
+                passed = chain.turn(chunk.clone(), vec![Some(taken)], None).rows;
+                let sink =
+                    chain.nodes().last().filter(|node| chain.context().plan().nodes[*node as usize].op.is_sink());
+                outputs.extend(sink.and_then(|node| Some(OutputRows { node, rows: passed.clone()? })));
+            }
+        }
+        outputs
+    }
+}
