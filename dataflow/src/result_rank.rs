@@ -43,6 +43,12 @@ impl ResultRank {
         self
     }
 
+    /// Returns a rank that is not before `earlier`, and has the same [`ResultRank::in_firing`].
+    pub fn not_before(self, earlier: ResultRank) -> ResultRank {
+        let [merges, record, number] = earlier.parts;
+        if self < earlier { ResultRank { parts: [merges, record, number.saturating_add(1)], ..self } } else { self }
+    }
+
     /// Returns a value that distinguishes the results of one window firing, and is the same in every run.
     pub fn in_firing(&self) -> u64 {
         self.key.saturating_add(self.numbers.sum())

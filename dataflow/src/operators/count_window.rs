@@ -10,7 +10,7 @@ use super::key::{KeyEvaluator, KeyTable, SavedKey};
 use super::window_rows::{ColumnAlignment, ReleasedRows, WindowRecord, held_columns};
 use super::{MAX_KEYS, Operator, OperatorContext};
 use crate::batch::{Chunk, Released, Rows};
-use crate::result_rank::ResultRank;
+use crate::result_rank::{ResultRank, is_fired};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_lang::plan::{Aggregate, Key};
 use rarog_lang::value::Value;
@@ -319,10 +319,20 @@ impl Operator for CountWindow {
         let arguments = self.calls.as_mut().map(|calls| calls.arguments(chunk, &rows, context));
         let mut results = self.calls.as_ref().map(AggregateResults::new);
         let mut releases = ReleasedRows::new(context);
+        // The ranks of rows with different times say nothing about their order, but they can complete windows with the same end.
+        let mut fired_ranks = foldhash::HashMap::default();
         for row in 0..rows.len() {
             let (pos, time) = (rows.pos[row], rows.time[row]);
             let arrival = (0, chunk.seq, pos);
-            let rank = ResultRank::of(&rows, row);
+            let mut rank_at = |end: i64| {
+                let rank = ResultRank::of(&rows, row);
+                if !is_fired(pos) {
+                    return rank;
+                }
+                let latest = fired_ranks.entry((columns.hashes[row], pos, end)).or_insert(rank);
+                *latest = rank.not_before(*latest);
+                *latest
+            };
             let slot = self.content(&columns, row);
             let key = || columns.like(row, self.table.key(slot));
             let pane = self.contents[slot].pane(self.pane, time, key, self.calls.as_ref());
@@ -338,14 +348,14 @@ impl Operator for CountWindow {
                 (Some(calls), Some(results)) => {
                     let PartialAggregate { min, max, groups } = content.merged(calls, self.pane);
                     let key = content.panes.front().map_or(self.table.key(slot), |pane| &pane.key);
-                    let window = Some(Released::first(min, max));
+                    let (window, rank) = (Some(Released::first(min, max)), rank_at(max));
                     results.push(calls, pos, &GroupResult { key, groups: &groups, slot: 0, window, time: max, rank });
                 }
                 _ => {
                     self.instances += 1;
                     let (start, end) = content.bounds();
                     let released = Released { instance: self.instances, ..Released::first(start, end) };
-                    releases.push(pos, rank, released, content.panes.iter().flat_map(|pane| &pane.records));
+                    releases.push(pos, rank_at(end), released, content.panes.iter().flat_map(|pane| &pane.records));
                 }
             }
             self.forget(slot);

@@ -16,20 +16,50 @@ use rarog_lang::plan::{BinOp, Expr, Op};
 use rarog_lang::value::Value;
 use std::collections::BTreeMap;
 
+/// A value of the column must be at least `limit` after multiplying it by `sign`.
+#[derive(Clone, Copy)]
+struct ColumnBound {
+    column: u32,
+    sign: f64,
+    limit: f64,
+}
+
+impl ColumnBound {
+    fn of(&(column, op, value): &(u32, BinOp, &Value)) -> Option<ColumnBound> {
+        let sign = match op {
+            BinOp::Gt | BinOp::Ge => 1.0,
+            BinOp::Lt | BinOp::Le => -1.0,
+            _ => return None,
+        };
+        Some(ColumnBound { column, sign, limit: number(value)? * sign })
+    }
+
+    fn admits(&self, rows: &Rows, row: u32) -> bool {
+        number(&rows.columns[self.column as usize].get(row as usize))
+            .is_some_and(|value| value * self.sign >= self.limit)
+    }
+}
+
 /// The rules whose conditions compare one column with constants.
 #[derive(Default)]
 struct ColumnIndex {
-    /// By the hash of the constant.
-    equal: HashMap<u64, Vec<u32>>,
-    /// The lower bounds of the value, and of its negation; ascending.
+    /// By the hash of the constant; each with a bound that it has too.
+    equal: HashMap<u64, Vec<(u32, Option<ColumnBound>)>>,
+    /// The limits with a positive and with a negative sign; ascending.
     bounds: [Vec<(f64, u32)>; 2],
 }
 
 impl ColumnIndex {
-    fn find(&self, column: &Column, rows: usize, candidates: &mut [Vec<u32>]) {
+    fn find(&self, column: &Column, rows: &Rows, candidates: &mut [Vec<u32>]) {
         if !self.equal.is_empty() {
-            for (row, hash) in (0..).zip(KeyColumns::new(vec![column.clone()], rows).hashes) {
-                self.equal.get(&hash).into_iter().flatten().for_each(|rule| candidates[*rule as usize].push(row));
+            for (row, hash) in (0..).zip(KeyColumns::new(vec![column.clone()], rows.len()).hashes) {
+                let met = self
+                    .equal
+                    .get(&hash)
+                    .into_iter()
+                    .flatten()
+                    .filter(|(_, bound)| bound.is_none_or(|bound| bound.admits(rows, row)));
+                met.for_each(|(rule, _)| candidates[*rule as usize].push(row));
             }
         }
         for (bounds, sign) in self.bounds.iter().zip([1.0, -1.0]).filter(|(bounds, _)| !bounds.is_empty()) {
@@ -91,23 +121,15 @@ impl RuleSet {
         let index = |(rule, chains): (u32, &Vec<OperatorChain>)| {
             let (mut found, Op::Filter(condition)) = (Vec::new(), &chains[0].context().node().op) else { return None };
             leading_comparisons(condition, &mut found);
+            let bound = found.iter().find_map(ColumnBound::of);
             if let Some((column, _, value)) = found.iter().find(|(_, op, _)| *op == BinOp::Eq) {
-                columns
-                    .entry(*column)
-                    .or_default()
-                    .equal
-                    .entry(hash_values(&[(*value).clone()]))
-                    .or_default()
-                    .push(rule);
+                let equal = &mut columns.entry(*column).or_default().equal;
+                equal.entry(hash_values(&[(*value).clone()])).or_default().push((rule, bound));
                 return Some(());
             }
-            let (column, side, bound) = found.into_iter().find_map(|(column, op, value)| match op {
-                BinOp::Gt | BinOp::Ge => Some((column, 0, number(value)?)),
-                BinOp::Lt | BinOp::Le => Some((column, 1, -number(value)?)),
-                _ => None,
-            })?;
-            columns.entry(column).or_default().bounds[side].push((bound, rule));
-            Some(())
+            bound.map(|of| {
+                columns.entry(of.column).or_default().bounds[usize::from(of.sign < 0.0)].push((of.limit, rule))
+            })
         };
         let is_indexed = (0..).zip(&rules).map(index).map(|indexed| indexed.is_some()).collect();
         columns
@@ -120,7 +142,7 @@ impl RuleSet {
     pub fn apply(&mut self, Batch { chunk, rows, .. }: &Batch) -> Vec<OutputRows> {
         let (mut outputs, Some(rows)) = (Vec::new(), rows) else { return Vec::new() };
         for (column, index) in &self.columns {
-            index.find(&rows.columns[*column as usize], rows.len(), &mut self.candidates);
+            index.find(&rows.columns[*column as usize], rows, &mut self.candidates);
         }
         for ((chains, candidates), is_indexed) in self.rules.iter_mut().zip(&mut self.candidates).zip(&self.is_indexed)
         {

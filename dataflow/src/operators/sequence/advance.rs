@@ -49,6 +49,9 @@ impl SequenceEngine {
         {
             return false;
         }
+        if taker.conditions.is_empty() && taker.monotone.is_empty() && taker.unsure.is_none() {
+            return true;
+        }
         let tried = self.store.tried(run, incoming);
         let beyond = |&(rises, column, last): &(bool, Option<u32>, u32)| match tried.slots[taker.into.slot].last {
             NONE => has_value(column, &tried),

@@ -31,7 +31,7 @@ pub struct Taker {
     pub monotone: Vec<(bool, Option<u32>, u32)>,
     /// What the condition says beside the filter.
     pub predicate: Predicate,
-    /// For merged runs: the predicate and `monotone` as expressions.
+    /// The predicate and `monotone` as expressions.
     pub conditions: Vec<Expr>,
     /// The slots that the predicate reads.
     pub reads: Vec<usize>,

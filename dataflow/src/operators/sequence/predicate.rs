@@ -65,7 +65,7 @@ impl CellRef<'_> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn at(column: &Column, row: usize) -> CellRef<'_> {
         let cell = match column {
             Column::Int(prim) => prim.get(row).map(CellRef::Int),
@@ -102,6 +102,7 @@ fn holds(op: BinOp, order: Ordering) -> bool {
 }
 
 /// Is the comparison true? As [`ops::binary`] has it.
+#[inline(always)]
 fn compare(op: BinOp, a: &CellRef, b: &CellRef) -> bool {
     match (a, b) {
         (CellRef::Int(a), CellRef::Int(b)) => holds(op, a.cmp(b)),
@@ -109,8 +110,13 @@ fn compare(op: BinOp, a: &CellRef, b: &CellRef) -> bool {
         (CellRef::Int(a), CellRef::Float(b)) => holds(op, compare_int_float(*a, *b)),
         (CellRef::Float(a), CellRef::Int(b)) => holds(op, compare_int_float(*b, *a).reverse()),
         (CellRef::Str(a), CellRef::Str(b)) => holds(op, a.cmp(b)),
-        (a, b) => ops::binary(op, &a.value(), &b.value()) == Value::Bool(true),
+        (a, b) => compare_values(op, a, b),
     }
+}
+
+#[inline(never)]
+fn compare_values(op: BinOp, a: &CellRef, b: &CellRef) -> bool {
+    ops::binary(op, &a.value(), &b.value()) == Value::Bool(true)
 }
 
 impl Predicate {
@@ -150,7 +156,7 @@ impl Predicate {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn cell<'t>(operand: &'t PredicateOperand, tried: &'t RunView) -> CellRef<'t> {
     match operand {
         PredicateOperand::Const(value) => CellRef::of(value),

@@ -48,7 +48,7 @@ impl RunStore {
     }
 
     /// The record beside a run, or alone.
-    #[inline]
+    #[inline(always)]
     pub fn tried<'t>(&'t self, run: Option<u32>, incoming: &IncomingRecord<'t>) -> RunView<'t> {
         let event = Some(self.event_row(incoming));
         let end = incoming.time();
