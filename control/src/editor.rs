@@ -4,7 +4,7 @@ use crate::api::auth::Role::{Operator, Viewer};
 use crate::api::error::ApiError;
 use crate::api::extract::JsonBody;
 use crate::api::limits::{BATCH_BODY_BYTES, PROGRAM_BYTES};
-use crate::api::types::{AnalysisRequest, ProgramAnalysis, TrialReport, TrialRequest};
+use crate::api::types::{AnalysisRequest, ProgramAnalysis, TrialReport, TrialRequest, WHY_LIMIT};
 use crate::api::{ApiRoute, Operation, RouteTable, below, post};
 use crate::compile::{ConnectorRules, problems};
 use axum::Json;
@@ -119,6 +119,9 @@ async fn trial(
     State(editor): State<Arc<Editor>>,
     JsonBody(request): JsonBody<TrialRequest, BATCH_BODY_BYTES>,
 ) -> Result<Json<TrialReport>, ApiError> {
+    if request.why.as_ref().and_then(|why| why.limit).is_some_and(|limit| !(1..=WHY_LIMIT).contains(&limit)) {
+        return Err(ApiError::bad_request(format!("why.limit must be between 1 and {WHY_LIMIT}")));
+    }
     let trials = editor.trials.clone().ok_or_else(|| ApiError::unsupported("trials"))?;
     blocking(editor.trial_permits.clone(), request.source.len(), move || trials.run(&request, &(editor.connectors)()))
         .await

@@ -1,6 +1,6 @@
 //! What makes the plan of a join or sequence well formed: what it reads of its inputs and slots is there.
 
-use rarog_lang::plan::{Capture, Element, Expr, Join, Note, Sequence, SequenceEvent};
+use rarog_lang::plan::{Capture, Element, Expr, Forecast, Join, Note, Sequence, SequenceEvent, SequenceSummary};
 use std::cell::RefCell;
 
 /// Every part of an expression, those inside of captures included.
@@ -126,6 +126,13 @@ pub fn flaws_of_sequence(sequence: &Sequence, inputs: &[usize], own: usize) -> V
     }
     sequence.nots.iter().for_each(|one| event(one, false));
     let matches = Readable { record: None, of: slots, keys: sequence.key.len() };
-    flaws.extend(sequence.items.iter().filter_map(|item| misread(item, &matches)));
+    let results = match &sequence.summary {
+        Some(SequenceSummary::Trends(trends)) => trends.calls.len(),
+        Some(SequenceSummary::Forecast(_)) => Forecast::FIELDS.len() + 1,
+        None => 0,
+    };
+    let is_result = |part: &Expr| matches!(part, Expr::Aggregate(at) if (*at as usize) < results);
+    let items = sequence.items.iter().map(|item| item.map(&|part| is_result(part).then_some(Expr::MatchStart)));
+    flaws.extend(items.filter_map(|item| misread(&item, &matches)));
     flaws
 }
