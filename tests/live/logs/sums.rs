@@ -63,7 +63,8 @@ impl Sums {
         let mut process = directory.connect(&program, &options);
         for round in 0..24 {
             self.publish(round * 500..(round + 1) * 500);
-            if round % 8 == 2 {
+            // The brokers of `KAFKA_BROKERS` cannot be restarted.
+            if round % 8 == 2 && self.server.pid().is_some() {
                 if self.forgets_producers {
                     wait_for((round + 1) * 500, || self.values("rows", "v").len() as u64);
                     wait_for(round * 500, || self.values("sums", "n").iter().sum());
