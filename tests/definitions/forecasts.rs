@@ -20,7 +20,7 @@ struct MarkovSource {
     symbols: &'static [(&'static str, i64)],
     order: u32,
     keys: usize,
-    /// In ticks.
+    /// This and `horizon` are multiples of [`TICK_MS`].
     within: usize,
     horizon: usize,
 }

@@ -110,7 +110,7 @@ pub struct RuleSet {
     /// Each is a filter and what follows it, split after every sink.
     rules: Vec<Vec<OperatorChain>>,
     columns: BTreeMap<u32, ColumnIndex>,
-    /// By rule.
+    /// Parallel to `rules`. A rule that is not indexed gets all rows.
     is_indexed: Vec<bool>,
     candidates: Vec<Vec<u32>>,
 }

@@ -263,7 +263,7 @@ impl SequenceEngine {
             || *captured > MAX_CAPTURED && self.store.runs.of_partition(partition).nth(1).is_some()
     }
 
-    /// Ends a run. Returns the first of those that follow it, which goes on in its place.
+    /// Ends a run. Returns its first follower, which replaces it as the leader.
     pub(super) fn end_one(&mut self, run: u32) -> Option<u32> {
         if self.store.runs.get(run).followers.0 == NONE {
             self.store.end(run);

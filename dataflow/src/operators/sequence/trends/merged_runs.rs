@@ -158,7 +158,7 @@ pub struct TrendStep<'s> {
     pub incoming: &'s IncomingRecord<'s>,
     pub event: EventRow<'s>,
     pub interpreter: &'s mut SequenceInterpreter,
-    /// By taker.
+    /// Indexed like [`Automaton::takers`].
     pub shares: &'s mut [TakerShare],
     /// The runs that have captured the event, each with its taker, before the event is added. Only so many are in use.
     pub moved: (Vec<(RunIdentity, usize, Tally)>, usize),

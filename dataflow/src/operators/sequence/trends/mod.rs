@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tally::{StepEvent, Tally};
 
-/// Per key.
+/// If a key has more, its oldest cohort is dropped.
 const MAX_MERGED_RUNS: usize = 1_000_000;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -40,7 +40,7 @@ pub struct KeyTrends {
     key: Arc<[Value]>,
     /// The number of its events so far.
     events: i64,
-    /// Oldest first.
+    /// Sorted by start time, so they expire from the front.
     cohorts: VecDeque<Cohort>,
     /// By their end, each with the event that has completed its first trend.
     windows: BTreeMap<i64, (Arrival, Tally)>,

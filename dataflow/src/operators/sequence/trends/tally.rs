@@ -62,7 +62,7 @@ const ONE: WideFloat = WideFloat { mantissa: 1.0, exponent: 0 };
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct WideCount {
-    /// Saturates.
+    /// Saturates at `u64::MAX`; results beyond `i64::MAX` use `wide`.
     exact: u64,
     wide: WideFloat,
 }
