@@ -85,39 +85,21 @@ impl TlsFiles {
         builder.with_client_auth_cert(certificates, key).map_err(|error| identity.misfit(&error))
     }
 
-    /// Like [`Self::client`], for connecting by IP address: the certificate is verified against `name`.
-    pub fn client_for(&self, name: &str) -> Result<ClientConfig, TlsError> {
-        let invalid = |error| TlsError::NobodyTrusted(format!(" for {name} ({error})"));
-        self.client_with(ExpectedName::Fixed(ServerName::try_from(name.to_owned()).map_err(invalid)?), Vec::new())
-    }
-
     /// Like [`Self::client`], but also trusts a server whose own certificate is in the CA file. Without `checks_name`,
     /// it trusts every server that an authority in that file has signed.
     pub(crate) fn pinning_client(&self, checks_name: bool) -> Result<ClientConfig, TlsError> {
         let Some(ca) = &self.ca else { return self.client() };
-        self.client_with(if checks_name { ExpectedName::OfAddress } else { ExpectedName::Any }, certificates(ca)?)
-    }
-
-    fn client_with(&self, name: ExpectedName, pinned: Vec<CertificateDer<'static>>) -> Result<ClientConfig, TlsError> {
-        let mut client = self.client()?;
-        let roots = self.ca.as_deref().map_or_else(of_this_machine, authorities)?;
+        let (pinned, mut client, roots) = (certificates(ca)?, self.client()?, authorities(ca)?);
         let certificates = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
         let certificates = certificates.map_err(|error| TlsError::NobodyTrusted(format!(" ({error})")))?;
-        client.dangerous().set_certificate_verifier(Arc::new(ServerVerifier { name, pinned, certificates }));
+        client.dangerous().set_certificate_verifier(Arc::new(ServerVerifier { checks_name, pinned, certificates }));
         Ok(client)
     }
 }
 
-#[derive(Debug, PartialEq)]
-enum ExpectedName {
-    OfAddress,
-    Fixed(ServerName<'static>),
-    Any,
-}
-
 #[derive(Debug)]
 struct ServerVerifier {
-    name: ExpectedName,
+    checks_name: bool,
     /// Certificates that need neither an issuer nor a name.
     pinned: Vec<CertificateDer<'static>>,
     certificates: Arc<WebPkiServerVerifier>,
@@ -128,16 +110,15 @@ impl ServerCertVerifier for ServerVerifier {
         &self,
         certificate: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
-        address: &ServerName<'_>,
+        name: &ServerName<'_>,
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         use CertificateError::{ExpiredContext, NotValidForName, NotValidForNameContext, NotValidYetContext};
-        let name = if let ExpectedName::Fixed(name) = &self.name { name } else { address };
         // The validity period is checked first, and the name last.
         let is_excused = |error: &CertificateError| match error {
             ExpiredContext { .. } | NotValidYetContext { .. } => false,
-            NotValidForName | NotValidForNameContext { .. } if self.name == ExpectedName::Any => true,
+            NotValidForName | NotValidForNameContext { .. } if !self.checks_name => true,
             _ => self.pinned.contains(certificate),
         };
         match self.certificates.verify_server_cert(certificate, others, name, ocsp_response, now) {
@@ -354,12 +335,12 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_is_reached_by_an_address_proves_its_name() {
+    fn the_name_is_checked_unless_that_is_turned_off() {
         let ca = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/mqtt/tls/ca.pem");
         let files = TlsFiles { ca: Some(ca), identity: None };
-        let client_for = |name: &str| files.client_for(name).expect("there is an authority");
-        assert_eq!(trusts(client_for("localhost")), Ok(()));
-        for client in [client_for("elsewhere.example"), files.client().expect("there is an authority")] {
+        let pinning = |checks_name| files.pinning_client(checks_name).expect("there is an authority");
+        assert_eq!(trusts(pinning(false)), Ok(()));
+        for client in [pinning(true), files.client().expect("there is an authority")] {
             assert!(matches!(trusts(client), Err(rustls::Error::InvalidCertificate(_))));
         }
     }

@@ -12,7 +12,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt, registry};
 
 /// Parts whose chatter helps nobody who has not asked for it. Their `trace` lines hold what was sent.
-const QUIET: [&str; 4] = ["openraft", "hyper", "rumqttc", "tungstenite"];
+const QUIET: [&str; 3] = ["openraft", "hyper", "tungstenite"];
 
 /// Begins to log; says what is wrong with `RUST_LOG`.
 pub fn start(format: LogFormat) -> Result<(), String> {

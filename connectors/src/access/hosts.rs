@@ -40,11 +40,6 @@ struct AddressRange {
 pub struct AddressLimit(Option<Arc<[AddressRange]>>);
 
 impl AddressLimit {
-    /// Is there one?
-    pub(crate) fn is_set(&self) -> bool {
-        self.0.is_some()
-    }
-
     /// Those among the addresses of a name that may be connected to; the error says that there are none.
     pub(crate) fn among(&self, host: &str, mut found: Vec<SocketAddr>) -> Result<Vec<SocketAddr>, AccessError> {
         let Some(ranges) = &self.0 else { return Ok(found) };

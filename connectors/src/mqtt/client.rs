@@ -1,300 +1,303 @@
-//! The client library in both versions of the protocol, as one client.
+//! A connection to a broker: the socket, packet ids, the limit on publishes in flight, and pings.
 //!
-//! The library has every type twice; nothing outside of this file, `options.rs`, `events.rs` and `loss.rs` knows either. What only version 5 can say is
-//! left out with 3.1.1: ids of outputs, limits, expiry, refusals. Invariant: [`Connection::poll`] is never cancelled while the
-//! connection is to go on (requests would vanish), and never called again after an error.
+//! All requests that are queued go out in one write, and all packets of one read become events together. Invariant:
+//! [`Connection::poll`] is never cancelled while the connection is to go on (requests would vanish), and never called again after an
+//! error.
 
 use super::encoding::{PublishOptions, Qos};
-use super::events::{Accepted, LinkEvent, event5, event311};
+use super::events::{Accepted, LinkEvent, SentPacket};
 use super::loss::ConnectionLoss;
-use super::options::{ClientOptions, FEW_IN_FLIGHT, LibraryOptions, network};
-use super::{ECHO_PROPERTY, ID_PROPERTY};
+use super::options::ClientOptions;
+use super::packets::{PING, PacketCodec, Request, Retained};
 use crate::message::Output;
-use bytes::Bytes;
-use rumqttc::v5::mqttbytes::v5 as wire5;
-use rumqttc::{NetworkOptions, SubscribeFilter, v5};
-use std::collections::VecDeque;
-use std::net::IpAddr;
+use bytes::{BufMut, BytesMut};
+use rumqttc::{valid_filter, valid_topic};
+use std::collections::{HashSet, VecDeque};
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
 use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, Sleep, sleep, timeout};
 
-/// Sends CONNECT, to this address or to the first one of the broker's name that takes a connection, and waits for the answer.
+/// The size of a read buffer. Received payloads are slices of it, and keep all of it alive.
+const READ_BYTES: usize = 16 << 10;
+/// No further request joins a write of this size.
+const WRITE_BYTES: usize = 64 << 10;
+
+trait BrokerStream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> BrokerStream for S {}
+
+/// Sends CONNECT to one address of the broker, and waits for the answer.
 pub(super) async fn open(
     options: &ClientOptions,
-    ip: Option<IpAddr>,
+    address: SocketAddr,
     queue: usize,
 ) -> Result<(Requests, Connection, Accepted), ConnectionLoss> {
-    let (client, library) = match options.library(ip) {
-        LibraryOptions::V5(options) => {
-            let (client, mut events) = v5::AsyncClient::new(*options, queue);
-            // The library sets room for a hundred aside. Few connections ever need it.
-            events.state.events = VecDeque::new();
-            (Requests::V5(client), EventLoop::V5(Box::new(events)))
-        }
-        LibraryOptions::V311(options, network) => {
-            let (client, mut events) = rumqttc::AsyncClient::new(*options, queue);
-            events.set_network_options(network);
-            events.state.events = VecDeque::new();
-            (Requests::V311(client), EventLoop::V311(Box::new(events)))
-        }
+    let codec = PacketCodec::new(options.config.protocol);
+    let stream = dial(options, address).await.map_err(|error| codec.loss(Some(&error)))?;
+    let (sender, requests) = mpsc::channel(queue);
+    let mut connection = Connection {
+        stream,
+        codec,
+        requests,
+        input: BytesMut::new(),
+        output: BytesMut::new(),
+        events: VecDeque::new(),
+        failure: None,
+        can_write: true,
+        in_flight: HashSet::new(),
+        in_flight_limit: options.terms.in_flight.into(),
+        last_packet_id: 0,
+        keep_alive: options.keep_alive(),
+        ping_due: Box::pin(sleep(Duration::MAX)),
+        awaits_pong: false,
     };
-    let most = options.terms.in_flight;
-    let mut connection = Connection { library, room: most.min(FEW_IN_FLIGHT), most };
-    match connection.next(false).await? {
-        LinkEvent::Accepted(accepted) => {
-            connection.most = accepted.receive_maximum.map_or(most, |allowed| allowed.min(most));
-            connection.settle(options.keep_alive());
-            Ok((client, connection, accepted))
-        }
-        other => Err(ConnectionLoss::other(format!("expected CONNACK, got {other:?}"))),
-    }
+    connection.codec.connect(options, &mut connection.output)?;
+    connection.write().await;
+    let accepted = match connection.poll().await? {
+        LinkEvent::Accepted(accepted) => accepted,
+        other => return Err(ConnectionLoss::other(format!("expected CONNACK, got {other:?}"))),
+    };
+    let allowed = accepted.receive_maximum.unwrap_or(u16::MAX).into();
+    connection.in_flight_limit = connection.in_flight_limit.min(allowed).max(1);
+    // A broker that asks for a keep-alive of 0 needs no pings, but they still detect its death.
+    connection.keep_alive = accepted.keep_alive.filter(|time| !time.is_zero()).unwrap_or(connection.keep_alive);
+    connection.schedule_ping();
+    Ok((Requests(sender), connection, accepted))
+}
+
+async fn dial(options: &ClientOptions, address: SocketAddr) -> io::Result<Box<dyn BrokerStream>> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(match &options.tls {
+        Some((connector, name)) => Box::new(connector.connect(name.clone(), stream).await?),
+        None => Box::new(stream),
+    })
 }
 
 /// The side that is polled.
 pub(crate) struct Connection {
-    library: EventLoop,
-    /// Publishes in flight for which the library keeps room now.
-    room: u16,
-    /// And at the most.
-    most: u16,
-}
-
-enum EventLoop {
-    V5(Box<v5::EventLoop>),
-    V311(Box<rumqttc::EventLoop>),
+    stream: Box<dyn BrokerStream>,
+    codec: PacketCodec,
+    requests: mpsc::Receiver<Request>,
+    input: BytesMut,
+    output: BytesMut,
+    events: VecDeque<LinkEvent>,
+    /// Reported after the events.
+    failure: Option<ConnectionLoss>,
+    /// After a failed write, what the broker sent before it closed is still read: its answers, and its reason.
+    can_write: bool,
+    /// The packet ids of the publishes that are not answered.
+    in_flight: HashSet<u16>,
+    in_flight_limit: usize,
+    last_packet_id: u16,
+    keep_alive: Duration,
+    ping_due: Pin<Box<Sleep>>,
+    /// Whether nothing was read since the last ping. Its answer may be queued after many messages, so any input counts.
+    awaits_pong: bool,
 }
 
 impl Connection {
-    /// The next event; see the module's head.
+    /// Returns the next event; see the module's invariant.
     pub(crate) async fn poll(&mut self) -> Result<LinkEvent, ConnectionLoss> {
-        if self.room < self.most && self.in_flight() >= self.room {
-            self.make_room();
-        }
-        self.next(true).await
-    }
-
-    /// The broker has accepted it: what the library made of its answer is set right.
-    fn settle(&mut self, keep_alive: Duration) {
-        match &mut self.library {
-            // A broker that asks for a keep-alive of 0 asks for none. We ping as we like, and not without a pause.
-            EventLoop::V5(events) if events.options.keep_alive().is_zero() => {
-                events.options.set_keep_alive(keep_alive);
+        loop {
+            if let Some(event) = self.events.pop_front() {
+                return Ok(event);
             }
-            EventLoop::V5(_) => {}
-            // The limit on connecting is one on every write as well.
-            EventLoop::V311(events) => _ = events.set_network_options(network(NetworkOptions::new())),
-        }
-    }
-
-    fn in_flight(&self) -> u16 {
-        match &self.library {
-            EventLoop::V5(events) => events.state.inflight(),
-            EventLoop::V311(events) => events.state.inflight(),
-        }
-    }
-
-    /// Lets as many publishes be in flight as there may be. The library has a table for them, 200 bytes for each, which cannot
-    /// grow: it gets a new one. What is in flight has the packet ids from 1 to `room`, all of them, and gets them again in the
-    /// new table; which is which does not matter, because the table is only asked whether an id is in flight.
-    fn make_room(&mut self) {
-        self.room = self.most;
-        match &mut self.library {
-            EventLoop::V5(events) => {
-                let (former, most) = (&mut events.state, self.most);
-                let mut state = v5::MqttState::new(most, former.manual_acks);
-                (state.await_pingresp, state.collision_ping_count) =
-                    (former.await_pingresp, former.collision_ping_count);
-                for request in former.clean() {
-                    let v5::Request::Publish(publish) = request else { continue };
-                    // They are on their way already. One that is not taken would end the connection with its answer.
-                    _ = state.handle_outgoing_packet(v5::Request::Publish(wire5::Publish { pkid: 0, ..publish }));
-                }
-                state.events = std::mem::take(&mut former.events);
-                events.state = state;
+            if let Some(failure) = self.failure.take() {
+                return Err(failure);
             }
-            EventLoop::V311(events) => {
-                events.mqtt_options.set_inflight(self.most);
-                let (former, most) = (&mut events.state, self.most);
-                let mut state = rumqttc::MqttState::new(most, former.manual_acks);
-                (state.await_pingresp, state.collision_ping_count) =
-                    (former.await_pingresp, former.collision_ping_count);
-                for request in former.clean() {
-                    let rumqttc::Request::Publish(publish) = request else { continue };
-                    _ = state
-                        .handle_outgoing_packet(rumqttc::Request::Publish(rumqttc::Publish { pkid: 0, ..publish }));
-                }
-                state.events = std::mem::take(&mut former.events);
-                events.state = state;
+            if self.input.capacity() - self.input.len() < READ_BYTES / 8 {
+                self.input.reserve(READ_BYTES);
+            }
+            let has_room = self.has_room();
+            tokio::select! {
+                Some(request) = self.requests.recv(), if has_room => self.send_queued(request).await,
+                read = self.stream.read_buf(&mut self.input) => match read {
+                    Ok(0) => return Err(self.codec.loss(None)),
+                    Ok(_) => self.failure = self.parse().err(),
+                    Err(error) => return Err(self.codec.loss(Some(&error))),
+                },
+                () = &mut self.ping_due => match self.awaits_pong {
+                    true => return Err(ConnectionLoss::other("the broker has not answered a ping")),
+                    false => self.ping().await,
+                },
             }
         }
     }
 
-    async fn next(&mut self, established: bool) -> Result<LinkEvent, ConnectionLoss> {
-        match &mut self.library {
-            EventLoop::V5(events) => match events.poll().await {
-                Ok(event) => Ok(event5(event)),
-                Err(error) => Err(ConnectionLoss::of_5(&error, established)),
-            },
-            EventLoop::V311(events) => match events.poll().await {
-                Ok(event) => Ok(event311(event)),
-                Err(error) => Err(ConnectionLoss::of_311(&error, established)),
-            },
+    fn has_room(&self) -> bool {
+        self.can_write && self.in_flight.len() < self.in_flight_limit
+    }
+
+    fn schedule_ping(&mut self) {
+        self.ping_due.as_mut().reset(Instant::now() + self.keep_alive);
+    }
+
+    /// Turns all complete packets of the input into events.
+    fn parse(&mut self) -> Result<(), ConnectionLoss> {
+        self.awaits_pong = false;
+        while let Some(event) = self.codec.parse(&mut self.input)? {
+            if let LinkEvent::Answered { packet_id, .. } = event
+                && !self.in_flight.remove(&packet_id)
+            {
+                return Err(ConnectionLoss::other(format!("the broker answered the unknown packet {packet_id}")));
+            }
+            self.events.push_back(event);
+        }
+        Ok(())
+    }
+
+    /// Writes this request and those that are queued after it.
+    async fn send_queued(&mut self, first: Request) {
+        let mut next = Some(first);
+        while let Some(request) = next {
+            let is_last = matches!(request, Request::Disconnect);
+            self.failure = self.serialize(request).err();
+            let goes_on = !is_last && self.failure.is_none() && self.has_room() && self.output.len() < WRITE_BYTES;
+            next = if goes_on { self.requests.try_recv().ok() } else { None };
+        }
+        if !self.write().await {
+            self.events.clear();
         }
     }
 
-    /// After an error: what was read together with the end.
-    pub(crate) fn rest(&mut self) -> Vec<LinkEvent> {
-        match &mut self.library {
-            EventLoop::V5(events) => std::mem::take(&mut events.state.events).into_iter().map(event5).collect(),
-            EventLoop::V311(events) => std::mem::take(&mut events.state.events).into_iter().map(event311).collect(),
+    fn serialize(&mut self, request: Request) -> Result<(), ConnectionLoss> {
+        let packet_id = match &request {
+            Request::Publish(output, _) if PublishOptions::from(output.options).qos == Qos::AtLeastOnce => {
+                let packet_id = self.free_packet_id();
+                self.in_flight.insert(packet_id);
+                packet_id
+            }
+            Request::Subscribe(..) | Request::Unsubscribe(_) => self.free_packet_id(),
+            _ => 0,
+        };
+        self.codec.serialize(&request, packet_id, &mut self.output)?;
+        let sent = match (request, self.events.back_mut()) {
+            (Request::Acknowledge(_), Some(LinkEvent::Written(SentPacket::Acknowledgements(count)))) => {
+                *count += 1;
+                return Ok(());
+            }
+            (Request::Acknowledge(_), _) => SentPacket::Acknowledgements(1),
+            (Request::Publish(..), _) => SentPacket::Publish(packet_id),
+            (Request::Disconnect, _) => SentPacket::Disconnect,
+            (Request::Subscribe(..) | Request::Unsubscribe(_), _) => return Ok(()),
+        };
+        self.events.push_back(LinkEvent::Written(sent));
+        Ok(())
+    }
+
+    /// There is always one, because requests are taken only below the limit on publishes in flight.
+    fn free_packet_id(&mut self) -> u16 {
+        loop {
+            self.last_packet_id = self.last_packet_id.checked_add(1).unwrap_or(1);
+            if !self.in_flight.contains(&self.last_packet_id) {
+                return self.last_packet_id;
+            }
         }
+    }
+
+    /// Writes the output, and returns whether that has succeeded.
+    async fn write(&mut self) -> bool {
+        let written = self.flush().await;
+        if let Err(error) = &written {
+            self.can_write = false;
+            let is_closed = matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset);
+            if !is_closed {
+                self.failure = Some(self.codec.loss(Some(error)));
+            }
+        }
+        self.output.clear();
+        if self.output.try_reclaim(4 * WRITE_BYTES) {
+            self.output = BytesMut::new();
+        }
+        written.is_ok()
+    }
+
+    /// Fails if the broker reads nothing for as long as an unanswered ping would take to be noticed.
+    async fn flush(&mut self) -> io::Result<()> {
+        let limit = 2 * self.keep_alive;
+        let stalled = |_| io::Error::new(io::ErrorKind::TimedOut, "the broker has stopped reading");
+        while !self.output.is_empty() {
+            if timeout(limit, self.stream.write_buf(&mut self.output)).await.map_err(stalled)?? == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+        }
+        timeout(limit, self.stream.flush()).await.map_err(stalled)?
     }
 
     /// Would the next poll wait for the network?
     pub(crate) fn is_drained(&self) -> bool {
-        match &self.library {
-            EventLoop::V5(events) => events.state.events.is_empty(),
-            EventLoop::V311(events) => events.state.events.is_empty(),
-        }
+        self.events.is_empty()
     }
 
     /// The time between pings; the broker may have asked for another than ours.
     pub(crate) fn keep_alive(&self) -> Duration {
-        match &self.library {
-            EventLoop::V5(events) => events.options.keep_alive(),
-            EventLoop::V311(events) => events.mqtt_options.keep_alive(),
-        }
+        self.keep_alive
     }
 
-    /// The answer to the last ping may lie behind what is not read: the broker is not dead for that.
-    pub(crate) fn excuse_ping(&mut self) {
-        match &mut self.library {
-            EventLoop::V5(events) => events.state.await_pingresp = false,
-            EventLoop::V311(events) => events.state.await_pingresp = false,
-        }
-    }
-
-    /// True if the library would wait for ever: a publish waits for this packet id, whose former publish was refused, and after
-    /// a refusal the library gives the id to nobody.
-    pub(crate) fn blocks_at(&self, refused: u16) -> bool {
-        match &self.library {
-            EventLoop::V5(events) => events.state.collision.as_ref().is_some_and(|waiting| waiting.pkid == refused),
-            EventLoop::V311(_) => false,
+    /// Writes a ping without reading, and makes that the next event.
+    pub(crate) async fn ping(&mut self) {
+        self.awaits_pong = true;
+        self.schedule_ping();
+        self.output.put_slice(&PING);
+        if self.write().await {
+            self.events.push_front(LinkEvent::Written(SentPacket::Ping));
         }
     }
 }
 
-/// The connection is gone, which its other side says as well.
+/// The connection is gone, which its other side says as well, or the request is invalid.
 #[derive(Debug)]
 pub(crate) struct ConnectionClosed;
 
-/// Are the messages that a broker keeps for later subscribers wanted?
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Retained {
-    Wanted,
-    /// Even if the session has had them.
-    Again,
-    Unwanted,
-}
-
 /// The side that asks. It waits while the connection has much to write.
 #[derive(Clone)]
-pub(crate) enum Requests {
-    V5(v5::AsyncClient),
-    V311(rumqttc::AsyncClient),
-}
+pub(crate) struct Requests(mpsc::Sender<Request>);
 
 impl Requests {
     /// Subscribes to all of these filters at once. Retained messages come, if they are `wanted`, with a new subscription only, not
     /// with each one that is repeated; with 3.1.1 they come each time.
     pub(crate) async fn subscribe(&self, filters: &[(String, Qos)], wanted: Retained) -> Result<(), ConnectionClosed> {
-        match self {
-            Requests::V5(client) => {
-                let filter = |(topic, qos): &(String, Qos)| {
-                    let mut filter = wire5::Filter::new(topic.as_str(), qos5(*qos));
-                    filter.retain_forward_rule = match wanted {
-                        Retained::Wanted => wire5::RetainForwardRule::OnNewSubscribe,
-                        Retained::Again => wire5::RetainForwardRule::OnEverySubscribe,
-                        Retained::Unwanted => wire5::RetainForwardRule::Never,
-                    };
-                    filter
-                };
-                client.subscribe_many(filters.iter().map(filter)).await.map_err(|_| ConnectionClosed)
-            }
-            Requests::V311(client) => {
-                let filter = |(topic, qos): &(String, Qos)| SubscribeFilter::new(topic.clone(), qos311(*qos));
-                client.subscribe_many(filters.iter().map(filter)).await.map_err(|_| ConnectionClosed)
-            }
+        if filters.is_empty() || !filters.iter().all(|(filter, _)| valid_filter(filter)) {
+            return Err(ConnectionClosed);
         }
+        self.send(Request::Subscribe(filters.to_vec(), wanted)).await
     }
 
-    /// Ends a subscription.
     pub(crate) async fn unsubscribe(&self, filter: &str) -> Result<(), ConnectionClosed> {
-        match self {
-            Requests::V5(client) => client.unsubscribe(filter).await.map_err(|_| ConnectionClosed),
-            Requests::V311(client) => client.unsubscribe(filter).await.map_err(|_| ConnectionClosed),
-        }
+        self.send(Request::Unsubscribe(filter.to_owned())).await
     }
 
     /// Acknowledges messages of QoS 1.
     pub(crate) async fn acknowledge(&self, packet_ids: impl Iterator<Item = u16>) -> Result<(), ConnectionClosed> {
-        match self {
-            Requests::V5(client) => {
-                let mut publish = wire5::Publish::new("", qos5(Qos::AtLeastOnce), Bytes::new(), None);
-                for packet_id in packet_ids {
-                    publish.pkid = packet_id;
-                    client.ack(&publish).await.map_err(|_| ConnectionClosed)?;
-                }
-            }
-            Requests::V311(client) => {
-                let mut publish = rumqttc::Publish::from_bytes("", qos311(Qos::AtLeastOnce), Bytes::new());
-                for packet_id in packet_ids {
-                    publish.pkid = packet_id;
-                    client.ack(&publish).await.map_err(|_| ConnectionClosed)?;
-                }
-            }
+        for packet_id in packet_ids {
+            self.send(Request::Acknowledge(packet_id)).await?;
         }
         Ok(())
     }
 
     /// Publishes an output. `mark`: what its echo is recognised by.
     pub(crate) async fn publish(&self, output: Output, mark: Option<String>) -> Result<(), ConnectionClosed> {
-        let Output { topic, payload, options, rarog_id, tag: _, .. } = output;
-        let PublishOptions { qos, retain } = options.into();
-        match self {
-            Requests::V5(client) => {
-                let mut properties = wire5::PublishProperties::default();
-                if !rarog_id.is_empty() {
-                    properties.user_properties = vec![(ID_PROPERTY.to_owned(), rarog_id.to_string())];
-                }
-                properties.user_properties.extend(mark.map(|mark| (ECHO_PROPERTY.to_owned(), mark)));
-                let sent = client.publish_with_properties(&*topic, qos5(qos), retain, payload, properties);
-                sent.await.map_err(|_| ConnectionClosed)
-            }
-            Requests::V311(client) => {
-                client.publish_bytes(&*topic, qos311(qos), retain, payload).await.map_err(|_| ConnectionClosed)
-            }
+        if !valid_topic(&output.topic) {
+            return Err(ConnectionClosed);
         }
+        self.send(Request::Publish(output, mark)).await
     }
 
     /// Asks for the end of the connection.
     pub(crate) async fn disconnect(&self) -> Result<(), ConnectionClosed> {
-        match self {
-            Requests::V5(client) => client.disconnect().await.map_err(|_| ConnectionClosed),
-            Requests::V311(client) => client.disconnect().await.map_err(|_| ConnectionClosed),
+        self.send(Request::Disconnect).await
+    }
+
+    async fn send(&self, request: Request) -> Result<(), ConnectionClosed> {
+        // `send` alone would use up the task's budget, which it shares with the connection that is to drain the queue.
+        match self.0.try_send(request) {
+            Ok(()) => Ok(()),
+            Err(refused) => self.0.send(refused.into_inner()).await.map_err(|_| ConnectionClosed),
         }
-    }
-}
-
-fn qos5(qos: Qos) -> v5::mqttbytes::QoS {
-    match qos {
-        Qos::AtMostOnce => v5::mqttbytes::QoS::AtMostOnce,
-        Qos::AtLeastOnce => v5::mqttbytes::QoS::AtLeastOnce,
-    }
-}
-
-fn qos311(qos: Qos) -> rumqttc::QoS {
-    match qos {
-        Qos::AtMostOnce => rumqttc::QoS::AtMostOnce,
-        Qos::AtLeastOnce => rumqttc::QoS::AtLeastOnce,
     }
 }

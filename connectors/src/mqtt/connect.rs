@@ -1,7 +1,6 @@
 //! Makes a connection to a broker, whichever of the addresses of its name answers.
 //!
-//! The client library takes the addresses one after the other, and the system may wait minutes for one that is silent. So whoever
-//! has to wait looks which of them take a connection at all:
+//! The system may wait minutes for an address that is silent. So whoever has to wait looks which of them take a connection at all:
 //!
 //! ```text
 //!   CONNECT to the first ── CONNACK: done
@@ -61,12 +60,9 @@ async fn connect_to_any(
         return Err(ConnectionLoss::other(format!("{} has no address", options.address.host)));
     };
     let others = addresses.len() > 1;
-    // A certificate is for the name: there the library finds the address itself, unless the name may not stand for all of them.
-    let limited = options.address.limit.is_set().then(|| options.by_address()).transpose()?;
-    let ip = (limited.is_some() || !options.address.secure).then(|| first.ip());
-    let mut attempt = Box::pin(open(limited.as_ref().unwrap_or(options), ip, queue));
+    let mut attempt = Box::pin(open(options, *first, queue));
     let (waiting, loss) = match timeout(if others { SILENCE_OF_ONE } else { SILENCE }, &mut attempt).await {
-        Ok(Err(loss)) if others && loss.kind == EndKind::Other && ip.is_some() => (false, loss),
+        Ok(Err(loss)) if others && loss.kind == EndKind::Other => (false, loss),
         Ok(ended) => return ended,
         Err(_) => (true, ConnectionLoss::other("no answer")),
     };
@@ -79,8 +75,7 @@ async fn connect_to_any(
         Some(address) if waiting && address == *first => timeout(CONNACK_LIMIT, attempt).await,
         Some(address) => {
             drop(attempt);
-            let options = options.by_address()?;
-            timeout(CONNACK_LIMIT, open(&options, Some(address.ip()), queue)).await
+            timeout(CONNACK_LIMIT, open(options, address, queue)).await
         }
     };
     let silent = || format!("it accepts connections, but did not answer CONNECT within {} s", CONNACK_LIMIT.as_secs());
@@ -110,7 +105,7 @@ mod tests {
     use tokio::net::TcpSocket;
 
     const TERMS: SessionTerms =
-        SessionTerms { clean_start: true, expiry: Duration::ZERO, receive_maximum: 1, manual_acks: true, in_flight: 1 };
+        SessionTerms { clean_start: true, expiry: Duration::ZERO, receive_maximum: 1, in_flight: 1 };
 
     /// Accepts every client on 127.0.0.1.
     fn broker() -> u16 {

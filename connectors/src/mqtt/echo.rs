@@ -10,14 +10,15 @@
 //!
 //! Invariant: nothing is acknowledged or published before the permit is given for both connections.
 
-use super::client::{Connection, Requests, Retained};
+use super::client::{Connection, Requests};
 use super::config::EchoConfig;
 use super::connect::connect;
 use super::encoding::Qos;
-use super::events::{LinkEvent, ReceivedMessage};
+use super::events::{LinkEvent, ReceivedMessage, SentPacket};
 use super::link::{SessionEnd, SessionTerms};
 use super::loss::ConnectionLoss;
 use super::options::ClientOptions;
+use super::packets::Retained;
 use super::permit::PermitCheck;
 use super::sink::SharedOutputQueue;
 use super::status::LinkWatch;
@@ -25,7 +26,6 @@ use super::subscriptions::Subscriptions;
 use super::{ECHO_PROPERTY, topic};
 use crate::message::{Output, SendOptions};
 use crate::random::SplitMix64;
-use rumqttc::Outgoing;
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -83,7 +83,6 @@ pub(super) fn options(of_publisher: &ClientOptions, config: &EchoConfig) -> Clie
         clean_start: false,
         expiry: config.session_expiry,
         receive_maximum: u16::MAX,
-        manual_acks: true,
         in_flight: PACKET_IDS,
     };
     of_publisher.of_client(&config.client_id, terms)
@@ -246,7 +245,7 @@ impl EchoConnection {
                     self.subscriptions.answered();
                     None
                 }
-                Ok(LinkEvent::Written(Outgoing::Disconnect)) => {
+                Ok(LinkEvent::Written(SentPacket::Disconnect)) => {
                     self.signals.disconnected.notify_one();
                     return std::future::pending().await;
                 }

@@ -1,10 +1,13 @@
-//! What happens on a connection, in the words of this module and not of the client library's two sets of types.
+//! What happens on a connection, for both versions of the protocol.
 
 use super::encoding::Qos;
+use super::loss::ConnectionLoss;
 use bytes::Bytes;
+use rumqttc::v5;
 use rumqttc::v5::mqttbytes::v5 as wire5;
-use rumqttc::{Outgoing, v5};
 use std::time::Duration;
+
+const UNEXPECTED: &str = "the broker sent a packet that is only for servers or for QoS 2";
 
 /// What the broker said when it accepted a connection.
 #[derive(Debug)]
@@ -12,6 +15,8 @@ pub(crate) struct Accepted {
     pub(crate) session_present: bool,
     /// How long it keeps the session, if it names another time than the one asked for.
     pub(crate) session_expiry: Option<Duration>,
+    /// The time between pings, if it asks for another.
+    pub(crate) keep_alive: Option<Duration>,
     pub(crate) limits: PublishLimits,
     /// Its limit on publishes in flight, if it names one.
     pub(crate) receive_maximum: Option<u16>,
@@ -57,18 +62,25 @@ pub(crate) enum LinkEvent {
         refusal: Option<String>,
     },
     /// Something of ours is on its way.
-    Written(Outgoing),
-    /// What nobody needs to know of.
-    Other,
+    Written(SentPacket),
+    /// The answer to a ping.
+    Pong,
 }
 
-pub(crate) fn event5(event: v5::Event) -> LinkEvent {
-    use wire5::{Packet, PubAckReason, SubscribeReasonCode};
-    let packet = match event {
-        v5::Event::Incoming(packet) => packet,
-        v5::Event::Outgoing(written) => return LinkEvent::Written(written),
-    };
-    match packet {
+#[derive(Debug)]
+pub(crate) enum SentPacket {
+    /// With this packet id, which is 0 for QoS 0.
+    Publish(u16),
+    /// So many.
+    Acknowledgements(u64),
+    Ping,
+    Disconnect,
+}
+
+/// `established`: whether the broker has accepted the connection.
+pub(crate) fn event5(packet: wire5::Packet, established: bool) -> Result<LinkEvent, ConnectionLoss> {
+    use wire5::{ConnectReturnCode, Packet, PubAckReason, SubscribeReasonCode};
+    Ok(match packet {
         Packet::Publish(publish) => LinkEvent::Arrived(ReceivedMessage {
             topic: publish.topic,
             payload: publish.payload,
@@ -93,18 +105,17 @@ pub(crate) fn event5(event: v5::Event) -> LinkEvent {
             LinkEvent::Subscribed(granted.collect())
         }
         Packet::UnsubAck(_) => LinkEvent::Unsubscribed,
-        Packet::ConnAck(answer) => LinkEvent::Accepted(accepted5(answer)),
-        _ => LinkEvent::Other,
-    }
+        Packet::PingResp(_) => LinkEvent::Pong,
+        Packet::ConnAck(answer) if answer.code == ConnectReturnCode::Success => LinkEvent::Accepted(accepted5(answer)),
+        Packet::ConnAck(answer) => return Err(ConnectionLoss::refused_5(answer.code)),
+        Packet::Disconnect(reason) => return Err(ConnectionLoss::disconnected(&reason, established)),
+        _ => return Err(ConnectionLoss::other(UNEXPECTED)),
+    })
 }
 
-pub(crate) fn event311(event: rumqttc::Event) -> LinkEvent {
-    use rumqttc::{Packet, SubscribeReasonCode};
-    let packet = match event {
-        rumqttc::Event::Incoming(packet) => packet,
-        rumqttc::Event::Outgoing(written) => return LinkEvent::Written(written),
-    };
-    match packet {
+pub(crate) fn event311(packet: rumqttc::Packet) -> Result<LinkEvent, ConnectionLoss> {
+    use rumqttc::{ConnectReturnCode, Packet, SubscribeReasonCode};
+    Ok(match packet {
         Packet::Publish(publish) => LinkEvent::Arrived(ReceivedMessage {
             topic: publish.topic.into(),
             payload: publish.payload,
@@ -123,15 +134,20 @@ pub(crate) fn event311(event: rumqttc::Event) -> LinkEvent {
             LinkEvent::Subscribed(granted.collect())
         }
         Packet::UnsubAck(_) => LinkEvent::Unsubscribed,
+        Packet::PingResp => LinkEvent::Pong,
+        Packet::ConnAck(answer) if answer.code != ConnectReturnCode::Success => {
+            return Err(ConnectionLoss::refused(&answer.code));
+        }
         Packet::ConnAck(answer) => LinkEvent::Accepted(Accepted {
             session_present: answer.session_present,
             session_expiry: None,
+            keep_alive: None,
             limits: PublishLimits::default(),
             receive_maximum: None,
             shared_subscriptions: None,
         }),
-        _ => LinkEvent::Other,
-    }
+        _ => return Err(ConnectionLoss::other(UNEXPECTED)),
+    })
 }
 
 fn accepted5(answer: wire5::ConnAck) -> Accepted {
@@ -140,6 +156,7 @@ fn accepted5(answer: wire5::ConnAck) -> Accepted {
         return Accepted {
             session_present,
             session_expiry: None,
+            keep_alive: None,
             limits: PublishLimits::default(),
             receive_maximum: None,
             shared_subscriptions: Some(true),
@@ -148,6 +165,7 @@ fn accepted5(answer: wire5::ConnAck) -> Accepted {
     Accepted {
         session_present,
         session_expiry: said.session_expiry_interval.map(|seconds| Duration::from_secs(seconds.into())),
+        keep_alive: said.server_keep_alive.map(|seconds| Duration::from_secs(seconds.into())),
         limits: PublishLimits {
             packet_bytes: said.max_packet_size,
             only_qos_0: said.max_qos == Some(0),

@@ -9,11 +9,9 @@ use crate::dial::dial;
 use crate::probe::{ProbeStep, StepFailure};
 use std::time::{Duration, Instant};
 
-use rumqttc::Outgoing;
-
 use super::config::MqttConfig;
 use super::connect::connect;
-use super::events::LinkEvent;
+use super::events::{LinkEvent, SentPacket};
 use super::link::{SessionTerms, broker_text};
 use super::loss::ConnectionLoss;
 use super::options::ClientOptions;
@@ -69,13 +67,12 @@ pub(super) async fn probe(config: &MqttConfig) -> Result<(), StepFailure> {
 
 /// One connection with a clean session: in, accepted, out.
 async fn visit(config: &MqttConfig, address: &Address) -> Result<(), ConnectionLoss> {
-    let terms =
-        SessionTerms { clean_start: true, expiry: Duration::ZERO, receive_maximum: 1, manual_acks: true, in_flight: 1 };
+    let terms = SessionTerms { clean_start: true, expiry: Duration::ZERO, receive_maximum: 1, in_flight: 1 };
     let (client, mut connection, _) = connect(ClientOptions::new(config, address, terms)?, 1).await?;
     // The session went with the CONNACK; a failure from here on changes nothing.
     if client.disconnect().await.is_ok() {
         while let Ok(event) = connection.poll().await {
-            if matches!(event, LinkEvent::Written(Outgoing::Disconnect)) {
+            if matches!(event, LinkEvent::Written(SentPacket::Disconnect)) {
                 break;
             }
         }

@@ -1,8 +1,7 @@
 //! The life of a connection: connect, hold, reconnect for ever, as one task.
 //!
 //! A [`Session`] does what its end is for during one connection; this file does the rest. Each
-//! connection gets a fresh client: rumqttc's own reconnect would send its queue again in packet-id
-//! order and forget it when the session is gone. A [`PermitCheck`] stands before each connection, and before its use.
+//! connection gets a fresh client. A [`PermitCheck`] stands before each connection, and before its use.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -31,7 +30,6 @@ pub(crate) struct SessionTerms {
     pub(crate) clean_start: bool,
     pub(crate) expiry: Duration,
     pub(crate) receive_maximum: u16,
-    pub(crate) manual_acks: bool,
     /// How many QoS 1 publishes of ours may be in flight, if the broker allows as many.
     pub(crate) in_flight: u16,
 }

@@ -1,12 +1,11 @@
 //! Why a connection was lost or not made, for people and for the watch over client ids.
-//!
-//! The client library says it in two sets of types, one for each version of the protocol, and wraps what sockets say.
 
+use super::config::Protocol;
 use super::takeover::EndKind;
 use crate::tls;
-use rumqttc::v5::mqttbytes::v5::{ConnectReturnCode, DisconnectReasonCode};
-use rumqttc::{StateError, v5};
+use rumqttc::v5::mqttbytes::v5::{ConnectReturnCode, Disconnect, DisconnectReasonCode};
 use std::error::Error;
+use std::io;
 
 /// How the parameters of connectors name certificates.
 const NAMES: tls::TlsSettingNames = tls::TlsSettingNames { ca: "ca_file", identity: "cert_file and key_file" };
@@ -25,44 +24,40 @@ impl ConnectionLoss {
         Self { reason: reason.into(), kind: EndKind::Other }
     }
 
-    /// Of a connection that speaks version 5; `established`: whether the broker had accepted it.
-    pub(crate) fn of_5(error: &v5::ConnectionError, established: bool) -> Self {
-        use v5::ConnectionError::{ConnectionRefused, MqttState};
-        let loss = match error {
-            MqttState(v5::StateError::ServerDisconnect { reason_code, reason_string }) => {
-                let text = reason_string.as_deref().unwrap_or_default();
-                let reason = format!("{CLOSED}: {reason_code:?} {text}").trim_end().to_owned();
-                Self { reason, kind: if established { kind_of(*reason_code) } else { EndKind::Refused } }
-            }
-            MqttState(v5::StateError::ConnectionAborted) => Self::closed(established),
-            // This error does not name its cause as one.
-            MqttState(v5::StateError::Deserialization(error)) => Self::broken(error, established),
-            ConnectionRefused(code) => Self::refused(code),
-            other => Self::broken(other, established),
-        };
-        let may_be_version = match error {
-            ConnectionRefused(code) => *code == ConnectReturnCode::UnsupportedProtocolVersion,
-            MqttState(v5::StateError::ServerDisconnect { .. }) => false,
-            // The CONNACK of MQTT 3.1.1 is too short to be parsed.
-            MqttState(v5::StateError::Deserialization(cause)) if !matches!(cause, v5::mqttbytes::Error::Io(_)) => {
-                !established
-            }
-            _ => loss.kind == EndKind::Refused,
-        };
-        if may_be_version { Self { reason: format!("{}; {USE_311}", loss.reason), ..loss } } else { loss }
-    }
-
-    /// Of a connection that speaks version 3.1.1.
-    pub(crate) fn of_311(error: &rumqttc::ConnectionError, established: bool) -> Self {
-        use rumqttc::ConnectionError::{ConnectionRefused, MqttState};
-        match error {
-            MqttState(StateError::ConnectionAborted) => Self::closed(established),
-            ConnectionRefused(code) => Self::refused(code),
-            other => Self::broken(other, established),
+    /// Of an error of the socket, or of its end. `established`: whether the broker had accepted the connection.
+    pub(crate) fn of_socket(error: Option<&io::Error>, protocol: Protocol, established: bool) -> Self {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+        if let Some(reason) = error.and_then(|error| tls::failure(error, NAMES)) {
+            return Self::other(reason);
+        }
+        // A reset is the peer's close as well, and so is the end of a TLS connection without close_notify.
+        match error.filter(|error| !matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)) {
+            Some(error) => Self::other(format!("I/O: {error}")),
+            None => Self::closed(established).may_be_version(protocol == Protocol::V5 && !established),
         }
     }
 
-    fn refused(code: &impl std::fmt::Debug) -> Self {
+    pub(crate) fn malformed(error: &dyn Error, protocol: Protocol, established: bool) -> Self {
+        // The CONNACK of MQTT 3.1.1 is too short to be parsed as version 5.
+        Self::other(format!("cannot parse the broker's packet: {error}"))
+            .may_be_version(protocol == Protocol::V5 && !established)
+    }
+
+    pub(crate) fn disconnected(packet: &Disconnect, established: bool) -> Self {
+        let text = packet.properties.as_ref().and_then(|said| said.reason_string.as_deref()).unwrap_or_default();
+        let reason = format!("{CLOSED}: {:?} {text}", packet.reason_code).trim_end().to_owned();
+        Self { reason, kind: if established { kind_of(packet.reason_code) } else { EndKind::Refused } }
+    }
+
+    pub(crate) fn refused_5(code: ConnectReturnCode) -> Self {
+        Self::refused(&code).may_be_version(code == ConnectReturnCode::UnsupportedProtocolVersion)
+    }
+
+    fn may_be_version(self, may_be: bool) -> Self {
+        if may_be { Self { reason: format!("{}; {USE_311}", self.reason), ..self } } else { self }
+    }
+
+    pub(crate) fn refused(code: &impl std::fmt::Debug) -> Self {
         Self { reason: format!("{REFUSED}: {code:?}"), kind: EndKind::Refused }
     }
 
@@ -77,18 +72,6 @@ impl ConnectionLoss {
                 ),
                 kind: EndKind::Refused,
             },
-        }
-    }
-
-    fn broken(error: &(dyn Error + 'static), established: bool) -> Self {
-        if let Some(reason) = tls::failure(error, NAMES) {
-            return Self::other(reason);
-        }
-        let text = error.to_string();
-        // A reset is the peer's close as well, and so is the end of a TLS connection without a farewell.
-        match ["reset by peer", "Broken pipe", "close_notify"].iter().any(|part| text.contains(part)) {
-            true => Self::closed(established),
-            false => Self::other(text),
         }
     }
 }

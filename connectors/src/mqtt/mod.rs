@@ -33,6 +33,7 @@ mod link;
 mod loss;
 mod marking;
 mod options;
+mod packets;
 mod permit;
 mod redelivery;
 mod session;

@@ -5,16 +5,15 @@
 //!
 //! Invariant: only a received message decides, never a timeout.
 
-use super::client::Retained;
 use super::connect::connect;
 use super::encoding::{PublishOptions, Qos};
-use super::events::LinkEvent;
+use super::events::{LinkEvent, SentPacket};
 use super::link::SessionTerms;
 use super::options::ClientOptions;
+use super::packets::Retained;
 use super::topic::SHARED;
 use crate::message::Output;
 use bytes::Bytes;
-use rumqttc::Outgoing;
 use std::time::Duration;
 
 /// How long the probe may take. Shorter than any keep-alive, because the source's connection is not polled meanwhile.
@@ -37,7 +36,6 @@ impl SharingProbe {
             clean_start: true,
             expiry: Duration::ZERO,
             receive_maximum: 1,
-            manual_acks: false,
             in_flight: REQUEST_QUEUE as u16,
         };
         let client_id = format!("{client_id}-probe");
@@ -67,12 +65,11 @@ impl SharingProbe {
                     drop(client.publish(message(&filter), None).await);
                 }
                 LinkEvent::Arrived(_) => drop(client.disconnect().await),
-                LinkEvent::Subscribed(Err(_)) | LinkEvent::Written(Outgoing::Disconnect) => break,
+                LinkEvent::Subscribed(Err(_)) | LinkEvent::Written(SentPacket::Disconnect) => break,
                 _ => {}
             }
         }
-        // A broker may answer the first message and close the connection because of the second.
-        is_supported.or_else(|| connection.rest().iter().find_map(answer))
+        is_supported
     }
 }
 

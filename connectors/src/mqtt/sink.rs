@@ -15,7 +15,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rumqttc::Outgoing;
 use tokio::sync::Notify;
 
 use super::client::{Connection, Requests};
@@ -24,7 +23,7 @@ use super::connect::connect;
 use super::echo;
 use super::echo_ledger::{EchoLedger, mark};
 use super::encoding::{PublishOptions, Qos};
-use super::events::{Accepted, LinkEvent, PublishLimits};
+use super::events::{Accepted, LinkEvent, PublishLimits, SentPacket};
 use super::link::{Link, Session, SessionEnd, SessionTerms, broker_text, hold_with};
 use super::loss::ConnectionLoss;
 use super::options::ClientOptions;
@@ -340,7 +339,7 @@ impl SharedOutputQueue {
     /// What an event of the connection means for the outputs.
     fn outcome_of(&self, event: &mut LinkEvent) -> Option<Outcome> {
         match event {
-            LinkEvent::Written(Outgoing::Publish(packet_id)) => self.inner.lock().window.written(*packet_id),
+            LinkEvent::Written(SentPacket::Publish(packet_id)) => self.inner.lock().window.written(*packet_id),
             LinkEvent::Answered { packet_id, refusal } => {
                 let refusal = refusal.take();
                 let mut inner = self.inner.lock();
@@ -369,13 +368,7 @@ struct SinkSession {
 
 impl Session for SinkSession {
     fn terms(&self) -> SessionTerms {
-        SessionTerms {
-            clean_start: true,
-            expiry: Duration::ZERO,
-            receive_maximum: u16::MAX,
-            manual_acks: false,
-            in_flight: IN_FLIGHT,
-        }
+        SessionTerms { clean_start: true, expiry: Duration::ZERO, receive_maximum: u16::MAX, in_flight: IN_FLIGHT }
     }
 
     async fn run(&mut self, options: ClientOptions, gate: &PermitCheck) -> SessionEnd {
@@ -510,27 +503,11 @@ impl SinkSession {
     async fn hold(&self, connection: &mut Connection, outcomes: &mut Vec<Outcome>) -> SessionEnd {
         loop {
             let mut event = match connection.poll().await {
-                Ok(LinkEvent::Written(Outgoing::Disconnect)) => return SessionEnd::Closed,
+                Ok(LinkEvent::Written(SentPacket::Disconnect)) => return SessionEnd::Closed,
                 Ok(event) => event,
-                Err(loss) => {
-                    // Answers that were read together with what ended the connection count; what was only about to be
-                    // written does not.
-                    let answers =
-                        connection.rest().into_iter().filter(|event| matches!(event, LinkEvent::Answered { .. }));
-                    outcomes.extend(answers.filter_map(|mut event| self.shared.outcome_of(&mut event)));
-                    return SessionEnd::Lost(self.explained(loss, outcomes));
-                }
-            };
-            let refused = match &event {
-                LinkEvent::Answered { packet_id, refusal: Some(_) } => Some(*packet_id),
-                _ => None,
+                Err(loss) => return SessionEnd::Lost(self.explained(loss, outcomes)),
             };
             outcomes.extend(self.shared.outcome_of(&mut event));
-            if refused.is_some_and(|packet_id| connection.blocks_at(packet_id)) {
-                return SessionEnd::Lost(ConnectionLoss::other(
-                    "the broker refused a publish whose packet id is needed for the next one",
-                ));
-            }
             if connection.is_drained() || outcomes.len() >= OUTCOME_BATCH {
                 self.shared.report(outcomes);
             }

@@ -2,8 +2,8 @@
 //!
 //! One task polls the connection, fills the inbox, and sends acknowledgements
 //! in the order in which the messages came. When the inbox is full, the connection is read no
-//! further, and TCP holds the broker back. Only when a ping is due it is read on until the ping is
-//! written, since a broker cuts a connection that is silent; what comes meanwhile goes into a
+//! further, and TCP holds the broker back. Pings are still written, since a broker cuts a
+//! connection that is silent. After each, one more message is taken, into a
 //! reserve. Beyond that, messages of QoS 1 are passed over: they stay with the broker and are
 //! fetched by a new connection when there is room. Those of QoS 0 are lost, counted and reported.
 //!
@@ -18,19 +18,20 @@ use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use rumqttc::{Outgoing, valid_filter};
+use rumqttc::valid_filter;
 use tokio::sync::Notify;
 
 use super::backlog::{BacklogWatch, SAMPLE_INTERVAL};
-use super::client::{Connection, Requests, Retained};
+use super::client::{Connection, Requests};
 use super::config::{Protocol, SourceConfig};
 use super::connect::connect;
 use super::encoding::{PacketPosition, PublishOptions, Qos};
-use super::events::{LinkEvent, ReceivedMessage};
+use super::events::{LinkEvent, ReceivedMessage, SentPacket};
 use super::ledger::{Ledger, fingerprint};
 use super::link::{Link, Session, SessionEnd, SessionTerms, broker_text, hold_with};
 use super::loss::ConnectionLoss;
 use super::options::ClientOptions;
+use super::packets::Retained;
 use super::permit::PermitCheck;
 use super::redelivery::DeliveryFlags;
 use super::sharing::{SharingProbe, UNKNOWN_SUPPORT};
@@ -42,9 +43,9 @@ use crate::io_threads::{latest, may_block};
 
 /// Requests on their way to the connection (acknowledgements, mostly).
 const REQUEST_QUEUE: usize = 256;
-/// Packet ids for our own requests: a source publishes little, and few subscriptions are under way at a time.
-const PACKET_IDS: u16 = 16;
-/// Part of the inbox's limit that may be taken in beyond it while a ping is written.
+/// A source publishes little.
+const IN_FLIGHT: u16 = 16;
+/// Part of the inbox's limit that may be taken in beyond it after pings.
 const RESERVE_DIVISOR: usize = 4;
 /// The shortest time between two reports of lost messages.
 const LOSS_REPORT_PAUSE: Duration = Duration::from_secs(10);
@@ -307,10 +308,10 @@ impl Inbox {
     }
 
     /// An acknowledgement was written.
-    fn acknowledged(&mut self) {
-        self.taken = self.taken.saturating_sub(1);
-        self.counters.acknowledged += 1;
-        self.backlog.acknowledged();
+    fn acknowledged(&mut self, count: u64) {
+        self.taken = self.taken.saturating_sub(count);
+        self.counters.acknowledged += count;
+        (0..count).for_each(|_| self.backlog.acknowledged());
     }
 }
 
@@ -411,7 +412,7 @@ struct SourceSession {
     receive_maximum: u16,
     /// Most messages have the topic of their predecessor.
     last_topic: Arc<str>,
-    /// When the client library writes its next ping, if it is polled then.
+    /// When the connection writes its next ping, if it is polled then.
     ping_due: Instant,
     /// The inbox is full, and the connection is read all the same until that ping is written.
     stalled: bool,
@@ -429,8 +430,7 @@ impl Session for SourceSession {
             clean_start: self.config.clean_start,
             expiry: self.config.session_expiry,
             receive_maximum: self.receive_maximum,
-            manual_acks: true,
-            in_flight: PACKET_IDS,
+            in_flight: IN_FLIGHT,
         }
     }
 
@@ -601,7 +601,7 @@ impl SourceSession {
             match connection.poll().await {
                 Ok(LinkEvent::Arrived(arrival)) => {
                     if !self.take_in(arrival) && !self.stalled && !self.wait_for_room().await {
-                        connection.excuse_ping();
+                        connection.ping().await;
                     }
                 }
                 Ok(LinkEvent::Subscribed(Err(refusal))) if wanted.is_optional() && self.config.are_markers_optional => {
@@ -618,7 +618,7 @@ impl SourceSession {
                     self.status
                         .note(format!("replicas cannot take over from others without a message on {topic}: {refusal}"));
                 }
-                Ok(LinkEvent::Written(Outgoing::PingReq)) => {
+                Ok(LinkEvent::Written(SentPacket::Ping)) => {
                     // mosquitto drops its answers, too, while the queue is full.
                     if !wanted.are_complete() && !self.stalled {
                         self.doubt_rows("the broker has not confirmed all subscriptions");
@@ -626,10 +626,12 @@ impl SourceSession {
                     self.ping_due = Instant::now() + connection.keep_alive();
                     self.stalled = false;
                 }
-                Ok(LinkEvent::Written(Outgoing::PubAck(_))) => self.shared.inner.lock().acknowledged(),
+                Ok(LinkEvent::Written(SentPacket::Acknowledgements(count))) => {
+                    self.shared.inner.lock().acknowledged(count)
+                }
                 // The broker closes now. To close first, with messages unread, would reset the connection and could cost
                 // the acknowledgements that it has not read yet.
-                Ok(LinkEvent::Written(Outgoing::Disconnect)) => disconnecting = true,
+                Ok(LinkEvent::Written(SentPacket::Disconnect)) => disconnecting = true,
                 Ok(_) => {}
                 Err(_) if disconnecting && self.shared.is_fetching() => {
                     self.receive_maximum = self.shared.fitting().min(self.config.receive_maximum);
@@ -644,15 +646,7 @@ impl SourceSession {
                     }
                     return SessionEnd::Lost(loss);
                 }
-                Err(loss) => {
-                    // What was read together with the end: for QoS 0 nobody else has it any more.
-                    for event in connection.rest() {
-                        if let LinkEvent::Arrived(arrival) = event {
-                            self.take_in(arrival);
-                        }
-                    }
-                    return SessionEnd::Lost(loss);
-                }
+                Err(loss) => return SessionEnd::Lost(loss),
             }
         }
     }

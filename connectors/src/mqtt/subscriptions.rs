@@ -1,10 +1,11 @@
 //! The subscriptions of one connection: asked for in requests that every broker takes, and what it grants.
 //!
-//! Brokers limit the filters of a request (AWS IoT Core: 8), and the client library has few packet ids for requests under way.
+//! Brokers limit the filters of a request (AWS IoT Core: 8), and the requests under way.
 //! Invariant: a request is sent only while fewer than [`REQUESTS`] wait for their answers.
 
-use super::client::{ConnectionClosed, Requests, Retained};
+use super::client::{ConnectionClosed, Requests};
 use super::encoding::Qos;
+use super::packets::Retained;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::Semaphore;

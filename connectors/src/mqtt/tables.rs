@@ -6,9 +6,9 @@
 //! MQTT does not say where retained messages end. A broker that works off requests in turn has sent as many as it may before it
 //! answers the next one. Invariant: filters of tables are asked for before all others, in requests of their own.
 
-use super::client::Retained;
 use super::config::{Protocol, SourceConfig};
 use super::filter_tree::FilterTree;
+use super::packets::Retained;
 use super::subscriptions::Subscriptions;
 use std::collections::BTreeSet;
 

@@ -176,21 +176,19 @@ fn unconfirmed_outputs_come_again_in_order_over_the_next_connection() {
 }
 
 #[test]
-fn a_refusal_under_a_packet_id_that_is_waited_for_stalls_nothing() {
+fn answers_out_of_order_and_refusals_stall_nothing() {
     let (listener, config) = listen();
     let (sink, outcomes) = sink(config);
     let mut wire = Wire::accept(&listener, false, 2, false);
     send(&sink, &["a", "b", "c"]);
     read_published(&mut wire, 2);
-    wire.acknowledge(2, 0); // out of order: "c" gets id 1 and has to wait for it
-    assert!(matches!(outcomes.recv_timeout(PATIENCE), Ok(Outcome::Confirmed { tag: 1, .. })));
-    wire.assert_quiet();
-    wire.acknowledge(1, NOT_AUTHORIZED);
-    let mut wire = Wire::accept(&listener, false, 2, false);
-    let again = read_published(&mut wire, 2);
-    assert_eq!(again, published(&[(1, "a"), (2, "c")]));
-    wire.acknowledge(1, 0);
     wire.acknowledge(2, 0);
+    assert!(matches!(outcomes.recv_timeout(PATIENCE), Ok(Outcome::Confirmed { tag: 1, .. })));
+    assert_eq!(read_published(&mut wire, 1), published(&[(3, "c")]));
+    wire.acknowledge(1, NOT_AUTHORIZED);
+    assert_eq!(read_published(&mut wire, 1), published(&[(4, "a")]));
+    wire.acknowledge(4, 0);
+    wire.acknowledge(3, 0);
     assert!(sink.flush(PATIENCE));
     assert_eq!(sink.counters().failed, 0);
 }
@@ -207,7 +205,7 @@ fn as_many_outputs_are_in_flight_as_the_broker_allows() {
     first.iter().for_each(|(id, _)| wire.acknowledge(*id, 0));
     let rest = read_published(&mut wire, 50);
     rest.iter().for_each(|(id, _)| wire.acknowledge(*id, 0));
-    assert!(first.iter().chain(&rest).map(|(id, _)| *id).eq((1..=100).chain(1..=50)));
+    assert!(first.iter().chain(&rest).map(|(id, _)| *id).eq(1..=150));
     assert!(first.iter().chain(&rest).map(|(_, text)| text).eq(&texts));
     assert!(sink.flush(PATIENCE));
     let tag = |outcome| if let Outcome::Confirmed { tag, .. } = outcome { tag } else { panic!("{outcome:?}") };
@@ -260,14 +258,14 @@ fn small_source(session_present: bool) -> (TcpListener, MqttSource, Wire) {
     (listener, source, wire)
 }
 
-/// Text number `number`, of about 100 bytes.
+/// A text that fills the inbox of a small source, and its reserve.
 fn text(number: u16) -> String {
-    format!("{number:100}")
+    format!("{number:1300}")
 }
 
 #[test]
 fn a_full_inbox_does_not_keep_pings_from_the_broker_and_what_it_passes_over_is_fetched() {
-    const COUNT: u16 = 200;
+    const COUNT: u16 = 30;
     let (listener, source, mut wire) = small_source(false);
     (1..=COUNT).for_each(|id| wire.publish(id, false, &text(id)));
     // Nobody empties the inbox, over more than two keep-alives.
@@ -276,7 +274,7 @@ fn a_full_inbox_does_not_keep_pings_from_the_broker_and_what_it_passes_over_is_f
         wire.write(PINGRESP, 0, &[]);
     }
     let counters = source.counters();
-    assert!(counters.waiting < 12 && counters.passed_over > 0, "{counters:?}");
+    assert!(counters.waiting == 1 && counters.passed_over > 0, "{counters:?}");
     let mut messages = receive(&source, counters.waiting as usize);
     assert_eq!(wire.read().kind, DISCONNECT);
     drop(wire);
@@ -294,7 +292,7 @@ fn a_full_inbox_does_not_keep_pings_from_the_broker_and_what_it_passes_over_is_f
 
 #[test]
 fn messages_of_qos_0_that_find_no_room_are_counted_and_said() {
-    const COUNT: u16 = 400;
+    const COUNT: u16 = 30;
     let (_listener, source, mut wire) = small_source(false);
     let (sender, losses) = channel();
     source.on_loss(move |lost| _ = sender.send(lost));
@@ -304,15 +302,14 @@ fn messages_of_qos_0_that_find_no_room_are_counted_and_said() {
     }
     assert_eq!(wire.read().kind, PINGREQ);
     assert_eq!(losses.recv_timeout(PATIENCE), Ok(1));
-    // The ping was written: what is still unread waits for room and is not lost. Until then the client library chooses at random
-    // between the ping and ten messages.
+    // The ping was written: what is still unread waits for room and is not lost.
     let (mut received, deadline) = (0, Instant::now() + PATIENCE);
     while received + source.counters().lost < u64::from(COUNT) {
         assert!(Instant::now() < deadline, "{received} received, {:?}", source.counters());
         received += source.receive(10, Duration::from_millis(20)).expect("the source runs").len() as u64;
     }
     let counters = source.counters();
-    assert!((1..u64::from(COUNT) * 3 / 4).contains(&counters.lost) && counters.passed_over == 0, "{counters:?}");
+    assert!((1..4).contains(&counters.lost) && counters.passed_over == 0, "{counters:?}");
 }
 
 /// A permit that gives these answers, one for each question, and then the last one for ever; it tells of every question.

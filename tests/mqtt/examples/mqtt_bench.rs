@@ -32,7 +32,7 @@ fn main() {
             rate::compare(&contestants, number("--events", 200_000), number("--rounds", 3));
         }
         _ => {
-            let contestants = [Contestant::Bare, Contestant::Connectors, Contestant::Rarog];
+            let contestants = [Contestant::Bare, Contestant::Rarog];
             rate::compare(&contestants, number("--events", 200_000), number("--rounds", 3));
         }
     }

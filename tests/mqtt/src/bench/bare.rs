@@ -2,7 +2,7 @@
 //!
 //! It does less than it should: a reading is acknowledged before the broker has confirmed what it was forwarded as.
 
-use super::{TOPIC_IN, TOPIC_OUT, is_hot};
+use super::{THREAD, TOPIC_IN, TOPIC_OUT, is_hot};
 use rumqttc::v5::mqttbytes::QoS;
 use rumqttc::v5::mqttbytes::v5::{ConnectProperties, Packet, Publish};
 use rumqttc::v5::{AsyncClient, Event, MqttOptions};
@@ -23,7 +23,8 @@ fn options(id: &str, port: u16) -> MqttOptions {
 
 /// Forwards until told to stop.
 pub fn run(port: u16, source_id: &str, stop: &Arc<AtomicBool>) {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(2).thread_name(THREAD).enable_all().build();
     runtime.expect("threads can be started").block_on(async {
         let mut from = options(source_id, port);
         from.set_clean_start(false).set_manual_acks(true);

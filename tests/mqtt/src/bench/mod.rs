@@ -1,7 +1,6 @@
 //! What the benchmark compares, and how it measures.
 
 pub mod bare;
-pub mod connectors;
 pub mod latency;
 pub mod rate;
 
@@ -12,8 +11,6 @@ use crate::{Broker, Process};
 pub enum Contestant {
     /// The client library alone ([`bare`]).
     Bare,
-    /// Source and sink of the product without its engine ([`connectors`]).
-    Connectors,
     /// `rarog run` on a program that does the same.
     Rarog,
     /// The same with checkpoints.
@@ -26,6 +23,9 @@ pub enum Contestant {
 pub const TOPIC_IN: &str = "bench/in";
 /// The topic that hot readings are forwarded to.
 pub const TOPIC_OUT: &str = "bench/out";
+
+/// The name of the bare client's threads, whose processor time is measured.
+const THREAD: &str = "contestant";
 
 /// Starts `rarog run` on a broker, as this contestant does.
 pub fn start(contestant: Contestant, broker: &Broker) -> Process {

@@ -1,6 +1,6 @@
 //! The rate from a backlog to the last output.
 
-use super::{Contestant, TOPIC_IN, TOPIC_OUT, bare, connectors, reading};
+use super::{Contestant, THREAD, TOPIC_IN, TOPIC_OUT, bare, reading};
 use crate::observer::Counter;
 use crate::{Broker, Observer, Process, Publisher, Settings};
 use rarog_connectors::client_id::{ConnectionEnd, for_run};
@@ -20,31 +20,36 @@ pub struct Turn {
     pub rate: f64,
     /// Processor time of the broker, seconds.
     pub broker_seconds: f64,
+    /// Processor time of the contestant, seconds.
+    pub seconds: f64,
 }
 
 /// Lets the contestants take turns and prints their rates.
 pub fn compare(contestants: &[Contestant], events: usize, rounds: usize) {
     for max_inflight in [20, 0] {
         println!("broker with max_inflight_messages {max_inflight}, {events} readings, half of them forwarded:");
-        let mut rates = vec![Vec::new(); contestants.len()];
+        let mut turns = vec![Vec::new(); contestants.len()];
         for _ in 0..rounds {
-            for (contestant, rates) in contestants.iter().zip(&mut rates) {
-                let turn = turn(*contestant, events, max_inflight);
-                println!(
-                    "  {contestant:?}: {:.0} readings/s, broker {:.2} us/reading",
-                    turn.rate,
-                    turn.broker_seconds / events as f64 * 1e6
-                );
-                rates.push(turn.rate);
+            for (contestant, turns) in contestants.iter().zip(&mut turns) {
+                turns.push(turn(*contestant, events, max_inflight));
             }
         }
-        let median = |rates: &mut Vec<f64>| {
-            rates.sort_by(f64::total_cmp);
-            rates[rates.len() / 2]
+        let median = |turns: &[Turn], figure: fn(&Turn) -> f64| {
+            let mut figures: Vec<f64> = turns.iter().map(figure).collect();
+            figures.sort_by(f64::total_cmp);
+            figures[figures.len() / 2]
         };
-        let medians: Vec<f64> = rates.iter_mut().map(median).collect();
-        for (contestant, rate) in contestants.iter().zip(&medians) {
-            println!("  median {contestant:?}: {rate:.0} readings/s, {:.2} of the first", rate / medians[0]);
+        let micros = |seconds: f64| seconds / events as f64 * 1e6;
+        let (first_rate, first_seconds) = (median(&turns[0], |turn| turn.rate), median(&turns[0], |turn| turn.seconds));
+        for (contestant, turns) in contestants.iter().zip(&turns) {
+            let (rate, seconds) = (median(turns, |turn| turn.rate), median(turns, |turn| turn.seconds));
+            println!(
+                "  {contestant:?}: {rate:.0} readings/s ({:.2} of the first), {:.1} us of CPU each ({:.2}), broker {:.1} us",
+                rate / first_rate,
+                micros(seconds),
+                seconds / first_seconds,
+                micros(median(turns, |turn| turn.broker_seconds))
+            );
         }
     }
 }
@@ -64,26 +69,37 @@ fn turn(contestant: Contestant, events: usize, max_inflight: u32) -> Turn {
     let running = Running::start(contestant, &broker, source_id);
     let (first, last) = counter.wait_for(events / 2, PATIENCE);
     let broker_seconds = processor_seconds(broker.pid()) - before;
+    let seconds = running.processor_seconds();
     drop(running);
-    Turn { rate: events as f64 / (last - first).as_secs_f64(), broker_seconds }
+    Turn { rate: events as f64 / (last - first).as_secs_f64(), broker_seconds, seconds }
 }
 
 /// A contestant at work, until it is dropped.
 enum Running {
     Thread(Arc<AtomicBool>, Option<JoinHandle<()>>),
-    Process(#[allow(dead_code)] Process),
+    Process(Process),
 }
 
 impl Running {
     fn start(contestant: Contestant, broker: &Broker, source_id: &str) -> Running {
-        let body = match contestant {
-            Contestant::Bare => bare::run,
-            Contestant::Connectors => connectors::run,
-            of_rarog => return Running::Process(super::start(of_rarog, broker)),
-        };
+        if contestant != Contestant::Bare {
+            return Running::Process(super::start(contestant, broker));
+        }
         let stop = Arc::new(AtomicBool::new(false));
         let (stopped, port, source_id) = (stop.clone(), broker.port(), source_id.to_owned());
-        Running::Thread(stop, Some(thread::spawn(move || body(port, &source_id, &stopped))))
+        let thread = thread::Builder::new().name(THREAD.into()).spawn(move || bare::run(port, &source_id, &stopped));
+        Running::Thread(stop, Some(thread.expect("a thread starts")))
+    }
+
+    fn processor_seconds(&self) -> f64 {
+        match self {
+            Running::Process(process) => processor_seconds(process.pid()),
+            Running::Thread(..) => {
+                let threads = fs::read_dir("/proc/self/task").expect("this is Linux").flatten();
+                let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
+                stats.filter(|stat| stat.contains(THREAD)).map(|stat| seconds_of(&stat)).sum()
+            }
+        }
     }
 }
 
@@ -100,7 +116,10 @@ impl Drop for Running {
 
 /// Processor time of a process so far.
 pub fn processor_seconds(pid: u32) -> f64 {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    seconds_of(&fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default())
+}
+
+fn seconds_of(stat: &str) -> f64 {
     // The second field is the name in parentheses; user and system ticks are fields 14 and 15.
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let ticks = |index: usize| fields.get(index).and_then(|text| text.parse::<f64>().ok()).unwrap_or(0.0);

@@ -1,0 +1,248 @@
+//! Serializes and parses the packets of MQTT 5 and 3.1.1.
+//!
+//! rumqttc has every type twice; only this file, `events.rs` and `loss.rs` know them. What only version 5 can say is left out with 3.1.1:
+//! ids of outputs, limits, expiry, refusals.
+
+use super::config::Protocol;
+use super::encoding::{PublishOptions, Qos};
+use super::events::{LinkEvent, event5, event311};
+use super::loss::ConnectionLoss;
+use super::options::ClientOptions;
+use super::{ECHO_PROPERTY, ID_PROPERTY, MAX_PACKET_BYTES};
+use crate::message::Output;
+use bytes::{BufMut, BytesMut};
+use rumqttc::v5::mqttbytes::{self as bytes5, v5 as wire5};
+use std::io;
+
+/// The largest packet that the protocol can name. With 3.1.1 nobody can ask a broker for less, and one that is not read comes
+/// again for ever.
+const LARGEST_PACKET_BYTES: usize = 268_435_455 + 5;
+pub(super) const PING: [u8; 2] = [0xC0, 0];
+const USER_PROPERTY: u8 = 0x26;
+
+/// Are the messages that a broker keeps for later subscribers wanted?
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Retained {
+    Wanted,
+    /// Even if the session has had them.
+    Again,
+    Unwanted,
+}
+
+/// A packet that is to be sent, without its packet id.
+pub(super) enum Request {
+    Subscribe(Vec<(String, Qos)>, Retained),
+    Unsubscribe(String),
+    Acknowledge(u16),
+    /// An output, and the mark of its echo.
+    Publish(Output, Option<String>),
+    Disconnect,
+}
+
+pub(super) struct PacketCodec {
+    protocol: Protocol,
+    /// The largest packet that the broker takes.
+    limit: u32,
+    is_accepted: bool,
+}
+
+impl PacketCodec {
+    pub(super) fn new(protocol: Protocol) -> PacketCodec {
+        PacketCodec { protocol, limit: MAX_PACKET_BYTES, is_accepted: false }
+    }
+
+    /// Explains an error of the socket, or its end.
+    pub(super) fn loss(&self, error: Option<&io::Error>) -> ConnectionLoss {
+        ConnectionLoss::of_socket(error, self.protocol, self.is_accepted)
+    }
+
+    /// Takes the first packet of the input, if it is complete.
+    pub(super) fn parse(&mut self, input: &mut BytesMut) -> Result<Option<LinkEvent>, ConnectionLoss> {
+        let missing = match self.protocol {
+            Protocol::V5 => match wire5::Packet::read(input, Some(MAX_PACKET_BYTES)) {
+                Ok(packet) => return event5(packet, self.is_accepted).map(|event| Some(self.observe(event))),
+                Err(bytes5::Error::InsufficientBytes(missing)) => missing,
+                Err(error) => return Err(ConnectionLoss::malformed(&error, self.protocol, self.is_accepted)),
+            },
+            Protocol::V311 => match rumqttc::Packet::read(input, LARGEST_PACKET_BYTES) {
+                Ok(packet) => return event311(packet).map(|event| Some(self.observe(event))),
+                Err(rumqttc::Error::InsufficientBytes(missing)) => missing,
+                Err(error) => return Err(ConnectionLoss::malformed(&error, self.protocol, self.is_accepted)),
+            },
+        };
+        input.reserve(missing);
+        Ok(None)
+    }
+
+    fn observe(&mut self, event: LinkEvent) -> LinkEvent {
+        if let LinkEvent::Accepted(accepted) = &event {
+            self.is_accepted = true;
+            self.limit = self.limit.min(accepted.limits.packet_bytes.unwrap_or(u32::MAX));
+        }
+        event
+    }
+
+    pub(super) fn connect(&self, options: &ClientOptions, output: &mut BytesMut) -> Result<(), ConnectionLoss> {
+        let ClientOptions { config, terms, .. } = options;
+        let (client_id, keep_alive) = (config.client_id.clone(), options.keep_alive().as_secs() as u16);
+        let login = config.username.as_deref().map(|name| (name, config.password.as_deref().unwrap_or_default()));
+        if self.protocol == Protocol::V311 {
+            let login = login.map(|(name, password)| rumqttc::Login::new(name, password));
+            let connect = rumqttc::Connect::new(client_id);
+            let connect = rumqttc::Connect { keep_alive, clean_session: terms.clean_start, login, ..connect };
+            return self.write311(&rumqttc::Packet::Connect(connect), output);
+        }
+        let properties = Some(wire5::ConnectProperties {
+            session_expiry_interval: Some(u32::try_from(terms.expiry.as_secs()).unwrap_or(u32::MAX)),
+            receive_maximum: Some(terms.receive_maximum.max(1)),
+            max_packet_size: Some(MAX_PACKET_BYTES),
+            ..wire5::ConnectProperties::new()
+        });
+        let connect = wire5::Connect { client_id, keep_alive, clean_start: terms.clean_start, properties };
+        let login = login.map(|(name, password)| wire5::Login::new(name, password));
+        self.write5(&wire5::Packet::Connect(connect, None, login), output)
+    }
+
+    pub(super) fn serialize(&self, request: &Request, pkid: u16, output: &mut BytesMut) -> Result<(), ConnectionLoss> {
+        match (request, self.protocol) {
+            (Request::Publish(message, mark), _) => return self.publish(message, mark.as_deref(), pkid, output),
+            (Request::Acknowledge(packet_id), _) => output.put_u32(0x4002_0000 | u32::from(*packet_id)),
+            (Request::Disconnect, _) => output.put_u16(0xE000),
+            (Request::Subscribe(filters, retained), Protocol::V5) => {
+                let filters = filters.iter().map(|(topic, qos)| filter5(topic, *qos, *retained)).collect();
+                self.write5(&wire5::Packet::Subscribe(wire5::Subscribe { pkid, filters, properties: None }), output)?;
+            }
+            (Request::Subscribe(filters, _), Protocol::V311) => {
+                let filters = filters.iter().map(|(topic, qos)| filter311(topic, *qos)).collect();
+                self.write311(&rumqttc::Packet::Subscribe(rumqttc::Subscribe { pkid, filters }), output)?;
+            }
+            (Request::Unsubscribe(filter), Protocol::V5) => {
+                let unsubscribe = wire5::Unsubscribe { pkid, ..wire5::Unsubscribe::new(filter, None) };
+                self.write5(&wire5::Packet::Unsubscribe(unsubscribe), output)?;
+            }
+            (Request::Unsubscribe(filter), Protocol::V311) => {
+                let unsubscribe = rumqttc::Unsubscribe { pkid, ..rumqttc::Unsubscribe::new(filter) };
+                self.write311(&rumqttc::Packet::Unsubscribe(unsubscribe), output)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// rumqttc's type for this packet would take four allocations.
+    fn publish(&self, message: &Output, mark: Option<&str>, id: u16, out: &mut BytesMut) -> Result<(), ConnectionLoss> {
+        let PublishOptions { qos, retain } = message.options.into();
+        let (has_id, has_properties) = (qos == Qos::AtLeastOnce, self.protocol == Protocol::V5);
+        let rarog_id = Some(&*message.rarog_id).filter(|id| !id.is_empty());
+        let properties = [(ID_PROPERTY, rarog_id), (ECHO_PROPERTY, mark)];
+        let properties = properties.iter().filter_map(|(name, value)| Some((*name, value.filter(|_| has_properties)?)));
+        let property_bytes = properties.clone().map(|(name, value)| 5 + name.len() + value.len()).sum();
+        let length = 2 + message.topic.len() + if has_id { 2 } else { 0 } + message.payload.len();
+        let length = length + if has_properties { varint_bytes(property_bytes) + property_bytes } else { 0 };
+        let texts = properties.clone().map(|(_, value)| value).chain([&*message.topic]);
+        if texts.map(str::len).any(|bytes| bytes > u16::MAX.into()) {
+            return Err(ConnectionLoss::other("cannot send a topic or a property of more than 65535 bytes"));
+        }
+        let (bytes, limit) = (1 + varint_bytes(length) + length, self.limit);
+        if bytes > limit as usize {
+            return Err(ConnectionLoss::other(format!("cannot send a packet of {bytes} bytes: the limit is {limit}")));
+        }
+        out.reserve(bytes);
+        out.put_u8(0x30 | u8::from(has_id) << 1 | u8::from(retain));
+        put_varint(out, length);
+        put_text(out, &message.topic);
+        if has_id {
+            out.put_u16(id);
+        }
+        if has_properties {
+            put_varint(out, property_bytes);
+        }
+        for (name, value) in properties {
+            out.put_u8(USER_PROPERTY);
+            put_text(out, name);
+            put_text(out, value);
+        }
+        out.put_slice(&message.payload);
+        Ok(())
+    }
+
+    fn write5(&self, packet: &wire5::Packet, output: &mut BytesMut) -> Result<(), ConnectionLoss> {
+        packet.write(output, Some(self.limit)).map(drop).map_err(|error| ConnectionLoss::other(error.to_string()))
+    }
+
+    fn write311(&self, packet: &rumqttc::Packet, output: &mut BytesMut) -> Result<(), ConnectionLoss> {
+        packet.write(output, self.limit as usize).map(drop).map_err(|error| ConnectionLoss::other(error.to_string()))
+    }
+}
+
+fn varint_bytes(value: usize) -> usize {
+    value.max(1).ilog2() as usize / 7 + 1
+}
+
+fn put_varint(output: &mut BytesMut, mut value: usize) {
+    while value >= 0x80 {
+        output.put_u8(value as u8 | 0x80);
+        value >>= 7;
+    }
+    output.put_u8(value as u8);
+}
+
+fn put_text(output: &mut BytesMut, text: &str) {
+    output.put_u16(text.len() as u16);
+    output.put_slice(text.as_bytes());
+}
+
+fn filter5(topic: &str, qos: Qos, retained: Retained) -> wire5::Filter {
+    let qos = if qos == Qos::AtMostOnce { bytes5::QoS::AtMostOnce } else { bytes5::QoS::AtLeastOnce };
+    let retain_forward_rule = match retained {
+        Retained::Wanted => wire5::RetainForwardRule::OnNewSubscribe,
+        Retained::Again => wire5::RetainForwardRule::OnEverySubscribe,
+        Retained::Unwanted => wire5::RetainForwardRule::Never,
+    };
+    wire5::Filter { retain_forward_rule, ..wire5::Filter::new(topic, qos) }
+}
+
+fn filter311(topic: &str, qos: Qos) -> rumqttc::SubscribeFilter {
+    let qos = if qos == Qos::AtMostOnce { rumqttc::QoS::AtMostOnce } else { rumqttc::QoS::AtLeastOnce };
+    rumqttc::SubscribeFilter::new(topic.to_owned(), qos)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn output(qos: Qos, retain: bool, rarog_id: &str, bytes: usize) -> Output {
+        let (options, payload) = (PublishOptions { qos, retain }.into(), vec![7; bytes].into());
+        Output { topic: "a/b".into(), payload, rarog_id: rarog_id.into(), options, tag: 0, metadata: None }
+    }
+
+    #[test]
+    fn publishes_are_parsed_back_by_rumqttc_at_every_length_boundary() {
+        let long_id = "x".repeat(120);
+        let variants = [(Qos::AtMostOnce, true, "", None), (Qos::AtLeastOnce, false, &*long_id, Some("mark"))];
+        for protocol in [Protocol::V5, Protocol::V311] {
+            for (qos, retain, id, mark) in variants {
+                for bytes in (0..140).chain(16_200..16_390).chain([2_097_152]) {
+                    let (sent, mut buffer) = (output(qos, retain, id, bytes), BytesMut::new());
+                    let (mut codec, packet_id) = (PacketCodec::new(protocol), 258 * u16::from(qos == Qos::AtLeastOnce));
+                    codec.publish(&sent, mark, packet_id, &mut buffer).expect("it is small");
+                    let Ok(Some(LinkEvent::Arrived(got))) = codec.parse(&mut buffer) else { panic!("{bytes} bytes") };
+                    assert_eq!((got.qos, got.retain, got.packet_id), (qos, retain, packet_id));
+                    assert!(got.topic == "a/b" && got.payload == sent.payload && buffer.is_empty());
+                    let properties: Vec<_> = got.user_properties.iter().map(|(n, v)| (&**n, &**v)).collect();
+                    let expected = mark.filter(|_| protocol == Protocol::V5);
+                    let expected = expected.map(|mark| vec![(ID_PROPERTY, id), (ECHO_PROPERTY, mark)]);
+                    assert_eq!(properties, expected.unwrap_or_default());
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_publish_over_the_brokers_limit_writes_nothing() {
+        let (codec, mut buffer) = (PacketCodec { limit: 20, ..PacketCodec::new(Protocol::V5) }, BytesMut::new());
+        assert!(codec.publish(&output(Qos::AtMostOnce, false, "", 13), None, 0, &mut buffer).is_err());
+        assert!(buffer.is_empty());
+        codec.publish(&output(Qos::AtMostOnce, false, "", 12), None, 0, &mut buffer).expect("it fits");
+        assert_eq!(buffer.len(), 20);
+    }
+}
