@@ -66,8 +66,9 @@ impl TrialRunner for TrialProcess {
             ApiError::new(StatusCode::CONFLICT, "trial_limit", message)
         };
         let output = output.ok_or_else(|| exceeded(format!("takes more than {} s", TIMEOUT.as_secs())))?;
+        let memory_mib = within_inherited(Resource::Data, MEMORY_MIB << 20) >> 20;
         let answer: Result<TrialReport, String> = serde_json::from_slice(&output)
-            .map_err(|_| exceeded(format!("was aborted, most likely by its limit of {MEMORY_MIB} MiB of memory")))?;
+            .map_err(|_| exceeded(format!("was aborted, most likely by its limit of {memory_mib} MiB of memory")))?;
         answer.map_err(ApiError::bad_request)
     }
 }
@@ -100,6 +101,10 @@ fn run_child(order: &TrialOrder) -> io::Result<Option<Vec<u8>>> {
     })
 }
 
+fn within_inherited(resource: Resource, limit: u64) -> u64 {
+    limit.min(rustix::process::getrlimit(resource).current.unwrap_or(u64::MAX))
+}
+
 /// `rarog trial`.
 pub fn main() -> Result<(), Failure> {
     let failed = |error: io::Error| Failure::failed(error.to_string());
@@ -107,8 +112,7 @@ pub fn main() -> Result<(), Failure> {
     for (resource, limit) in
         [(Resource::Data, MEMORY_MIB << 20), (Resource::Cpu, 3 * TIMEOUT.as_secs()), (Resource::Core, 0)]
     {
-        let inherited = rustix::process::getrlimit(resource).current.unwrap_or(u64::MAX);
-        let limit = Some(limit.min(inherited));
+        let limit = Some(within_inherited(resource, limit));
         setrlimit(resource, Rlimit { current: limit, maximum: limit }).map_err(|error| failed(error.into()))?;
     }
     let order = serde_json::from_reader(io::stdin().lock()).map_err(|error| failed(error.into()))?;

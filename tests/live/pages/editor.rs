@@ -5,10 +5,15 @@ use crate::live::pages::alone::{after, page_with};
 use crate::live::pages::audit::audit;
 use crate::live::pages::plant::{self, MARKUP, OPERATOR, VIEWER};
 use rarog_mqtt_tests::browser::{Browser, ENTER, TAB};
+use rarog_mqtt_tests::cluster::wait_until;
 use rarog_mqtt_tests::rest::Rest;
 use rarog_mqtt_tests::{Broker, Process, program};
 use serde_json::json;
 use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+const RAROG: &str = env!("CARGO_BIN_EXE_rarog");
 
 #[test]
 fn a_program_is_written_tried_deployed_and_explained() {
@@ -84,11 +89,11 @@ fn trials_read_the_file_open_no_connector_and_are_limited() {
     let (input, output) = (directory.join("e.csv"), directory.join("out.jsonl"));
     std::fs::write(&input, "x\n1\n2\n").expect("the directory is writable");
     let path = program::write(&directory, "p", "stream S = E .where(x > 1) .emit(x)\n").display().to_string();
-    let mut run = Process::rarog(
-        &directory,
-        "run",
-        &["run", &path, "--input", &input.display().to_string(), "--ui-address", "0"],
-    );
+    // Trials inherit this limit. On a busy machine, the page faults of their own 1 GiB take longer than their timeout.
+    let (limit, input) = (format!("--data={}", 256 << 20), input.display().to_string());
+    let command = [&limit, RAROG, "run", &path, "--input", &input, "--threads", "1", "--ui-address", "0"];
+    let environment = [("MIMALLOC_ARENA_RESERVE", Path::new("32MiB"))];
+    let mut run = Process::of(Path::new("prlimit"), &directory, "run", &command, &environment);
     run.wait_for_stderr("/ui/editor", PATIENCE);
     let rest = Rest::at(after(&run.stderr(), "http://127.0.0.1:").parse().expect("a port"));
     page_with(&rest, "/ui/editor", &["(x &gt; 1)", "2 events in, 1 result out"]);
@@ -109,11 +114,22 @@ fn trials_read_the_file_open_no_connector_and_are_limited() {
     let slow = "fn f(x):\n    var s = 0\n    for i in 0..200000:\n        s := s + x\n    s\nstream S = E .emit(a: f(x), b: f(x + 1), c: f(x + 2))\n";
     let large = "fn f(x):\n    var s = to_string(x)\n    for i in 0..21:\n        s := s + s\n    s\n\
                  stream S = E .select(s: f(x)) .window(5000) .aggregate(all: collect(s)) .emit(n: len(all))\n";
-    for (source, limit) in [(slow, "more than 10 s"), (large, "MiB of memory")] {
+    for (source, limit) in [(slow, "more than 10 s"), (large, "256 MiB of memory")] {
         let refused = trial(source);
         assert!(refused.status == 409 && refused.body.contains(limit), "{refused}");
     }
     run.signal("TERM");
     assert_eq!(run.wait(PATIENCE).code(), Some(0), "{}", run.stderr());
     _ = std::fs::remove_dir_all(directory);
+}
+
+#[test]
+fn a_trial_limits_its_memory_before_it_reads_its_request() {
+    let mut trial =
+        Command::new(RAROG).arg("trial").stdin(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts");
+    wait_until("the limit is set", PATIENCE, || {
+        let limits = std::fs::read_to_string(format!("/proc/{}/limits", trial.id())).expect("it runs");
+        limits.lines().any(|line| line.starts_with("Max data size") && line.contains(" 1073741824 ")).then_some(())
+    });
+    assert!(!trial.wait().expect("it ends with its input").success());
 }
