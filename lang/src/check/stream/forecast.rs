@@ -61,8 +61,13 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let depth = given(4, &format!("an integer from 0 to {MAX_DEPTH}"), "3", |value| {
             matches!(value, Value::Int(0..=MAX_DEPTH))
         });
-        let [is_conformal, _] =
+        let [is_conformal, hawkes] =
             [5, 6].map(|index| given(index, "true or false", "false", |value| matches!(value, Value::Bool(_))));
+        if let (Some(Value::Bool(true)), Some(given)) = (hawkes, bound.args[6]) {
+            let problem =
+                Diagnostic::new("W0406", given.value.span, "hawkes has no effect: forecasts ignore event rates");
+            self.expressions.report(problem.help("remove it"));
+        }
         Forecast {
             confidence,
             horizon: horizon.into_iter().chain(sequence.within).min().unwrap_or(HORIZON_NS),
