@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Prints the events per CPU second of rarog, the hand-written programs, DuckDB and, if it is installed, Flink.
+"""Prints the events per CPU second of rarog, the hand-written programs, DuckDB and the other engines that are installed.
 
 Each job first runs on a small input, where its rows must equal DuckDB's. Its cost is then the CPU time on a large input minus that
 on a tiny one, so start-up does not count.
@@ -12,7 +12,6 @@ import statistics
 import subprocess
 import sys
 import tempfile
-from importlib import metadata
 from pathlib import Path
 
 sys.dont_write_bytecode = True
@@ -25,7 +24,7 @@ DATA = {"sensors": "w1 w2 w3 w4 w11".split(), "ticks": ["w5", "w9"], "clicks": [
         "nexmark": list(oracle.SQL)}
 QUICK = "w1 w3 w6 w8 w10 q0 q3 q5 q8 q11 q17 q20".split()
 TINY, CHECKED = 100, 30_000
-COLOURS = {"rarog": "#d55e00", "hand-written": "#999999", "DuckDB": "#009e73", "Flink": "#0072b2"}
+COLOURS = {"rarog": "#d55e00", "hand-written": "#999999", "DuckDB": "#009e73", "Flink": "#0072b2", "Siddhi": "#cc79a7", "Bytewax": "#e69f00"}
 
 
 def generate(rarog, data, count, folder):
@@ -71,11 +70,12 @@ def chart(results, names):
 
 def installed(binary):
     peers = [engines.Rarog(binary), engines.HandWritten(binary.parent / "examples/rarog-bench"), engines.DuckDB()]
-    try:
-        return peers + [engines.Flink()]
-    except (metadata.PackageNotFoundError, FileNotFoundError):
-        print("Flink is left out: it needs a JDK 17 and `pip install apache-flink-libraries`.\n")
-        return peers
+    for engine in [engines.Flink, engines.Siddhi, engines.Bytewax]:
+        try:
+            peers.append(engine())
+        except (ImportError, FileNotFoundError):
+            print(f"{engine.name} is left out: it needs {engine.NEEDS}.\n")
+    return peers
 
 
 def main():

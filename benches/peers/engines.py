@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import time
 from collections import Counter
-from importlib import metadata
+from importlib import import_module, metadata
 from pathlib import Path
 from string import Template
 
@@ -84,17 +84,33 @@ class DuckDB:
         return time.process_time() - before, rows
 
 
-class Flink:
-    name, SQL = "Flink", sections("flink.sql")
+class Jvm:
+    """A runner that stays alive between jobs, so that its compiled code is warm."""
 
-    def __init__(self):
-        package = metadata.distribution("apache-flink-libraries")
+    def __init__(self, package, jars, runner):
+        package = metadata.distribution(package)
         opens = [f"--add-opens=java.base/java.{name}=ALL-UNNAMED" for name in "lang util util.concurrent util.concurrent.atomic time nio".split()]
-        command = ["java", "-Xms4g", "-Xmx4g", "-XX:+UseParallelGC", *opens, "-cp", f"{package.locate_file('pyflink/lib')}/*", HERE / "FlinkRunner.java"]
+        command = ["java", "-Xms4g", "-Xmx4g", "-XX:+UseParallelGC", *opens, "-cp", f"{package.locate_file(jars)}/*", HERE / runner]
         self.version, self.jvm = package.version, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def has(self, job):
         return job in self.SQL
+
+    def submit(self, job, collects, parts):
+        print(json.dumps(["collect" if collects else "discard", *parts]), file=self.jvm.stdin, flush=True)
+        changes = Counter()
+        for line in self.jvm.stdout:
+            if line[0] == "=":
+                return float(line[1:]), [json.loads(row) for row in changes.elements()]
+            changes[line[1:]] += {"+": 1, "-": -1}.get(line[0], 0)
+        raise SystemExit(f"{self.name} has failed in {job}")
+
+
+class Flink(Jvm):
+    name, NEEDS, SQL = "Flink", "a JDK 17 and `pip install apache-flink-libraries`", sections("flink.sql")
+
+    def __init__(self):
+        super().__init__("apache-flink-libraries", "pyflink/lib", "FlinkRunner.java")
 
     def run(self, job, data, folder, collects):
         def file(name):
@@ -102,10 +118,30 @@ class Flink:
 
         report, bids = (re.sub(r"filter \(", "filter (where ", calls) for calls in (oracle.REPORT, oracle.BIDS))
         script = Template(f"{self.SQL[data]};{self.SQL[job]}").safe_substitute(input=file("events"), side=file("side"), report=report, bids=bids)
-        print(json.dumps(["collect" if collects else "discard", *script.split(";")]), file=self.jvm.stdin, flush=True)
-        changes = Counter()
-        for line in self.jvm.stdout:
-            if line[0] == "=":
-                return float(line[1:]), [json.loads(row) for row in changes.elements()]
-            changes[line[1:]] += {"+": 1, "-": -1}.get(line[0], 0)
-        raise SystemExit(f"Flink has failed in {job}")
+        return self.submit(job, collects, script.split(";"))
+
+
+class Siddhi(Jvm):
+    name, NEEDS, SQL = "Siddhi", "a JDK 17 and `pip install --no-deps PySiddhi`", sections("siddhi.sql")
+
+    def __init__(self):
+        super().__init__("PySiddhi", "__PySiddhiProxy/target/lib", "SiddhiRunner.java")
+        self.version = next(file.stem.split("-")[-1] for file in metadata.files("PySiddhi") if file.name.startswith("siddhi-core-"))
+
+    def run(self, job, data, folder, collects):
+        return self.submit(job, collects, [str(folder / "events.jsonl"), self.SQL[data] + self.SQL[job]])
+
+
+class Bytewax:
+    name, NEEDS = "Bytewax", "`pip install bytewax orjson`"
+
+    def __init__(self):
+        self.version, self.jobs = metadata.version("bytewax"), import_module("bytewax_jobs")
+
+    def has(self, job):
+        return hasattr(self.jobs, job)
+
+    def run(self, job, data, folder, collects):
+        before = time.process_time()
+        rows = self.jobs.run(job, folder / "events.jsonl", collects)
+        return time.process_time() - before, rows
