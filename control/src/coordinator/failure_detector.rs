@@ -11,6 +11,7 @@ use crate::model::observations::Liveness;
 use crate::model::state::ClusterState;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -80,6 +81,11 @@ impl FailureDetector {
     /// Waits for the next report.
     pub async fn heard(&self) {
         self.heard.notified().await;
+    }
+
+    /// Returns the longest time between calls of [`FailureDetector::verdicts`] that is safely not taken for a pause of this process.
+    pub fn longest_interval(&self) -> Duration {
+        (self.deadlines.ping * 3 / 10).min(Duration::from_millis(300))
     }
 
     /// What is known of every worker.

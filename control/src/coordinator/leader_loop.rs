@@ -20,9 +20,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, sleep};
 
-/// Time between looks when nothing happens, ms.
+/// Time between looks while a change or a verdict is pending, ms. Otherwise the liveness reports set the pace.
 const TICK_MS: u64 = 50;
 
 /// Time for which changes of the state are gathered before they are looked at, ms.
@@ -93,12 +93,11 @@ impl LeaderLoop {
     async fn lead(&self, term: u64) {
         let mut states = self.consensus.watch();
         let mut leading = self.consensus.watch_leader();
-        let mut ticks = interval(Duration::from_millis(TICK_MS));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut calm = None;
         while self.leads(term) {
             let state = states.borrow_and_update().clone();
-            self.pass(&state, term, &mut calm).await;
+            let is_settled = self.pass(&state, term, &mut calm).await;
+            let wait = if is_settled { self.detector.longest_interval() } else { Duration::from_millis(TICK_MS) };
             tokio::select! {
                 biased;
                 changed = leading.changed() => if changed.is_err() { return },
@@ -107,13 +106,15 @@ impl LeaderLoop {
                     Some(()) => sleep(Duration::from_millis(GATHER_MS)).await,
                     None => return,
                 },
-                _ = ticks.tick() => {}
+                () = sleep(wait) => {}
             }
         }
     }
 
     /// Looks once, and has done what follows. `calm`: the last look, if nothing followed from it.
-    async fn pass(&self, state: &Arc<ClusterState>, term: u64, calm: &mut Option<CalmPass>) {
+    ///
+    /// Returns whether there was nothing to change and every worker has a verdict.
+    async fn pass(&self, state: &Arc<ClusterState>, term: u64, calm: &mut Option<CalmPass>) -> bool {
         let began = Instant::now();
         let workers = self.detector.verdicts(state, began);
         let is_news = |id, verdict: &Liveness| {
@@ -122,11 +123,12 @@ impl LeaderLoop {
         };
         let lost = workers.iter().filter(|(id, verdict)| is_news(*id, verdict)).count();
         self.detector.swept(HealthSweep { checked: workers.len(), lost, took_us: began.elapsed().as_micros() as u64 });
+        let are_known = !workers.values().any(|verdict| *verdict == Liveness::Unknown);
         if calm
             .as_ref()
             .is_some_and(|calm| began < calm.until && calm.workers == workers && state.is_as_decided(&calm.state))
         {
-            return;
+            return are_known;
         }
         let observed = Observations { workers, rates: self.detector.rates(began) };
         let mut draw = || {
@@ -138,11 +140,13 @@ impl LeaderLoop {
         let until = began + Duration::from_millis(pipelines.min(CALM_MS) as u64);
         let is_calm = changes.is_empty() && pipelines > FEW_PIPELINES;
         *calm = is_calm.then(|| CalmPass { state: state.clone(), workers: observed.workers, until });
+        let is_settled = are_known && changes.is_empty();
         for change in changes {
             if !self.leads(term) || !self.decide(change).await {
-                return;
+                break;
             }
         }
+        is_settled
     }
 
     /// Has a change decided, at this node and now; false if it was not.

@@ -42,6 +42,11 @@ impl SessionLiveness {
         self.silent
     }
 
+    /// Returns when a tick will find the session silent, unless it is silent already.
+    pub fn expiry(&self) -> Option<Instant> {
+        (!self.silent).then(|| self.heard + self.deadline + Duration::from_millis(1))
+    }
+
     /// Was nothing heard for a deadline?
     pub fn is_silent(&self) -> bool {
         self.silent

@@ -18,6 +18,9 @@ use tokio::time::{Instant, sleep, timeout};
 /// Time after which the leader is looked at again even if nothing has changed, ms.
 const LOOK_MS: u64 = 50;
 
+/// Longest wait of a node whose metrics do not change, ms.
+const IDLE_MS: u64 = 5_000;
+
 /// Time between two looks of a leader at its members, ms.
 const TEND_MS: u64 = 200;
 
@@ -46,7 +49,14 @@ pub(super) async fn watch_leadership(inner: Arc<RaftNode>) {
         };
         let mut metrics = raft.metrics();
         loop {
-            look(&inner, &metrics.borrow_watched());
+            let is_sole_leader = {
+                let metrics = metrics.borrow_watched();
+                look(&inner, &metrics);
+                is_sole_leader(&metrics)
+            };
+            // Ticks drive heartbeats and elections, about a hundred times a second. A sole leader needs neither.
+            raft.runtime_config().tick(!is_sole_leader);
+            let wait = Duration::from_millis(if is_sole_leader { IDLE_MS } else { LOOK_MS });
             let has_ended = tokio::select! {
                 biased;
                 _ = closing.wait_for(|closing| *closing) => {
@@ -55,7 +65,7 @@ pub(super) async fn watch_leadership(inner: Arc<RaftNode>) {
                 }
                 changed = metrics.changed() => changed.is_err(),
                 changed = applied.changed() => changed.is_err(),
-                () = sleep(Duration::from_millis(LOOK_MS)) => inner.raft().is_none(),
+                () = sleep(wait) => inner.raft().is_none(),
             };
             if has_ended {
                 sleep(Duration::from_millis(LOOK_MS)).await;
@@ -63,6 +73,14 @@ pub(super) async fn watch_leadership(inner: Arc<RaftNode>) {
             }
         }
     }
+}
+
+/// Returns whether this node leads a cluster without other voters or learners.
+fn is_sole_leader(metrics: &RaftMetrics<TypeConfig>) -> bool {
+    let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
+    metrics.running_state.is_ok()
+        && metrics.state.is_leader()
+        && memberships.iter().all(|members| members.nodes().map(|(id, _)| *id).eq([metrics.id]))
 }
 
 /// Derives who leads.
@@ -81,7 +99,8 @@ fn look(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) {
     let is_only_voter = metrics.membership_config.voter_ids().eq([metrics.id]);
     let heard = match metrics.last_quorum_acked {
         _ if !leads => None,
-        _ if is_only_voter => Some(Instant::now()),
+        // It is its own majority, so the quorum's age stays zero until the next look.
+        _ if is_only_voter => Some(Instant::now() + Duration::from_millis(IDLE_MS)),
         Some(acked) => Some(Instant::now() - acked.elapsed()),
         // It was elected a moment ago, by a majority.
         None => Some(Instant::now() - inner.peer_client.quorum_age().unwrap_or_default()),
@@ -118,27 +137,31 @@ pub(super) async fn lead(inner: Arc<RaftNode>) {
             _ = closing.wait_for(|closing| *closing) => return,
             leads = leadership.wait_for(|now| now.is_self) => if leads.is_err() { return },
         }
-        if let Some(raft) = inner.raft() {
-            let tending = timeout(Duration::from_millis(STEP_MS), tend(&inner, &raft));
-            if tending.await.is_err() {
-                tracing::warn!(node = inner.config.node, "cannot update the membership: no quorum is responding");
-            }
+        let Some(raft) = inner.raft() else {
+            sleep(Duration::from_millis(TEND_MS)).await;
+            continue;
+        };
+        let mut receiver = raft.metrics();
+        let metrics = receiver.borrow_and_update().clone();
+        if timeout(Duration::from_millis(STEP_MS), tend(&inner, &raft, &metrics)).await.is_err() {
+            tracing::warn!(node = inner.config.node, "cannot update the membership: no quorum is responding");
         }
+        drop(raft);
         sleep(Duration::from_millis(TEND_MS)).await;
+        _ = timeout(Duration::from_millis(IDLE_MS), receiver.changed()).await;
     }
 }
 
 /// One look at everything; one step where something is to be done.
-async fn tend(inner: &RaftNode, raft: &RaftHandle) {
-    let metrics = raft.metrics().borrow_watched().clone();
-    for change in overdue(inner, &metrics) {
+async fn tend(inner: &RaftNode, raft: &RaftHandle, metrics: &RaftMetrics<TypeConfig>) {
+    for change in overdue(inner, metrics) {
         let command = ModelCommand { at_ms: inner.seams.clock.now_ms(), change };
         if let Err(error) = raft.client_write(Proposal(Arc::new(command))).await {
             tracing::debug!(node = metrics.id, %error, "deferring a change to the cluster's own configuration");
             return;
         }
     }
-    let ready = ready_learners(inner, &metrics);
+    let ready = ready_learners(inner, metrics);
     if !ready.is_empty() {
         tracing::info!(node = metrics.id, ?ready, "promoting coordinators that have caught up to voters");
         if let Err(error) = raft.change_membership(ChangeMembers::AddVoterIds(ready), false).await {

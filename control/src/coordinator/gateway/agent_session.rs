@@ -21,7 +21,7 @@ use futures_util::{SinkExt, StreamExt};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// Time for the first frame, s.
 const HELLO_S: u64 = 5;
@@ -32,8 +32,8 @@ const CLOSE_S: u64 = 2;
 /// Silence after which a socket is closed, s. Its worker is known to be silent long before.
 const SILENCE_S: u64 = 30;
 
-/// Looks at a silence for each of these parts of the deadline.
-const LOOKS_PER_DEADLINE: u32 = 20;
+/// Regular looks per deadline, at least. They tell a silent worker from a pause of this process.
+const LOOKS_PER_DEADLINE: u32 = 4;
 
 /// Serves a socket to its end.
 pub(super) async fn serve(gateway: Arc<WorkerGateway>, mut socket: WebSocket, allowance: ReadAllowance) {
@@ -159,12 +159,15 @@ impl<'a> AgentSession<'a> {
         states.mark_changed();
         // Pings are sent at these looks, too.
         let config = &self.gateway.config;
-        let mut looks = self.gateway.ticks((config.deadlines.ping / LOOKS_PER_DEADLINE).min(config.ping_interval / 2));
-        let mut pinged: Option<Instant> = None;
+        let looks_per_ping = (config.ping_interval * LOOKS_PER_DEADLINE).div_duration_f64(config.deadlines.ping).ceil();
+        let period = config.ping_interval.div_f64(looks_per_ping.max(1.0));
+        let mut looks = self.gateway.ticks(period);
+        let mut next_ping = Instant::now();
         if let Err(reason) = self.welcome(state) {
             return reason;
         }
         loop {
+            let expiry = self.registration.expiry();
             let step = tokio::select! {
                 biased;
                 frame = stream.next() => match frame {
@@ -182,7 +185,14 @@ impl<'a> AgentSession<'a> {
                     }
                     Err(_) => Err("this coordinator has stopped".into()),
                 },
-                _ = looks.tick() => self.look(&mut pinged),
+                due = looks.tick() => {
+                    let pings = due >= next_ping || self.pings == 0;
+                    if pings {
+                        next_ping = due + (config.ping_interval - period / 2);
+                    }
+                    self.look(pings)
+                }
+                () = sleep_until(expiry.unwrap_or(next_ping)), if expiry.is_some() => self.look(false),
                 room = self.outbox.room(), if !self.steps.is_empty() => match room {
                     Some(room) => {
                         if let Some(frame) = self.next_order() {
@@ -337,15 +347,13 @@ impl<'a> AgentSession<'a> {
     }
 
     /// Looks at the silence, and pings when it is time.
-    fn look(&mut self, pinged: &mut Option<Instant>) -> Result<(), String> {
+    fn look(&mut self, pings: bool) -> Result<(), String> {
         let now = Instant::now();
         self.registration.tick(now);
         if self.registration.age(now) > Duration::from_secs(SILENCE_S) {
             return Err(format!("nothing received for {SILENCE_S} s"));
         }
-        let is_due = pinged.is_none_or(|at| now.saturating_duration_since(at) >= self.gateway.config.ping_interval);
-        if is_due {
-            *pinged = Some(now);
+        if pings {
             self.pings += 1;
             let is_brief = self.details.may_be_brief(now);
             self.answer(ToAgent::Ping { number: self.pings, is_brief })?;

@@ -190,6 +190,11 @@ impl SocketRegistration {
         }
     }
 
+    /// See [`SessionLiveness::expiry`].
+    pub fn expiry(&self) -> Option<Instant> {
+        self.sockets.inner.lock().sockets.get(&self.id)?.liveness.expiry()
+    }
+
     /// For how long nothing was heard.
     pub fn age(&self, now: Instant) -> Duration {
         let inner = self.sockets.inner.lock();
