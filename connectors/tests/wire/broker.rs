@@ -108,9 +108,10 @@ impl Wire {
     }
 
     pub fn write(&mut self, kind: u8, flags: u8, body: &[u8]) {
-        assert!(body.len() < 128);
-        let packet = [&[kind << 4 | flags, body.len() as u8], body].concat();
-        self.0.write_all(&packet).expect("the connection stands");
+        assert!(body.len() < 128 * 128);
+        let (low, high) = (body.len() as u8 & 0x7F, (body.len() >> 7) as u8);
+        let length = if high == 0 { &[low][..] } else { &[low | 0x80, high] };
+        self.0.write_all(&[&[kind << 4 | flags], length, body].concat()).expect("the client reads");
     }
 
     /// A QoS 1 PUBLISH on the topic `t`.

@@ -194,6 +194,26 @@ fn answers_out_of_order_and_refusals_stall_nothing() {
 }
 
 #[test]
+fn an_answer_to_an_unknown_packet_confirms_nothing() {
+    let (listener, config) = listen();
+    let (sink, outcomes) = sink(config);
+    let mut wire = Wire::accept(&listener, false, 2, false);
+    send(&sink, &["a"]);
+    read_published(&mut wire, 1);
+    wire.acknowledge(7, 0);
+    let mut wire = Wire::accept(&listener, false, 2, false);
+    assert_eq!(read_published(&mut wire, 1), published(&[(1, "a")]));
+    assert!(outcomes.try_recv().is_err());
+}
+
+#[test]
+fn a_broker_that_answers_no_ping_is_left() {
+    let (listener, _source, mut wire) = small_source(false);
+    assert_eq!(wire.read().kind, PINGREQ);
+    Wire::accept(&listener, true, 10, true);
+}
+
+#[test]
 fn as_many_outputs_are_in_flight_as_the_broker_allows() {
     let (listener, config) = listen();
     let (sink, outcomes) = sink(config);

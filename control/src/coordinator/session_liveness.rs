@@ -74,6 +74,15 @@ mod tests {
     }
 
     #[test]
+    fn a_tick_at_the_expiry_finds_the_silence() {
+        let start = Instant::now();
+        let mut liveness = SessionLiveness::new(DEADLINE, start);
+        assert!((1..=4).all(|quarter| !liveness.tick(start + DEADLINE * quarter / 4)));
+        assert!(liveness.tick(liveness.expiry().expect("it is not silent")));
+        assert_eq!(liveness.expiry(), None);
+    }
+
+    #[test]
     fn a_silence_begins_once_and_after_the_deadline() {
         let start = Instant::now();
         let mut liveness = SessionLiveness::new(DEADLINE, start);
