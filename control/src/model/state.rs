@@ -42,7 +42,8 @@ pub struct ClusterState {
     /// The processes that were drained to the end: they are not let in again, others of the same name are.
     pub drained: BTreeMap<WorkerId, Uuid>,
     /// The newest checkpoint of each pipeline that has one. States of 0.1.0 end before it.
-    pub checkpoints: BTreeMap<PipelineKey, CommittedCheckpoint>,
+    /// Every commit clones this map, so its entries are shared.
+    pub checkpoints: BTreeMap<PipelineKey, Arc<CommittedCheckpoint>>,
     /// By its first replica, each incarnation that goes on with the state of an earlier one: see [`super::rescaling`]. Its replicas
     /// divide records as operators divide their state.
     pub rescalings: BTreeMap<PipelineKey, Rescaling>,

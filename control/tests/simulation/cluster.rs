@@ -10,7 +10,7 @@ use crate::simulation::user::{self, Wish, Wishes};
 use crate::simulation::world::World;
 use hyper::Method;
 use rarog_control::model::ids::{CoordinatorId, EpochNumber, PipelineKey, WorkerId};
-use rarog_control::model::state::{CheckpointId, ClusterState, CommittedCheckpoint, Phase, WorkerStatus};
+use rarog_control::model::state::{CheckpointId, ClusterState, Phase, WorkerStatus};
 use rarog_control::seams::Entropy;
 use rarog_control::seams::memory_objects::{MemoryObjects, StoreCondition};
 use serde_json::Value;
@@ -357,7 +357,7 @@ impl Cluster {
         let mut missing = Vec::new();
         if let Some(objects) = &self.objects {
             let names = objects.names();
-            for (pipeline, CommittedCheckpoint { id, .. }) in &self.state().checkpoints {
+            for (pipeline, id) in self.state().checkpoints.iter().map(|(pipeline, it)| (pipeline, it.id)) {
                 let PipelineKey { group, name, incarnation, replica } = pipeline;
                 let end = format!("/checkpoints/{group}/{incarnation}-{replica}-{name}/{}-{}", id.epoch, id.chunk);
                 missing.extend((!names.iter().any(|name| name.ends_with(&end))).then_some(end));

@@ -47,7 +47,7 @@ fn overtake(state: &mut ClusterState, now_ms: u64, worker: &WorkerId, seen: &See
         // It is not known who was to store it, so all are asked.
         let others = state.workers.iter().filter(|(id, it)| *id != worker && it.protocol > 0);
         let copies = others.map(|(id, _)| id).chain([worker]).cloned().collect();
-        state.checkpoints.insert(key.clone(), CommittedCheckpoint { id, copies, bytes: 0, at_ms: now_ms });
+        state.checkpoints.insert(key.clone(), CommittedCheckpoint { id, copies, bytes: 0, at_ms: now_ms }.into());
     }
     placements::skip_lost_epochs(state, now_ms, key, seen.epoch);
     if seen.is_running && state.workers.contains_key(worker) {
@@ -65,7 +65,7 @@ fn forget_state(state: &mut ClusterState, now_ms: u64, successor: &PipelineKey) 
         if has_checkpoints(state, &key) {
             let unknown =
                 CommittedCheckpoint { id: CheckpointId::UNKNOWN, copies: Vec::new(), bytes: 0, at_ms: now_ms };
-            state.checkpoints.insert(key.clone(), unknown);
+            state.checkpoints.insert(key.clone(), unknown.into());
         }
         placements::skip_lost_epochs(state, now_ms, &key, 0);
     }

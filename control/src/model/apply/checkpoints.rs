@@ -20,7 +20,7 @@ pub(super) fn commit(
             overruled.push(pipeline.clone());
         } else if state.checkpoints.get(pipeline).is_none_or(|known| is_news(known, *id, copies)) {
             let committed = CommittedCheckpoint { id: *id, copies: copies.clone(), bytes: *bytes, at_ms: now_ms };
-            state.checkpoints.insert(pipeline.clone(), committed);
+            state.checkpoints.insert(pipeline.clone(), committed.into());
         }
     }
     CommandOutcome::Checkpoints { overruled }
