@@ -100,6 +100,9 @@ def main():
             with tempfile.TemporaryDirectory() as root:
                 sizes = enumerate([TINY, CHECKED, options.events])
                 folders = [generate(options.rarog, data, count, Path(root) / str(index)) for index, count in sizes]
+                if not results:
+                    # Warms up the JIT compilers.
+                    rates(peers, jobs[0], data, folders, options)
                 for job in jobs:
                     results[job] = of_job = rates(peers, job, data, folders, options)
                     print(f"| {job} |", " | ".join(f"{of_job[name] / 1e6:.2f}" if name in of_job else "–" for name in names), "|", flush=True)
