@@ -1,8 +1,7 @@
 //! A connection to a broker: the socket, packet ids, the limit on publishes in flight, and pings.
 //!
-//! All requests that are queued go out in one write, and all packets of one read become events together. Invariant:
-//! [`Connection::poll`] is never cancelled while the connection is to go on (requests would vanish), and never called again after an
-//! error.
+//! All requests that are queued go out in one write, and all packets of one read become events together. [`Connection::poll`] is not
+//! cancel-safe, because dequeued requests would be lost. It must not be called again after an error.
 
 use super::encoding::{PublishOptions, Qos};
 use super::events::{Accepted, LinkEvent, SentPacket};
@@ -78,7 +77,7 @@ async fn dial(options: &ClientOptions, address: SocketAddr) -> io::Result<Box<dy
     })
 }
 
-/// The side that is polled.
+/// Owns the socket, and makes progress only while it is polled.
 pub(crate) struct Connection {
     stream: Box<dyn BrokerStream>,
     codec: PacketCodec,
@@ -101,7 +100,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Returns the next event; see the module's invariant.
+    /// Returns the next event; not cancel-safe.
     pub(crate) async fn poll(&mut self) -> Result<LinkEvent, ConnectionLoss> {
         loop {
             if let Some(event) = self.events.pop_front() {
@@ -250,11 +249,11 @@ impl Connection {
     }
 }
 
-/// The connection is gone, which its other side says as well, or the request is invalid.
+/// The connection is closed, or the request is invalid.
 #[derive(Debug)]
 pub(crate) struct ConnectionClosed;
 
-/// The side that asks. It waits while the connection has much to write.
+/// Queues requests for a [`Connection`], and waits while the queue is full.
 #[derive(Clone)]
 pub(crate) struct Requests(mpsc::Sender<Request>);
 

@@ -1,6 +1,6 @@
 //! Makes a connection to a broker, whichever of the addresses of its name answers.
 //!
-//! The system may wait minutes for an address that is silent. So whoever has to wait looks which of them take a connection at all:
+//! Connecting to an unresponsive address can take minutes to time out, so a slow attempt probes all addresses:
 //!
 //! ```text
 //!   CONNECT to the first ── CONNACK: done

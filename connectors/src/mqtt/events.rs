@@ -71,7 +71,7 @@ pub(crate) enum LinkEvent {
 pub(crate) enum SentPacket {
     /// With this packet id, which is 0 for QoS 0.
     Publish(u16),
-    /// So many.
+    /// The number of PUBACK packets in the batch.
     Acknowledgements(u64),
     Ping,
     Disconnect,
