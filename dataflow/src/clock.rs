@@ -301,6 +301,14 @@ impl Progress<'_> {
         self.records.get(moved).map_or(moved, |record| *record as usize)
     }
 
+    /// Like [`Progress::reaches`], and faster if that is the record before `next`.
+    #[inline]
+    pub fn reaches_before(&self, time: i128, next: usize) -> usize {
+        let is_reached = |index: usize| time <= self.at_clock(self.clocks[index]).into();
+        let is_previous = self.records.is_empty() && (2..=self.clocks.len()).contains(&next);
+        if is_previous && is_reached(next - 1) && !is_reached(next - 2) { next - 1 } else { self.reaches(time) }
+    }
+
     /// Number of records.
     pub fn records(&self) -> usize {
         self.records.last().map_or(self.clocks.len(), |records| *records as usize)

@@ -185,6 +185,7 @@ impl Column {
     }
 
     /// Value of a row.
+    #[inline]
     pub fn get(&self, row: usize) -> Value {
         let value = match self {
             Column::Null(_) => None,
@@ -197,6 +198,17 @@ impl Column {
             Column::Any(values) => Some(values[row].clone()),
         };
         value.unwrap_or_default()
+    }
+
+    /// Like assigning [`Column::get`]. Common types are written in place, because copying a value that was just built stalls.
+    #[inline(always)]
+    pub fn read_into(&self, row: usize, into: &mut Value) {
+        match self {
+            Column::Int(Prim { values, valid: None }) => *into = Value::Int(values[row]),
+            Column::Float(Prim { values, valid: None }) => *into = Value::Float(values[row]),
+            Column::Time(Prim { values, valid: None }) => *into = Value::Time(values[row]),
+            other => *into = other.get(row),
+        }
     }
 
     /// Gathers the rows with these indices, in this order.

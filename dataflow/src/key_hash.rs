@@ -3,17 +3,12 @@
 use rarog_lang::eval::order::hash_key;
 use rarog_lang::value::Value;
 use std::hash::{BuildHasher, Hasher};
+use std::sync::LazyLock;
 
 /// A fixed seed: peers and runs must agree on where a key lives.
 const HASHER: foldhash::fast::FixedState = foldhash::fast::FixedState::with_seed(0x0072_6172_6f67);
 
-/// The hash of a text in a key.
-#[inline]
-pub fn hash_text(text: &str) -> u64 {
-    hash_bytes(text.as_bytes())
-}
-
-/// The hash of a packed key.
+/// The hash of a text in a key, or of a packed key.
 #[inline]
 pub fn hash_bytes(bytes: &[u8]) -> u64 {
     let mut hasher = HASHER.build_hasher();
@@ -24,11 +19,18 @@ pub fn hash_bytes(bytes: &[u8]) -> u64 {
 /// The hash of a value in a key.
 pub fn hash_value(value: &Value) -> u64 {
     if let Value::Str(text) = value {
-        return hash_text(text);
+        return hash_bytes(text.as_bytes());
     }
     let mut hasher = HASHER.build_hasher();
     hash_key(value, &mut hasher);
     hasher.finish()
+}
+
+/// The hash of a key that is null.
+#[inline]
+pub fn null_hash() -> u64 {
+    static HASH: LazyLock<u64> = LazyLock::new(|| hash_values(&[Value::Null]));
+    *HASH
 }
 
 /// The hash of a key of one value more.

@@ -6,6 +6,7 @@ pub mod batch;
 pub mod clock;
 pub mod codec;
 pub mod column;
+mod cpu;
 pub mod decode;
 mod emission_pace;
 pub mod encode;

@@ -107,7 +107,7 @@ type InvalidUtf8 = HashMap<usize, Vec<u8>>;
 /// The bytes as text. Parts (lines, messages) that are not UTF-8 are handed back, and have control characters for their
 /// non-ASCII bytes in the text: nothing in it can be a record then.
 pub(super) fn utf8(bytes: &[u8], parts: impl FnOnce(&[u8]) -> Vec<(usize, usize)>) -> (Arc<str>, InvalidUtf8) {
-    if let Ok(text) = std::str::from_utf8(bytes) {
+    if let Ok(text) = simdutf8::basic::from_utf8(bytes) {
         return (shared(text), InvalidUtf8::new());
     }
     let (mut bytes, mut invalid) = (bytes.to_vec(), InvalidUtf8::new());

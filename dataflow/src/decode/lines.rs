@@ -86,7 +86,7 @@ pub(super) fn follow<const LINES: bool>(
     untyped: UntypedRecord,
     builder: &mut RowBuilder<'_>,
 ) -> Option<usize> {
-    let rest = &bytes[start..];
+    let (rest, instructions) = (&bytes[start..], builder.tables.instructions);
     for rank in scanner.order.tries() {
         let template = &scanner.templates[scanner.order.at(rank)];
         let input = template.recipe.input;
@@ -95,7 +95,11 @@ pub(super) fn follow<const LINES: bool>(
         }
         let Some(begun) = template.begin(rest) else { continue };
         let (columns, texts) = builder.columns(input);
-        let followed = template.read::<LINES>(begun, bytes.len(), &mut scanner.tokens, columns, texts);
+        let tokens = &mut scanner.tokens;
+        let followed = instructions.run(
+            #[inline(always)]
+            move || template.read::<LINES>(begun, bytes.len(), tokens, columns, texts),
+        );
         if let Some(FollowedRecord { behind, time }) = followed {
             let after = if LINES && first(behind) == b'\n' { behind } else { blank::<LINES>(behind) };
             let closed = bytes.len() - behind.len();

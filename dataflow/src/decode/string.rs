@@ -2,24 +2,7 @@
 //!
 //! The buffer has been checked to be UTF-8 before, so that only escapes and control characters are looked at here.
 
-/// Bytes looked at in one step.
-const STEP: usize = 16;
-
-/// Marks the bytes that end a run of ordinary characters: `"`, `\` and control characters. One byte for each, so that the
-/// compiler does all of them at once.
-#[inline(always)]
-fn special(step: &[u8; STEP]) -> u128 {
-    let mut marks = [0; STEP];
-    let mut at = 0;
-    while at < STEP {
-        let byte = step[at];
-        let special = (byte == b'"') | (byte == b'\\') | (byte < 0x20);
-        // All bits: what the machine's comparison of vectors gives.
-        marks[at] = 0_u8.wrapping_sub(u8::from(special));
-        at += 1;
-    }
-    u128::from_le_bytes(marks)
-}
+use crate::cpu::find_special;
 
 /// Number of ordinary characters at the start, a few less at the end of the text. A string of nothing else ends behind them
 /// if a quote comes next.
@@ -27,9 +10,8 @@ fn special(step: &[u8; STEP]) -> u128 {
 pub(super) fn plain(rest: &[u8]) -> usize {
     let mut ahead = rest;
     while let Some((step, behind)) = ahead.split_first_chunk() {
-        let marks = special(step);
-        if marks != 0 {
-            return rest.len() - ahead.len() + marks.trailing_zeros() as usize / 8;
+        if let Some(index) = find_special(step) {
+            return rest.len() - ahead.len() + index;
         }
         ahead = behind;
     }

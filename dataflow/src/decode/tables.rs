@@ -2,6 +2,7 @@
 
 use super::advice::{Advice, DottedName, key_columns};
 use super::computed_time::TimeExpression;
+use crate::cpu::InstructionSet;
 use crate::whole::{DeclaredFields, DeclaredInputs};
 use hashbrown::HashMap;
 use rarog_lang::eval::written_time::TimeReader;
@@ -116,6 +117,7 @@ pub(super) struct InputTables {
     pub advice: Advice,
     /// Does a chunk say where each of its records stands, so that a late one is found whole?
     pub places: bool,
+    pub instructions: InstructionSet,
     keys: HashMap<Arc<str>, KeyId, foldhash::fast::RandomState>,
     events: HashMap<Arc<str>, u32, foldhash::fast::RandomState>,
 }
@@ -147,7 +149,16 @@ impl InputTables {
             .any(|(table, input)| table.read && plan.layouts[input.layout as usize].open);
         let places = open && plan.nodes.iter().any(|node| node.op.has_late_records());
         let (unknown_times, advice) = (TimeReader::default(), Advice::default());
-        InputTables { inputs, declared, unknown_times, advice, places, keys, events }
+        InputTables {
+            inputs,
+            declared,
+            unknown_times,
+            advice,
+            places,
+            instructions: InstructionSet::detect(),
+            keys,
+            events,
+        }
     }
 
     /// What reads the times of an input.

@@ -6,6 +6,7 @@ use super::numbers::{Compensated, Moments, Sum};
 use super::sketch::Sketch;
 use super::sparse::Moved;
 use crate::column::{Column, Prim};
+use crate::cpu::{prefetch, prefetch_all};
 use crate::key_hash::hash_value;
 use rarog_lang::eval::ops::finite;
 use rarog_lang::eval::order::{KeyValue, compare};
@@ -211,7 +212,7 @@ impl Accumulators {
     }
 
     /// Takes rows `first..first + slots.len()`, the i-th for group `slots[i]`.
-    pub fn add_rows(&mut self, slots: &[u32], first: usize, argument: &Argument, rank: &dyn Fn(usize) -> Rank) {
+    pub fn add_rows(&mut self, slots: &[u32], first: usize, argument: &Argument, rank: &impl Fn(usize) -> Rank) {
         match (&mut *self, argument) {
             (Accumulators::Count(all), Argument::None) => slots.iter().for_each(|&slot| all[slot as usize] += 1),
             (Accumulators::Sum(all), Argument::Column(Column::Float(floats))) => {
@@ -228,11 +229,23 @@ impl Accumulators {
                     }
                 }
             }
-            _ => {
-                for (offset, &slot) in slots.iter().enumerate() {
-                    self.add(slot as usize, argument, first + offset, rank);
+            (Accumulators::Edge(last, all), Argument::Column(column)) => {
+                slots.iter().for_each(|slot| prefetch_all(&all[*slot as usize]));
+                for (row, &slot) in (first..).zip(slots) {
+                    edge(*last, &mut all[slot as usize], |into| column.read_into(row, into), rank(row));
                 }
             }
+            (Accumulators::Extreme(max, all), Argument::Column(Column::Float(floats))) if floats.valid.is_none() => {
+                slots.iter().for_each(|slot| prefetch(&all[*slot as usize]));
+                let values = slots.iter().zip(&floats.values[first..]);
+                values.for_each(|(slot, float)| extreme_float(*max, &mut all[*slot as usize], *float));
+            }
+            (Accumulators::Extreme(max, all), Argument::Column(Column::Int(ints))) if ints.valid.is_none() => {
+                slots.iter().for_each(|slot| prefetch(&all[*slot as usize]));
+                let values = slots.iter().zip(&ints.values[first..]);
+                values.for_each(|(slot, int)| extreme_int(*max, &mut all[*slot as usize], *int));
+            }
+            _ => (first..).zip(slots).for_each(|(row, slot)| self.add(*slot as usize, argument, row, rank(row))),
         }
     }
 
@@ -251,7 +264,8 @@ impl Accumulators {
     }
 
     /// Takes one row.
-    pub fn add(&mut self, slot: usize, argument: &Argument, row: usize, rank: &dyn Fn(usize) -> Rank) {
+    #[inline(always)]
+    pub fn add(&mut self, slot: usize, argument: &Argument, row: usize, rank: Rank) {
         match (self, argument) {
             (Accumulators::Count(all), Argument::None) => all[slot] += 1,
             (_, Argument::None) => {}
@@ -271,20 +285,30 @@ impl Accumulators {
                     extreme_int(*max, &mut all[slot], ints.values[row]);
                 }
             }
+            (Accumulators::Sum(all), Argument::Column(Column::Float(floats))) if valid(floats, row) => {
+                all[slot].add_float(floats.values[row]);
+            }
+            (Accumulators::Sum(all), Argument::Column(Column::Int(ints))) if valid(ints, row) => {
+                all[slot].add_int(ints.values[row]);
+            }
+            (Accumulators::Edge(last, all), Argument::Column(column)) => {
+                edge(*last, &mut all[slot], |into| column.read_into(row, into), rank);
+            }
             (state, Argument::Wrapped(column)) => {
                 if let Value::Array(wrapped) = column.get(row) {
-                    state.add_value(slot, wrapped[0].clone(), rank(row));
+                    state.add_value(slot, wrapped[0].clone(), rank);
                 }
             }
             (state, Argument::Column(column) | Argument::Keys(_, column)) => {
-                state.add_value(slot, column.get(row), rank(row));
+                state.add_value(slot, column.get(row), rank);
             }
         }
     }
 
+    #[inline(never)]
     fn add_value(&mut self, slot: usize, value: Value, rank: Rank) {
         match self {
-            Accumulators::Edge(last, all) => edge(*last, &mut all[slot], value, rank),
+            Accumulators::Edge(last, all) => edge(*last, &mut all[slot], |into| *into = value, rank),
             _ if value == Value::Null => {}
             Accumulators::Count(all) => all[slot] += 1,
             Accumulators::Sum(all) => match value {
@@ -342,7 +366,7 @@ impl Accumulators {
                 if let Accumulators::Edge(_, more) = other
                     && let Some((rank, value)) = &more[from]
                 {
-                    edge(*last, &mut all[slot], value.clone(), *rank);
+                    edge(*last, &mut all[slot], |into| into.clone_from(value), *rank);
                 }
             }
             Accumulators::Distinct(all) => {
@@ -444,9 +468,12 @@ pub fn ranked(function: AggregateFn, mut values: impl Iterator<Item = Value>) ->
     if let AggregateFn::TopBy(_) = function { array(values) } else { values.next().unwrap_or_default() }
 }
 
-fn edge(last: bool, edge: &mut Option<(Rank, Value)>, value: Value, rank: Rank) {
+#[inline]
+fn edge(last: bool, edge: &mut Option<(Rank, Value)>, read: impl FnOnce(&mut Value), rank: Rank) {
     if edge.as_ref().is_none_or(|(at, _)| if last { rank >= *at } else { rank < *at }) {
-        *edge = Some((rank, value));
+        let (at, value) = edge.get_or_insert_default();
+        *at = rank;
+        read(value);
     }
 }
 

@@ -19,6 +19,7 @@ use crate::snapshot::{SnapshotError, SnapshotReader};
 use rarog_lang::eval::interpreter::revision;
 use rarog_lang::plan::{AccumulatorKind, Aggregate, AggregateCall, AggregateFn, ColumnDef, Expr, Layout};
 use rarog_lang::value::{Type, Value};
+use std::cell::Cell;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -29,6 +30,8 @@ pub struct AggregateCalls {
     /// For each call its function and the state it reads.
     calls: Vec<(AggregateFn, usize)>,
     keys: usize,
+    /// Whether an item reads `_partition`.
+    reads_partition: bool,
     items: Vec<Kernel>,
 }
 
@@ -51,10 +54,10 @@ impl AggregateCalls {
         let state =
             |call: &AggregateCall| (call.function.accumulator(), call.argument.as_ref().map(|of| compile(of, layout)));
         let states = specs.into_iter().map(state).collect();
-        let shape = ResultLayout { calls: calls.len() as u32, keys: keys as u32 };
+        let shape = ResultLayout { calls: calls.len() as u32, keys: keys as u32, reads_partition: Cell::new(false) };
         let synthetic = shape.layout();
         let items = aggregate.items.iter().map(|item| compile(&shape.lower(item), &synthetic)).collect();
-        AggregateCalls { states, calls, keys, items }
+        AggregateCalls { states, calls, keys, reads_partition: shape.reads_partition.get(), items }
     }
 
     /// No groups.
@@ -132,6 +135,7 @@ impl AggregateCalls {
 struct ResultLayout {
     calls: u32,
     keys: u32,
+    reads_partition: Cell<bool>,
 }
 
 impl ResultLayout {
@@ -149,7 +153,10 @@ impl ResultLayout {
         item.map(&|expr| match expr {
             Expr::Aggregate(call) => Some(Expr::Column(*call)),
             Expr::Key(key) => Some(Expr::Column(self.calls + key)),
-            Expr::Partition => Some(Expr::Column(self.partition())),
+            Expr::Partition => {
+                self.reads_partition.set(true);
+                Some(Expr::Column(self.partition()))
+            }
             Expr::WindowStart => Some(Expr::Column(self.partition() + 1)),
             Expr::WindowEnd => Some(Expr::Column(self.partition() + 2)),
             Expr::Revision => Some(Expr::Column(self.partition() + 3)),
@@ -213,7 +220,13 @@ impl Groups {
     }
 
     /// Adds rows, the i-th to the group in `slots[i]`.
-    pub fn add_rows(&mut self, slots: &[u32], rows: Range<usize>, arguments: &Arguments, rank: &dyn Fn(usize) -> Rank) {
+    pub fn add_rows(
+        &mut self,
+        slots: &[u32],
+        rows: Range<usize>,
+        arguments: &Arguments,
+        rank: &impl Fn(usize) -> Rank,
+    ) {
         for (states, argument) in self.states.iter_mut().zip(arguments) {
             if self.slots != 1 || !states.add_all(rows.clone(), argument) {
                 states.add_rows(slots, rows.start, argument, rank);
@@ -224,7 +237,7 @@ impl Groups {
     /// Adds a row to a group.
     pub fn add(&mut self, slot: usize, arguments: &Arguments, row: usize, rank: Rank) {
         for (states, argument) in self.states.iter_mut().zip(arguments) {
-            states.add(slot, argument, row, &|_| rank);
+            states.add(slot, argument, row, rank);
         }
     }
 
@@ -348,10 +361,12 @@ impl AggregateResults {
         for (column, value) in self.keys.iter_mut().zip(group.key) {
             column.push(value.clone());
         }
-        self.partition.push(match group.key {
-            [text @ Value::Str(_)] => text.clone(),
-            key => partition_text(key),
-        });
+        if calls.reads_partition {
+            self.partition.push(match group.key {
+                [text @ Value::Str(_)] => text.clone(),
+                key => partition_text(key),
+            });
+        }
         self.windows.extend(group.window);
     }
 
@@ -363,7 +378,7 @@ impl AggregateResults {
         }
         let time_column = |values: Vec<i64>| Column::Time(Prim { values: Arc::new(values), valid: None });
         let mut columns: Vec<Column> = self.calls.into_iter().chain(self.keys).map(from_values).collect();
-        columns.push(from_values(self.partition));
+        columns.push(if calls.reads_partition { from_values(self.partition) } else { Column::Null(count) });
         let windowed = self.windows.len() == count;
         if windowed {
             columns.push(time_column(self.windows.iter().map(|window| window.start).collect()));

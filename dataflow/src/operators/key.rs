@@ -8,8 +8,9 @@ use super::sparse::{Moved, Sparse};
 use crate::arrival::Arrival;
 use crate::batch::Rows;
 use crate::column::Column;
+use crate::cpu::{prefetch, prefetch_all, prefetch_shared};
 use crate::kernel::Kernel;
-use crate::key_hash::{check_values, combined, hash_text, hash_value, hash_values};
+use crate::key_hash::{check_values, combined, hash_bytes, hash_value, hash_values};
 use crate::result_rank::ResultRank;
 use crate::snapshot::{EntryId, SnapshotWriter};
 use hashbrown::HashTable;
@@ -21,6 +22,10 @@ use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
 
+/// From this many keys on, entries are prefetched so many rows ahead.
+const MANY_KEYS: usize = 512;
+const AHEAD: usize = 8;
+
 /// Evaluates the key of each row.
 pub struct KeyEvaluator {
     kernels: Vec<Kernel>,
@@ -31,6 +36,47 @@ pub struct KeyColumns {
     columns: Vec<Column>,
     /// One per row.
     pub hashes: Vec<u64>,
+}
+
+/// A key of one integer, or of one text below 16 bytes, packed so that comparing it follows no pointer.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ShortKey([u64; 2]);
+
+impl ShortKey {
+    /// Returns the default, which matches nothing, for any other key.
+    pub fn of(key: &[Value]) -> ShortKey {
+        match key {
+            [Value::Str(text)] => ShortKey::of_text(text.as_bytes()),
+            [Value::Int(int)] => ShortKey::of_int(*int),
+            _ => ShortKey::default(),
+        }
+    }
+
+    #[inline]
+    fn of_int(int: i64) -> ShortKey {
+        ShortKey([int as u64, u64::MAX])
+    }
+
+    /// The first and last bytes overlap, and determine the text together with its length.
+    #[inline]
+    fn of_text(text: &[u8]) -> ShortKey {
+        let length = (text.len() as u64 + 1) << 56;
+        if let Some((first, last)) = text.first_chunk().zip(text.last_chunk()) {
+            let packed = ShortKey([u64::from_le_bytes(*first), u64::from_le_bytes(*last) >> 8 | length]);
+            if text.len() < 16 { packed } else { ShortKey::default() }
+        } else if let Some((first, last)) = text.first_chunk().zip(text.last_chunk()) {
+            ShortKey([u64::from(u32::from_le_bytes(*first)) << 32 | u64::from(u32::from_le_bytes(*last)), length])
+        } else {
+            let byte = |index: usize| u64::from(text.get(index).copied().unwrap_or_default());
+            ShortKey([byte(0) << 16 | byte(1) << 8 | byte(2), length])
+        }
+    }
+
+    /// If this returns `false`, the keys may still be the same.
+    #[inline]
+    pub fn matches(self, other: ShortKey) -> bool {
+        self.0[0] == other.0[0] && self.0[1] == other.0[1] && self.0[1] != 0
+    }
 }
 
 impl KeyEvaluator {
@@ -77,7 +123,7 @@ impl KeyEvaluator {
 #[inline]
 fn hash_at(column: &Column, row: usize) -> u64 {
     match column {
-        Column::Str(texts) => texts.get(row).map_or_else(|| hash_value(&Value::Null), hash_text),
+        Column::Str(texts) => texts.bytes(row).map_or_else(|| hash_value(&Value::Null), hash_bytes),
         column => hash_value(&column.get(row)),
     }
 }
@@ -99,7 +145,7 @@ impl KeyColumns {
                 Column::Str(texts) => {
                     let null = hash_value(&Value::Null);
                     for (row, hash) in hashes.iter_mut().enumerate() {
-                        *hash = combined(*hash, texts.get(row).map_or(null, hash_text));
+                        *hash = combined(*hash, texts.bytes(row).map_or(null, hash_bytes));
                     }
                 }
                 column => {
@@ -135,11 +181,28 @@ impl KeyColumns {
 
     /// The key of a row, shared with one that is the same, if it looks like it.
     pub fn like(&self, row: usize, key: &Arc<[Value]>) -> Arc<[Value]> {
-        if self.looks_like(row, key) { key.clone() } else { self.values(row) }
+        if !self.varies() || self.looks_like(row, key) { key.clone() } else { self.values(row) }
+    }
+
+    /// Prefetches the text of a row's key.
+    #[inline]
+    pub fn prefetch(&self, row: usize) {
+        if let [Column::Str(texts)] = &self.columns[..] {
+            texts.bytes(row).into_iter().for_each(prefetch);
+        }
+    }
+
+    #[inline(always)]
+    pub fn short(&self, row: usize) -> ShortKey {
+        match &self.columns[..] {
+            [Column::Str(texts)] => texts.bytes(row).map_or_else(ShortKey::default, ShortKey::of_text),
+            [Column::Int(ints)] => ints.get(row).map_or_else(ShortKey::default, ShortKey::of_int),
+            _ => ShortKey::default(),
+        }
     }
 
     /// Is this the key of a row?
-    #[inline]
+    #[inline(never)]
     pub fn is(&self, row: usize, key: &[Value]) -> bool {
         self.columns.iter().zip(key).all(|(column, value)| match (column, value) {
             (Column::Str(texts), Value::Str(text)) => texts.get(row) == Some(text),
@@ -150,6 +213,7 @@ impl KeyColumns {
 
 struct KeyEntry {
     hash: u64,
+    short: ShortKey,
     /// As the earliest record has it.
     key: Arc<[Value]>,
     /// Event time of the earliest record, where that was asked for.
@@ -161,7 +225,7 @@ struct KeyEntry {
 
 impl KeyEntry {
     fn new(hash: u64, key: Arc<[Value]>, time: i64, began: Arrival) -> KeyEntry {
-        KeyEntry { hash, key, time, began, is_used: true }
+        KeyEntry { hash, short: ShortKey::of(&key), key, time, began, is_used: true }
     }
 
     fn id(&self) -> EntryId {
@@ -216,26 +280,37 @@ impl KeyTable {
         self.entries.len() - self.free.len()
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn find(&self, columns: &KeyColumns, row: usize) -> Option<usize> {
-        let hash = columns.hashes[row];
+        let (hash, short) = (columns.hashes[row], columns.short(row));
         let same = |slot: &u32| {
             let entry = &self.entries[*slot as usize];
-            entry.hash == hash && columns.is(row, &entry.key)
+            entry.short.matches(short) || entry.hash == hash && columns.is(row, &entry.key)
         };
         self.table.find(hash, same).map(|slot| *slot as usize)
     }
 
     /// Slot of the key of a row; true if it is new.
-    #[inline]
+    #[inline(always)]
     pub fn slot(&mut self, columns: &KeyColumns, row: usize) -> (usize, bool) {
         match self.find(columns, row) {
             Some(slot) => (slot, false),
-            None => {
-                let (hash, key) = (columns.hashes[row], columns.values(row));
-                (self.insert(KeyEntry::new(hash, key, 0, Arrival::default())), true)
-            }
+            None => (self.insert_row(columns, row, (0, Arrival::default()), None), true),
         }
+    }
+
+    /// Adds the key of a row, which is shared with `known` if that has it.
+    #[inline(never)]
+    fn insert_row(
+        &mut self,
+        columns: &KeyColumns,
+        row: usize,
+        (time, began): (i64, Arrival),
+        known: Option<&KeyTable>,
+    ) -> usize {
+        let shared = known.and_then(|known| known.find(columns, row).map(|slot| known.key(slot)));
+        let key = shared.map_or_else(|| columns.values(row), |key| columns.like(row, key));
+        self.insert(KeyEntry::new(columns.hashes[row], key, time, began))
     }
 
     /// Slots of the keys of some rows, of which `at` gives the event time and where they stand. Keys that
@@ -250,26 +325,21 @@ impl KeyTable {
     ) {
         slots.clear();
         let varies = columns.varies();
-        let mut slot_at = |row: usize| match self.find(columns, row) {
-            Some(slot) => {
-                if varies {
-                    self.show_earlier(slot, columns, row, at(row).0);
-                }
-                slot as u32
+        // Without keys all rows have the same one.
+        let looked_up = if columns.columns.is_empty() { rows.len().min(1) } else { rows.len() };
+        slots.reserve(rows.len());
+        let is_large = self.entries.len() >= MANY_KEYS;
+        for row in rows.clone().take(looked_up) {
+            if let Some(hash) = columns.hashes.get(row + AHEAD).filter(|_| is_large) {
+                self.table.find(*hash, |_| true).into_iter().for_each(|slot| self.prefetch(*slot as usize));
             }
-            None => {
-                let shared = known.and_then(|known| known.find(columns, row).map(|slot| known.key(slot)));
-                let key = shared.map_or_else(|| columns.values(row), |key| columns.like(row, key));
-                let (time, began) = at(row);
-                self.insert(KeyEntry::new(columns.hashes[row], key, time, began)) as u32
+            let found = self.find(columns, row);
+            if let Some(slot) = found.filter(|_| varies) {
+                self.show_earlier(slot, columns, row, at(row).0);
             }
-        };
-        if columns.columns.is_empty() && !rows.is_empty() {
-            // Without keys all rows have one.
-            slots.resize(rows.len(), slot_at(rows.start));
-        } else {
-            slots.extend(rows.map(slot_at));
+            slots.push(found.unwrap_or_else(|| self.insert_row(columns, row, at(row), known)) as u32);
         }
+        slots.resize(rows.len(), slots.first().copied().unwrap_or_default());
     }
 
     /// A key looks as its earliest record has it.
@@ -333,7 +403,7 @@ impl KeyTable {
             entry.remove();
             let entry = &mut self.entries[slot];
             self.changed.remove(|| entry.id());
-            (entry.key, entry.is_used) = (Arc::from([]), false);
+            (entry.key, entry.is_used) = (Arc::default(), false);
             self.free.push(slot as u32);
         }
     }
@@ -416,6 +486,11 @@ impl KeyTable {
         slots
     }
 
+    #[inline]
+    pub fn prefetch(&self, slot: usize) {
+        prefetch_all(&self.entries[slot]);
+    }
+
     /// The hash of a slot's key.
     pub fn hash(&self, slot: usize) -> u64 {
         self.entries[slot].hash
@@ -425,6 +500,16 @@ impl KeyTable {
     #[inline]
     pub fn key(&self, slot: usize) -> &Arc<[Value]> {
         &self.entries[slot].key
+    }
+}
+
+/// Prefetches the texts of a key, which results and captures share.
+#[inline]
+pub fn prefetch_texts(key: &[Value]) {
+    for value in key {
+        if let Value::Str(text) = value {
+            prefetch_shared(text);
+        }
     }
 }
 
@@ -455,6 +540,23 @@ mod tests {
         let columns = KeyColumns::new(vec![from_values(values.clone())], 4);
         let alone: Vec<u64> = values.iter().map(|value| hash_values(std::slice::from_ref(value))).collect();
         assert_eq!(columns.hashes, alone);
+    }
+
+    #[test]
+    fn short_keys_match_only_if_they_are_equal() {
+        let mut keys = vec![Value::Int(0), Value::Int(-1), Value::Null];
+        for length in 0..18 {
+            keys.push(Value::Str("\0".repeat(length).into()));
+            let with_one =
+                |at: usize| (0..length).map(|index| if index == at { 'x' } else { '\0' }).collect::<String>();
+            keys.extend((0..length).map(|at| Value::Str(with_one(at).into())));
+        }
+        for (index, key) in keys.iter().enumerate() {
+            let of_row = KeyColumns::new(vec![from_values(vec![key.clone()])], 1).short(0);
+            let is_short = matches!(key, Value::Int(_)) || matches!(key, Value::Str(text) if text.len() < 16);
+            let found = (0..keys.len()).filter(|other| ShortKey::of(&keys[*other..=*other]).matches(of_row));
+            assert_eq!(Vec::from_iter(found), Vec::from_iter(is_short.then_some(index)), "{key:?}");
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ use super::grid::Grid;
 use super::key::{KeyColumns, KeyTable, SavedKey};
 use super::sparse::Moved;
 use crate::arrival::Arrival;
+use crate::cpu::prefetch_all;
 use rarog_lang::value::Value;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -140,6 +141,18 @@ impl<P> Panes<P> {
             self.contents.push(KeyContent::new());
         }
         slot
+    }
+
+    /// Slots of the keys of some rows.
+    pub fn slots_of(&mut self, columns: &KeyColumns, rows: std::ops::Range<usize>, slots: &mut Vec<u32>) {
+        self.keys.slots_of(columns, rows, |_| (0, Arrival::default()), None, slots);
+        self.contents.resize_with(self.keys.slots(), KeyContent::new);
+    }
+
+    /// Prefetches the newest pane of a key.
+    #[inline]
+    pub fn prefetch(&self, slot: usize) {
+        self.contents[slot].panes.back().into_iter().for_each(prefetch_all);
     }
 
     /// The pane of a key that begins at `start`, with a record more, at w; `state` makes what a new one keeps.

@@ -12,8 +12,11 @@
 use crate::snapshot::SnapshotWriter;
 use std::ops::Range;
 
-/// All entries are written again within so many snapshots, however few change.
+/// A state of moderate size is written again within so many snapshots, however few entries change.
 const ROUND: usize = 200;
+/// Up to this many entries are written again for that. Larger states take up to [`LONGEST_ROUND`] snapshots, to keep pauses short.
+const ROUND_ENTRIES: usize = 1000;
+const LONGEST_ROUND: usize = 1000;
 /// So many are written in any case. Where things are tested that has to be fewer than there are.
 const LEAST: usize = if cfg!(debug_assertions) { 1 } else { 256 };
 /// So many entries of what a run began with are written by one snapshot, or a hundredth of them.
@@ -22,7 +25,7 @@ const FIRST_ROUND: usize = 100;
 
 /// How many of so many entries are written again beside those that have changed.
 pub fn share(all: usize, changed: usize) -> usize {
-    (changed / 2).max(all.div_ceil(ROUND)).max(LEAST)
+    (changed / 2).max(all.div_ceil(ROUND).min(ROUND_ENTRIES)).max(all.div_ceil(LONGEST_ROUND)).max(LEAST)
 }
 
 /// The round in which all entries are written again.

@@ -3,17 +3,21 @@
 //! A record that belongs to a session that is closed is late. So the end of a session is known for two gaps longer, by the hash of its
 //! key, and each open session knows that of the one before it. A session begins at most a gap behind w, and reaches back by another
 //! one with each record that is out of order.
+//!
+//! A chunk is processed in passes, whose cache misses overlap: keys, then sessions, then aggregates, then results. A session that
+//! closes keeps its id, and its key keeps its slot, until the last pass.
 
-use super::accumulator::{Rank, SavedAccumulator};
+use super::accumulator::SavedAccumulator;
 use super::aggregate::{AggregateCalls, AggregateResults, Arguments, GroupResult, Groups};
 use super::changed_queue::ChangedQueue;
-use super::key::{KeyColumns, KeyEvaluator, KeyTable, SavedKey};
+use super::key::{KeyColumns, KeyEvaluator, KeyTable, SavedKey, prefetch_texts};
 use super::sparse::{Moved, Sparse};
 use super::window_rows::{ColumnAlignment, ReleasedRows, WindowRecord, held_columns};
 use super::{Operator, OperatorContext};
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
 use crate::clock::{NEVER, Progress, Watermark, WatermarkSpan};
+use crate::cpu::{prefetch, prefetch_all, prefetch_shared};
 use crate::snapshot::{EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
 use hashbrown::HashMap;
 use rarog_lang::plan::{Aggregate, Key};
@@ -21,8 +25,14 @@ use rarog_lang::value::Value;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::cmp::Reverse;
+use std::collections::binary_heap::PeekMut;
 use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
+
+/// How many rows ahead sessions are prefetched.
+const AHEAD: usize = 8;
+/// More sessions would not stay in the cache.
+const MOST_PREFETCHED: usize = 2048;
 
 /// An open session. Its aggregate's states are in the slot of its id.
 struct OpenSession {
@@ -72,8 +82,11 @@ struct SessionStates {
 }
 
 struct ClosedSession {
-    results: Option<AggregateResults>,
-    releases: ReleasedRows,
+    session: OpenSession,
+    slot: usize,
+    end: i64,
+    /// The position of its result.
+    pos: u64,
 }
 
 impl SessionWindow {
@@ -101,28 +114,38 @@ impl SessionWindow {
         }
     }
 
-    /// Fires every session whose end lies before w.
-    fn fire(&mut self, w: i128, progress: &Progress, fired: &mut ClosedSession) {
-        while let Some(bound) = self.ends.peek().map(|Reverse((end, _))| *end).filter(|end| i128::from(*end) < w) {
-            let mut over: Vec<(OpenSession, usize)> = Vec::new();
-            let mut met = None;
-            while self.ends.peek().is_some_and(|Reverse((end, _))| *end == bound) {
-                let Some(Reverse((_, slot))) = self.ends.pop() else { break };
-                let end = self.open[slot].front().map(|session| session.last.saturating_add(self.gap));
-                match end {
+    /// Closes every session whose end lies before w, which is the watermark before the record `next`.
+    #[inline(never)]
+    fn close(&mut self, (w, next): (i128, usize), progress: &Progress, closed: &mut Vec<ClosedSession>) {
+        while let Some(bound) = self.next_end().filter(|end| i128::from(*end) < w) {
+            let (first, mut met) = (closed.len(), None);
+            while let Some(mut earliest) = self.ends.peek_mut().filter(|earliest| earliest.0.0 == bound) {
+                let slot = earliest.0.1;
+                match self.open[slot].front().map(|session| session.last.saturating_add(self.gap)) {
                     // A session that another one joined has two entries, which meet sooner or later.
-                    Some(end) if end > bound && met != Some(slot) => self.ends.push(Reverse((end, slot))),
-                    Some(end) if end == bound => {
-                        over.extend(self.open[slot].pop_front().map(|session| (session, slot)));
+                    Some(end) if end > bound && met != Some(slot) => earliest.0.0 = end,
+                    end => {
+                        PeekMut::pop(earliest);
+                        if end == Some(bound)
+                            && let Some(session) = self.open[slot].pop_front()
+                        {
+                            let index = progress.reaches_before(i128::from(bound) + 1, next);
+                            let pos = (index as u64) << phase::BITS | phase::FIRED;
+                            closed.push(ClosedSession { session, slot, end: bound, pos });
+                        }
                     }
-                    _ => {}
                 }
                 met = Some(slot);
             }
-            over.sort_by_key(|(session, slot)| (session.began, self.table.hash(*slot)));
-            let pos = (progress.reaches(i128::from(bound) + 1) as u64) << phase::BITS | phase::FIRED;
-            for (session, slot) in over {
-                self.report(session, slot, bound, pos, fired);
+            closed[first..].sort_by_key(|of| (of.session.began, self.table.hash(of.slot)));
+            for &ClosedSession { slot, end, .. } in &closed[first..] {
+                let key = self.table.hash(slot);
+                self.closed.insert(key, end);
+                self.leaving.push_back((end, key));
+                if let Some(next) = self.open[slot].front_mut() {
+                    next.before = end;
+                    self.table.touch(slot);
+                }
             }
         }
         while let Some((end, key)) = self.leaving.front().copied() {
@@ -137,50 +160,76 @@ impl SessionWindow {
         }
     }
 
+    /// Prefetches the sessions that [`SessionWindow::close`] will look at until w.
+    fn prefetch_due(&self, w: i64) {
+        let (heap, mut due, mut next) = (self.ends.as_slice(), Vec::new(), 0);
+        let is_due = |index: &usize| heap.get(*index).is_some_and(|Reverse((end, _))| *end < w);
+        due.extend(Some(0).filter(is_due));
+        // Breadth first through the heap's array. Another layout would only make this useless.
+        while let Some(&index) = due.get(next).filter(|_| next < MOST_PREFETCHED) {
+            due.extend([2 * index + 1, 2 * index + 2].into_iter().filter(is_due));
+            prefetch(&self.open[heap[index].0.1]);
+            self.table.prefetch(heap[index].0.1);
+            next += 1;
+        }
+        due.iter().filter_map(|index| self.open[heap[*index].0.1].front()).for_each(prefetch_all);
+    }
+
+    /// A lower bound of the ends of the open sessions.
+    #[inline]
+    fn next_end(&self) -> Option<i64> {
+        self.ends.peek().map(|Reverse((end, _))| *end)
+    }
+
+    /// Returns whether [`SessionWindow::close`] has anything to do at w.
+    #[inline]
+    fn is_due(&self, w: i128) -> bool {
+        self.next_end().is_some_and(|end| i128::from(end) < w)
+            || self.leaving.front().is_some_and(|(end, _)| i128::from(*end) + self.known_for() < w)
+    }
+
     /// How long the end of a closed session is known.
     fn known_for(&self) -> i128 {
         2 * i128::from(self.gap)
     }
 
-    fn report(&mut self, mut session: OpenSession, slot: usize, end: i64, pos: u64, fired: &mut ClosedSession) {
-        let rank = session.began.rank(self.table.hash(slot));
-        match (&mut self.states, &mut fired.results) {
-            (Some(states), Some(results)) => {
-                let window = Some(Released::first(session.first, end));
-                let of = session.id as usize;
-                let group =
-                    GroupResult { key: &session.key, groups: &states.groups, slot: of, window, time: end, rank };
-                results.push(&states.calls, pos, &group);
-                states.groups.reset(of);
-            }
-            _ => {
+    fn report(&mut self, closed: Vec<ClosedSession>, chunk: &Chunk, context: &OperatorContext) -> Option<Rows> {
+        let mut results = self.states.as_ref().map(|states| AggregateResults::new(&states.calls));
+        let mut releases = ReleasedRows::new(context);
+        closed.iter().take(MOST_PREFETCHED).for_each(|of| prefetch_shared(&of.session.key));
+        closed.iter().take(MOST_PREFETCHED).for_each(|of| prefetch_texts(&of.session.key));
+        for ClosedSession { mut session, slot, end, pos } in closed {
+            let (rank, window) = (session.began.rank(self.table.hash(slot)), Released::first(session.first, end));
+            if let Some((SessionStates { calls, groups }, results)) = self.states.as_mut().zip(results.as_mut()) {
+                let (key, id) = (&session.key, session.id as usize);
+                results.push(calls, pos, &GroupResult { key, groups, slot: id, window: Some(window), time: end, rank });
+                groups.reset(id);
+            } else {
                 self.instances += 1;
                 session.records.sort_by_key(|held| held.rank);
-                let released = Released { instance: self.instances, ..Released::first(session.first, end) };
-                fired.releases.push(pos, rank, released, session.records.iter());
+                releases.push(pos, rank, Released { instance: self.instances, ..window }, session.records.iter());
             }
+            self.free.push(session.id);
+            self.remove_if_empty(slot);
         }
-        self.free.push(session.id);
-        let key = self.table.hash(slot);
-        self.closed.insert(key, end);
-        self.leaving.push_back((end, key));
-        match self.open[slot].front_mut() {
-            Some(next) => {
-                next.before = end;
-                self.table.touch(slot);
-            }
-            None => self.table.remove(slot),
+        match (&mut self.states, results) {
+            (Some(states), Some(results)) => results.rows(&mut states.calls, chunk, context),
+            _ => releases.rows(),
         }
     }
 
-    /// Where the session is that a record at `time` belongs to: those of its key that it touches, joined. `None`: it is late.
-    fn session(&mut self, input: &SessionInput, row: usize, time: i64, w: i64) -> Option<(usize, usize)> {
+    fn remove_if_empty(&mut self, slot: usize) {
+        if self.open[slot].is_empty() {
+            self.table.remove(slot);
+        }
+    }
+
+    /// Returns the index of the session that a record at `time` belongs to: those of its key that it touches, joined. `None`: it
+    /// is late.
+    #[inline(never)]
+    fn session(&mut self, input: &mut SessionInput, (row, slot): (usize, usize), time: i64, w: i64) -> Option<usize> {
         let began = Arrival::of(input.chunk.seq, input.rows, row);
         let (low, high) = (time.saturating_sub(self.gap), time.saturating_add(self.gap));
-        let (slot, new) = self.table.slot(&input.columns, row);
-        if slot == self.open.len() {
-            self.open.push(VecDeque::new());
-        }
         let index = self.open[slot].partition_point(|session| session.last < low);
         let touches = |session: &OpenSession| session.first <= high;
         if self.open[slot].get(index).is_some_and(|session| touches(session) && time <= session.before) {
@@ -190,9 +239,6 @@ impl SessionWindow {
             // What is closed lies behind w.
             let is_closed = time < w && self.closed.get(&self.table.hash(slot)).is_some_and(|end| time <= *end);
             if high < w || is_closed {
-                if new {
-                    self.table.remove(slot);
-                }
                 return None;
             }
             let key = input.columns.like(row, self.table.key(slot));
@@ -200,6 +246,7 @@ impl SessionWindow {
         }
         while self.open[slot].get(index + 1).is_some_and(touches) {
             if let Some(other) = self.open[slot].remove(index + 1) {
+                self.aggregate(input, row);
                 self.join(slot, index, other);
             }
         }
@@ -209,7 +256,7 @@ impl SessionWindow {
             session.key = input.columns.like(row, &session.key);
         }
         session.last = session.last.max(time);
-        Some((slot, index))
+        Some(index)
     }
 
     /// Opens a session before the one at `index`.
@@ -224,6 +271,10 @@ impl SessionWindow {
         self.ends.push(Reverse((time.saturating_add(self.gap), slot)));
         let before = self.closed.get(&self.table.hash(slot)).copied().unwrap_or(NEVER);
         let records = Vec::new();
+        // Most keys never have a second one.
+        if self.open[slot].capacity() == 0 {
+            self.open[slot].reserve_exact(1);
+        }
         self.open[slot].insert(index, OpenSession { first: time, last: time, id, began, key, records, before });
     }
 
@@ -264,20 +315,54 @@ impl SessionWindow {
         self.free.push(other.id);
     }
 
-    fn add(&mut self, input: &SessionInput, row: usize, context: &OperatorContext) {
-        let rows = input.rows;
-        let (time, pos) = (rows.time[row], rows.pos[row]);
-        let rank: Rank = (time, input.chunk.order(), pos);
-        let w = input.progress.before((pos >> phase::BITS) as usize);
-        let Some((slot, index)) = self.session(input, row, time, w) else {
-            context.late(0, rows, row);
-            return;
-        };
-        self.table.touch(slot);
-        let session = &mut self.open[slot][index];
-        match (&input.arguments, &mut self.states) {
-            (Some(arguments), Some(states)) => states.groups.add(session.id as usize, arguments, row, rank),
-            _ => session.records.push(WindowRecord::of(rows, row, rank)),
+    /// Adds the rows of a chunk to their sessions, and closes those that end meanwhile.
+    fn add(&mut self, input: &mut SessionInput, closed: &mut Vec<ClosedSession>, context: &OperatorContext) {
+        let (rows, order) = (input.rows, input.chunk.order());
+        let mut slots = Vec::new();
+        self.table.slots_of(&input.columns, 0..rows.len(), |_| (0, Arrival::default()), None, &mut slots);
+        self.table.touch_all(&slots);
+        self.open.resize_with(self.table.slots(), VecDeque::new);
+        self.prefetch_due(input.progress.last());
+        for (row, ((&slot, &time), &pos)) in slots.iter().zip(&*rows.time).zip(&*rows.pos).enumerate() {
+            slots.get(row + 2 * AHEAD).into_iter().for_each(|slot| prefetch(&self.open[*slot as usize]));
+            slots.get(row + AHEAD).and_then(|slot| self.open[*slot as usize].back()).into_iter().for_each(prefetch_all);
+            let (slot, record) = (slot as usize, (pos >> phase::BITS) as usize);
+            let w = input.progress.before(record);
+            if self.is_due(w.into()) {
+                self.close((w.into(), record), input.progress, closed);
+            }
+            let extends =
+                |of: &OpenSession| of.before < time && of.last <= time && time.saturating_sub(self.gap) <= of.last;
+            let session = match self.open[slot].back_mut() {
+                Some(newest) if extends(newest) => {
+                    newest.last = time;
+                    newest
+                }
+                _ => {
+                    let Some(index) = self.session(input, (row, slot), time, w) else {
+                        self.aggregate(input, row);
+                        input.late_slots.push(slot);
+                        context.late(0, rows, row);
+                        continue;
+                    };
+                    &mut self.open[slot][index]
+                }
+            };
+            match input.arguments {
+                Some(_) => input.ids.push(session.id),
+                None => session.records.push(WindowRecord::of(rows, row, (time, order, pos))),
+            }
+        }
+        self.aggregate(input, rows.len());
+    }
+
+    /// Aggregates the rows that are pending before `end`.
+    fn aggregate(&mut self, input: &mut SessionInput, end: usize) {
+        if let Some((states, arguments)) = self.states.as_mut().zip(input.arguments.as_ref()) {
+            let (rows, order) = (input.rows, input.chunk.order());
+            let rank = |row: usize| (rows.time[row], order, rows.pos[row]);
+            states.groups.add_rows(&input.ids, end - input.ids.len()..end, arguments, &rank);
+            input.ids.clear();
         }
     }
 }
@@ -289,6 +374,10 @@ struct SessionInput<'p> {
     rows: &'p Rows,
     columns: KeyColumns,
     arguments: Option<Arguments>,
+    /// The sessions of the latest rows, which are consecutive and not yet aggregated.
+    ids: Vec<u32>,
+    /// The keys of late rows, which may have no session.
+    late_slots: Vec<usize>,
 }
 
 /// An open session as it is written down; its id is this run's own.
@@ -401,24 +490,20 @@ impl Operator for SessionWindow {
         let rows = ports.pop().flatten();
         let watermark = self.watermark.clone();
         let progress = watermark.over(chunk);
-        let results = self.states.as_ref().map(|states| AggregateResults::new(&states.calls));
-        let mut fired = ClosedSession { results, releases: ReleasedRows::new(context) };
+        let (mut closed, mut late_slots) = (Vec::new(), Vec::new());
         if let Some(rows) = &rows {
-            let columns = self.keys.of(rows);
+            let (columns, ids) = (self.keys.of(rows), Vec::with_capacity(rows.len()));
             let arguments = self.states.as_mut().map(|states| states.calls.arguments(chunk, rows, context));
-            let input = SessionInput { chunk, progress: &progress, rows, columns, arguments };
-            for row in 0..rows.len() {
-                self.fire(progress.before((rows.pos[row] >> phase::BITS) as usize).into(), &progress, &mut fired);
-                self.add(&input, row, context);
-            }
+            let mut input = SessionInput { chunk, progress: &progress, rows, columns, arguments, ids, late_slots };
+            self.add(&mut input, &mut closed, context);
+            late_slots = input.late_slots;
         }
-        self.fire(progress.reached(), &progress, &mut fired);
+        self.close((progress.reached(), 0), &progress, &mut closed);
+        let results = self.report(closed, chunk, context);
+        late_slots.into_iter().for_each(|slot| self.remove_if_empty(slot));
         self.watermark.pass(chunk);
         self.give_back(rows.as_ref().map_or(0, Rows::len));
-        match (&mut self.states, fired.results) {
-            (Some(states), Some(results)) => results.rows(&mut states.calls, chunk, context),
-            _ => fired.releases.rows(),
-        }
+        results
     }
 
     fn open(&self) -> u64 {

@@ -16,13 +16,14 @@ use super::accumulator::SavedAccumulator;
 use super::aggregate::{AggregateCalls, AggregateResults, GroupPool, GroupResult, Groups};
 use super::continuity::{Continuity, SavedContinuity};
 use super::grid::{Grid, clamp};
-use super::key::KeyEvaluator;
+use super::key::{KeyEvaluator, prefetch_texts};
 use super::panes::{Pane, PaneRecord, Panes, SavedPanes};
 use super::window_input::WindowInput;
 use super::{MAX_KEYS, Operator, OperatorContext};
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
 use crate::clock::{Progress, Watermark, WatermarkSpan};
+use crate::cpu::prefetch_shared;
 use crate::result_rank::{self, ResultRank};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_lang::plan::{Aggregate, Key};
@@ -32,6 +33,8 @@ use std::sync::Arc;
 
 /// With so few panes, merging them all is as cheap.
 const MERGED_AT_ONCE: i128 = 4;
+/// How far ahead panes and keys are prefetched.
+const AHEAD: usize = 8;
 
 /// What is kept of the records of a pane.
 struct PaneSlots {
@@ -125,8 +128,12 @@ impl SlidingWindow {
 
     /// Fires the window with this end for the keys that have records in it.
     fn fire_panes(&mut self, end: i128, pos: u64, results: &mut AggregateResults) {
-        for slot in self.panes.reported(end) {
-            let slot = slot as usize;
+        let reported = self.panes.reported(end);
+        for (index, &slot) in reported.iter().enumerate() {
+            let (slot, key) =
+                (slot as usize, |ahead| Some(self.panes.keys.key(*reported.get(index + ahead)? as usize)));
+            key(2 * AHEAD).into_iter().for_each(prefetch_shared);
+            key(AHEAD).into_iter().for_each(|key| prefetch_texts(key));
             if self.prepares {
                 self.prepare(slot, end);
             }
@@ -275,13 +282,14 @@ impl SlidingWindow {
 
     /// Adds rows to the pane at `start`, none of whose windows has fired.
     fn add(&mut self, input: &WindowInput, run: Range<usize>, start: i128, w: i128) {
-        self.slots.clear();
-        for row in run.clone() {
-            let key = self.panes.slot(&input.columns, row);
+        self.panes.slots_of(&input.columns, run.clone(), &mut self.slots);
+        for (index, row) in run.clone().enumerate() {
+            self.slots.get(index + AHEAD).into_iter().for_each(|key| self.panes.prefetch(*key as usize));
+            let key = self.slots[index] as usize;
             let parts = &mut self.parts;
             let new = || PaneSlots { slot: parts.take(), rest: None };
             let part = self.panes.pane((key, start, w), &pane_record(input, row), (&input.columns, row), new);
-            self.slots.push(part.slot as u32);
+            self.slots[index] = part.slot as u32;
         }
         let (rows, seq) = (input.rows, input.chunk.order());
         let rank = |row: usize| (input.instants[row], seq, rows.pos[row]);

@@ -47,6 +47,8 @@ pub struct SnapshotWriter {
     version: u32,
     common: Vec<u8>,
     bins: Vec<Vec<u8>>,
+    /// The lowest and highest bin that [`SnapshotWriter::keyed`] has written.
+    keyed_bins: (u8, u8),
     /// What was only counted.
     weighed: Option<WeighedEntries>,
     /// How large all entries are that may change or go.
@@ -84,6 +86,7 @@ impl SnapshotWriter {
             version,
             common: Vec::new(),
             bins,
+            keyed_bins: (u8::MAX, 0),
             weighed: None,
             entries: SizeEstimate::default(),
             entry_bytes: 0,
@@ -177,6 +180,7 @@ impl SnapshotWriter {
     /// for entries that each of its peers can add to, because another run may assign the bin to a different peer.
     pub fn keyed(&mut self, hash: u64, entry: &impl Serialize) {
         let Some(weighed) = &mut self.weighed else {
+            self.keyed_bins = (self.keyed_bins.0.min(bin(hash)), self.keyed_bins.1.max(bin(hash)));
             return bytes::write(&mut self.bins[usize::from(bin(hash))], entry);
         };
         weighed.count += 1;
@@ -189,9 +193,10 @@ impl SnapshotWriter {
         self.bins[0].clear();
     }
 
-    /// Takes the serialized parts, in the form of [`OperatorState::parts`], and leaves the writer empty.
+    /// Takes the parts of a full snapshot, in the form of [`OperatorState::parts`], and leaves the writer empty.
     pub fn take_parts(&mut self) -> StateParts {
-        let bins = (0..=u8::MAX).zip(&mut self.bins).filter(|(_, bytes)| !bytes.is_empty());
+        let (lowest, highest) = std::mem::replace(&mut self.keyed_bins, (u8::MAX, 0));
+        let bins = (lowest..=highest).zip(&mut self.bins[usize::from(lowest)..]).filter(|(_, bytes)| !bytes.is_empty());
         let bins = bins.map(|(bin, bytes)| (Some(bin), std::mem::take(bytes)));
         std::iter::once((None, std::mem::take(&mut self.common))).chain(bins).collect()
     }

@@ -3,6 +3,7 @@
 
 use super::room::{trim, trim_text};
 use crate::column::{Column, Prim, StrColumn, from_values};
+use crate::cpu::prefetch;
 use rarog_lang::eval::order::same_key;
 use rarog_lang::value::Value;
 use serde::{Deserialize, Serialize};
@@ -205,6 +206,16 @@ impl Cells {
             Cells::Any(values) => Some(values[row].clone()),
         };
         value.unwrap_or_default()
+    }
+
+    #[inline]
+    pub fn prefetch(&self, row: usize) {
+        match self {
+            Cells::Int(cells) | Cells::Time(cells) | Cells::Duration(cells) => prefetch(&cells.values[row]),
+            Cells::Float(cells) => prefetch(&cells.values[row]),
+            Cells::Str(texts) => prefetch(&texts.spans[row]),
+            Cells::Null(_) | Cells::Bool(_) | Cells::Any(_) => {}
+        }
     }
 
     /// Is it null there?

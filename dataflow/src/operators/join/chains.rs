@@ -6,6 +6,8 @@
 //! Every bucket is the head of a chain of rows, the newest first. Rows leave oldest first, so who walks a chain stops at the
 //! first that has left: nothing is ever removed, and nothing is kept per key.
 
+use crate::cpu::prefetch;
+
 /// No row.
 const NONE: u32 = u32::MAX;
 
@@ -31,6 +33,7 @@ impl Chains {
     }
 
     /// Adds the next row; one without a hash is never found.
+    #[inline]
     pub fn push(&mut self, hash: Option<u64>) {
         let row = self.links.len() as u32;
         let (Some(hash), false) = (hash, self.heads.is_empty()) else {
@@ -58,12 +61,30 @@ impl Chains {
         self.links.reserve(rows);
     }
 
-    /// Rows that may have this hash, the newest first.
-    pub fn walk(&self, hash: u64) -> impl Iterator<Item = u32> {
+    #[inline]
+    fn head(&self, hash: u64) -> Option<&u32> {
+        self.heads.get(hash as usize & self.heads.len().wrapping_sub(1))
+    }
+
+    #[inline]
+    pub fn prefetch_bucket(&self, hash: u64) {
+        self.head(hash).into_iter().for_each(prefetch);
+    }
+
+    /// Prefetches the link of the newest row in a bucket, and returns that row.
+    #[inline]
+    pub fn prefetch_newest(&self, hash: u64) -> Option<usize> {
+        let row = *self.head(hash)? as usize;
+        prefetch(self.links.get(row)?);
+        Some(row)
+    }
+
+    /// Rows from `front` on that may have this hash, the newest first.
+    pub fn walk(&self, hash: u64, front: u32) -> impl Iterator<Item = u32> {
         let tag = tag(hash);
-        let mut next = if self.heads.is_empty() { NONE } else { self.heads[self.bucket(hash)] };
+        let mut next = self.head(hash).copied().unwrap_or(NONE);
         std::iter::from_fn(move || {
-            while next != NONE {
+            while next != NONE && next >= front {
                 let row = next;
                 let (of, behind) = self.links[row as usize];
                 next = behind;
@@ -83,14 +104,14 @@ mod tests {
     #[test]
     fn rows_are_found_newest_first() {
         let mut chains = Chains::default();
-        assert_eq!(chains.walk(1).count(), 0);
+        assert_eq!(chains.walk(1, 0).count(), 0);
         chains.reset(8);
         for row in 0..200u64 {
             chains.push((row % 3 != 0).then_some(((row % 5) << 32) | (row % 2)));
         }
         assert!(chains.is_crowded());
-        let found: Vec<u32> = chains.walk((4 << 32) | 1).collect();
-        let expected: Vec<u32> = (0..200).rev().filter(|row| row % 3 != 0 && row % 5 == 4 && row % 2 == 1).collect();
+        let found: Vec<u32> = chains.walk((4 << 32) | 1, 50).collect();
+        let expected: Vec<u32> = (50..200).rev().filter(|row| row % 3 != 0 && row % 5 == 4 && row % 2 == 1).collect();
         assert_eq!(found, expected);
     }
 }

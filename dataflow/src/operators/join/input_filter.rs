@@ -114,7 +114,9 @@ impl InputFilter {
         let mut picked: Vec<u32> = (0..rows.len() as u32).collect();
         if !self.kept && !self.classes.is_empty() {
             let null = |row: &u32| self.classes.iter().any(|cell| is_null(&new_records.columns[*cell], *row as usize));
-            picked.retain(|row| !null(row));
+            if picked.iter().any(null) {
+                picked.retain(|row| !null(row));
+            }
         }
         Some(FilteredRows { rows, new_records, picked })
     }
@@ -142,6 +144,7 @@ impl InputFilter {
     }
 }
 
+#[inline]
 fn is_null(column: &Column, row: usize) -> bool {
     match column {
         Column::Str(texts) => texts.bytes(row).is_none(),

@@ -8,6 +8,7 @@
 //! an input are taken. What else `.on` asks is asked as soon as the inputs that it reads are found.
 
 use super::records::StoredRecords;
+use crate::key_hash::null_hash;
 use rarog_lang::plan::{BinOp, Capture, EquivalenceClass, Expr, Join, equivalence_classes};
 use std::cell::RefCell;
 
@@ -89,11 +90,15 @@ impl JoinInput {
     }
 
     /// Has a record a value in all classes? One that has null somewhere matches nothing.
+    #[inline(always)]
     pub fn is_keyed(&self, records: &StoredRecords, row: usize) -> bool {
-        self.classes.iter().all(|(_, cell)| !records.cells[*cell].is_null(row))
+        let null = null_hash();
+        let mut classes = self.classes.iter().zip(&records.hashes);
+        classes.all(|((_, cell), hashes)| hashes[row] != null || !records.cells[*cell].is_null(row))
     }
 
     /// Hash of a record in an index; `None`: it matches nothing.
+    #[inline]
     pub fn index_hash(&self, records: &StoredRecords, index: usize, row: usize) -> Option<u64> {
         let hash = || combined(self.indexes[index].iter().map(|place| records.hashes[*place][row]));
         self.is_keyed(records, row).then(hash)

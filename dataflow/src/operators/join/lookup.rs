@@ -12,6 +12,9 @@ use crate::operators::OperatorContext;
 /// Combinations that are tested together, as far as one record's finds do not exceed them.
 const BATCH_ROWS: usize = if cfg!(test) { 16 } else { 4096 };
 
+/// The entries that are prefetched together.
+pub const PREFETCHED: usize = 32;
+
 /// A record that enters.
 #[derive(Clone, Copy, Debug)]
 pub struct EnteringRecord {
@@ -62,6 +65,22 @@ impl Lookups {
             first: (0..inputs).map(|_| Tuples::new(inputs)).collect(),
             window,
         }
+    }
+
+    /// Prefetches what the first steps of some entries will read, one level at a time.
+    pub fn prefetch(&self, sides: &[JoinSide], entries: &[EnteringRecord]) {
+        let mut probes = [(0, 0, 0); PREFETCHED];
+        let mut count = 0;
+        for entry in entries.iter().take(PREFETCHED) {
+            let Some(InputLookup { step, .. }) = self.routes[entry.input as usize].first() else { continue };
+            let Some(index) = step.index else { continue };
+            let hash = probe_hash(sides, step, |_| entry.row as usize);
+            // Its own index usually has the same hash.
+            [step.input, entry.input as usize].into_iter().for_each(|input| sides[input].prefetch_buckets(hash));
+            probes[count] = (step.input, index, hash);
+            count += 1;
+        }
+        probes[..count].iter().for_each(|(input, index, hash)| sides[*input].prefetch_newest(*index, *hash));
     }
 
     /// Finds what an entry matches among those that entered before it.
@@ -151,6 +170,11 @@ fn test(condition: &mut Formulas, tuples: Tuples, sides: &[JoinSide], entering: 
     if picked.len() == tuples.len() { tuples } else { tuples.take(&picked) }
 }
 
+#[inline]
+fn probe_hash(sides: &[JoinSide], step: &LookupStep, of: impl Fn(usize) -> usize) -> u64 {
+    combined(step.keys.iter().map(|key| sides[key.of.0].records.hashes[key.of.1][of(key.of.0)]))
+}
+
 /// Rows of an input that go with what is found already (`of` gives the row of another input), oldest first.
 fn probe(
     sides: &[JoinSide],
@@ -168,8 +192,7 @@ fn probe(
         return;
     };
     let first = rows.len();
-    let hash = combined(step.keys.iter().map(|key| sides[key.of.0].records.hashes[key.of.1][of(key.of.0)]));
-    for row in side.walk(index, hash) {
+    for row in side.walk(index, probe_hash(sides, step, &of)) {
         let at = row as usize;
         if side.records.time[at] < since {
             break;

@@ -33,7 +33,7 @@ use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use formulas::Tuples;
 use input_filter::{FilteredRows, InputFilter};
 use layout::JoinLayout;
-use lookup::{EnteringChunk, EnteringRecord, Lookups};
+use lookup::{EnteringChunk, EnteringRecord, Lookups, PREFETCHED};
 use rarog_lang::plan::{self, JoinKind};
 use reorder_buffer::{ReorderBuffer, WaitingRecord};
 use results::JoinResults;
@@ -148,6 +148,9 @@ impl Join {
     fn enter(&mut self, entering: &EnteringChunk) -> Option<Rows> {
         let mut found = Tuples::new(self.sides.len());
         for (index, entry) in entering.entries.iter().enumerate() {
+            if index.is_multiple_of(PREFETCHED) {
+                self.lookups.prefetch(&self.sides, &entering.entries[index..]);
+            }
             let input = entry.input as usize;
             let join_input = &self.layout.inputs[input];
             // A single input that is kept gives its records when they leave.

@@ -5,6 +5,7 @@ use super::chains::Chains;
 use super::layout::JoinInput;
 use super::records::{NewRecords, StoredRecords};
 use super::room::trim;
+use crate::cpu::prefetch;
 use crate::operators::changed_queue::ChangedQueue;
 use crate::snapshot::SnapshotWriter;
 
@@ -78,6 +79,7 @@ impl JoinSide {
     }
 
     /// The next record enters.
+    #[inline]
     pub fn enter(&mut self, join_input: &JoinInput, number: u64) {
         let row = self.entered.len();
         self.entered.push(number);
@@ -120,8 +122,22 @@ impl JoinSide {
 
     /// Rows that have entered and may have this hash in an index, the newest first.
     pub fn walk(&self, index: usize, hash: u64) -> impl Iterator<Item = u32> {
-        let front = self.front as u32;
-        self.indexes[index].walk(hash).take_while(move |row| *row >= front)
+        self.indexes[index].walk(hash, self.front as u32)
+    }
+
+    #[inline]
+    pub fn prefetch_buckets(&self, hash: u64) {
+        self.indexes.iter().for_each(|index| index.prefetch_bucket(hash));
+    }
+
+    /// Prefetches the row that [`JoinSide::walk`] looks at first.
+    #[inline]
+    pub fn prefetch_newest(&self, index: usize, hash: u64) {
+        if let Some(row) = self.indexes[index].prefetch_newest(hash).filter(|row| *row >= self.front) {
+            prefetch(&self.records.time[row]);
+            prefetch(&self.entered[row]);
+            self.records.cells.iter().for_each(|cells| cells.prefetch(row));
+        }
     }
 
     /// The first row at or behind a time.

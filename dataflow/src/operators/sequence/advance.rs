@@ -1,6 +1,6 @@
 //! One record and the runs of its key: guards, candidates last to first, captures, and the alternatives that it opens.
 
-use super::automaton::{AutomatonState, Candidate};
+use super::automaton::{AutomatonState, Candidate, Taker};
 use super::buffer::NONE;
 use super::engine::{IncomingRecord, MatchEnd, SequenceEngine, began};
 use super::forecast::AdvancedRun;
@@ -22,7 +22,7 @@ impl SequenceEngine {
         let strict = automaton.is_strict;
         let wanted = |run: u32| strict || automaton.states[runs.get(run).state as usize].wants[port] & mask != 0;
         if strict || automaton.by_partition[port] & mask != 0 {
-            self.touched.extend(runs.of_partition(partition).filter(|&run| wanted(run)));
+            runs.of_partition(partition).filter(|&run| wanted(run)).for_each(|run| self.touched.push(run));
             return;
         }
         for (bit, lookup) in &automaton.by_lookup[port] {
@@ -39,6 +39,7 @@ impl SequenceEngine {
     }
 
     /// Does a taker take the record beside what a run has captured?
+    #[inline]
     pub(super) fn takes(&mut self, taker: usize, run: Option<u32>, incoming: &IncomingRecord) -> bool {
         let taker = &incoming.automaton.takers[taker];
         if !incoming.passes(taker) {
@@ -49,9 +50,12 @@ impl SequenceEngine {
         {
             return false;
         }
-        if taker.conditions.is_empty() && taker.monotone.is_empty() && taker.unsure.is_none() {
-            return true;
-        }
+        taker.conditions.is_empty() && taker.monotone.is_empty() && taker.unsure.is_none()
+            || self.meets_conditions(taker, run, incoming)
+    }
+
+    #[inline(never)]
+    fn meets_conditions(&mut self, taker: &Taker, run: Option<u32>, incoming: &IncomingRecord) -> bool {
         let tried = self.store.tried(run, incoming);
         let beyond = |&(rises, column, last): &(bool, Option<u32>, u32)| match tried.slots[taker.into.slot].last {
             NONE => has_value(column, &tried),

@@ -11,7 +11,7 @@
 //! chains have, one copy is kept where there are Kleene steps.
 
 use super::record_pool::{CapturedRecord, RecordPool};
-use crate::column::Column;
+use crate::cpu::prefetch_all;
 use rarog_lang::eval::sum::Sum;
 use rarog_lang::value::Value;
 
@@ -104,13 +104,15 @@ impl CaptureBuffer {
         self.pools[slot].records.whole
     }
 
-    /// Appends a record to a chain; the reference to its last node passes over to the new one.
+    /// Appends a record to a chain; the reference to its last node passes over to the new one. `read` reads a column
+    /// into a cell that is null.
+    #[inline]
     pub fn push(
         &mut self,
         slot: usize,
         CaptureChain { first, last: previous }: CaptureChain,
         captured: CapturedRecord,
-        value: impl Fn(usize) -> Value,
+        read: impl Fn(usize, &mut Value),
         whole: impl FnOnce() -> Value,
     ) -> CaptureChain {
         let pool = &mut self.pools[slot];
@@ -122,7 +124,7 @@ impl CaptureBuffer {
                 (first, previous.count.wrapping_add(1))
             }
         };
-        let record = pool.records.take(id, captured.event, value, whole);
+        let record = pool.records.take(id, captured.event, read, whole);
         let node = CaptureNode { previous, next: NONE, count, references: 1, record, is_excluded: false, captured };
         if id as usize == pool.nodes.len() {
             pool.nodes.push(node);
@@ -137,6 +139,14 @@ impl CaptureBuffer {
     /// Records come in any order while the state of a key is read.
     pub fn read_state(&mut self, is_read: bool) {
         self.pools.iter_mut().for_each(|pool| pool.records.read_state(is_read));
+    }
+
+    #[inline]
+    pub fn prefetch(&self, slot: usize, node: u32) {
+        if let Some(known) = self.node(slot, node) {
+            prefetch_all(known);
+            self.pools[slot].records.prefetch(node);
+        }
     }
 
     /// Another run ends in this node.
@@ -183,7 +193,7 @@ impl CaptureBuffer {
     }
 
     /// A column of a record; null if there is none.
-    #[inline]
+    #[inline(always)]
     pub fn value(&self, slot: usize, node: u32, column: usize) -> &Value {
         let SlotPool { nodes, records, .. } = &self.pools[slot];
         match node {
@@ -231,11 +241,15 @@ impl CaptureBuffer {
         self.node(slot, node).map(|node| node.captured.event)
     }
 
+    /// All records of a chain, the last first.
+    pub fn records_backwards(&self, slot: usize, chain: CaptureChain) -> impl Iterator<Item = u32> {
+        let previous = move |node: &u32| Some(self.previous(slot, *node));
+        std::iter::successors(Some(chain.last), previous).take(self.count(slot, chain) as usize)
+    }
+
     /// All records of a chain in order.
     pub fn records(&self, slot: usize, chain: CaptureChain) -> Vec<u32> {
-        let count = self.count(slot, chain) as usize;
-        let previous = |node: &u32| Some(self.previous(slot, *node));
-        let mut records: Vec<u32> = std::iter::successors(Some(chain.last), previous).take(count).collect();
+        let mut records: Vec<u32> = self.records_backwards(slot, chain).collect();
         records.reverse();
         records
     }
@@ -252,6 +266,7 @@ impl CaptureBuffer {
 
 impl SlotPool {
     /// Frees a node.
+    #[inline]
     fn clear(&mut self, node: u32) {
         self.records.release(self.nodes[node as usize].record);
         self.free.push(node);
@@ -270,9 +285,4 @@ impl SlotPool {
             }
         }
     }
-}
-
-/// Value of a slot's column in a record: `column` is the input's, if it has it.
-pub fn cell(columns: &[Column], column: Option<u32>, row: usize) -> Value {
-    column.map_or(Value::Null, |column| columns[column as usize].get(row))
 }

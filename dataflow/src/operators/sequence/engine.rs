@@ -179,7 +179,9 @@ impl SequenceEngine {
 
     /// Takes the next record.
     pub fn take(&mut self, incoming: &IncomingRecord, chunk: &Chunk, context: &OperatorContext) {
-        self.expire(incoming.time(), incoming.progress, context);
+        if self.trends.is_some() || self.deadlines.front().is_some_and(|first| first.time <= incoming.time()) {
+            self.expire(incoming.time(), incoming.progress, context);
+        }
         self.event += 1;
         if self.trace.is_some() {
             self.trace_record(incoming, context);
@@ -302,13 +304,22 @@ impl SequenceEngine {
         let Some(deadline) = self.deadline(run) else { return };
         // It is the last one, but for runs that other replicas had created when they were farther in time than this one is.
         let later = self.deadlines.iter().rev().take_while(|other| other.time > deadline.time).count();
-        self.deadlines.insert(self.deadlines.len() - later, deadline);
+        match later {
+            0 => self.deadlines.push_back(deadline),
+            _ => self.deadlines.insert(self.deadlines.len() - later, deadline),
+        }
     }
 
     fn deadline(&self, run: u32) -> Option<Deadline> {
         let at = self.store.runs.get(run);
         let time = at.start.saturating_add(self.automaton.within?);
         Some(Deadline { time, run, generation: at.generation, partition: at.partition })
+    }
+
+    /// The places of the runs whose deadline lies before a time, each with its generation and partition.
+    pub(super) fn expiring(&self, time: i64) -> impl Iterator<Item = (u32, u32, u32)> {
+        let due = self.deadlines.iter().take_while(move |deadline| deadline.time < time);
+        due.map(|deadline| (deadline.run, deadline.generation, deadline.partition))
     }
 
     /// When the next run ends at its deadline.

@@ -1,41 +1,61 @@
-//! Reads what the next records will need of the state, for several of them at once.
+//! Prefetches the state that the next records will need.
 //!
-//! With many keys nearly every record meets a partition, a run and captures that are in no cache of the processor. One record
-//! after the other would wait for each of them; reads that do not depend on each other wait together.
+//! With many keys, nearly every record meets a partition, runs and captures that are not cached, and each leads to the next. A block
+//! of records is prefetched one level at a time, so that its cache misses overlap.
 
-use super::buffer::NONE;
 use super::engine::SequenceEngine;
 use super::record_queue::{EventBatch, QueuedRecord};
-use rarog_lang::value::Value;
-use std::hint::black_box;
+use crate::cpu::prefetch_shared;
+use crate::operators::key::prefetch_texts;
 
 /// Number of records.
-const BLOCK: usize = 16;
+const BLOCK: usize = 32;
 /// Fewer partitions than this are in the caches anyway.
-const MANY_PARTITIONS: usize = 2048;
+const MANY_PARTITIONS: usize = 1024;
+/// The runs of a partition that are prefetched.
+const RUNS: usize = 4;
 
-impl SequenceEngine {
-    /// Reads ahead for the records from `next` on. Gives the first that it has not looked at.
-    pub fn look_ahead(&self, batches: &[EventBatch], entries: &[QueuedRecord], next: usize) -> usize {
-        let end = entries.len().min(next + BLOCK);
-        let runs = &self.store.runs;
-        if runs.partitions() < MANY_PARTITIONS {
-            return end;
+/// The partitions and runs of a block. Kept for their capacity.
+#[derive(Default)]
+pub struct LookAhead {
+    partitions: Vec<u32>,
+    runs: Vec<u32>,
+}
+
+impl LookAhead {
+    /// Prefetches for the first of these records, and returns their number.
+    pub fn prefetch(&mut self, engine: &SequenceEngine, batches: &[EventBatch], entries: &[QueuedRecord]) -> usize {
+        let (block, runs) = (&entries[..entries.len().min(BLOCK)], &engine.store.runs);
+        let Some(last) = block.last().filter(|_| runs.partitions() >= MANY_PARTITIONS) else { return block.len() };
+        let expiring = || engine.expiring(last.time()).take(BLOCK);
+        self.partitions.clear();
+        self.runs.clear();
+        expiring().for_each(|(run, ..)| runs.prefetch(run));
+        for entry in block {
+            let keys = &batches[entry.batch()].keys;
+            keys.prefetch(entry.row());
+            let partition = runs.candidate(keys.hashes[entry.row()]);
+            self.partitions.extend(partition.inspect(|partition| runs.prefetch_partition(*partition)));
         }
-        let mut partitions = [NONE; BLOCK];
-        for (entry, partition) in entries[next..end].iter().zip(&mut partitions) {
-            *partition = runs.with_hash(batches[entry.batch()].keys.hashes[entry.row()]).unwrap_or(NONE);
+        for (_, _, partition) in expiring().filter(|(run, generation, _)| runs.is(*run, *generation)) {
+            runs.prefetch_partition(partition);
+            self.partitions.push(partition);
         }
-        let mut seen = 0;
-        for partition in partitions.into_iter().filter(|partition| *partition != NONE) {
-            if let Some(Value::Str(text)) = runs.partition(partition).key.first() {
-                seen += text.len();
+        for &partition in &self.partitions {
+            prefetch_shared(&runs.partition(partition).key);
+            self.runs.extend(runs.oldest(partition).inspect(|run| runs.prefetch(*run)));
+        }
+        let mut level = 0..self.runs.len();
+        for depth in 1..=RUNS {
+            for index in level.clone() {
+                let run = self.runs[index];
+                let chains = runs.chains(run).iter().enumerate();
+                chains.for_each(|(slot, chain)| engine.store.buffer.prefetch(slot, chain.last));
+                self.runs.extend(runs.next(run).filter(|_| depth < RUNS).inspect(|next| runs.prefetch(*next)));
             }
-            if let Some(run) = runs.oldest(partition) {
-                seen += runs.get(run).state as usize;
-            }
+            level = level.end..self.runs.len();
         }
-        black_box(seen);
-        end
+        self.partitions.iter().for_each(|partition| prefetch_texts(&runs.partition(*partition).key));
+        block.len()
     }
 }

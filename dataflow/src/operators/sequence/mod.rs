@@ -43,6 +43,7 @@ use crate::clock::{Progress, Watermark, WatermarkSpan};
 use crate::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWriter};
 pub use automaton::Automaton;
 use engine::{IncomingRecord, SequenceEngine};
+use look_ahead::LookAhead;
 use rarog_lang::plan::{Op, Sequence as Plan};
 use record_queue::{EventBatch, RecordQueue};
 use std::sync::Arc;
@@ -51,6 +52,7 @@ use std::sync::Arc;
 pub struct Sequence {
     queue: RecordQueue,
     engine: SequenceEngine,
+    look_ahead: LookAhead,
     watermark: Watermark,
     /// For each port the one that stands for it: the same node may be read twice, and its records come once.
     same: Vec<usize>,
@@ -69,6 +71,7 @@ impl Sequence {
         Ok(Sequence {
             queue: RecordQueue::new(sequence, &automaton, context),
             engine: SequenceEngine::new(sequence, automaton, context),
+            look_ahead: LookAhead::default(),
             watermark: context.watermark(),
             same,
             ended: false,
@@ -108,7 +111,7 @@ impl Sequence {
         let (mut next, mut seen) = (0, 0);
         loop {
             if next == seen {
-                seen = self.engine.look_ahead(batches, &entries, next);
+                seen += self.look_ahead.prefetch(&self.engine, batches, &entries[next..]);
             }
             let entry = entries.get(next).filter(|entry| entry.time() <= w);
             if let Some(taken) = self.queue.next(w, entry, chunk) {

@@ -15,9 +15,9 @@ use std::sync::Arc;
 pub type SequenceInterpreter = Evaluator<Arc<[Function]>>;
 
 /// A condition; it passes only on true.
-pub enum Predicate {
-    All(Vec<Predicate>),
-    /// A comparison.
+pub struct Predicate(Vec<Conjunct>);
+
+enum Conjunct {
     Compare(BinOp, PredicateOperand, PredicateOperand),
     Other(Expr),
 }
@@ -47,15 +47,17 @@ impl PredicateOperand {
 }
 
 /// A value where it lies.
+#[derive(Clone, Copy)]
 enum CellRef<'c> {
     Int(i64),
     Float(f64),
     Str(&'c [u8]),
     Value(&'c Value),
-    Owned(Value),
+    Row(&'c Column, usize),
 }
 
 impl CellRef<'_> {
+    #[inline(always)]
     fn of(value: &Value) -> CellRef<'_> {
         match value {
             Value::Int(int) => CellRef::Int(*int),
@@ -72,7 +74,7 @@ impl CellRef<'_> {
             Column::Float(prim) => prim.get(row).map(CellRef::Float),
             Column::Str(texts) => texts.bytes(row).map(CellRef::Str),
             Column::Any(values) => Some(CellRef::of(&values[row])),
-            column => Some(CellRef::Owned(column.get(row))),
+            column => Some(CellRef::Row(column, row)),
         };
         cell.unwrap_or(CellRef::Value(&Value::Null))
     }
@@ -84,11 +86,12 @@ impl CellRef<'_> {
             CellRef::Float(float) => Value::Float(*float),
             CellRef::Str(text) => Value::Str(String::from_utf8_lossy(text).into()),
             CellRef::Value(value) => (*value).clone(),
-            CellRef::Owned(value) => value.clone(),
+            CellRef::Row(column, row) => column.get(*row),
         }
     }
 }
 
+#[inline(always)]
 fn holds(op: BinOp, order: Ordering) -> bool {
     match op {
         BinOp::Eq => order.is_eq(),
@@ -103,19 +106,19 @@ fn holds(op: BinOp, order: Ordering) -> bool {
 
 /// Is the comparison true? As [`ops::binary`] has it.
 #[inline(always)]
-fn compare(op: BinOp, a: &CellRef, b: &CellRef) -> bool {
+fn compare(op: BinOp, a: CellRef, b: CellRef) -> bool {
     match (a, b) {
-        (CellRef::Int(a), CellRef::Int(b)) => holds(op, a.cmp(b)),
-        (CellRef::Float(a), CellRef::Float(b)) => a.partial_cmp(b).is_some_and(|order| holds(op, order)),
-        (CellRef::Int(a), CellRef::Float(b)) => holds(op, compare_int_float(*a, *b)),
-        (CellRef::Float(a), CellRef::Int(b)) => holds(op, compare_int_float(*b, *a).reverse()),
+        (CellRef::Int(a), CellRef::Int(b)) => holds(op, a.cmp(&b)),
+        (CellRef::Float(a), CellRef::Float(b)) => a.partial_cmp(&b).is_some_and(|order| holds(op, order)),
+        (CellRef::Int(a), CellRef::Float(b)) => holds(op, compare_int_float(a, b)),
+        (CellRef::Float(a), CellRef::Int(b)) => holds(op, compare_int_float(b, a).reverse()),
         (CellRef::Str(a), CellRef::Str(b)) => holds(op, a.cmp(b)),
         (a, b) => compare_values(op, a, b),
     }
 }
 
 #[inline(never)]
-fn compare_values(op: BinOp, a: &CellRef, b: &CellRef) -> bool {
+fn compare_values(op: BinOp, a: CellRef, b: CellRef) -> bool {
     ops::binary(op, &a.value(), &b.value()) == Value::Bool(true)
 }
 
@@ -126,10 +129,10 @@ impl Predicate {
         let mut parts = Vec::new();
         equalities.iter().for_each(|pair| Predicate::collect(&equal(pair), &mut parts));
         condition.into_iter().for_each(|condition| Predicate::collect(condition, &mut parts));
-        Predicate::All(parts)
+        Predicate(parts)
     }
 
-    fn collect(expr: &Expr, parts: &mut Vec<Predicate>) {
+    fn collect(expr: &Expr, parts: &mut Vec<Conjunct>) {
         let comparison =
             |op: &BinOp| matches!(op, BinOp::Eq | BinOp::Ne | BinOp::Lt | BinOp::Le | BinOp::Gt | BinOp::Ge);
         match expr {
@@ -139,19 +142,36 @@ impl Predicate {
                 Predicate::collect(b, parts);
             }
             Expr::Binary(op, a, b) if comparison(op) => match (PredicateOperand::of(a), PredicateOperand::of(b)) {
-                (Some(a), Some(b)) => parts.push(Predicate::Compare(*op, a, b)),
-                _ => parts.push(Predicate::Other(expr.clone())),
+                (Some(a), Some(b)) => parts.push(Conjunct::Compare(*op, a, b)),
+                _ => parts.push(Conjunct::Other(expr.clone())),
             },
-            _ => parts.push(Predicate::Other(expr.clone())),
+            _ => parts.push(Conjunct::Other(expr.clone())),
         }
     }
 
     /// Does it pass?
+    #[inline]
     pub fn holds(&self, tried: &RunView, interpreter: &mut SequenceInterpreter) -> bool {
-        match self {
-            Predicate::All(parts) => parts.iter().all(|part| part.holds(tried, interpreter)),
-            Predicate::Compare(op, a, b) => compare(*op, &cell(a, tried), &cell(b, tried)),
-            Predicate::Other(expr) => interpreter.holds(expr, tried),
+        self.0.iter().all(|conjunct| match conjunct {
+            Conjunct::Compare(op, a, b) => match float(a, tried).zip(float(b, tried)) {
+                Some((a, b)) => compare(*op, CellRef::Float(a), CellRef::Float(b)),
+                None => compare(*op, cell(a, tried), cell(b, tried)),
+            },
+            Conjunct::Other(expr) => interpreter.holds(expr, tried),
+        })
+    }
+}
+
+/// Reads an operand that is a float. Unlike a [`CellRef`], it stays in a register.
+#[inline(always)]
+fn float(operand: &PredicateOperand, tried: &RunView) -> Option<f64> {
+    let of_value = |value: &Value| if let Value::Float(float) = value { Some(*float) } else { None };
+    match operand {
+        PredicateOperand::Const(value) => of_value(value),
+        PredicateOperand::Last(slot, column) => of_value(tried.last(*slot as usize, *column as usize)),
+        PredicateOperand::Column(column) => {
+            let event = tried.event.as_ref()?;
+            if let Column::Float(floats) = &event.rows.columns[*column as usize] { floats.get(event.row) } else { None }
         }
     }
 }
@@ -169,17 +189,21 @@ fn cell<'t>(operand: &'t PredicateOperand, tried: &'t RunView) -> CellRef<'t> {
 }
 
 /// Is the record's value strictly beyond the last captured one?
+#[inline]
 pub fn is_beyond(rises: bool, column: Option<u32>, last: &Value, tried: &RunView) -> bool {
     let (Some(column), Some(event)) = (column, tried.event) else { return false };
     let value = CellRef::at(&event.rows.columns[column as usize], event.row);
-    compare(if rises { BinOp::Gt } else { BinOp::Lt }, &value, &CellRef::of(last))
+    compare(if rises { BinOp::Gt } else { BinOp::Lt }, value, CellRef::of(last))
 }
 
 /// Has the record a value there?
 pub fn has_value(column: Option<u32>, tried: &RunView) -> bool {
     let cell =
-        column.zip(tried.event.as_ref()).map(|(column, event)| event.rows.columns[column as usize].get(event.row));
-    cell.is_some_and(|value| value != Value::Null)
+        column.zip(tried.event).map(|(column, event)| CellRef::at(&event.rows.columns[column as usize], event.row));
+    match cell {
+        Some(CellRef::Int(_) | CellRef::Float(_) | CellRef::Str(_)) => true,
+        other => other.is_some_and(|cell| cell.value() != Value::Null),
+    }
 }
 
 /// Slots that expressions over captured records read.

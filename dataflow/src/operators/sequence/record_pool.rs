@@ -1,5 +1,6 @@
 //! What is kept of the records that runs have captured in one slot.
 
+use crate::cpu::prefetch;
 use hashbrown::HashMap;
 use rarog_lang::value::Value;
 
@@ -93,7 +94,7 @@ impl RecordPool {
         &mut self,
         node: u32,
         event: u64,
-        value: impl Fn(usize) -> Value,
+        read: impl Fn(usize, &mut Value),
         whole: impl FnOnce() -> Value,
     ) -> u32 {
         let place = match &mut self.sharing {
@@ -104,10 +105,10 @@ impl RecordPool {
             },
         };
         let from = place as usize * self.columns;
-        match self.cells.get_mut(from..from + self.columns) {
-            Some(cells) => cells.iter_mut().enumerate().for_each(|(column, cell)| *cell = value(column)),
-            None => self.cells.extend((0..self.columns).map(value)),
+        if self.cells.len() < from + self.columns {
+            self.cells.resize(from + self.columns, Value::Null);
         }
+        self.cells[from..from + self.columns].iter_mut().enumerate().for_each(|(column, cell)| read(column, cell));
         if self.whole {
             match self.wholes.get_mut(place as usize) {
                 Some(at) => *at = whole(),
@@ -124,7 +125,7 @@ impl RecordPool {
             return;
         }
         let from = place as usize * self.columns;
-        self.cells[from..from + self.columns].fill(Value::Null);
+        self.cells[from..from + self.columns].iter_mut().for_each(|cell| *cell = Value::Null);
         if self.whole {
             self.wholes[place as usize] = Value::Null;
         }
@@ -133,6 +134,13 @@ impl RecordPool {
     #[inline]
     pub fn value(&self, place: u32, column: usize) -> &Value {
         &self.cells[place as usize * self.columns + column]
+    }
+
+    /// Prefetches the record of a node, if that has its own.
+    #[inline]
+    pub fn prefetch(&self, node: u32) {
+        let cells = self.cells.chunks(self.columns.max(1)).nth(node as usize).filter(|_| !self.is_shared());
+        cells.into_iter().flatten().for_each(prefetch);
     }
 
     /// The record as a map; null if that is not kept.
@@ -155,10 +163,10 @@ mod tests {
     #[test]
     fn what_several_capture_is_kept_once_until_the_last_has_let_it_go() {
         let mut pool = RecordPool::new(1, false, true);
-        let first = pool.take(0, 7, |_| Value::Int(5), || Value::Null);
-        let again = pool.take(1, 7, |_| panic!("it is there"), || Value::Null);
+        let first = pool.take(0, 7, |_, cell| *cell = Value::Int(5), || Value::Null);
+        let again = pool.take(1, 7, |_, _| panic!("it is there"), || Value::Null);
         assert_eq!((first, pool.value(first, 0)), (again, &Value::Int(5)));
-        let other = pool.take(2, 8, |_| Value::Int(6), || Value::Null);
+        let other = pool.take(2, 8, |_, cell| *cell = Value::Int(6), || Value::Null);
         assert_ne!(first, other);
         pool.release(first);
         assert_eq!(pool.value(first, 0), &Value::Int(5));

@@ -56,7 +56,7 @@ pub struct RunView<'t> {
 
 impl<'t> RunView<'t> {
     /// A column of the last record of a slot.
-    #[inline]
+    #[inline(always)]
     pub fn last(&self, slot: usize, column: usize) -> &'t Value {
         self.buffer.value(slot, self.slots[slot].last, column)
     }

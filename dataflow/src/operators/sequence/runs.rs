@@ -9,9 +9,10 @@
 use super::buffer::{CaptureBuffer, CaptureChain, NONE};
 use super::matches::ReportedMatch;
 use crate::arrival::Arrival;
+use crate::cpu::{prefetch, prefetch_all};
 use crate::key_hash::check_values;
 use crate::operators::changed_keys::ChangedKeys;
-use crate::operators::key::KeyColumns;
+use crate::operators::key::{KeyColumns, ShortKey};
 use crate::snapshot::{EntryId, SnapshotWriter};
 use hashbrown::HashTable;
 use rarog_lang::eval::order::same_key;
@@ -46,9 +47,10 @@ pub struct Run {
 }
 
 /// Runs of one key.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct RunPartition {
     hash: u64,
+    short: ShortKey,
     /// As the first record of its first run has it.
     pub key: Arc<[Value]>,
     /// Number of runs.
@@ -153,23 +155,35 @@ impl Runs {
     /// The partition of the key of a row.
     #[inline]
     pub fn find(&self, keys: &KeyColumns, row: usize) -> Option<u32> {
-        let hash = keys.hashes[row];
+        let (hash, short) = (keys.hashes[row], keys.short(row));
         let same = |partition: &u32| {
             let partition = &self.partitions[*partition as usize];
-            partition.hash == hash && keys.is(row, &partition.key)
+            partition.short.matches(short) || partition.hash == hash && keys.is(row, &partition.key)
         };
         self.by_key.find(hash, same).copied()
     }
 
-    /// A partition whose key has this hash.
+    /// The partition that a key with this hash most likely has, found without reading any partition.
     #[inline]
-    pub fn with_hash(&self, hash: u64) -> Option<u32> {
-        self.by_key.find(hash, |&partition| self.partitions[partition as usize].hash == hash).copied()
+    pub fn candidate(&self, hash: u64) -> Option<u32> {
+        self.by_key.find(hash, |_| true).copied()
+    }
+
+    #[inline]
+    pub fn prefetch(&self, run: u32) {
+        prefetch_all(self.get(run));
+        self.chains(run).iter().for_each(prefetch);
+    }
+
+    #[inline]
+    pub fn prefetch_partition(&self, partition: u32) {
+        prefetch_all(self.partition(partition));
     }
 
     /// A partition of a key that has none.
     pub fn add_partition(&mut self, hash: u64, key: Arc<[Value]>) -> u32 {
-        let partition = RunPartition { hash, key, oldest: NONE, newest: NONE, ..RunPartition::default() };
+        let (short, reported) = (ShortKey::of(&key), Vec::new());
+        let partition = RunPartition { hash, short, key, runs: 0, captured: 0, oldest: NONE, newest: NONE, reported };
         let id = match self.free_partitions.pop() {
             Some(id) => {
                 self.partitions[id as usize] = partition;
@@ -324,10 +338,15 @@ impl Runs {
         (oldest != NONE).then_some(oldest)
     }
 
+    /// The run after this one in its list.
+    #[inline]
+    pub fn next(&self, run: u32) -> Option<u32> {
+        Some(self.runs[run as usize].next).filter(|next| *next != NONE)
+    }
+
     /// Runs of a partition in order of creation, without those that follow others.
     pub fn of_partition(&self, partition: u32) -> impl Iterator<Item = u32> + '_ {
-        let next = |run: &u32| Some(self.runs[*run as usize].next).filter(|next| *next != NONE);
-        std::iter::successors(self.oldest(partition), next)
+        std::iter::successors(self.oldest(partition), |run| self.next(*run))
     }
 
     /// The runs of all partitions, without those that follow others.

@@ -375,7 +375,7 @@ fn add_captures(engine: &mut SequenceEngine, run: u32, slot: usize, records: Vec
         engine.event = engine.event.max(record.event);
         let SavedCapture { event, time, values, whole } = record;
         let captured = CapturedRecord { event, time };
-        let column = |column: usize| value(&values, saved.places[column]);
+        let column = |column: usize, cell: &mut Value| *cell = value(&values, saved.places[column]);
         chain = engine.store.buffer.push(slot, chain, captured, column, || whole);
         if values.len() > saved.width {
             engine.store.buffer.exclude(slot, chain.last);

@@ -1,7 +1,7 @@
 //! Where runs and what they captured lie, and how expressions and lookups see them.
 
 use super::automaton::{Automaton, RunSignature, Taker, TakerSlot};
-use super::buffer::{CaptureBuffer, CaptureChain, NONE, cell};
+use super::buffer::{CaptureBuffer, CaptureChain, NONE};
 use super::engine::IncomingRecord;
 use super::index::{RunIndex, place};
 use super::predicate::SequenceInterpreter;
@@ -101,12 +101,12 @@ impl RunStore {
         let previous = self.runs.chains(run)[slot];
         let partition = self.runs.get(run).partition;
         let key = &self.runs.partition(partition).key;
-        let value = |index: usize| match into.keys[index].map(|index| &key[index]) {
+        let read = |index: usize, cell: &mut Value| match into.keys[index].map(|index| &key[index]) {
             // Equal texts look the same, so the key's can be shared.
-            Some(text @ Value::Str(_)) => text.clone(),
-            _ => cell(rows, into.columns[index], row),
+            Some(Value::Str(text)) => *cell = Value::Str(text.clone()),
+            _ => into.columns[index].into_iter().for_each(|column| rows[column as usize].read_into(row, cell)),
         };
-        let chain = self.buffer.push(slot, previous, captured, value, whole);
+        let chain = self.buffer.push(slot, previous, captured, read, whole);
         *self.runs.chain_mut(run, slot) = chain;
         self.runs.partition_mut(partition).captured += 1;
     }
@@ -124,10 +124,10 @@ impl RunStore {
         self.runs.partition_mut(partition).captured -= gone as u32;
     }
 
-    /// Numbers of the records that a run has captured in a slot.
+    /// Numbers of the records that a run has captured in a slot, the last first.
     pub fn events(&self, run: u32, slot: usize) -> impl Iterator<Item = u64> + '_ {
-        let records = self.buffer.records(slot, self.runs.chains(run)[slot]);
-        records.into_iter().filter_map(move |node| self.buffer.event(slot, node))
+        let records = self.buffer.records_backwards(slot, self.runs.chains(run)[slot]);
+        records.filter_map(move |node| self.buffer.event(slot, node))
     }
 
     /// Takes a run out, with those that follow it.

@@ -74,7 +74,8 @@ fn agrees(condition: &Expr, columns: Vec<Vec<Value>>, captured: &[Value]) -> Res
     let shape = || SlotShape { columns: 2, whole: false, shared: false, summed: vec![] };
     let mut buffer = CaptureBuffer::new(&[shape(), shape()]);
     let record = CapturedRecord { event: 1, time: 0 };
-    let chain = buffer.push(0, CaptureChain::EMPTY, record, |column| captured[column].clone(), || Value::Null);
+    let chain =
+        buffer.push(0, CaptureChain::EMPTY, record, |column, cell| *cell = captured[column].clone(), || Value::Null);
     let layout = Layout::default();
     let inner = RefCell::new(SequenceInterpreter::new(Arc::from([])));
     let mut interpreter = SequenceInterpreter::new(Arc::from([]));

@@ -1,0 +1,81 @@
+//! `engine PROGRAM EVENTS`: runs a program on JSON lines, and prints its outputs' number and the time per event.
+//!
+//! It needs only the compiler and the dataflow, so it builds in a third of the time of `rarog`.
+
+use parking_lot::Mutex;
+use rarog_dataflow::batch::Chunk;
+use rarog_dataflow::decode::{Decoder, TimeCarryChain};
+use rarog_dataflow::operators::ClockMode;
+use rarog_dataflow::rt::{self, CompletedChunk, Counters, DeadRecord, Host, Intake, PipelineJob, PullResult};
+use std::error::Error;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// As in `rarog run`.
+const CHUNK_BYTES: usize = 256 << 10;
+
+struct Replay {
+    decoder: Decoder,
+    state: Mutex<ReplayState>,
+}
+
+#[derive(Default)]
+struct ReplayState {
+    rest: &'static [u8],
+    chunks: u64,
+    carries: TimeCarryChain,
+    decoding: Duration,
+    outputs: usize,
+}
+
+impl Intake for Replay {
+    fn pull(&self) -> PullResult {
+        let state = &mut *self.state.lock();
+        if state.rest.is_empty() {
+            return PullResult::End;
+        }
+        let line_end = state.rest.get(CHUNK_BYTES..).and_then(|beyond| memchr::memchr(b'\n', beyond));
+        let (lines, rest) = state.rest.split_at(line_end.map_or(state.rest.len(), |end| CHUNK_BYTES + end + 1));
+        let (chunk, began) = (Chunk { seq: state.chunks, end: rest.is_empty(), ..Chunk::default() }, Instant::now());
+        let decoded = self.decoder.lines(chunk, lines, &state.carries.carry());
+        (state.rest, state.chunks, state.decoding) = (rest, state.chunks + 1, state.decoding + began.elapsed());
+        PullResult::Chunk(Box::new(|| decoded))
+    }
+
+    fn on_data(&self, _: Box<dyn Fn() + Send + Sync>) {}
+}
+
+impl Host for Replay {
+    fn completed(&self, completed: CompletedChunk) {
+        self.state.lock().outputs += completed.outputs.iter().map(|output| output.rows.len()).sum::<usize>();
+    }
+
+    fn dead(&self, record: DeadRecord) {
+        panic!("a record is invalid: {}", record.detail);
+    }
+
+    fn print(&self, _: String) {}
+
+    fn log(&self, _: &str, _: String) {}
+}
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let [_, program, events] = &std::env::args().collect::<Vec<_>>()[..] else {
+        return Err("usage: engine PROGRAM EVENTS".into());
+    };
+    let compiled = rarog_lang::compile::compile(&std::fs::read_to_string(program)?, &Default::default());
+    let plan = Arc::new(compiled.plan.ok_or_else(|| format!("{:?}", compiled.diagnostics))?);
+    let state = ReplayState { rest: std::fs::read(events)?.leak(), ..ReplayState::default() };
+    let replay = Arc::new(Replay { decoder: Decoder::new(&plan), state: Mutex::new(state) });
+    let (counters, clock_mode) = (Arc::new(Counters::new(&plan)), ClockMode { sources: 1, replay: true });
+    let (host, intake, began) = (replay.clone(), replay.clone(), Instant::now());
+    rt::run(PipelineJob { plan, host, counters: counters.clone(), intake, clock_mode, start: Default::default() }, 1)?;
+    let per_event = |time: Duration| time.as_nanos() as f64 / counters.records.load(Ordering::Relaxed) as f64;
+    let ReplayState { outputs, decoding, .. } = *replay.state.lock();
+    println!("{outputs} outputs; {:.1} ns per event, {:.1} decoding", per_event(began.elapsed()), per_event(decoding));
+    Ok(())
+}
