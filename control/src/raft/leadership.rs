@@ -9,11 +9,11 @@ use crate::model::command::{Change, ModelCommand};
 use crate::model::ids::CoordinatorId;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
-use openraft::{ChangeMembers, Instant as _, RaftMetrics};
+use openraft::{ChangeMembers, Instant as _, RaftMetrics, ServerState};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// Time after which the leader is looked at again even if nothing has changed, ms.
 const LOOK_MS: u64 = 50;
@@ -33,7 +33,7 @@ const PROMOTE_LAG: u64 = 100;
 /// Bytes of entries after which the log is replaced by a snapshot, however few they are.
 const LOG_LIMIT_BYTES: usize = 64 << 20;
 
-/// Keeps [`RaftNode::leadership`] true.
+/// Keeps [`RaftNode::leadership`] up to date, and runs Raft's timers.
 pub(super) async fn watch_leadership(inner: Arc<RaftNode>) {
     let mut closing = inner.closing.subscribe();
     let mut applied = inner.published.applied.subscribe();
@@ -47,16 +47,25 @@ pub(super) async fn watch_leadership(inner: Arc<RaftNode>) {
                 () = sleep(Duration::from_millis(LOOK_MS)) => continue,
             }
         };
-        let mut metrics = raft.metrics();
+        let (mut metrics, mut heartbeat_due) = (raft.metrics(), Instant::now());
         loop {
-            let is_sole_leader = {
+            let duty = {
                 let metrics = metrics.borrow_watched();
                 look(&inner, &metrics);
-                is_sole_leader(&metrics)
+                TimerDuty::of(&inner, &metrics)
             };
-            // Ticks drive heartbeats and elections, about a hundred times a second. A sole leader needs neither.
-            raft.runtime_config().tick(!is_sole_leader);
-            let wait = Duration::from_millis(if is_sole_leader { IDLE_MS } else { LOOK_MS });
+            raft.runtime_config().tick(duty == TimerDuty::Tick);
+            let (now, interval) = (Instant::now(), Duration::from_millis(inner.config.timings.heartbeat_ms));
+            if duty == TimerDuty::SendHeartbeats && heartbeat_due <= now {
+                heartbeat_due = now + interval;
+                // The metrics show it if Raft has failed.
+                _ = timeout(interval, raft.trigger().heartbeat()).await;
+            }
+            let next = match duty {
+                TimerDuty::Tick => now + Duration::from_millis(LOOK_MS),
+                TimerDuty::SendHeartbeats => heartbeat_due,
+                TimerDuty::IdleUntil(until) => until,
+            };
             let has_ended = tokio::select! {
                 biased;
                 _ = closing.wait_for(|closing| *closing) => {
@@ -65,7 +74,7 @@ pub(super) async fn watch_leadership(inner: Arc<RaftNode>) {
                 }
                 changed = metrics.changed() => changed.is_err(),
                 changed = applied.changed() => changed.is_err(),
-                () = sleep(wait) => inner.raft().is_none(),
+                () = sleep_until(next) => inner.raft().is_none(),
             };
             if has_ended {
                 sleep(Duration::from_millis(LOOK_MS)).await;
@@ -75,12 +84,30 @@ pub(super) async fn watch_leadership(inner: Arc<RaftNode>) {
     }
 }
 
-/// Returns whether this node leads a cluster without other voters or learners.
-fn is_sole_leader(metrics: &RaftMetrics<TypeConfig>) -> bool {
-    let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
-    metrics.running_state.is_ok()
-        && metrics.state.is_leader()
-        && memberships.iter().all(|members| members.nodes().map(|(id, _)| *id).eq([metrics.id]))
+/// Raft's ticks drive heartbeats and elections, about a hundred times a second. They are enabled only while an election can be due.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TimerDuty {
+    Tick,
+    SendHeartbeats,
+    IdleUntil(Instant),
+}
+
+impl TimerDuty {
+    fn of(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) -> TimerDuty {
+        let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
+        let is_alone = memberships.iter().all(|members| members.nodes().map(|(id, _)| *id).eq([metrics.id]));
+        let (now, patience) = (Instant::now(), Duration::from_millis(inner.config.timings.election_min_ms));
+        let earliest_election = inner.contact().map(|(contact, _)| contact + patience).filter(|at| *at > now);
+        match metrics.state {
+            _ if metrics.running_state.is_err() => TimerDuty::Tick,
+            ServerState::Leader if is_alone => TimerDuty::IdleUntil(now + Duration::from_millis(IDLE_MS)),
+            ServerState::Leader => TimerDuty::SendHeartbeats,
+            ServerState::Follower if inner.leadership.borrow().leader.is_some() => {
+                earliest_election.map_or(TimerDuty::Tick, TimerDuty::IdleUntil)
+            }
+            _ => TimerDuty::Tick,
+        }
+    }
 }
 
 /// Derives who leads.
