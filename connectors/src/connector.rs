@@ -470,6 +470,12 @@ pub trait SinkSetup: Debug + Send {
         false
     }
 
+    /// Returns the sink of a secondary worker, which records its progress at the server under a name of its own. `None` if
+    /// workers cannot deliver exactly once side by side.
+    fn for_worker(&self, _worker: u32) -> Option<Box<dyn SinkSetup>> {
+        None
+    }
+
     /// Queues the pending outputs of an earlier run before all others, and returns those that the sink cannot accept.
     /// `sender` is the [`SinkSetup::sender_id`] of that run, or empty if it has not sent them.
     fn take_over(&mut self, outputs: Vec<Output>, _sender: &str) -> Vec<Output> {

@@ -18,13 +18,26 @@ impl WriterName {
         &self.0
     }
 
+    /// Starts a lineage for a secondary worker.
+    pub(crate) fn for_worker(&self, worker: u32) -> WriterName {
+        WriterName::new(&worker_id(client_id(&self.0), worker))
+    }
+
     /// Continues the lineage of an earlier run if that had the same client id.
     pub(crate) fn inherit(&mut self, earlier: &str) {
-        let client_id = |name: &str| name.rsplit_once('/').map(|(client_id, _)| client_id.to_owned());
         if client_id(earlier) == client_id(&self.0) {
             self.0 = earlier.into();
         }
     }
+}
+
+fn client_id(writer: &str) -> &str {
+    writer.rsplit_once('/').map_or("", |(client_id, _)| client_id)
+}
+
+/// Derives the id of a secondary worker from that of the primary.
+pub(crate) fn worker_id(id: &str, worker: u32) -> String {
+    format!("{id}-w{worker}")
 }
 
 /// How far a writer has come.

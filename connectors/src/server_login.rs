@@ -34,6 +34,7 @@ pub(crate) trait ServerStream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> ServerStream for S {}
 
+#[derive(Clone)]
 pub(crate) struct ServerLogin {
     host: String,
     port: u16,

@@ -213,6 +213,47 @@ fn rows_arrive_once_across_a_failover_and_a_rescale() {
 }
 
 #[test]
+fn workers_write_their_own_rows_once_and_in_order() {
+    let (mut server, mut cluster) = (Postgres::start(), Cluster::start(&Layout::independent(1, &[0, 0, 0]).patient()));
+    server.sql(&format!("{TABLES}; CREATE TABLE pairs (id serial, part int, v int)"));
+    cluster.wait_for_workers(0, 3, PATIENCE);
+    let file = cluster.directory().join("sums.vpl");
+    // Its keys are enough for every worker to have some.
+    let pairs = "stream Pairs = R.select(part: v % 50, v).partition_by(part).window(2)
+    .aggregate(part: part, v: last(v)).to(db, table: \"pairs\")\n";
+    let streams = SUMS.replace("R.partition_by", "R.watermark(idle: 1h).partition_by") + pairs;
+    std::fs::write(&file, with_broker(&cluster.broker, &with_database(&server, &streams))).expect("it is writable");
+    rarog(&cluster, &["deploy", &file.to_string_lossy(), "--workers", "3", "--wait"]);
+    publish(&cluster.broker, 0..1005);
+    wait_for_rows(&server, "SELECT count(*) FROM pairs", "500");
+    assert_eq!(server.sql("SELECT count(*) FROM rarog_positions WHERE position > 0"), "3");
+
+    // The checkpoint gets outputs of three workers. Two workers resume from it, and then one.
+    for (members, first) in [(3, 1005), (2, 3005)] {
+        server.stop();
+        let workers = |cluster: &Cluster| {
+            let flows = cluster.coordinator(0).get("/api/v1/cluster/flows").expect("it answers").json();
+            flows["pipelines"][0]["spread"]["workers"].as_array().cloned().unwrap_or_default()
+        };
+        let read = || workers(&cluster).iter().filter_map(|of| of["events_in"].as_u64()).sum::<u64>();
+        publish(&cluster.broker, first..first + 1500);
+        // The broker delivers only a few messages beyond the last checkpoint.
+        let is_read = || (workers(&cluster).len() == members && read() >= 1500).then_some(());
+        wait_until_or_tell(PATIENCE, is_read, || cluster.logs());
+        let last = cluster.worker(workers(&cluster)[members - 1]["worker_id"].as_str().expect("it has a name"));
+        cluster.workers[last].kill();
+        publish(&cluster.broker, first + 1500..first + 2000);
+        server.start_again();
+        wait_for_rows(&server, "SELECT count(*) FROM sums", &((first + 2000) / 100).to_string());
+    }
+    publish(&cluster.broker, 5005..5500);
+    assert_complete(&server, &cluster.broker, 5500);
+    wait_for_rows(&server, "SELECT count(DISTINCT v) FROM pairs", "2750");
+    let steps = "SELECT v - lag(v) OVER (PARTITION BY part ORDER BY id) AS step FROM pairs";
+    assert_eq!(server.sql(&format!("SELECT min(step), max(step) FROM ({steps}) AS steps")), "100|100");
+}
+
+#[test]
 fn rows_arrive_once_through_pgbouncer() {
     let (mut server, directory) = (Postgres::start(), Directory::new());
     server.sql("CREATE TABLE t (n int CHECK (n <> 7))");

@@ -9,7 +9,7 @@ use crate::connector::{Destination, Sink, SinkHooks, SinkSetup};
 use crate::error::{ConfigError, OpenError};
 use crate::message::{Output, SendOptions};
 use crate::mqtt::PermitCheck;
-use crate::once::WriterName;
+use crate::once::{WriterName, worker_id};
 use crate::output_topic::{TemplateKind, check_kafka_topic};
 use crate::queued_sink::QueuedSink;
 use crate::registry::{OutputFraming, RegistryConfig, SchemaCompiler, SchemaFormat};
@@ -22,6 +22,7 @@ use std::time::Duration;
 const VERBATIM: u8 = 0;
 const TRANSACTION_LIMIT_MS: i64 = 60_000;
 
+#[derive(Clone)]
 pub(super) struct KafkaSinkSetup {
     pub config: KafkaConfig,
     pub producer: ClientSettings,
@@ -156,6 +157,15 @@ impl SinkSetup for KafkaSinkSetup {
 
     fn delivers_once(&self) -> bool {
         self.transactions.is_some()
+    }
+
+    fn for_worker(&self, worker: u32) -> Option<Box<dyn SinkSetup>> {
+        let mut setup = KafkaSinkSetup { taken_over: Vec::new(), ..self.clone() };
+        if let Some((id, writer)) = &mut setup.transactions {
+            (*id, *writer) = (worker_id(id, worker), writer.for_worker(worker));
+            setup.producer.extend(pairs([("transactional.id", id)]));
+        }
+        Some(Box::new(setup))
     }
 
     fn take_over(&mut self, outputs: Vec<Output>, sender: &str) -> Vec<Output> {

@@ -35,25 +35,9 @@ pub(super) async fn open(
     address: SocketAddr,
     queue: usize,
 ) -> Result<(Requests, Connection, Accepted), ConnectionLoss> {
-    let codec = PacketCodec::new(options.config.protocol);
-    let stream = dial(options, address).await.map_err(|error| codec.loss(Some(&error)))?;
-    let (sender, requests) = mpsc::channel(queue);
-    let mut connection = Connection {
-        stream,
-        codec,
-        requests,
-        input: BytesMut::new(),
-        output: BytesMut::new(),
-        events: VecDeque::new(),
-        failure: None,
-        can_write: true,
-        in_flight: HashSet::new(),
-        in_flight_limit: options.terms.in_flight.into(),
-        last_packet_id: 0,
-        keep_alive: options.keep_alive(),
-        ping_due: Box::pin(sleep(Duration::MAX)),
-        awaits_pong: false,
-    };
+    let dialed = dial(options, address).await;
+    let stream = dialed.map_err(|error| PacketCodec::new(options.config.protocol).loss(Some(&error)))?;
+    let (requests, mut connection) = Connection::new(stream, options, queue);
     connection.codec.connect(options, &mut connection.output)?;
     connection.write().await;
     let accepted = match connection.poll().await? {
@@ -65,7 +49,7 @@ pub(super) async fn open(
     // A broker that asks for a keep-alive of 0 needs no pings, but they still detect its death.
     connection.keep_alive = accepted.keep_alive.filter(|time| !time.is_zero()).unwrap_or(connection.keep_alive);
     connection.schedule_ping();
-    Ok((Requests(sender), connection, accepted))
+    Ok((requests, connection, accepted))
 }
 
 async fn dial(options: &ClientOptions, address: SocketAddr) -> io::Result<Box<dyn BrokerStream>> {
@@ -100,6 +84,27 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    fn new(stream: Box<dyn BrokerStream>, options: &ClientOptions, queue: usize) -> (Requests, Connection) {
+        let (sender, requests) = mpsc::channel(queue);
+        let connection = Connection {
+            stream,
+            codec: PacketCodec::new(options.config.protocol),
+            requests,
+            input: BytesMut::new(),
+            output: BytesMut::new(),
+            events: VecDeque::new(),
+            failure: None,
+            can_write: true,
+            in_flight: HashSet::new(),
+            in_flight_limit: options.terms.in_flight.into(),
+            last_packet_id: 0,
+            keep_alive: options.keep_alive(),
+            ping_due: Box::pin(sleep(Duration::MAX)),
+            awaits_pong: false,
+        };
+        (Requests(sender), connection)
+    }
+
     /// Returns the next event; not cancel-safe.
     pub(crate) async fn poll(&mut self) -> Result<LinkEvent, ConnectionLoss> {
         loop {
@@ -298,5 +303,73 @@ impl Requests {
             Ok(()) => Ok(()),
             Err(refused) => self.0.send(refused.into_inner()).await.map_err(|_| ConnectionClosed),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::SendOptions;
+    use crate::mqtt::config::{Address, MqttConfig};
+    use crate::mqtt::link::SessionTerms;
+    use tokio::io::{DuplexStream, duplex};
+    use tokio::net::TcpListener;
+
+    fn options(address: Address) -> ClientOptions {
+        let terms = SessionTerms { clean_start: true, expiry: Duration::ZERO, receive_maximum: 10, in_flight: 10 };
+        ClientOptions::new(&MqttConfig::new(address.clone(), "client"), &address, terms).unwrap()
+    }
+
+    /// Returns a connection with three queued publishes, and the broker's end, which buffers so many bytes.
+    async fn publishing(buffer: usize) -> (Connection, DuplexStream) {
+        let (own, broker) = duplex(buffer);
+        let (requests, connection) = Connection::new(Box::new(own), &options(Address::new("localhost", 1883)), 3);
+        let (topic, payload, options) = ("t".into(), "payload".into(), SendOptions::default());
+        let output = Output { topic, payload, rarog_id: "id".into(), options, tag: 0, metadata: None };
+        for _ in 0..3 {
+            requests.publish(output.clone(), None).await.unwrap();
+        }
+        (connection, broker)
+    }
+
+    #[tokio::test]
+    async fn queued_requests_are_written_together() {
+        let (mut connection, mut broker) = publishing(1000).await;
+        connection.poll().await.unwrap();
+        let mut written = Vec::with_capacity(1000);
+        broker.read_buf(&mut written).await.unwrap();
+        assert_eq!(written.windows(7).filter(|bytes| bytes == b"payload").count(), 3);
+    }
+
+    #[tokio::test]
+    async fn packet_ids_wrap_around_and_skip_those_in_flight() {
+        let (mut connection, _broker) = publishing(1000).await;
+        (connection.last_packet_id, connection.in_flight) = (u16::MAX - 1, [1, 3].into());
+        for expected in [u16::MAX, 2, 4] {
+            let event = connection.poll().await.unwrap();
+            assert!(matches!(event, LinkEvent::Written(SentPacket::Publish(id)) if id == expected), "{event:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn broker_that_stops_reading_is_disconnected() {
+        let (mut connection, _broker) = publishing(8).await;
+        connection.keep_alive = Duration::from_millis(10);
+        let loss = connection.poll().await.unwrap_err();
+        assert!(loss.reason.contains("stopped reading"), "{}", loss.reason);
+    }
+
+    #[tokio::test]
+    async fn tls_sends_the_host_name() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let options = options(Address { secure: true, ..Address::new("broker.example", address.port()) });
+        let read_hello = async {
+            let mut hello = Vec::with_capacity(4096);
+            listener.accept().await.unwrap().0.read_buf(&mut hello).await.unwrap();
+            hello
+        };
+        let (_, hello) = tokio::join!(dial(&options, address), read_hello);
+        assert!(hello.windows(14).any(|bytes| bytes == b"broker.example"));
     }
 }

@@ -266,6 +266,7 @@ struct SharedInbox {
 struct Inbox {
     inbox: VecDeque<Message>,
     inbox_bytes: usize,
+    is_unannounced: bool,
     ledger: Ledger,
     intake: bool,
     closing: bool,
@@ -359,14 +360,16 @@ impl SharedInbox {
         inner.counters.received_bytes += message.payload.len() as u64;
         inner.inbox_bytes += cost(&message);
         inner.inbox.push_back(message);
-        let first = inner.inbox.len() == 1;
-        let room = inner.inbox_bytes < self.inbox_limit_bytes;
-        drop(inner);
-        if first {
+        inner.is_unannounced |= inner.inbox.len() == 1;
+        inner.inbox_bytes < self.inbox_limit_bytes
+    }
+
+    /// Wakes the receiver if messages have arrived in an empty inbox.
+    fn announce(&self) {
+        if std::mem::take(&mut self.inner.lock().is_unannounced) {
             self.arrived.notify_all();
             (self.wake)();
         }
-        room
     }
 }
 
@@ -598,6 +601,10 @@ impl SourceSession {
         self.ping_due = Instant::now() + connection.keep_alive();
         (self.stalled, self.retained) = (false, 0);
         loop {
+            // The messages of one read become one chunk.
+            if connection.is_drained() {
+                self.shared.announce();
+            }
             match connection.poll().await {
                 Ok(LinkEvent::Arrived(arrival)) => {
                     if !self.take_in(arrival) && !self.stalled && !self.wait_for_room().await {
@@ -660,6 +667,7 @@ impl SourceSession {
 
     /// Lets TCP hold the broker back until there is room, or a ping is due; false then.
     async fn wait_for_room(&mut self) -> bool {
+        self.shared.announce();
         let room = async {
             while !self.shared.has_room() {
                 self.shared.room.notified().await;

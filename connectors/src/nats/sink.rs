@@ -25,7 +25,7 @@ use std::time::Duration;
 const BATCH_MESSAGES: usize = 4000;
 const BATCH_BYTES: usize = 4 << 20;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct NatsSinkSetup {
     pub config: NatsConfig,
     pub is_jetstream: bool,
@@ -55,6 +55,11 @@ impl SinkSetup for NatsSinkSetup {
 
     fn delivers_once(&self) -> bool {
         self.is_once
+    }
+
+    fn for_worker(&self, _worker: u32) -> Option<Box<dyn SinkSetup>> {
+        // The server deduplicates by message id, whoever sends it.
+        Some(Box::new(NatsSinkSetup { taken_over: Vec::new(), ..self.clone() }))
     }
 
     fn take_over(&mut self, outputs: Vec<Output>, _sender: &str) -> Vec<Output> {

@@ -22,7 +22,7 @@ pub(super) enum SslMode {
     Require,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct PostgresConfig {
     pub(super) login: ServerLogin,
     pub(super) ssl_mode: SslMode,

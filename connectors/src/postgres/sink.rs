@@ -34,7 +34,7 @@ pub(super) enum Delivery {
     ExactlyOnce,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct PostgresSetup {
     config: PostgresConfig,
     time_limit: Duration,
@@ -78,6 +78,10 @@ impl SinkSetup for PostgresSetup {
 
     fn sender_id(&self) -> String {
         if self.delivers_once() { self.writer.as_str().into() } else { String::new() }
+    }
+
+    fn for_worker(&self, worker: u32) -> Option<Box<dyn SinkSetup>> {
+        Some(Box::new(PostgresSetup { writer: self.writer.for_worker(worker), taken_over: Vec::new(), ..self.clone() }))
     }
 
     fn take_over(&mut self, outputs: Vec<Output>, sender: &str) -> Vec<Output> {

@@ -77,6 +77,13 @@ pub struct SinkManifest {
     pub connector: String,
     /// The number of its next output.
     pub next: u64,
+    /// The member of a pipeline on several workers that sends them. The primary is 0.
+    #[serde(default, skip_serializing_if = "is_primary")]
+    pub member: u32,
+}
+
+fn is_primary(member: &u32) -> bool {
+    *member == 0
 }
 
 /// The position from which input is resumed.

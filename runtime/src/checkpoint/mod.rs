@@ -689,7 +689,9 @@ mod tests {
             let hourly = Some((storage, Duration::from_secs(3600)));
             let opened = Checkpoints::of_cluster(("p", 0), &Plan::default(), None, hourly, &Reporter::new(|_| {}));
             let checkpoints = opened.expect("there is nothing to restore").0;
-            let outbox = crate::delivery::outbox::Outbox::new(true, SinkOutputs::default(), checkpoints.clone());
+            let of_outbox = checkpoints.clone();
+            let on_change = Arc::new(move |is_awaited| of_outbox.outputs_changed(is_awaited));
+            let outbox = crate::delivery::outbox::Outbox::new(true, SinkOutputs::default(), on_change);
             outbox.connected(is_connected);
             assert!(!checkpoints.is_due());
             outbox.confirmed(vec![0]);

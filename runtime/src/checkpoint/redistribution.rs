@@ -167,7 +167,7 @@ fn stored_ids(program: &StatefulProgram, old: &mut OldReplicas) -> (BTreeMap<Nod
 fn unsent(mut of_sinks: Vec<SinkOutputs>) -> Vec<SinkOutputs> {
     let mut next = of_sinks.iter().map(|of| of.sink.next).max().unwrap_or_default();
     for SinkOutputs { sink, outputs } in &mut of_sinks {
-        sink.client.clear();
+        (sink.client, sink.member) = (String::new(), 0);
         for output in outputs {
             output.tag = next;
             next += 1;
@@ -344,7 +344,7 @@ mod tests {
             tag,
             metadata: None,
         };
-        let sink = |client: &str, next| SinkManifest { client: client.into(), connector: "c".into(), next };
+        let sink = |client: &str, next| SinkManifest { client: client.into(), connector: "c".into(), next, member: 0 };
         let of =
             |client, next, tags: [u64; 2]| SinkOutputs { sink: sink(client, next), outputs: tags.map(output).into() };
         let together = unsent(vec![of("a", 7, [5, 6]), of("b", 8, [6, 7])]);

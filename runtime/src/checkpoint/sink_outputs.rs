@@ -7,6 +7,8 @@
 use crate::checkpoint::manifest::SinkManifest;
 use bytes::Bytes;
 use rarog_connectors::message::{Output, OutputMetadata, SendOptions};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The outputs of one sink.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -14,6 +16,22 @@ pub struct SinkOutputs {
     pub sink: SinkManifest,
     /// In order. The tag of each is its sequence number.
     pub outputs: Vec<Output>,
+}
+
+/// The form in which workers send each other outputs.
+impl Serialize for SinkOutputs {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let SinkManifest { client, connector, next, member } = &self.sink;
+        (client, connector, next, member, Bytes::from(bytes(&self.outputs, true))).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for SinkOutputs {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<SinkOutputs, D::Error> {
+        let (client, connector, next, member, outputs) = <(_, _, _, _, Bytes)>::deserialize(deserializer)?;
+        let outputs = read(&outputs, true).ok_or_else(|| D::Error::custom("malformed outputs"))?;
+        Ok(SinkOutputs { sink: SinkManifest { client, connector, next, member }, outputs })
+    }
 }
 
 /// Returns whether any output has a key or headers.

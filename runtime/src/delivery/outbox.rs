@@ -11,7 +11,7 @@
 //! Invariants: an output is sent only when a stored checkpoint has it. Its sink is told to forget it only when the newest stored
 //! checkpoint has it no more. No number is given twice.
 
-use crate::checkpoint::{Checkpoints, SinkManifest, SinkOutputs};
+use crate::checkpoint::{SinkManifest, SinkOutputs};
 use parking_lot::Mutex;
 use rarog_connectors::connector::Sink;
 use rarog_connectors::message::Output;
@@ -28,13 +28,16 @@ const SENT_LIMIT: usize = 20_000;
 /// Tags with this bit are numbers of an outbox: no message waits for these outputs.
 const OF_OUTBOX: u64 = 1 << 63;
 
+/// Called when the next checkpoint would have other outputs, with whether some are sent only after it is stored.
+pub type OutputsChanged = Arc<dyn Fn(bool) + Send + Sync>;
+
 pub struct Outbox {
     /// Whether outputs are held until a stored checkpoint contains them.
     pub holds: bool,
     state: Mutex<OutboxState>,
     /// Held by whoever sends, so that outputs go out in order.
     turn: Mutex<()>,
-    checkpoints: Arc<Checkpoints>,
+    on_change: OutputsChanged,
 }
 
 struct OutboxState {
@@ -42,6 +45,8 @@ struct OutboxState {
     /// By number, those that are not confirmed, each with its chunk.
     pending: BTreeMap<u64, (u64, Output)>,
     bytes: usize,
+    /// Those before this number are from an earlier run.
+    first_own: u64,
     /// Those before this number were sent.
     unsent: u64,
     /// The newest chunk with a stored checkpoint.
@@ -70,13 +75,14 @@ fn cost(output: &Output) -> usize {
 
 impl Outbox {
     /// Creates an outbox with the pending outputs that the sink took over from an earlier run.
-    pub fn new(holds: bool, left: SinkOutputs, checkpoints: Arc<Checkpoints>) -> Outbox {
+    pub fn new(holds: bool, left: SinkOutputs, on_change: OutputsChanged) -> Outbox {
         let SinkOutputs { sink, outputs } = left;
         // Also after a checkpoint that is not the newest: the server may still know outputs with the numbers that follow it.
         let next = sink.next.max(OF_OUTBOX | now_us());
         let state = OutboxState {
             sink: SinkManifest { next, ..sink },
             bytes: outputs.iter().map(cost).sum(),
+            first_own: next,
             unsent: next,
             stored: 0,
             confirmed: Vec::new(),
@@ -86,7 +92,7 @@ impl Outbox {
             is_connected: false,
             pending: outputs.into_iter().map(|output| (output.tag, (0, output))).collect(),
         };
-        Outbox { holds, state: Mutex::new(state), turn: Mutex::default(), checkpoints }
+        Outbox { holds, state: Mutex::new(state), turn: Mutex::default(), on_change }
     }
 
     /// Holds the outputs of a chunk, in order.
@@ -180,7 +186,7 @@ impl Outbox {
             state.confirmed.extend(tags);
             state.sent >= SENT_LIMIT || self.holds && !state.is_connected
         };
-        self.checkpoints.outputs_changed(is_awaited);
+        (self.on_change)(is_awaited);
     }
 
     /// Records that the sink has connected or lost its connection.
@@ -191,7 +197,7 @@ impl Outbox {
             !state.confirmed.is_empty()
         };
         if self.holds && has_confirmed && !is_connected {
-            self.checkpoints.outputs_changed(true);
+            (self.on_change)(true);
         }
     }
 
@@ -200,6 +206,12 @@ impl Outbox {
     pub fn has_room(&self) -> bool {
         let state = self.state.lock();
         state.is_handed_over || state.pending.len() < PENDING_LIMIT && state.bytes < PENDING_LIMIT_BYTES
+    }
+
+    /// Returns whether an output of an earlier run is unconfirmed.
+    pub fn has_inherited(&self) -> bool {
+        let state = self.state.lock();
+        state.pending.range(..state.first_own).next().is_some()
     }
 
     /// Returns the number of unconfirmed outputs.
@@ -217,10 +229,8 @@ fn now_us() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reporter::Reporter;
     use bytes::Bytes;
     use rarog_connectors::message::SendOptions;
-    use rarog_lang::plan::Plan;
 
     /// Notes what it is given.
     #[derive(Default)]
@@ -250,8 +260,7 @@ mod tests {
     }
 
     fn outbox(holds: bool, left: SinkOutputs) -> Outbox {
-        let checkpoints = Checkpoints::of_cluster(("p", 0), &Plan::default(), None, None, &Reporter::new(|_| {}));
-        Outbox::new(holds, left, checkpoints.expect("there is nothing to go on from").0)
+        Outbox::new(holds, left, Arc::new(|_| {}))
     }
 
     fn tags(outputs: Option<SinkOutputs>) -> Vec<u64> {

@@ -3,7 +3,7 @@
 //! Invariant: a checkpoint is complete only with the position and the state of every member.
 
 use super::units::{InputUnits, UnitReader};
-use crate::checkpoint::{CompletedState, LivePosition, SeenMessages};
+use crate::checkpoint::{CompletedState, LivePosition, SeenMessages, SinkOutputs};
 use rarog_dataflow::rt::SnapshotPause;
 use rarog_dataflow::snapshot::OperatorStates;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 pub enum CheckpointPart {
     Position(LivePosition, Vec<SeenMessages>),
     /// Of a secondary.
-    State(OperatorStates, SnapshotPause),
+    State(OperatorStates, SnapshotPause, Vec<SinkOutputs>),
     OwnState(Box<CompletedState>),
 }
 
@@ -20,7 +20,7 @@ pub enum CheckpointPart {
 struct IncompleteCheckpoint {
     /// By member.
     positions: BTreeMap<usize, (LivePosition, Vec<SeenMessages>)>,
-    states: BTreeMap<usize, (OperatorStates, SnapshotPause)>,
+    states: BTreeMap<usize, (OperatorStates, SnapshotPause, Vec<SinkOutputs>)>,
     own: Option<Box<CompletedState>>,
 }
 
@@ -47,7 +47,7 @@ impl CheckpointAssembly {
         let known = self.0.get_mut(&chunk)?;
         match part {
             CheckpointPart::Position(position, seen) => _ = known.positions.insert(member, (position, seen)),
-            CheckpointPart::State(states, pause) => _ = known.states.insert(member, (states, pause)),
+            CheckpointPart::State(states, pause, sinks) => _ = known.states.insert(member, (states, pause, sinks)),
             CheckpointPart::OwnState(state) => known.own = Some(state),
         }
         if known.positions.len() < units.members || known.states.len() + 1 < units.members || known.own.is_none() {
@@ -62,7 +62,8 @@ impl CheckpointAssembly {
             let own = state.seen.iter_mut().zip(seen).zip(&units.endpoints);
             own.filter(|(_, reader)| **reader == UnitReader::One(member)).for_each(|((known, seen), _)| *known = seen);
         }
-        for (states, pause) in states.into_values() {
+        for (states, pause, sinks) in states.into_values() {
+            state.sinks.extend(sinks);
             state.pause = state.pause.with(pause);
             states.into_iter().for_each(|(node, part)| state.states.entry(node).or_default().merge(part));
         }

@@ -2,7 +2,7 @@
 
 use super::MemberError;
 use super::sequencer::{ChunkOrder, SequencerInput};
-use crate::checkpoint::{LivePosition, SeenMessages};
+use crate::checkpoint::{LivePosition, SeenMessages, SinkOutputs};
 use crate::dead_letters::RecordOrigin;
 use crate::intake::clocks::ClockStatus;
 use crate::pipeline::status::EndpointStatus;
@@ -35,6 +35,11 @@ pub enum ToPrimary {
         chunk: u64,
         states: SentStates,
         pause: SnapshotPause,
+        sinks: Vec<SinkOutputs>,
+    },
+    /// See [`crate::checkpoint::Checkpoints::outputs_changed`].
+    OutputsChanged {
+        is_awaited: bool,
     },
     Dead(Box<SentLetter>),
     /// Outputs for observers. `injected`: all those of this chunk, for which a caller waits.
@@ -55,7 +60,7 @@ pub enum ToPrimary {
 #[derive(Clone, Serialize, Deserialize)]
 pub enum ToSecondary {
     Order(ChunkOrder),
-    /// The messages up to this chunk may be acknowledged.
+    /// The messages up to this chunk may be acknowledged, and its exactly-once outputs sent.
     Release(u64),
     /// The nodes whose rows users are looking at, and whether they follow the outputs.
     Watch {

@@ -11,8 +11,9 @@
 //! on which the pipeline is placed. It numbers the chunks of all members, and stores their checkpoints as one.
 //!
 //! Invariants: a member acknowledges a message only after the primary has released its chunk, which it does when the
-//! outputs of all members are confirmed and, with checkpoints, one that covers the chunk is stored. A member that loses
-//! a link closes all others, so the computation ends everywhere.
+//! outputs of all members are confirmed and, with checkpoints, one that covers the chunk is stored. Exactly-once outputs
+//! wait for the same release. No chunk is cut until all members have delivered the outputs in the checkpoint that they
+//! resume from. A member that loses a link closes all others, so the computation ends everywhere.
 
 mod assembly;
 mod messages;
@@ -115,7 +116,7 @@ impl Member {
                 self.orders.lock().push_back(order);
                 pipeline.wake();
             }
-            ToSecondary::Release(chunk) => pipeline.progress.stored(chunk),
+            ToSecondary::Release(chunk) => pipeline.release(chunk),
             ToSecondary::Watch { .. } | ToSecondary::Close => {}
         }
     }
@@ -138,9 +139,14 @@ impl Member {
         match &self.role {
             MemberRole::Primary(primary) => primary.add_own_state(self, chunk, state),
             MemberRole::Secondary(secondary) => {
-                secondary.send(ToPrimary::State { chunk, states: SentStates::of(state.states), pause: state.pause });
+                let CompletedState { states, pause, sinks, .. } = state;
+                secondary.send(ToPrimary::State { chunk, states: SentStates::of(states), pause, sinks });
             }
         }
+    }
+
+    pub(crate) fn outputs_changed(&self, is_awaited: bool) {
+        self.send(ToPrimary::OutputsChanged { is_awaited });
     }
 
     /// Called after the outputs of a chunk have gone to the sinks.

@@ -5,7 +5,7 @@ use super::messages::{Json, MemberReport, ToPrimary, ToSecondary};
 use super::sequencer::{MemberStatus, Sequencer};
 use super::units::InputUnits;
 use super::{Member, MemberError, serve_link};
-use crate::checkpoint::{CompletedState, InputPosition};
+use crate::checkpoint::{CompletedState, InputPosition, SinkOutputs};
 use crate::intake::clocks::ClockStatus;
 use crate::intake::wall_clock;
 use crate::pipeline::LivePipeline;
@@ -18,7 +18,7 @@ use rarog_dataflow::rt::route::is_replicated;
 use rarog_dataflow::rt::wire::PackedBatch;
 use rarog_dataflow::rt::{CompletedChunk, OperatorCounts, OutputRows};
 use rarog_lang::plan::NodeId;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
@@ -70,6 +70,8 @@ struct PrimaryState {
     unconfirmed_from: Vec<u64>,
     /// The outputs of injected chunks so far, and the number of members that they are from.
     injected: BTreeMap<u64, (CompletedChunk, usize)>,
+    /// The outputs of secondaries in the newest stored checkpoint, followed by those in later ones, with their chunks.
+    pending_outputs: VecDeque<(u64, Vec<SinkOutputs>)>,
     secondaries: Vec<SecondaryView>,
     /// The first failure of a secondary or of the link to one.
     cause: Option<MemberError>,
@@ -93,7 +95,8 @@ fn unpack(chunk: u64, outputs: Vec<(NodeId, PackedBatch)>) -> CompletedChunk {
 }
 
 impl Primary {
-    pub(super) fn new(units: &InputUnits, threads: usize, first: u64) -> Primary {
+    /// `inherited`: the outputs that secondaries take over from an earlier run.
+    pub(super) fn new(units: &InputUnits, threads: usize, first: u64, inherited: Vec<SinkOutputs>) -> Primary {
         let merged = (0..units.sources.len() as u32).map(|source| units.is_merged(source));
         let state = PrimaryState {
             sequencer: Sequencer::new(units.members, merged, first, (WINDOW_PER_PEER * units.members * threads) as u64),
@@ -101,6 +104,7 @@ impl Primary {
             handed_on: 0,
             unconfirmed_from: vec![first; units.members],
             injected: BTreeMap::new(),
+            pending_outputs: [(0, inherited)].into(),
             secondaries: (1..units.members).map(|_| SecondaryView::default()).collect(),
             cause: None,
             first_end: None,
@@ -139,7 +143,16 @@ impl Primary {
 
     /// Lets all members acknowledge their messages up to a chunk.
     pub(super) fn release(&self, member: &Member, chunk: u64) {
+        let mut state = self.state.lock();
+        let stored = state.pending_outputs.partition_point(|(of, _)| *of <= chunk);
+        state.pending_outputs.drain(..stored.saturating_sub(1));
+        drop(state);
         self.broadcast(member, &ToSecondary::Release(chunk));
+    }
+
+    /// Returns the outputs of secondaries in the newest stored checkpoint.
+    pub fn left_outputs(&self) -> Vec<SinkOutputs> {
+        self.state.lock().pending_outputs.front().map(|(_, sinks)| sinks.clone()).unwrap_or_default()
     }
 
     /// Runs the sequencer. Its orders are sent under the lock, which keeps them in order.
@@ -168,8 +181,12 @@ impl Primary {
                 let Json(position) = *position;
                 self.add_part(member, (chunk, from), CheckpointPart::Position(position, seen));
             }
-            ToPrimary::State { chunk, states, pause } => {
-                self.add_part(member, (chunk, from), CheckpointPart::State(states.into_states(), pause));
+            ToPrimary::State { chunk, states, pause, sinks } => {
+                self.add_part(member, (chunk, from), CheckpointPart::State(states.into_states(), pause, sinks));
+            }
+            ToPrimary::OutputsChanged { is_awaited } => {
+                pipeline.checkpoints.iter().for_each(|checkpoints| checkpoints.outputs_changed(is_awaited));
+                pipeline.wake();
             }
             ToPrimary::Dead(letter) => {
                 let (record, origin) = letter.into_parts();
@@ -220,6 +237,11 @@ impl Primary {
     fn add_part(&self, member: &Member, (chunk, from): (u64, usize), part: CheckpointPart) {
         let mut state = self.state.lock();
         let Some((position, completed)) = state.assembly.add((chunk, from), part, &member.units) else { return };
+        if member.units.has_checkpoints {
+            let members = 1..member.layout.processes as u32;
+            let of_secondaries = completed.sinks.iter().filter(|of| members.contains(&of.sink.member));
+            state.pending_outputs.push_back((chunk, of_secondaries.cloned().collect()));
+        }
         state.handed_on += 1;
         drop(state);
         let pipeline = member.pipeline().filter(|pipeline| pipeline.host.flush_dead_letters());
@@ -320,11 +342,12 @@ impl Primary {
         drop(self.wait(deadline, is_over));
     }
 
-    /// Tells the secondaries to close, and waits until they have sent their acknowledgements.
-    pub fn close(&self, member: &Member) {
+    /// Tells the secondaries to close, and waits until they have sent their outputs and acknowledgements.
+    pub fn close(&self, member: &Member, deadline: Option<Instant>) {
         self.state.lock().is_closed = true;
         self.broadcast(member, &ToSecondary::Close);
-        drop(self.wait(Some(Instant::now() + PATIENCE), |state| state.secondaries.iter().all(|of| of.is_gone)));
+        let deadline = deadline.max(Some(Instant::now() + PATIENCE));
+        drop(self.wait(deadline, |state| state.secondaries.iter().all(|of| of.is_gone)));
     }
 }
 

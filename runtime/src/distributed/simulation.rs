@@ -176,7 +176,7 @@ impl Run<'_> {
             let states = OperatorStates::from([(0, OperatorState { bins, ..OperatorState::default() })]);
             let part = match index {
                 0 => CheckpointPart::OwnState(Box::new(CompletedState { states, ..CompletedState::default() })),
-                _ => CheckpointPart::State(states, Default::default()),
+                _ => CheckpointPart::State(states, Default::default(), Vec::new()),
             };
             member.outbox.push_back(Upward::Part(member.next_chunk, part));
         }

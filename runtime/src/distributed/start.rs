@@ -3,10 +3,11 @@
 use super::messages::{Json, SentStates};
 use super::primary::Primary;
 use super::secondary::Secondary;
-use super::units::{InputUnits, gathered_outputs};
+use super::units::{InputUnits, gathered_outputs, runs_on_all_members};
 use super::{Member, MemberError, MemberRole, receive_frame, send_frame};
-use crate::checkpoint::{LivePosition, SeenMessages};
+use crate::checkpoint::{LivePosition, SeenMessages, SinkOutputs};
 use crate::pipeline::resume::{LiveStart, resume_sources};
+use crate::pipeline::sinks::heir;
 use crate::wiring::Wiring;
 use rarog_dataflow::rt::{Link, PeerLayout, ProcessMesh, StartPoint};
 use serde::{Deserialize, Serialize};
@@ -34,6 +35,7 @@ struct SecondaryStart {
     sources: Option<Arc<Vec<Option<u32>>>>,
     position: Json<LivePosition>,
     seen: Vec<SeenMessages>,
+    outputs: Vec<SinkOutputs>,
     resumed_clients: Vec<String>,
     checkpointed_at: Option<i64>,
 }
@@ -51,7 +53,12 @@ impl Member {
 pub fn lead(links: MemberLinks, wiring: &mut Wiring, start: &mut LiveStart) -> Result<Arc<Member>, MemberError> {
     let has_checkpoints = start.checkpoints.as_ref().is_some_and(|checkpoints| !checkpoints.is_at_end());
     let units = InputUnits::assign(wiring, links.workers.len(), has_checkpoints);
-    let primary = Primary::new(&units, links.threads, start.start.chunk);
+    let has_secondary = |SinkOutputs { sink, .. }: &mut SinkOutputs| {
+        (1..units.members).contains(&(sink.member as usize))
+            && heir(&wiring.sinks, sink).is_some_and(|heir| runs_on_all_members(&*wiring.sinks[heir].setup))
+    };
+    let inherited: Vec<SinkOutputs> = start.outputs.extract_if(.., has_secondary).collect();
+    let primary = Primary::new(&units, links.threads, start.start.chunk, inherited.clone());
     let member = Member::new(links, wiring, units, MemberRole::Primary(Box::new(primary)));
     let (plan, states) = (wiring.plan.clone(), std::mem::take(&mut start.start.states));
     let part = |process| PeerLayout { process, ..member.layout }.states_of_process(&plan, &states);
@@ -63,6 +70,7 @@ pub fn lead(links: MemberLinks, wiring: &mut Wiring, start: &mut LiveStart) -> R
             sources: start.start.sources.clone(),
             position: Json(start.position.clone()),
             seen: start.seen.clone(),
+            outputs: inherited.iter().filter(|of| of.sink.member as usize == process).cloned().collect(),
             resumed_clients: start.resumed_clients.clone(),
             checkpointed_at: start.checkpointed_at,
         };
@@ -92,6 +100,7 @@ pub fn follow(
         sources,
         position: Json(mut position),
         seen,
+        outputs,
         resumed_clients,
         checkpointed_at,
     } = received.map_err(|error| MemberError::Interrupted(format!("cannot receive its state: {error}")))?;
@@ -109,5 +118,9 @@ pub fn follow(
     }
     member.units.restrict(member.layout.process, &mut wiring, &mut position).map_err(refuse)?;
     let start = StartPoint { chunk, states: Arc::new(states.into_states()), sources, ..StartPoint::default() };
-    Ok((Arc::new(member), wiring, LiveStart { start, position, seen, checkpointed_at, ..LiveStart::default() }))
+    Ok((
+        Arc::new(member),
+        wiring,
+        LiveStart { start, position, seen, outputs, checkpointed_at, ..LiveStart::default() },
+    ))
 }

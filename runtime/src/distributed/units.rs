@@ -2,8 +2,8 @@
 
 use super::remote_end::RemoteEnd;
 use crate::checkpoint::{FileProgress, LivePosition};
-use crate::wiring::{SourceEndpoint, Wiring};
-use rarog_connectors::connector::SourceUnits;
+use crate::wiring::{SinkEndpoint, SourceEndpoint, Wiring};
+use rarog_connectors::connector::{SinkSetup, SourceUnits};
 use rarog_dataflow::rt::route::leaves_process;
 use rarog_lang::plan::{MessageFormat, NodeId, Op, Plan, Window};
 use serde::{Deserialize, Serialize};
@@ -117,10 +117,13 @@ fn has_direct_rows(plan: &Plan) -> Vec<bool> {
     direct
 }
 
-/// Returns whether only the primary opens a sink. Exactly-once outputs are part of the checkpoint, which it stores.
+/// Returns whether every member opens a sink, for the outputs that it computes.
+pub(crate) fn runs_on_all_members(setup: &dyn SinkSetup) -> bool {
+    setup.sends_messages() && !setup.delivers_once() || setup.for_worker(1).is_some()
+}
+
 fn is_on_primary(wiring: &Wiring, sink: usize) -> bool {
-    let setup = &wiring.sinks[sink].setup;
-    !setup.sends_messages() || setup.delivers_once()
+    !runs_on_all_members(&*wiring.sinks[sink].setup)
 }
 
 /// Returns the nodes whose sink only the primary opens.
@@ -220,9 +223,13 @@ impl InputUnits {
             }
         }
         position.partitions = partitions;
-        let remote: Vec<usize> =
-            (0..wiring.sinks.len()).filter(|sink| member > 0 && is_on_primary(wiring, *sink)).collect();
-        remote.into_iter().for_each(|sink| wiring.sinks[sink].setup = Box::new(RemoteEnd::default()));
+        for SinkEndpoint { setup, .. } in wiring.sinks.iter_mut().filter(|_| member > 0) {
+            match setup.for_worker(member as u32) {
+                Some(own) => *setup = own,
+                None if runs_on_all_members(&**setup) => {}
+                None => *setup = Box::new(RemoteEnd::default()),
+            }
+        }
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! The intake of a live run: chunks out of whatever its inlets have, and empty ones when time alone matters.
 //!
-//! Nothing is gathered on purpose: while the workers are busy, messages gather in the inbox by themselves, and the next
-//! chunk takes them all. Nothing is taken in while a sink's list of unconfirmed outputs is full.
+//! While the workers are busy, messages gather in the inbox, and the next chunk takes them all. The intake waits for more only
+//! at a high rate. Nothing is taken in while a sink's list of unconfirmed outputs is full.
 //!
 //! Invariant: chunks are numbered without gaps, each is announced to [`DeliveryProgress`] before it is given, and after a stop only
 //! what was taken before is given.
@@ -17,9 +17,11 @@ mod routing;
 mod tables;
 pub mod ticker;
 mod tickets;
+mod wakers;
 
 pub use observers::{IntakeObservers, ObservedChunk, ObservedRecords};
 pub use reinjection::{InjectionTarget, ReinjectedMessage};
+pub use wakers::Wakers;
 
 use crate::checkpoint::{Checkpoints, InputPosition, LivePosition};
 use crate::delivery::causes::{of_messages, of_mixed_records};
@@ -62,20 +64,6 @@ const LOAD_TICK: Duration = Duration::from_millis(25);
 /// Injected chunks that may wait.
 const INJECTED_LIMIT: usize = 1024;
 
-/// Wakes the dataflow workers that are waiting for input.
-#[derive(Default)]
-pub struct Wakers(Mutex<Vec<Box<dyn Fn() + Send + Sync>>>);
-
-impl Wakers {
-    pub fn wake(&self) {
-        self.0.lock().iter().for_each(|wake| wake());
-    }
-
-    fn add(&self, wake: Box<dyn Fn() + Send + Sync>) {
-        self.0.lock().push(wake);
-    }
-}
-
 /// Returns whether the sinks can accept the outputs of another chunk.
 pub type OutputRoom = Box<dyn Fn() -> bool + Send + Sync>;
 
@@ -86,6 +74,8 @@ pub struct IntakeParts {
     pub wakers: Arc<Wakers>,
     /// Backpressure from the sinks.
     pub gate: OutputRoom,
+    /// Unlike `gate`, this also holds back barriers. Once open, it stays open.
+    pub start_gate: OutputRoom,
     /// The maximum number of messages per chunk, such as [`CHUNK_ROWS`].
     pub chunk_rows: usize,
     /// Limits the input rate when functions emit many records.
@@ -159,6 +149,7 @@ struct IntakeState {
     is_reopened: bool,
     stopping: bool,
     ended: bool,
+    linger: wakers::Linger,
     tickets: Tickets,
 }
 
@@ -213,6 +204,7 @@ impl LiveIntake {
             is_reopened: false,
             stopping: false,
             ended: false,
+            linger: Default::default(),
             tickets: Tickets::default(),
         };
         LiveIntake {
@@ -228,12 +220,6 @@ impl LiveIntake {
 
     fn member(&self) -> Option<&Arc<Member>> {
         self.parts.member.as_ref().map(|(member, _)| member)
-    }
-
-    /// Notes that results have left which the next checkpoint should cover, although no input caused them.
-    pub(crate) fn note_results(&self) {
-        self.state.lock().dirty = true;
-        self.parts.wakers.wake();
     }
 
     /// Returns the message source of each endpoint, if it has one.
@@ -533,6 +519,7 @@ impl LiveIntake {
         match body {
             ChunkBody::Clock { source, clock } => self.cut_partition_clock(state, (source, clock), now),
             ChunkBody::Messages { messages, readings, sources, clock_limit } => {
+                state.linger.cut(messages.len(), now);
                 let has_waited = state.backlogs.is_unread(inlet as usize) && messages.iter().any(|of| !of.is_snapshot);
                 self.cut_messages(state, inlet, (messages, readings), (&sources, true), (has_waited, clock_limit), now)
             }
@@ -707,6 +694,11 @@ impl LiveIntake {
 
 impl Intake for LiveIntake {
     fn pull(&self) -> PullResult {
+        self.parts.wakers.set_timer(false);
+        // The sequencer grants nothing before every member has made a request, so this holds back all of them.
+        if !self.parts.wakers.check_room(&self.parts.start_gate) {
+            return PullResult::Pending;
+        }
         in_turn(self.turn.as_ref(), || self.member().map_or_else(|| self.next(), |member| self.next_of_member(member)))
     }
 
@@ -737,7 +729,7 @@ impl LiveIntake {
         if let Some((source, shared)) = state.clock_chunks.pop_front() {
             return self.cut_clock_chunk(&mut state, source, shared, now);
         }
-        let is_full = !(self.parts.gate)();
+        let is_full = !self.parts.wakers.check_room(&self.parts.gate);
         if std::mem::replace(&mut state.is_full, is_full) != is_full {
             self.hold(&mut state);
         }
@@ -747,6 +739,10 @@ impl LiveIntake {
             return if is_due { self.cut_time(&mut state, false, false, now) } else { PullResult::Pending };
         }
         if state.next_ready().is_none() && !state.stopping && !state.rests {
+            if let Some(delay) = state.linger.remaining(now) {
+                self.parts.wakers.set_timer(true);
+                return PullResult::Later(delay);
+            }
             self.fill(&mut state, now);
             if self.parts.stands_by {
                 return PullResult::Pending;
@@ -857,6 +853,7 @@ mod tests {
             progress: Arc::default(),
             wakers: Arc::default(),
             gate: Box::new(|| true),
+            start_gate: Box::new(|| true),
             chunk_rows: CHUNK_ROWS,
             pace: Arc::default(),
             checkpoints: None,

@@ -111,7 +111,7 @@ impl LiveIntake {
 
     /// Requests tickets for the input that has arrived and the time that has passed. Returns when to take more input.
     fn request(&self, state: &mut IntakeState, member: &Member, now: Instant) -> Option<Duration> {
-        let is_full = !(self.parts.gate)();
+        let is_full = !self.parts.wakers.check_room(&self.parts.gate);
         if std::mem::replace(&mut state.is_full, is_full) != is_full {
             self.hold(state);
         }

@@ -7,11 +7,12 @@
 use crate::checkpoint::{self, Checkpoints, CompletedState, OutputLoss, SinkOutputs, StandardOutput};
 use crate::dead_letters::{DeadFile, RecordOrigin};
 use crate::delivery::causes::{FiringKind, OutputIds};
+use crate::delivery::outbox::OutputsChanged;
 use crate::delivery::output_id::ProducerIdentity;
 use crate::delivery::progress::{ChunkOrigin, DeliveryProgress};
 use crate::distributed::Member;
 use crate::enrichment::Enrichment;
-use crate::intake::{IntakeObservers, LiveIntake};
+use crate::intake::IntakeObservers;
 use crate::reporter::{Reporter, on_one_line};
 use crate::run_report::RunReport;
 use crate::sink::content::OutputContent;
@@ -29,7 +30,7 @@ use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 
 /// A node that sends.
 struct OutputSender {
@@ -75,7 +76,8 @@ pub struct HostParts {
     pub retention: Option<Arc<Retention>>,
     /// Set if the pipeline runs on several workers.
     pub member: Option<Arc<Member>>,
-    pub intake: Weak<LiveIntake>,
+    /// `None` without checkpoints.
+    pub outputs_changed: Option<OutputsChanged>,
 }
 
 pub struct LiveHost {
@@ -135,15 +137,15 @@ impl LiveHost {
 
     /// Stores the checkpoint after a chunk as soon as all outputs up to it are confirmed.
     fn store(&self, seq: u64, (states, pause): (OperatorStates, SnapshotPause)) -> Result<(), OutputLoss> {
-        let Some(storing) = self.parts.storing.clone() else {
-            if let Some(secondary) = &self.parts.member {
-                secondary.send_state(seq, CompletedState { states, pause, ..CompletedState::default() });
-            }
-            return Ok(());
-        };
         // Before the flush: an output that the outbox has already written off must be among the flushed dead letters.
         let sinks = self.parts.sinks.iter().flat_map(|open| &open.outbox);
         let sinks: Vec<SinkOutputs> = sinks.filter_map(|outbox| outbox.checkpoint(seq)).collect();
+        let Some(storing) = self.parts.storing.clone() else {
+            if let Some(secondary) = &self.parts.member {
+                secondary.send_state(seq, CompletedState { states, pause, sinks, ..CompletedState::default() });
+            }
+            return Ok(());
+        };
         let dead_letters = self.parts.dead_file.clone();
         dead_letters.flush()?;
         let (outputs, files) = storing.outputs().map_err(OutputLoss::File)?;
@@ -220,16 +222,12 @@ impl LiveHost {
                 self.parts.progress.completed(seq);
                 match states.map(|states| self.store(seq, states)) {
                     None if holds => {
-                        self.parts.storing.iter().for_each(|storing| storing.checkpoints.outputs_changed(true));
-                        (self.parts.sink_reports.wake)();
+                        self.parts.outputs_changed.iter().for_each(|changed| changed(true));
+                        self.parts.sink_reports.wakers.wake();
                     }
                     // Without a checkpoint, a restart would fire again what time alone has fired.
                     None if completed.chunk.clocks.is_empty() && !completed.outputs.is_empty() => {
-                        match &self.parts.storing {
-                            Some(storing) => storing.checkpoints.outputs_changed(false),
-                            None if self.parts.member.is_none() => {}
-                            None => self.parts.intake.upgrade().iter().for_each(|intake| intake.note_results()),
-                        }
+                        self.parts.outputs_changed.iter().for_each(|changed| changed(false));
                     }
                     None | Some(Ok(())) => {}
                     Some(Err(loss)) => self.fail(&loss),

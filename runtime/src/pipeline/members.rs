@@ -25,6 +25,14 @@ impl LivePipeline {
         self.primary().and_then(|(member, primary)| primary.trouble(member))
     }
 
+    /// Acknowledges the messages up to a chunk that the primary has released, and sends the outputs that waited for it.
+    pub(crate) fn release(&self, chunk: u64) {
+        self.progress.stored(chunk);
+        if self.member.as_ref().is_some_and(|member| member.units.has_checkpoints) {
+            super::sinks::stored(&self.sinks, chunk, &self.trouble);
+        }
+    }
+
     /// Makes the dataflow pull from the intake.
     pub(crate) fn wake(&self) {
         self.trouble.wakers.wake();

@@ -5,7 +5,7 @@ mod members;
 pub mod options;
 pub mod restore;
 pub mod resume;
-mod sinks;
+pub(crate) mod sinks;
 pub mod status;
 pub mod watch;
 
@@ -150,6 +150,7 @@ impl LivePipeline {
             progress: progress.clone(),
             wakers,
             gate: sinks::gate(sinks.clone(), trouble.clone()),
+            start_gate: sinks::start_gate(sinks.clone(), trouble.clone()),
             chunk_rows: options.chunk_rows.unwrap_or(intake::CHUNK_ROWS),
             pace: counters.pace.clone(),
             checkpoints: checkpoints.clone(),
@@ -177,7 +178,7 @@ impl LivePipeline {
             recorders: observers,
             retention,
             member: member.clone(),
-            intake: Arc::downgrade(&intake),
+            outputs_changed: sinks::on_change(checkpoints.as_ref(), options),
         };
         let host = Arc::new(LiveHost::new(parts, &plan, sending, records));
         let job = PipelineJob {
@@ -254,14 +255,18 @@ impl LivePipeline {
         Ok(())
     }
 
-    /// False if the run is stopped before, or a sink has ended.
+    /// Waits until the sinks are connected and drained, and closes the retired ones. Returns `false` if the run is stopped
+    /// before, or a sink has ended.
     fn wait_for_sinks(&self) -> bool {
-        self.sinks.iter().all(|OpenSink { sink, .. }| {
+        self.sinks.iter().all(|open @ OpenSink { sink, .. }| {
             loop {
                 if self.stop.is_requested() {
                     return false;
                 }
-                if sink.wait_connected(LOOK) {
+                if sink.wait_connected(LOOK) && (!open.is_draining() || sink.flush(LOOK)) {
+                    if open.is_retired {
+                        sink.close(GOODBYE);
+                    }
                     return true;
                 }
                 if sink.state().is_final() {
@@ -269,6 +274,11 @@ impl LivePipeline {
                 }
             }
         })
+    }
+
+    /// Returns the sinks of the program.
+    fn own_sinks(&self) -> impl Iterator<Item = &OpenSink> {
+        self.sinks.iter().filter(|open| !open.is_retired)
     }
 
     /// Removes what servers hold for the sources; false if the run is stopped before, or it takes too long.
@@ -366,7 +376,7 @@ impl LivePipeline {
     pub fn needed_ends(&self) -> Vec<EndpointStatus> {
         let is_needed = |inlet| self.intake.is_loading() || self.intake.polled_state(inlet).is_none();
         let ends = self.ends().into_iter().enumerate();
-        ends.filter(|(place, _)| place.checked_sub(self.sinks.iter().count()).is_none_or(is_needed))
+        ends.filter(|(place, _)| place.checked_sub(self.own_sinks().count()).is_none_or(is_needed))
             .map(|(_, end)| end)
             .collect()
     }
@@ -455,7 +465,7 @@ impl LivePipeline {
             }
             None => EndpointStatus::waiting(name),
         });
-        let ends = self.sinks.iter().map(EndpointStatus::of_sink).chain(sources.filter(|_| !self.is_paused));
+        let ends = self.own_sinks().map(EndpointStatus::of_sink).chain(sources.filter(|_| !self.is_paused));
         let mut ends: Vec<EndpointStatus> = ends.map(|end| end.without(&self.context.secrets)).collect();
         self.primary().iter().for_each(|(member, primary)| primary.add_ends(member, &mut ends));
         ends
@@ -473,7 +483,8 @@ impl LivePipeline {
 
     /// Returns the undelivered outputs of the last stored checkpoint, whose input will not be redelivered.
     pub fn left_outputs(&self) -> Vec<SinkOutputs> {
-        self.sinks.iter().filter_map(|open| open.outbox.as_ref()?.left()).collect()
+        let of_secondaries = self.primary().into_iter().flat_map(|(_, primary)| primary.left_outputs());
+        self.sinks.iter().filter_map(|open| open.outbox.as_ref()?.left()).chain(of_secondaries).collect()
     }
 
     /// Requests a checkpoint even if no input has arrived.
@@ -592,11 +603,10 @@ impl LivePipeline {
         };
         self.sinks.iter().for_each(|open| flush(&*open.sink));
         self.member.iter().for_each(|member| member.wait_for_parts(deadline));
-        if let Some(checkpoints) = &self.checkpoints {
-            let finished = checkpoints.finish(deadline).and_then(|()| self.deliver_rest(checkpoints, flush));
-            finished.unwrap_or_else(|error| self.trouble.fail(error));
-        }
-        self.primary().iter().for_each(|(member, primary)| primary.close(member));
+        let finished = self.checkpoints.iter().try_for_each(|checkpoints| checkpoints.finish(deadline));
+        finished.and_then(|()| self.deliver_rest(flush)).unwrap_or_else(|error| self.trouble.fail(error));
+        let for_secondaries = deadline.filter(|_| !self.trouble.has_given_up());
+        self.primary().iter().for_each(|(member, primary)| primary.close(member, for_secondaries));
         let goodbye = if self.trouble.has_given_up() { Duration::ZERO } else { GOODBYE };
         self.sinks.iter().for_each(|open| open.sink.close(goodbye));
         self.stop.request();
@@ -605,7 +615,7 @@ impl LivePipeline {
     }
 
     /// The last checkpoint is stored: sends what it has, and says in it what is delivered.
-    fn deliver_rest(&self, checkpoints: &Checkpoints, flush: impl Fn(&dyn Sink)) -> Result<(), PipelineError> {
+    fn deliver_rest(&self, flush: impl Fn(&dyn Sink)) -> Result<(), PipelineError> {
         let outboxes = || self.sinks.iter().filter_map(|open| Some((&*open.sink, open.outbox.as_ref()?)));
         for (sink, outbox) in outboxes() {
             let sent = outbox.send_rest(sink);
@@ -615,7 +625,8 @@ impl LivePipeline {
         if outboxes().any(|(_, outbox)| outbox.pending() > 0) {
             return Ok(());
         }
-        checkpoints.set_delivered().map_err(|error| PipelineError::Failed(error.to_string()))
+        let marked = self.checkpoints.iter().try_for_each(|checkpoints| checkpoints.set_delivered());
+        marked.map_err(|error| PipelineError::Failed(error.to_string()))
     }
 
     /// Describes the actual and expected input if records arrived but none was usable. Always `None` after resuming
@@ -735,12 +746,13 @@ fn tell_of_stored(
     let (notice, member) = (options.notice.clone(), options.member.as_ref().map(Arc::downgrade));
     checkpoints.on_stored(Box::new(move |chunk| {
         if let Some(chunk) = chunk {
-            match &member {
-                Some(member) => member.upgrade().iter().for_each(|member| member.release(chunk)),
-                None => progress.stored(chunk),
-            }
-            if let Some((sinks, trouble)) = sinks.upgrade().zip(trouble.upgrade()) {
-                sinks::stored(&sinks, chunk, &trouble);
+            if let Some(member) = &member {
+                member.upgrade().iter().for_each(|member| member.release(chunk));
+            } else {
+                progress.stored(chunk);
+                if let Some((sinks, trouble)) = sinks.upgrade().zip(trouble.upgrade()) {
+                    sinks::stored(&sinks, chunk, &trouble);
+                }
             }
         }
         notice.iter().for_each(|notice| notice());

@@ -2,8 +2,9 @@
 
 use crate::checkpoint::{Checkpoints, SinkManifest, SinkOutputs};
 use crate::dead_letters::{DeadFile, RecordOrigin};
-use crate::delivery::outbox::Outbox;
+use crate::delivery::outbox::{Outbox, OutputsChanged};
 use crate::delivery::progress::DeliveryProgress;
+use crate::distributed::units::runs_on_all_members;
 use crate::error::PipelineError;
 use crate::intake::{self, Wakers};
 use crate::pipeline::options::PipelineOptions;
@@ -15,6 +16,7 @@ use crate::wiring::{EndpointName, SinkEndpoint};
 use rarog_connectors::connector::{SinkHooks, SinkSetup};
 use rarog_connectors::message::Output;
 use rarog_dataflow::rt::DeadRecord;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -23,7 +25,22 @@ pub(super) fn gate(sinks: Arc<Vec<OpenSink>>, trouble: Arc<PipelineFailure>) -> 
     Box::new(move || trouble.has_given_up() || sinks.iter().all(OpenSink::has_room))
 }
 
-/// Opens them; does not wait for servers. `left`: what an earlier run has left to deliver.
+/// Lets the first chunk in once no sink [is draining](OpenSink::is_draining).
+pub(super) fn start_gate(sinks: Arc<Vec<OpenSink>>, trouble: Arc<PipelineFailure>) -> intake::OutputRoom {
+    Box::new(move || trouble.has_given_up() || !sinks.iter().any(OpenSink::is_draining))
+}
+
+/// Returns the callback with which outboxes ask for a checkpoint, if the pipeline takes any.
+pub(super) fn on_change(checkpoints: Option<&Arc<Checkpoints>>, options: &PipelineOptions) -> Option<OutputsChanged> {
+    if let Some(checkpoints) = checkpoints.cloned() {
+        return Some(Arc::new(move |is_awaited| checkpoints.outputs_changed(is_awaited)));
+    }
+    let member = Arc::downgrade(options.member.as_ref()?);
+    Some(Arc::new(move |is_awaited| member.upgrade().iter().for_each(|member| member.outputs_changed(is_awaited))))
+}
+
+/// Opens the sinks without waiting for servers. `left` is what an earlier run has left to deliver. The result has the
+/// program's sinks in order, followed by the [retired](OpenSink::is_retired) ones.
 pub(super) fn open(
     mut sinks: Vec<SinkEndpoint>,
     left: Vec<SinkOutputs>,
@@ -32,14 +49,21 @@ pub(super) fn open(
     reports: &SinkReports,
     options: &PipelineOptions,
 ) -> Result<Vec<OpenSink>, PipelineError> {
-    if checkpoints.is_some_and(|checkpoints| !checkpoints.is_at_end()) {
+    let member = options.member.as_deref();
+    let is_periodic = checkpoints.is_some_and(|checkpoints| !checkpoints.is_at_end())
+        || member.is_some_and(|member| member.units.has_checkpoints);
+    if is_periodic {
         sinks.iter_mut().for_each(|end| end.setup.set_checkpointed());
     }
-    let left = taken_over(&mut sinks, left, reports);
-    let open_sink = |(SinkEndpoint { name, mut setup }, left): (SinkEndpoint, SinkOutputs)| {
+    let (own_sinks, on_change) = (sinks.len(), on_change(checkpoints, options));
+    let left = taken_over(&mut sinks, left, member.map_or(0, |member| member.layout.process as u32), reports);
+    let open_sink = |(index, (SinkEndpoint { name, mut setup }, left)): (usize, (SinkEndpoint, SinkOutputs))| {
         setup.set_connect_timeout(options.connect_timeout);
         let what = format!("{} (out)", setup.describe());
-        let outbox = outbox(&name, &*setup, left, checkpoints)?;
+        let on_change = on_change.clone().filter(|_| is_periodic || !setup.delivers_once());
+        let outbox = outbox(&name, &*setup, left, on_change)?;
+        let is_retired = index >= own_sinks;
+        let drains_first = is_retired || member.is_some() && runs_on_all_members(&*setup);
         let reports = SinkReports { outbox: outbox.clone(), ..reports.clone() };
         let (of_state, log_state) = (reports.clone(), watch.state_hook(what.clone()));
         let hooks = SinkHooks {
@@ -51,27 +75,52 @@ pub(super) fn open(
             notice: watch.notice_hook(what.clone()),
             trouble: watch.trouble_hook(what),
         };
-        Ok(OpenSink { name, sink: setup.open(hooks)?, outbox })
+        Ok(OpenSink { name, sink: setup.open(hooks)?, outbox, is_retired, drains_first })
     };
-    sinks.into_iter().zip(left).map(open_sink).collect()
+    sinks.into_iter().zip(left).enumerate().map(open_sink).collect()
 }
 
-/// By sink, what an earlier run has left for it: outputs of its client, or else of its connector, for the program may have changed.
-/// What no sink takes is written off as dead letters.
-fn taken_over(sinks: &mut [SinkEndpoint], left: Vec<SinkOutputs>, reports: &SinkReports) -> Vec<SinkOutputs> {
-    let clients: Vec<String> = sinks.iter().map(|end| end.setup.sender_id()).collect();
-    let mut of_sinks: Vec<SinkOutputs> = sinks.iter().map(|_| SinkOutputs::default()).collect();
-    for SinkOutputs { sink, outputs } in left {
-        let of_client = clients.iter().position(|client| !client.is_empty() && *client == sink.client);
-        let of_connector = |once: bool| {
-            let is_it =
-                |end: &SinkEndpoint| *end.name.connector == *sink.connector && end.setup.delivers_once() == once;
-            sinks.iter().position(is_it)
-        };
-        let place = of_client.or_else(|| of_connector(true)).or_else(|| of_connector(false));
-        let refused = match place {
+/// Returns the sink that delivers the outputs of an earlier run: that with their client, or else with their connector,
+/// because the program may have changed.
+pub(crate) fn heir(sinks: &[SinkEndpoint], of: &SinkManifest) -> Option<usize> {
+    let of_client = sinks.iter().position(|end| !of.client.is_empty() && end.setup.sender_id() == of.client);
+    let of_connector = |once: bool| {
+        sinks.iter().position(|end| *end.name.connector == *of.connector && end.setup.delivers_once() == once)
+    };
+    of_client.or_else(|| of_connector(true)).or_else(|| of_connector(false))
+}
+
+/// Passes the outputs of an earlier run to the sinks, and returns them by sink. Adds a sink for each former member that
+/// has left some. Outputs that no sink takes become dead letters.
+fn taken_over(
+    sinks: &mut Vec<SinkEndpoint>,
+    mut left: Vec<SinkOutputs>,
+    member: u32,
+    reports: &SinkReports,
+) -> Vec<SinkOutputs> {
+    let of_member = |member| SinkOutputs { sink: SinkManifest { member, ..Default::default() }, outputs: Vec::new() };
+    let mut of_sinks = vec![of_member(member); sinks.len()];
+    left.retain(|of| of.sink.member == member || !of.outputs.is_empty());
+    left.sort_by_key(|of| of.sink.member != member);
+    let heirs: Vec<Option<usize>> = left.iter().map(|of| heir(sinks, &of.sink)).collect();
+    let mut retired = BTreeMap::new();
+    for (SinkOutputs { mut sink, mut outputs }, heir) in left.into_iter().zip(heirs) {
+        let refused = match heir {
             None => outputs,
-            Some(place) => {
+            Some(mut place) => {
+                if sink.member != member {
+                    let SinkEndpoint { name, setup } = &sinks[place];
+                    if let Some(setup) = setup.for_worker(sink.member).filter(|setup| setup.delivers_once()) {
+                        let end = SinkEndpoint { name: name.clone(), setup };
+                        place = *retired.entry((place, sink.member)).or_insert_with(|| {
+                            sinks.push(end);
+                            of_sinks.push(of_member(sink.member));
+                            sinks.len() - 1
+                        });
+                    } else {
+                        renumber(&mut sink, &mut outputs, of_sinks[place].sink.next);
+                    }
+                }
                 let (own, before) = (&mut of_sinks[place], outputs.clone());
                 own.sink.next = own.sink.next.max(sink.next);
                 let refused = sinks[place].setup.take_over(outputs, &sink.client);
@@ -85,24 +134,35 @@ fn taken_over(sinks: &mut [SinkEndpoint], left: Vec<SinkOutputs>, reports: &Sink
     of_sinks
 }
 
-/// The outbox of a sink, if its outputs are to arrive once, or if an earlier run has left some.
+/// Makes the outputs of another member unsent outputs of an outbox whose next number is `next`.
+fn renumber(sink: &mut SinkManifest, outputs: &mut [Output], next: u64) {
+    sink.client.clear();
+    sink.next = sink.next.max(next);
+    for output in outputs {
+        output.tag = sink.next;
+        sink.next += 1;
+    }
+}
+
+/// The outbox of a sink, if its outputs are to arrive once, or if an earlier run has left some. `on_change` is `None`
+/// without the checkpoints that it needs.
 fn outbox(
     EndpointName { connector, .. }: &EndpointName,
     setup: &dyn SinkSetup,
     left: SinkOutputs,
-    checkpoints: Option<&Arc<Checkpoints>>,
+    on_change: Option<OutputsChanged>,
 ) -> Result<Option<Arc<Outbox>>, PipelineError> {
     let holds = setup.delivers_once();
     if !holds && left.outputs.is_empty() {
         return Ok(None);
     }
-    let Some(checkpoints) = checkpoints.filter(|checkpoints| !checkpoints.is_at_end() || !holds) else {
+    let Some(on_change) = on_change else {
         return Err(PipelineError::Unusable(format!(
             "connector {connector}: delivery exactly_once needs checkpoints, but this pipeline is not checkpointed"
         )));
     };
-    let sink = SinkManifest { client: setup.sender_id(), connector: connector.to_string(), next: left.sink.next };
-    Ok(Some(Arc::new(Outbox::new(holds, SinkOutputs { sink, ..left }, checkpoints.clone()))))
+    let sink = SinkManifest { client: setup.sender_id(), connector: connector.to_string(), ..left.sink };
+    Ok(Some(Arc::new(Outbox::new(holds, SinkOutputs { sink, outputs: left.outputs }, on_change))))
 }
 
 /// A checkpoint behind this chunk is stored: what waited for it goes out.
@@ -138,10 +198,5 @@ pub(super) fn reports(
         report.dead(&record, &RecordOrigin::default());
         file.flush().map_err(|error| trouble.fail(PipelineError::Unusable(error.to_string()))).is_ok()
     };
-    SinkReports {
-        progress: progress.clone(),
-        undeliverable: Arc::new(undeliverable),
-        wake: Arc::new(move || wakers.wake()),
-        outbox: None,
-    }
+    SinkReports { progress: progress.clone(), undeliverable: Arc::new(undeliverable), wakers, outbox: None }
 }

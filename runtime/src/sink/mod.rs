@@ -7,6 +7,7 @@ pub mod record_topic;
 use crate::delivery::acknowledgements::OutputTag;
 use crate::delivery::outbox::{Outbox, is_of_outbox};
 use crate::delivery::progress::DeliveryProgress;
+use crate::intake::Wakers;
 use crate::wiring::EndpointName;
 use rarog_connectors::connector::{ConnectionState, Sink};
 use rarog_connectors::message::{Outcome, Output, RefusedOutput};
@@ -18,9 +19,18 @@ pub struct OpenSink {
     pub sink: Box<dyn Sink>,
     /// The outbox, for exactly-once delivery.
     pub outbox: Option<Arc<Outbox>>,
+    /// Whether it only delivers the outputs of a member that the pipeline no longer has.
+    pub is_retired: bool,
+    /// Whether new outputs of a key may take another sink than those in the checkpoint, and so must wait for them.
+    pub drains_first: bool,
 }
 
 impl OpenSink {
+    /// Returns whether the pipeline must not compute outputs yet.
+    pub fn is_draining(&self) -> bool {
+        self.drains_first && self.outbox.as_ref().is_some_and(|outbox| outbox.has_inherited())
+    }
+
     /// Returns the outbox if it holds outputs until a checkpoint contains them.
     pub fn holding(&self) -> Option<&Outbox> {
         self.outbox.as_deref().filter(|outbox| outbox.holds)
@@ -41,8 +51,7 @@ pub struct SinkReports {
     /// Receives confirmations.
     pub progress: Arc<DeliveryProgress>,
     pub undeliverable: UndeliverableHook,
-    /// Called when the sink may have room again.
-    pub wake: Arc<dyn Fn() + Send + Sync>,
+    pub wakers: Arc<Wakers>,
     /// Tracks the outputs for which no message awaits acknowledgement.
     pub outbox: Option<Arc<Outbox>>,
 }
@@ -52,7 +61,7 @@ impl SinkReports {
     pub fn state(&self, state: &ConnectionState) {
         if let Some(outbox) = self.outbox.as_ref().filter(|_| !state.is_final()) {
             outbox.connected(*state == ConnectionState::Connected);
-            (self.wake)();
+            self.wakers.wake();
         }
     }
 
@@ -66,13 +75,17 @@ impl SinkReports {
             }
         });
         match &self.outbox {
-            None => self.progress.confirmed(done.map(OutputTag::from_number)),
+            None => {
+                self.progress.confirmed(done.map(OutputTag::from_number));
+                self.wakers.wake_if_full();
+            }
             Some(outbox) => {
                 let (held, others): (Vec<u64>, Vec<u64>) = done.partition(|tag| is_of_outbox(*tag));
                 outbox.confirmed(held);
                 self.progress.confirmed(others.into_iter().map(OutputTag::from_number));
+                // A checkpoint may be due.
+                self.wakers.wake();
             }
         }
-        (self.wake)();
     }
 }

@@ -7,19 +7,15 @@ use crate::checkpoint::machine::{
     EncodedCheckpoint,
 };
 use crate::checkpoint::schedule::CheckpointSchedule;
-use crate::checkpoint::{
-    Checkpoints, CompletedState, InputPosition, LivePosition, OutputLoss, SinkOutputs, StorageError,
-};
+use crate::checkpoint::{CompletedState, InputPosition, LivePosition, OutputLoss, SinkOutputs, StorageError};
 use crate::delivery::acknowledgements::OutputTag;
 use crate::delivery::hold::{DeliveryHold, DeliveryRelease};
 use crate::delivery::outbox::Outbox;
-use crate::reporter::Reporter;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rarog_connectors::connector::Sink;
 use rarog_connectors::message::{Output, SendOptions};
 use rarog_dataflow::batch::Barrier;
-use rarog_lang::plan::Plan;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
@@ -137,11 +133,9 @@ impl SimulatedPipeline {
         // Without an interval every chunk has a barrier, so that many checkpoints overlap.
         let interval = [None, Some(0), Some(20), Some(1000)][random.below(4)].map(Duration::from_millis);
         let schedule = is_durable.then(|| CheckpointSchedule::new(interval, now));
-        let outbox = (is_durable && random.percent(50)).then(|| {
-            // The outbox reports changes to these; `confirm_once` repeats that for the simulated machine.
-            let unused = Checkpoints::of_cluster(("p", 0), &Plan::default(), None, None, &Reporter::new(|_| {}));
-            Outbox::new(true, SinkOutputs::default(), unused.expect("there is nothing to resume").0)
-        });
+        // `confirm_once` reports the changes of the outbox to the simulated machine.
+        let outbox =
+            (is_durable && random.percent(50)).then(|| Outbox::new(true, SinkOutputs::default(), Arc::new(|_| {})));
         let holds_receipts = is_durable && defect != Some(PlantedDefect::AcknowledgeWithoutCheckpoint);
         let next_chunk = 1 + random.below(3) as u64;
         SimulatedPipeline {
