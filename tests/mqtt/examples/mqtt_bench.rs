@@ -19,16 +19,15 @@ fn main() {
         let at = arguments.iter().position(|argument| argument == name);
         at.and_then(|at| arguments.get(at + 1)).and_then(|text| text.parse().ok()).unwrap_or(default)
     };
+    let print_latency = |contestant| {
+        let latency = latency::measure(contestant, number("--seconds", 20), number("--rate", 1000));
+        println!("{contestant:?}: {}", latency.expect("the broker delivers all outputs"));
+    };
     match arguments.first().map(String::as_str) {
-        Some("latency") => {
-            println!("{}", latency::measure(Contestant::Rarog, number("--seconds", 20), number("--rate", 1000)));
-        }
+        Some("latency") => [Contestant::Bare, Contestant::Rarog].into_iter().for_each(print_latency),
         Some("once") => {
             let contestants = [Contestant::Rarog, Contestant::Checkpoints, Contestant::ExactlyOnce];
-            for contestant in contestants {
-                let latency = latency::measure(contestant, number("--seconds", 20), number("--rate", 1000));
-                println!("{contestant:?}: {latency}");
-            }
+            contestants.into_iter().for_each(print_latency);
             rate::compare(&contestants, number("--events", 200_000), number("--rounds", 3));
         }
         _ => {

@@ -54,11 +54,16 @@ pub fn compare(contestants: &[Contestant], events: usize, rounds: usize) {
     }
 }
 
+/// Creates the contestant's session, in which readings wait until it starts. Returns its client id.
+pub(super) fn create_session(broker: &Broker) -> String {
+    let source_id = for_run("", "bench", "broker", ConnectionEnd::Source);
+    drop(Observer::subscribe(&broker.uri(), &source_id, TOPIC_IN, 1));
+    source_id
+}
+
 fn turn(contestant: Contestant, events: usize, max_inflight: u32) -> Turn {
     let broker = Broker::with(&Settings { max_inflight, ..Settings::default() });
-    let source_id = &*for_run("", "bench", "broker", ConnectionEnd::Source);
-    // The session is made first, so that the backlog waits in it.
-    drop(Observer::subscribe(&broker.uri(), source_id, TOPIC_IN, 1));
+    let source_id = &create_session(&broker);
     let mut publisher = Publisher::direct(&broker.uri(), "load");
     for seq in 0..events {
         publisher.publish(TOPIC_IN, 1, reading(seq));
@@ -75,13 +80,13 @@ fn turn(contestant: Contestant, events: usize, max_inflight: u32) -> Turn {
 }
 
 /// A contestant at work, until it is dropped.
-enum Running {
+pub(super) enum Running {
     Thread(Arc<AtomicBool>, Option<JoinHandle<()>>),
     Process(Process),
 }
 
 impl Running {
-    fn start(contestant: Contestant, broker: &Broker, source_id: &str) -> Running {
+    pub(super) fn start(contestant: Contestant, broker: &Broker, source_id: &str) -> Running {
         if contestant != Contestant::Bare {
             return Running::Process(super::start(contestant, broker));
         }
