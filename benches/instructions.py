@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
-"""instructions.py RAROG: the instructions per event of a release build, counted by valgrind, beside those in instructions.json.
+"""instructions.py ENGINE RAROG: the instructions per event, counted by valgrind, beside those in instructions.json.
 
+ENGINE is a release build of throughput/engine.rs. RAROG generates the events, and may be any build.
 Fails if a job needs over 5 % more. BLESS=1 stores the counts, which also depend on the compiler and the architecture.
 """
 import json
@@ -16,20 +17,21 @@ JOBS = {"w1": "sensors", "w3": "sensors", "w6": "clicks", "w8": "auth", "w9": "t
 SMALL, LARGE, TOLERANCE = 20_000, 120_000, 1.05
 
 
-def instructions(rarog, job, events, folder):
+def instructions(engine, rarog, job, events, folder):
     data = f"{folder}/{JOBS[job]}-{events}.jsonl"
     if not os.path.exists(data):
         subprocess.run([rarog, "generate", JOBS[job], "--count", str(events), "--output", data], check=True, capture_output=True)
-    command = [rarog, "run", HERE / f"throughput/programs/{job}.vpl", "--input", data, "--output", "none", "--threads", "1"]
+    command = [engine, HERE / f"throughput/programs/{job}.vpl", data]
     valgrind = ["valgrind", "--tool=cachegrind", "--cache-sim=no", f"--cachegrind-out-file={folder}/out"]
     report = subprocess.run(valgrind + command, check=True, capture_output=True, text=True).stderr
     return int(re.search(r"I +refs: +([\d,]+)", report)[1].replace(",", ""))
 
 
-def main(rarog):
+def main(engine, rarog):
     path = HERE / "instructions.json"
     with tempfile.TemporaryDirectory() as folder:
-        counts = {job: (instructions(rarog, job, LARGE, folder) - instructions(rarog, job, SMALL, folder)) // (LARGE - SMALL) for job in JOBS}
+        totals = {job: [instructions(engine, rarog, job, events, folder) for events in (LARGE, SMALL)] for job in JOBS}
+    counts = {job: (large - small) // (LARGE - SMALL) for job, (large, small) in totals.items()}
     if os.environ.get("BLESS") == "1":
         path.write_text(json.dumps(counts, indent=2) + "\n")
     ratios = {job: counts[job] / stored for job, stored in json.loads(path.read_text()).items()}
@@ -39,4 +41,4 @@ def main(rarog):
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1]) if len(sys.argv) == 2 else __doc__)
+    sys.exit(main(*sys.argv[1:]) if len(sys.argv) == 3 else __doc__)

@@ -66,8 +66,8 @@ run_part() {
                 WORKERS=2 "$DUCKDB/bin/python" tests/nexmark/check.py "$CARGO_TARGET_DIR/release/rarog" 200000
             ;;
         instructions)
-            install_programs valgrind && cargo build --release --locked --workspace --bin rarog &&
-                benches/instructions.py "$CARGO_TARGET_DIR/release/rarog"
+            install_programs valgrind && build_engine && cargo test --workspace --locked --test integration --no-run &&
+                benches/instructions.py "$CARGO_TARGET_DIR/release/examples/engine" "$CARGO_TARGET_DIR/debug/rarog"
             ;;
         states) RAROG_PROGRAMS=30 optimized snapshot:: ;;
         schedules) RAROG_SCHEDULES=200000 run_tests --lib -- checkpoint:: distributed:: ;;

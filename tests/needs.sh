@@ -106,6 +106,9 @@ install_programs() {
     [ ${#missing[@]} -eq 0 ] || install_with_apt "${missing[@]}"
 }
 
+# The optimized dataflow alone, whose instructions are counted.
+build_engine() { cargo build --release --locked -p rarog-bench --example engine; }
+
 install_axe() {
     local tools="$RAROG_CACHE/tools"
     install_python_venv
