@@ -24,7 +24,8 @@ DATA = {"sensors": "w1 w2 w3 w4 w11".split(), "ticks": ["w5", "w9"], "clicks": [
         "nexmark": list(oracle.SQL)}
 QUICK = "w1 w3 w6 w8 w10 q0 q3 q5 q8 q11 q17 q20".split()
 TINY, CHECKED = 100, 30_000
-COLOURS = {"rarog": "#d55e00", "hand-written": "#999999", "DuckDB": "#009e73", "Flink": "#0072b2", "Siddhi": "#cc79a7", "Bytewax": "#e69f00"}
+COLOURS = {"rarog": "#d55e00", "hand-written": "#999999", "DuckDB": "#009e73", "Flink": "#0072b2", "Siddhi": "#cc79a7", "Bytewax": "#e69f00",
+           "Varpulis": "#56b4e9"}
 
 
 def generate(rarog, data, count, folder):
@@ -58,7 +59,7 @@ def chart(results, names):
         return round(60 + 200 * (math.log10(rate) - 4.5), 1)
 
     height = 60 + 16 * len(results)
-    parts = [f'<text x="{60 + 110 * index}" y="16" fill="{COLOURS[name]}">● {name}</text>' for index, name in enumerate(names)]
+    parts = [f'<text x="{10 + 98 * index}" y="16" fill="{COLOURS[name]}">● {name}</text>' for index, name in enumerate(names)]
     for rate, label in [(1e5, "100,000"), (1e6, "1 million"), (1e7, "10 million events per CPU second")]:
         parts.append(f'<path d="M{x(rate)} 26V{height - 22}" stroke="#ccc"/><text x="{x(rate)}" y="{height - 8}" text-anchor="middle">{label}</text>')
     for row, (job, of_job) in enumerate(results.items()):
@@ -70,7 +71,7 @@ def chart(results, names):
 
 def installed(binary):
     peers = [engines.Rarog(binary), engines.HandWritten(binary.parent / "examples/rarog-bench"), engines.DuckDB()]
-    for engine in [engines.Flink, engines.Siddhi, engines.Bytewax]:
+    for engine in [engines.Flink, engines.Siddhi, engines.Bytewax, engines.Varpulis]:
         try:
             peers.append(engine())
         except (ImportError, FileNotFoundError):

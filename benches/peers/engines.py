@@ -145,3 +145,20 @@ class Bytewax:
         before = time.process_time()
         rows = self.jobs.run(job, folder / "events.jsonl", collects)
         return time.process_time() - before, rows
+
+
+class Varpulis:
+    name, NEEDS, PROGRAMS = "Varpulis", "`varpulis` on the PATH", sections("varpulis.txt")
+
+    def __init__(self):
+        self.version = timed(["varpulis", "--version"], ".")[1].split()[1]
+
+    def has(self, job):
+        return job in self.PROGRAMS
+
+    def run(self, job, data, folder, collects):
+        (folder / "job.vpl").write_text(self.PROGRAMS[data] + self.PROGRAMS[job])
+        cpu, output = timed(["varpulis", "simulate", "-p", "job.vpl", "-e", "events.jsonl", "-w", "1", *([] if collects else ["-q"])], folder)
+        # It prints rows in Rust's debug format.
+        rows = re.findall(r"^  - \w+: (\{.*)", output.partition("Output Events Summary:")[2], flags=re.M)
+        return cpu, [json.loads(re.sub(r"(?:Int|Float|Str)\((.*?)\)", r"\1", row)) for row in rows]
