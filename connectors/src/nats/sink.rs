@@ -58,7 +58,7 @@ impl SinkSetup for NatsSinkSetup {
     }
 
     fn for_worker(&self, _worker: u32) -> Option<Box<dyn SinkSetup>> {
-        // The server deduplicates by message id, whoever sends it.
+        // JetStream deduplicates by message id across connections, so workers need no writer names.
         Some(Box::new(NatsSinkSetup { taken_over: Vec::new(), ..self.clone() }))
     }
 

@@ -224,8 +224,7 @@ impl SessionWindow {
         }
     }
 
-    /// Returns the index of the session that a record at `time` belongs to: those of its key that it touches, joined. `None`: it
-    /// is late.
+    /// Merges the key's sessions that a record at `time` touches, and returns the index of the result, or `None` for a late record.
     #[inline(never)]
     fn session(&mut self, input: &mut SessionInput, (row, slot): (usize, usize), time: i64, w: i64) -> Option<usize> {
         let began = Arrival::of(input.chunk.seq, input.rows, row);
