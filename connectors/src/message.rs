@@ -120,6 +120,11 @@ pub struct Receipt(pub(crate) u64);
 impl Receipt {
     /// The receipt of a message that needs no acknowledgement.
     pub const NONE: Receipt = Receipt(0);
+
+    /// Creates the receipt with this number, which must be positive.
+    pub const fn new(number: u64) -> Receipt {
+        Receipt(number)
+    }
 }
 
 /// A message to send to a sink.

@@ -55,6 +55,9 @@ pub struct Chunk {
     pub records: Option<Whole>,
     /// Lower bounds on the clocks of idle sources as of this chunk, indexed by source (live runs only).
     pub idle: Option<Arc<Vec<IdleClock>>>,
+    /// By source, the time up to which its clock follows [`Chunk::clocks`], because a merge has shown that it has no
+    /// earlier records; `i64::MIN` if it does not follow (live runs only).
+    pub follows: Option<Arc<Vec<i64>>>,
     /// Whether the messages waited at a broker. Records without a timestamp were then sent before [`Chunk::now`].
     pub has_waited: bool,
     /// The wall-clock time in ns at which each source's last backlog was read; `i64::MAX` while it is unread (live runs
@@ -90,6 +93,12 @@ impl Chunk {
     #[inline]
     pub fn order(&self) -> u64 {
         u64::from(self.sender.unit) << 48 | self.seq
+    }
+
+    /// See [`Chunk::follows`].
+    #[inline]
+    pub fn follow_limit(&self, source: u32) -> Option<i64> {
+        self.follows.as_deref()?.get(source as usize).copied().filter(|limit| *limit != i64::MIN)
     }
 
     /// Returns the time of the records that waited at a broker and have no timestamp, if there can be any.

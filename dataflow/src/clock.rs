@@ -98,7 +98,7 @@ impl Watermark {
         for (source, mark) in (0..).zip(chunk.idle.as_deref()?) {
             for term in terms.iter().filter(|term| term.reads(source)) {
                 match mark {
-                    _ if source == chunk.source => return None,
+                    _ if source == chunk.source || chunk.follow_limit(source).is_some() => return None,
                     IdleClock::Idle => {}
                     IdleClock::RunsOn(time) => {
                         runs_on = Some(runs_on.unwrap_or(FOREVER).min(time.saturating_sub(term.delay)));
@@ -185,6 +185,13 @@ impl Watermark {
                     continue;
                 }
                 let mut clock = self.clocks[source as usize];
+                if let Some(limit) = chunk.follow_limit(source) {
+                    bound = bound.min(sub(clock.max(limit), term.delay));
+                    if clock < limit {
+                        delay = Some(delay.unwrap_or(0).max(term.delay));
+                    }
+                    continue;
+                }
                 match chunk.idle.as_deref().and_then(|idle| idle.get(source as usize)) {
                     Some(IdleClock::AtWallClock(time)) => clock = clock.max(*time),
                     Some(IdleClock::Idle) if source != own => continue,
@@ -227,6 +234,11 @@ impl Watermark {
         self.floor = self.over(chunk).last();
         if let (Some(clock), Some(slot)) = (chunk.clocks.last(), self.clocks.get_mut(chunk.source as usize)) {
             *slot = (*slot).max(*clock);
+        }
+        if let (Some(clock), Some(limits)) = (chunk.clocks.last(), &chunk.follows) {
+            for (slot, limit) in self.clocks.iter_mut().zip(limits.iter()) {
+                *slot = (*slot).max(*clock.min(limit));
+            }
         }
     }
 }

@@ -12,6 +12,7 @@
 
 pub mod checkpoint;
 pub mod chunks;
+pub mod clock;
 pub mod dead_letters;
 pub mod delivery;
 pub mod distributed;
@@ -20,6 +21,7 @@ pub mod error;
 pub mod files;
 pub mod intake;
 pub mod merge;
+pub mod order;
 pub mod pipeline;
 pub mod recording;
 pub mod replay;

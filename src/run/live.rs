@@ -84,6 +84,7 @@ pub fn run(
         member: None,
         retention: retention(args.why_memory).filter(|_| args.has_ui()),
         successor: Some(successor),
+        ..PipelineOptions::default()
     };
     run_in(&context, options, args.threads, pipelines, RunViews { metrics, ui, steps: args.steps })
 }

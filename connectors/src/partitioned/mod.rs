@@ -21,12 +21,13 @@ pub use merge::{MessageTimer, PartitionClock};
 pub use source::PartitionedSource;
 
 use crate::access::Resource;
-use crate::message::Message;
+use crate::message::{Message, Receipt};
 use crate::probe::StepFailure;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::fmt::{self, Debug, Display};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The event time of a partition that has had no record.
 pub const NO_TIME: i64 = i64::MIN;
@@ -65,6 +66,52 @@ pub struct PartitionStatus {
     pub lag: u64,
     /// The number of offsets that the server deleted before they were read.
     pub skipped: u64,
+}
+
+/// The partitions of an open source, between which its user chooses the order. A partition keeps its index.
+pub trait Partitions {
+    /// Returns the key of its positions in checkpoints.
+    fn name(&self) -> &str;
+
+    /// Returns the state of each partition. For each that has released all records that it offered before, it calls
+    /// `offer` with its index and its next records, if it has any.
+    fn poll(&self, offer: &mut dyn FnMut(usize, &[Message])) -> Vec<PartitionState>;
+
+    /// Takes the next offered record of each of these partitions. Receipts increase in this order.
+    fn release(&self, records: &[ReleasedRecord]) -> Vec<Message>;
+
+    /// Returns the positions after the messages up to and including `until`.
+    fn positions(&self, until: Receipt) -> Vec<PartitionPosition>;
+
+    /// Returns whether a position has changed without a message since the last call.
+    fn has_advanced(&self) -> bool;
+
+    fn statuses(&self) -> Vec<PartitionStatus>;
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReleasedRecord {
+    pub partition: usize,
+    /// The clock of the partition after the record, which its position stores.
+    pub clock: i64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PartitionState {
+    pub id: PartitionId,
+    /// The clock after its released records, including those of earlier runs.
+    pub clock: i64,
+    pub rest: PartitionRest,
+}
+
+/// What follows the records that a partition has offered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PartitionRest {
+    /// Its server cannot be asked.
+    Unknown,
+    Records,
+    /// The server has confirmed for this long that there is nothing to read.
+    Nothing(Duration),
 }
 
 pub(crate) type Wake = Arc<dyn Fn() + Send + Sync>;

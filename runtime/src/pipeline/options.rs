@@ -1,6 +1,7 @@
 //! What holds for the pipelines of a run, whatever their programs are.
 
 use crate::checkpoint::CheckpointSettings;
+use crate::clock::Clock;
 use crate::delivery::output_id::ProducerIdentity;
 use crate::distributed::Member;
 use rarog_connectors::client_identity::SuccessorCheck;
@@ -42,4 +43,5 @@ pub struct PipelineOptions {
     pub member: Option<Arc<Member>>,
     /// Set if recent input is kept for explanations.
     pub retention: Option<Arc<RetentionBudget>>,
+    pub clock: Clock,
 }

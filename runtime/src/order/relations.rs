@@ -1,0 +1,212 @@
+//! Which sources of a plan share an operator, and how much of their order that operator needs.
+//!
+//! Before a plan is wired, its sources are its subscriptions.
+
+use rarog_lang::plan::{AggregateFn, Distribution, Expr, Node, NodeId, Op, Plan, Window};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What the results of an operator depend on, beyond the records and their times.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum OrderNeed {
+    Nothing,
+    /// It sorts records by time as the watermark passes them, so only the order of equal times matters.
+    Ties,
+    Arrival,
+}
+
+/// Sources whose units have to be read by one worker, and on one MQTT session per connector.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OrderedGroup {
+    pub sources: BTreeSet<u32>,
+    /// An operator that needs their order.
+    pub node: NodeId,
+    /// Whether `out_of_order` would let several workers read them.
+    pub is_lifted_by_out_of_order: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct InputRelations {
+    /// The distinct sets of sources that feed a stateful operator.
+    sets: Vec<BTreeSet<u32>>,
+    /// By source, the indices of its sets.
+    sets_of: Vec<Vec<usize>>,
+    /// By source, the highest need of the operators that it feeds.
+    needs: Vec<OrderNeed>,
+    /// Disjoint.
+    pub groups: Vec<OrderedGroup>,
+}
+
+/// What is certain about the order of a node's output, however its units were interleaved.
+#[derive(Clone)]
+enum OutputOrder {
+    Unknown,
+    /// It is sorted for the operator that follows.
+    Sorted,
+    /// Records that agree in these columns are in order.
+    PerKey(Vec<u32>),
+}
+
+impl InputRelations {
+    /// `polled` are the sources that fetch whole tables, which have no place in the order of others.
+    pub fn new(plan: &Plan, sources: usize, polled: &[u32]) -> InputRelations {
+        let mut relations = InputRelations {
+            sets_of: vec![Vec::new(); sources],
+            needs: vec![OrderNeed::Nothing; sources],
+            ..InputRelations::default()
+        };
+        let mut needs: BTreeMap<&BTreeSet<u32>, OrderNeed> = BTreeMap::new();
+        let mut orders: Vec<OutputOrder> = Vec::with_capacity(plan.nodes.len());
+        let upstream = upstream_sources(plan, sources, polled);
+        for ((id, node), own) in (0..).zip(&plan.nodes).zip(&upstream) {
+            let input = match node.inputs[..] {
+                [only] => orders[only as usize].clone(),
+                _ => OutputOrder::Unknown,
+            };
+            let need = match &node.op {
+                Op::Lookup(_) if upstream[node.inputs[1] as usize].is_empty() => OrderNeed::Nothing,
+                _ if plan.key_clock(id).is_some() => OrderNeed::Arrival,
+                op if input.suffices_for(op) => OrderNeed::Nothing,
+                op if need_of(op) == OrderNeed::Ties && reads_fired_results(plan, node) => OrderNeed::Arrival,
+                op => need_of(op),
+            };
+            orders.push(input.after(&node.op));
+            if own.is_empty() || !node.op.remembers_records() {
+                continue;
+            }
+            let known = needs.entry(own).or_insert(need);
+            *known = need.max(*known);
+            let terms = &plan.streams[node.stream as usize].clock;
+            let is_untimed = |input: u32| {
+                plan.subscriptions.iter().any(|of| of.by_arrival && of.event == plan.inputs[input as usize].event)
+            };
+            let can_split = need == OrderNeed::Ties && !terms.iter().filter_map(|term| term.input).any(is_untimed);
+            if need != OrderNeed::Nothing && !(can_split && terms.iter().all(|term| term.delay > 0)) {
+                relations.add_group(OrderedGroup {
+                    sources: own.clone(),
+                    node: id,
+                    is_lifted_by_out_of_order: can_split,
+                });
+            }
+        }
+        for (set, need) in needs {
+            for source in set.iter().map(|source| *source as usize) {
+                relations.sets_of[source].push(relations.sets.len());
+                relations.needs[source] = relations.needs[source].max(need);
+            }
+            relations.sets.push(set.clone());
+        }
+        relations
+    }
+
+    fn add_group(&mut self, mut group: OrderedGroup) {
+        let overlapping: Vec<_> = self.groups.extract_if(.., |of| !of.sources.is_disjoint(&group.sources)).collect();
+        for other in overlapping {
+            if group.is_lifted_by_out_of_order || !other.is_lifted_by_out_of_order && other.sources == group.sources {
+                group.node = other.node;
+                group.is_lifted_by_out_of_order = other.is_lifted_by_out_of_order;
+            }
+            group.sources.extend(other.sources);
+        }
+        self.groups.push(group);
+    }
+
+    /// Returns whether two sources feed the same stateful operator. For one source, this is about its own units.
+    pub fn share_operator(&self, one: u32, other: u32) -> bool {
+        self.sets_of.get(one as usize).is_some_and(|sets| sets.iter().any(|set| self.sets[*set].contains(&other)))
+    }
+
+    pub fn need(&self, source: u32) -> OrderNeed {
+        self.needs.get(source as usize).copied().unwrap_or(OrderNeed::Nothing)
+    }
+
+    /// Returns the index of a source's group, or `None` if its units can be read in parallel with all others.
+    pub fn group_of(&self, source: u32) -> Option<usize> {
+        self.groups.iter().position(|group| group.sources.contains(&source))
+    }
+}
+
+/// Returns the sources that feed each node.
+fn upstream_sources(plan: &Plan, sources: usize, polled: &[u32]) -> Vec<BTreeSet<u32>> {
+    let mut upstream: Vec<BTreeSet<u32>> = Vec::with_capacity(plan.nodes.len());
+    for node in &plan.nodes {
+        let mut own: BTreeSet<u32> = node.inputs.iter().flat_map(|of| &upstream[*of as usize]).copied().collect();
+        if let Op::Input(input) = node.op {
+            own.extend(plan.sources_of(Some(input), sources));
+            if own.is_empty() {
+                own.extend(0..sources as u32);
+            }
+            own.retain(|source| !polled.contains(source));
+        }
+        upstream.push(own);
+    }
+    upstream
+}
+
+/// Results that fire together are ordered by the arrival of their first records.
+fn reads_fired_results(plan: &Plan, node: &Node) -> bool {
+    let mut seen = BTreeSet::new();
+    let mut pending = node.inputs.clone();
+    while let Some(id) = pending.pop() {
+        let node = &plan.nodes[id as usize];
+        if node.op.waits_for_watermark() {
+            return true;
+        }
+        pending.extend(node.inputs.iter().filter(|input| seen.insert(**input)));
+    }
+    false
+}
+
+fn need_of(op: &Op) -> OrderNeed {
+    match op {
+        Op::Window {
+            window: Window::Time { .. } | Window::Calendar(_) | Window::Session { .. }, aggregate, ..
+        } => {
+            let commutes = aggregate.as_ref().is_some_and(|of| of.calls.iter().all(|call| commutes(call.function)));
+            if commutes { OrderNeed::Nothing } else { OrderNeed::Ties }
+        }
+        Op::Sequence(_) | Op::Join(_) | Op::Reorder { .. } => OrderNeed::Ties,
+        _ if op.remembers_records() => OrderNeed::Arrival,
+        _ => OrderNeed::Nothing,
+    }
+}
+
+/// Returns whether the order of its values affects at most the last digits of a float.
+fn commutes(function: AggregateFn) -> bool {
+    use AggregateFn::*;
+    match function {
+        Count | CountValues | Sum | Avg | Min | Max | Variance | Stddev => true,
+        CountDistinct | ApproxCountDistinct | TopK(_) | Percentile(_) => true,
+        First | Last | FirstWhere | LastWhere | Ema(_) | Collect | MaxBy | MinBy | TopBy(_) | TimeAvg => false,
+    }
+}
+
+impl OutputOrder {
+    fn suffices_for(&self, op: &Op) -> bool {
+        match (self, op.properties().distribution) {
+            (OutputOrder::Unknown, _) => false,
+            (OutputOrder::Sorted, _) => true,
+            (OutputOrder::PerKey(columns), Distribution::ByKey(key)) => {
+                columns.iter().all(|column| key.of_input(0).contains(&Expr::Column(*column)))
+            }
+            (OutputOrder::PerKey(columns), _) => columns.is_empty(),
+        }
+    }
+
+    fn after(self, op: &Op) -> OutputOrder {
+        let per_key = |items: &[Expr], key: &mut dyn Iterator<Item = Expr>| {
+            let columns = key.map(|part| items.iter().position(|item| *item == part).map(|column| column as u32));
+            columns.collect::<Option<_>>().map_or(OutputOrder::Unknown, OutputOrder::PerKey)
+        };
+        match (op, self) {
+            (Op::Reorder { .. }, _) => OutputOrder::Sorted,
+            (Op::Window { key, aggregate: Some(aggregate), .. }, _) => {
+                per_key(&aggregate.items, &mut (0..key.len() as u32).map(Expr::Key))
+            }
+            (Op::Project { items, .. }, OutputOrder::PerKey(columns)) => {
+                per_key(items, &mut columns.into_iter().map(Expr::Column))
+            }
+            (Op::Filter(_) | Op::Retype(_) | Op::Emit | Op::Send { .. }, order @ OutputOrder::PerKey(_)) => order,
+            _ => OutputOrder::Unknown,
+        }
+    }
+}
