@@ -168,7 +168,7 @@ fn planned_sources(
     let reads = |is_it: fn(&MessageProperty) -> bool| {
         plan.inputs.iter().flat_map(|input| &input.properties).any(|(_, of)| is_it(of))
     };
-    let ordered_with = if client.splits_input { tables::ordered_with(plan) } else { Vec::new() };
+    let relations = client.splits_input.then(|| tables::subscription_relations(plan));
     let mut planned = Vec::new();
     for (kind, uses) in by_kind(plan, uses)? {
         let (mut numbers, mut settings) = (Vec::new(), Vec::new());
@@ -187,7 +187,8 @@ fn planned_sources(
                 .of_use
                 .push((READS_HEADERS.into(), SettingValue::Flag(reads(|of| matches!(of, MessageProperty::Header(_))))));
             of_use.of_use.push((READS_KEY.into(), SettingValue::Flag(reads(|of| *of == MessageProperty::Key))));
-            of_use.of_use.extend(ordered_with.get(number).map(|of| (ORDERED_WITH.into(), SettingValue::Integer(*of))));
+            let group = relations.as_ref().and_then(|relations| relations.group_of(number as u32));
+            of_use.of_use.extend(group.map(|group| (ORDERED_WITH.into(), SettingValue::Integer(group as i64))));
             numbers.push(number);
             settings.push(of_use);
         }

@@ -2,6 +2,7 @@
 
 use super::{EndpointName, PlannedConnection, Wiring};
 use crate::error::WiringError;
+use crate::order::InputRelations;
 use crate::settings;
 use rarog_connectors::connector::{PlannedSource, Route};
 use rarog_connectors::poll::{PollSetup, Polling};
@@ -10,7 +11,6 @@ use rarog_lang::check::types;
 use rarog_lang::describe;
 use rarog_lang::hash::hash128;
 use rarog_lang::plan::{NodeId, Op, Plan, Subscription};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -96,27 +96,11 @@ pub(super) fn route(plan: &Plan, subscription: u32, has_snapshot: bool) -> Optio
     })
 }
 
-/// Returns a number for each `.from`, which is equal for those that must stay in order: those that feed the same table,
-/// view or lookup. With per-key clocks, all do.
-pub(super) fn ordered_with(plan: &Plan) -> Vec<i64> {
-    let mut groups: Vec<i64> =
-        (0..).map(|index| if plan.key_clocks.is_empty() { index } else { 0 }).take(plan.subscriptions.len()).collect();
-    let mut upstream: Vec<BTreeSet<u32>> = Vec::with_capacity(plan.nodes.len());
-    for node in &plan.nodes {
-        let mut own: BTreeSet<u32> =
-            node.inputs.iter().filter_map(|input| upstream.get(*input as usize)).flatten().copied().collect();
-        match node.op {
-            Op::Input(input) => own.extend(&plan.inputs[input as usize].subscriptions),
-            Op::Table(_) | Op::View(_) | Op::Lookup(_) => {
-                let joined: BTreeSet<i64> = own.iter().map(|subscription| groups[*subscription as usize]).collect();
-                let first = joined.first().copied().unwrap_or_default();
-                groups.iter_mut().filter(|group| joined.contains(group)).for_each(|group| *group = first);
-            }
-            _ => {}
-        }
-        upstream.push(own);
-    }
-    groups
+/// Returns the relations between the subscriptions of a plan that is not wired yet.
+pub(super) fn subscription_relations(plan: &Plan) -> InputRelations {
+    let is_polled = |index: &u32| matches!(poll_setup(plan, &plan.subscriptions[*index as usize]), Ok(Some(_)));
+    let polled: Vec<u32> = (0..plan.subscriptions.len() as u32).filter(is_polled).collect();
+    InputRelations::new(plan, plan.subscriptions.len(), &polled)
 }
 
 /// Plans the client of a node, or returns `None` if it is not an `.enrich`.
