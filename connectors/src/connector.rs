@@ -16,7 +16,7 @@ use crate::failure_log::TroubleHook;
 use crate::file::{FileRecovery, FileSet};
 use crate::message::{Message, Outcome, Output, Receipt, ResumeState, SendOptions};
 use crate::output_topic::TemplateKind;
-use crate::partitioned::{PartitionId, PartitionPosition, PartitionedSource};
+use crate::partitioned::{PartitionId, PartitionPosition, PartitionShare, Partitions};
 use crate::poll::{PollSetup, PolledSource};
 use crate::probe::Probe;
 use crate::registry::SchemaCompiler;
@@ -233,7 +233,7 @@ pub trait SourceSetup: Debug + Send {
     }
 
     /// Restricts a source with [partitions](SourceUnits::Partitions) to those of one worker among several.
-    fn set_worker(&mut self, _worker: u32, _workers: u32) {}
+    fn set_worker(&mut self, _share: PartitionShare) {}
 
     /// Returns whether the source reads a partition.
     fn owns(&self, _partition: &PartitionId) -> bool {
@@ -323,7 +323,7 @@ pub trait MessageSource: Send + Sync {
         false
     }
 
-    fn partitioned(&self) -> Option<&PartitionedSource> {
+    fn partitioned(&self) -> Option<&dyn Partitions> {
         None
     }
 

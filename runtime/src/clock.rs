@@ -31,6 +31,11 @@ impl VirtualClock {
 }
 
 impl Clock {
+    /// Returns whether time passes while a thread waits.
+    pub fn is_real(&self) -> bool {
+        matches!(self, Clock::System)
+    }
+
     pub fn now(&self) -> Instant {
         match self {
             Clock::System => Instant::now(),

@@ -5,27 +5,30 @@
 
 mod envelope;
 mod file_feed;
+mod held_text;
 mod markers;
+mod merged;
+mod message_timer;
 mod open_text;
-mod partition_clocks;
 mod polled_table;
 mod tracked_file;
 
 pub use envelope::MessageEnvelope;
 pub use markers::SessionMarkers;
+pub use merged::{MergeScope, MergedProgress, MergedSources, PollContext};
 pub use open_text::{OpenText, TextRecords, TextStart};
 pub use polled_table::{PolledTable, RefreshPart};
 
-use crate::intake::{LINE_BYTES, wall_clock};
+use crate::clock::Clock;
+use crate::intake::LINE_BYTES;
+use crate::order::{ClockBounds, UnitState};
 use crate::wiring::{SourceEndpoint, SourceRoute};
 use markers::MessageUse;
-use partition_clocks::PartitionClocks;
 use rarog_connectors::client_identity::PayloadFilter;
 use rarog_connectors::connector::{MessageSource, OpenConnectorSource, SourceHooks};
 use rarog_connectors::error::OpenError;
 use rarog_connectors::message::Message;
 use rarog_dataflow::decode::{Decoder, TopicReading, TopicReadings};
-use rarog_lang::plan::Plan;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,8 +47,7 @@ pub enum ChunkBody {
         readings: Vec<Arc<TopicReading>>,
         /// The plan's sources that receive them; never empty.
         sources: Arc<[u32]>,
-        /// The largest clock that the chunk may have, because other partitions have not come further.
-        clock_limit: i64,
+        bounds: ClockBounds,
     },
     /// The clock of a source with partitions has advanced.
     Clock { source: u32, clock: i64 },
@@ -139,30 +141,26 @@ impl OpenSource {
         })
     }
 
-    /// Makes a source with partitions keep a clock for each, if results depend on the order of its records. `idle` has
-    /// the idle timeout of each source of the plan.
-    pub fn merge_partitions(&mut self, plan: &Plan, idle: &[Duration]) {
-        let OpenSource::Messages(routed) = self else { return };
-        let is_ordered = plan.remembers_records() && !routed.routes.iter().all(SourceRoute::is_for_tables);
-        if let Some(partitioned) = routed.source.partitioned().filter(|_| is_ordered) {
-            partitioned.set_timer(partition_clocks::timer(plan, &routed.routes, &routed.source));
-            routed.clocks = Some(PartitionClocks::new(&routed.routes, idle));
+    /// Returns whether its records can wait for those of other endpoints.
+    fn can_merge(&self) -> bool {
+        match self {
+            OpenSource::Messages(_) => true,
+            OpenSource::Text(text) => text.is_file(),
+            OpenSource::Polled(_) => false,
         }
     }
 
-    /// Returns the plan's sources that it feeds from partitions, each with whether one of these keeps it from being idle.
-    pub fn partition_activity(&self) -> impl Iterator<Item = (u32, bool)> {
-        let clocks = if let OpenSource::Messages(routed) = self { routed.clocks.as_ref() } else { None };
-        clocks.into_iter().flat_map(PartitionClocks::activity)
+    pub fn has_partitions(&self) -> bool {
+        matches!(self, OpenSource::Messages(routed) if routed.source.partitioned().is_some())
     }
 
     /// Takes the available input without blocking: at most `rows` messages, and at most `most` records of any kind.
-    pub fn take(&mut self, rows: usize, most: Option<usize>) -> Vec<ChunkBody> {
+    pub fn take(&mut self, rows: usize, most: Option<usize>, clock: &Clock) -> Vec<ChunkBody> {
         match self {
             OpenSource::Messages(messages) => messages.take(rows.min(most.unwrap_or(rows))),
             OpenSource::Text(text) => text.take(most).into_iter().map(ChunkBody::Text).collect(),
             OpenSource::Polled(table) => {
-                table.take(wall_clock()).map(|part| ChunkBody::Refresh(part, table.source)).into_iter().collect()
+                table.take(clock.wall()).map(|part| ChunkBody::Refresh(part, table.source)).into_iter().collect()
             }
         }
     }
@@ -206,6 +204,11 @@ impl OpenSource {
         }
     }
 
+    /// A session at its end marker holds back no records. It does hold the watermark, for the run that reads on.
+    pub fn state_at_marker(&self) -> Option<UnitState> {
+        matches!(self, OpenSource::Messages(routed) if routed.is_at_marker).then_some(UnitState::CaughtUp)
+    }
+
     /// Returns the plan's sources that receive its records.
     pub fn sources(&self) -> Vec<u32> {
         match self {
@@ -242,7 +245,6 @@ pub struct RoutedMessages {
     is_at_marker: bool,
     /// Were the last messages all for others? Then more may be there already, of which the source does not tell.
     has_passed_over: bool,
-    clocks: Option<PartitionClocks>,
 }
 
 /// What is known of a topic.
@@ -270,8 +272,8 @@ impl MessageChunk {
         self.readings.push(reading);
     }
 
-    fn body(self, clock_limit: i64) -> ChunkBody {
-        ChunkBody::Messages { messages: self.messages, readings: self.readings, sources: self.sources, clock_limit }
+    fn body(self, bounds: ClockBounds) -> ChunkBody {
+        ChunkBody::Messages { messages: self.messages, readings: self.readings, sources: self.sources, bounds }
     }
 }
 
@@ -294,7 +296,6 @@ impl RoutedMessages {
             markers,
             is_at_marker,
             has_passed_over,
-            clocks: None,
         }
     }
 
@@ -303,6 +304,22 @@ impl RoutedMessages {
             return Vec::new();
         }
         let messages = self.source.receive(rows);
+        if messages.is_empty() {
+            self.note_handover();
+        }
+        self.route(messages, &ClockBounds::default())
+    }
+
+    fn note_handover(&mut self) {
+        self.is_at_marker |= self.markers.ends_at.is_some() && self.source.is_handed_over();
+    }
+
+    /// Gathers messages into chunks, and acknowledges those that are not for this pipeline.
+    fn route(&mut self, messages: Vec<Message>, bounds: &ClockBounds) -> Vec<ChunkBody> {
+        self.has_passed_over = false;
+        if self.is_at_marker {
+            return Vec::new();
+        }
         let has_come = !messages.is_empty();
         let mut gathered: Vec<MessageChunk> = Vec::new();
         let mut last: Option<(Arc<str>, bool, TopicRoute)> = None;
@@ -352,29 +369,7 @@ impl RoutedMessages {
             }
         }
         self.has_passed_over = has_come && gathered.is_empty() && !self.is_at_marker;
-        self.is_at_marker |= self.markers.ends_at.is_some() && !has_come && self.source.is_handed_over();
-        self.bodies(gathered)
-    }
-
-    /// Limits the clocks of chunks to those of the partitions, and appends the clocks that they do not convey.
-    fn bodies(&mut self, chunks: Vec<MessageChunk>) -> Vec<ChunkBody> {
-        let Some((clocks, partitioned)) = self.clocks.as_mut().zip(self.source.partitioned()) else {
-            return chunks.into_iter().map(|chunk| chunk.body(i64::MAX)).collect();
-        };
-        clocks.update(&partitioned.clocks(), |topic| {
-            self.routes
-                .iter()
-                .filter(|route| self.source.matches(&route.filter, topic))
-                .map(|route| route.source)
-                .collect()
-        });
-        let limited = |chunk: MessageChunk| {
-            let limit = clocks.limit(&chunk.sources);
-            chunk.body(limit)
-        };
-        let mut bodies: Vec<ChunkBody> = chunks.into_iter().map(limited).collect();
-        bodies.extend(clocks.advanced().map(|(source, clock)| ChunkBody::Clock { source, clock }));
-        bodies
+        gathered.into_iter().map(|chunk| chunk.body(bounds.clone())).collect()
     }
 
     /// A chunk with a marker alone, which is acknowledged like what follows it.

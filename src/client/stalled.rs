@@ -68,7 +68,7 @@ fn is_held(clock: &StreamClock) -> bool {
     clock.held_by.is_some() && clock.held_ms > PATIENCE_MS
 }
 
-fn describe(clock: &StreamClock, style: Style) -> String {
+fn describe(clock: &StreamClock, status: PipelineStatus, style: Style) -> String {
     let name = style.strong(&clock.stream);
     let watermark = match &clock.watermark {
         Some(watermark) => format!("is at {watermark}, {} behind", span(clock.lag_ms)),
@@ -84,12 +84,15 @@ fn describe(clock: &StreamClock, style: Style) -> String {
     }
     let since = clock.since.as_deref().unwrap_or("its start");
     let held = span(i64::try_from(clock.held_ms).ok());
-    let silence = if clock.silent_ms > PATIENCE_MS {
-        let idle = span(i64::try_from(clock.idle_ms).ok());
-        format!("it delivers no records; after {idle} of silence it is ignored (.watermark(idle: …))")
-    } else {
-        "it delivers records, but none with a later time: check their timestamps".into()
-    };
+    let silence =
+        if clock.silent_ms > PATIENCE_MS && (status != PipelineStatus::Running || clock.silent_ms > clock.idle_ms) {
+            "it delivers no records, and is not idle while it has a backlog or is disconnected".into()
+        } else if clock.silent_ms > PATIENCE_MS {
+            let idle = span(i64::try_from(clock.idle_ms).ok());
+            format!("it delivers no records; after {idle} of silence it is ignored (.watermark(idle: …))")
+        } else {
+            "it delivers records, but none with a later time: check their timestamps".into()
+        };
     format!("{name} {watermark}\n  held by {} since {since} ({held}): {silence}\n", style.bad(input))
 }
 
@@ -105,7 +108,7 @@ impl Document for StalledStreams {
             PipelineStatus::Running => String::new(),
             status => format!("{} is {}{reason}\n", self.pipeline, style.status(status)),
         };
-        text.extend(self.event_times.iter().map(|time| describe(time, style)));
+        text.extend(self.event_times.iter().map(|time| describe(time, self.status, style)));
         if text.is_empty() {
             text = format!("{} does not wait for event time, so it cannot stall\n", self.pipeline);
         }

@@ -34,7 +34,7 @@ fn of_stream(plan: &Plan, stream: u32, sources: &[ClockStatus], now: i64) -> Str
         stream: stream.name.to_string(),
         watermark: watermark.map(moment),
         lag_ms: watermark.map(|watermark| now.saturating_sub(watermark) / 1_000_000),
-        held_by: holder.map(|source| named(plan, source)),
+        held_by: held.map(|held| named(plan, held)),
         since: held.map(|held| moment(now.saturating_sub(i64::try_from(held.still.as_nanos()).unwrap_or(i64::MAX)))),
         held_ms: held.map_or(0, |held| millis(held.still)),
         idle_ms: held.map_or(0, |held| millis(held.idle_after)),
@@ -71,8 +71,10 @@ fn watermark(plan: &Plan, terms: &[ClockTerm], sources: &[ClockStatus]) -> (Opti
 }
 
 /// `Reading from plant (sensors/#)`.
-fn named(plan: &Plan, source: usize) -> String {
-    let Some(subscription) = plan.subscriptions.get(source) else { return "injected events".into() };
+fn named(plan: &Plan, source: &ClockStatus) -> String {
+    let Some(subscription) = source.subscription.map(|of| &plan.subscriptions[of as usize]) else {
+        return "injected events".into();
+    };
     let connector = plan.connectors.get(subscription.connector as usize).map_or("?", |connector| &*connector.name);
     let topic = subscription.params.iter().find(|(name, _)| &**name == "topic");
     let topic = topic.map_or_else(String::new, |(_, topic)| format!(" ({})", rarog_lang::eval::text::to_text(topic)));
@@ -109,7 +111,16 @@ mod tests {
     fn source(clock: Option<i64>, mark: IdleClock, still: u64) -> ClockStatus {
         let still = Duration::from_secs(still);
         let clock = clock.map(|clock| clock * SECOND);
-        ClockStatus { clock, mark, still, silent: Duration::ZERO, idle_after: Duration::from_secs(10) }
+        let state = rarog_runtime::order::UnitState::CaughtUp;
+        ClockStatus {
+            clock,
+            mark,
+            state,
+            subscription: None,
+            still,
+            silent: Duration::ZERO,
+            idle_after: Duration::from_secs(10),
+        }
     }
 
     #[test]
@@ -118,7 +129,7 @@ mod tests {
         let active = IdleClock::Active;
         let runs_on = |clock: i64| IdleClock::RunsOn(clock * SECOND);
         let b = Some("B from b");
-        for (sources, watermark, held_by, held_ms) in [
+        for (mut sources, watermark, held_by, held_ms) in [
             ([source(Some(100), active, 0), source(Some(40), active, 7)], Some("1970-01-01T00:00:40Z"), b, 7000),
             ([source(Some(100), active, 0), source(None, active, 3)], None, b, 3000),
             ([source(Some(40), runs_on(50), 9), source(Some(60), active, 1)], Some("1970-01-01T00:01:00Z"), b, 1000),
@@ -129,6 +140,7 @@ mod tests {
                 0,
             ),
         ] {
+            sources[1].subscription = Some(1);
             let times = of_streams(&plan, &sources, 160 * SECOND);
             let [both] = times.as_slice() else { panic!("only the join waits: {times:?}") };
             assert_eq!((both.watermark.as_deref(), both.held_by.as_deref()), (watermark, held_by), "{sources:?}");

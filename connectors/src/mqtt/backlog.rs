@@ -18,6 +18,10 @@ const REFILL_PER_MESSAGE: Duration = Duration::from_millis(10);
 const BURST_MESSAGES: u32 = 250;
 /// A sample with a burst counts this many times less.
 const BURST_DIVISOR: u32 = 10;
+/// A broker whose window has been full for this long may have queued messages.
+const STALL: Duration = Duration::from_secs(2);
+/// No broker has a smaller window.
+pub(super) const LEAST_WINDOW: usize = 8;
 
 /// The backlog of one connection.
 #[derive(Debug, Default)]
@@ -47,6 +51,19 @@ impl BacklogWatch {
         self.unacknowledged = self.unacknowledged.saturating_sub(1);
     }
 
+    /// Begins another backlog if the window may have been full throughout a long `silence`. Returns whether it has.
+    pub(super) fn begin_if_stalled(&mut self, silence: impl FnOnce() -> Duration) -> bool {
+        let is_full = self.unacknowledged == self.peak && self.peak as usize >= LEAST_WINDOW;
+        let begins = self.end.is_some() && is_full && silence() >= STALL;
+        if begins {
+            self.end = None;
+            self.slack = Duration::ZERO;
+            self.sampled_peak = self.peak;
+            self.arrivals = 0;
+        }
+        begins
+    }
+
     /// Accounts for one [`SAMPLE_INTERVAL`] in which the source was subscribed and reading. `received` is the number of
     /// messages that it has received in total.
     pub(super) fn sample(&mut self, received: u64) {
@@ -64,6 +81,19 @@ impl BacklogWatch {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_window_that_stays_full_begins_a_backlog() {
+        let mut watch = BacklogWatch { end: Some(0), ..BacklogWatch::default() };
+        for _ in 0..20 {
+            watch.arrived(true);
+        }
+        watch.acknowledged();
+        assert!(!watch.begin_if_stalled(|| STALL), "the broker has room");
+        watch.arrived(true);
+        assert!(!watch.begin_if_stalled(|| STALL / 2));
+        assert!(watch.begin_if_stalled(|| STALL) && watch.end.is_none());
+    }
 
     /// Simulates a broker with a window, a backlog and `live` new messages per sample. The client acknowledges
     /// everything at every `period`-th sample. Returns the sample at which the end is detected, and the queue length.

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use rumqttc::valid_filter;
 use tokio::sync::Notify;
 
-use super::backlog::{BacklogWatch, SAMPLE_INTERVAL};
+use super::backlog::{BacklogWatch, LEAST_WINDOW, SAMPLE_INTERVAL};
 use super::client::{Connection, Requests};
 use super::config::{Protocol, SourceConfig};
 use super::connect::connect;
@@ -51,8 +51,6 @@ const RESERVE_DIVISOR: usize = 4;
 const LOSS_REPORT_PAUSE: Duration = Duration::from_secs(10);
 /// A broker that has sent nothing for so long may be waiting for acknowledgements.
 const STILL: Duration = Duration::from_millis(100);
-/// Brokers wait for acknowledgements of no fewer messages.
-const LEAST_WINDOW: usize = 8;
 /// So many connections may end while markers are asked for before the source does without.
 const MARKER_LOSSES: u32 = 3;
 /// Replies that may wait for a connection. Older ones are dropped.
@@ -94,6 +92,7 @@ impl MqttSource {
             room: Notify::new(),
             acks: Notify::new(),
             replies: Notify::new(),
+            backlog_begun: Notify::new(),
             wake: Box::new(wake),
             on_loss: OnceLock::new(),
             inbox_limit_bytes: config.inbox_limit_bytes.max(1),
@@ -163,6 +162,7 @@ impl MqttSource {
     pub fn acknowledge(&self, receipts: impl IntoIterator<Item = Receipt>) {
         let mut inner = self.shared.inner.lock();
         inner.look_at_window();
+        self.shared.detect_stall(&mut inner);
         for receipt in receipts {
             inner.ledger.acknowledge(receipt);
         }
@@ -196,7 +196,8 @@ impl MqttSource {
 
     /// Returns whether the source is connected and the caller has received all messages that the broker had queued.
     pub fn is_backlog_read(&self) -> bool {
-        let inner = self.shared.inner.lock();
+        let mut inner = self.shared.inner.lock();
+        self.shared.detect_stall(&mut inner);
         inner.backlog.end.is_some_and(|end| inner.counters.received >= end + inner.inbox.len() as u64)
     }
 
@@ -255,6 +256,7 @@ struct SharedInbox {
     acks: Notify,
     /// There are replies to publish.
     replies: Notify,
+    backlog_begun: Notify,
     wake: Box<dyn Fn() + Send + Sync>,
     on_loss: OnceLock<Box<dyn Fn(u64) + Send + Sync>>,
     inbox_limit_bytes: usize,
@@ -317,6 +319,13 @@ impl Inbox {
 }
 
 impl SharedInbox {
+    /// A pipeline that does not acknowledge builds up a backlog, although it is connected.
+    fn detect_stall(&self, inner: &mut Inbox) {
+        if inner.backlog.begin_if_stalled(|| inner.last_arrival.map(|at| at.elapsed()).unwrap_or_default()) {
+            self.backlog_begun.notify_one();
+        }
+    }
+
     fn has_room(&self) -> bool {
         let inner = self.inner.lock();
         inner.inbox_bytes < self.inbox_limit_bytes || !inner.intake
@@ -718,13 +727,17 @@ fn marker(topic: String) -> Output {
     Output { topic, payload, rarog_id: "".into(), options: SendOptions::default(), tag: 0, metadata: None }
 }
 
-/// Samples a connection until its backlog has ended. A new session has none.
+/// Samples a connection while it has a backlog. A new session starts without one.
 async fn watch_backlog(shared: Arc<SharedInbox>, status: Arc<LinkWatch>, session_present: bool) {
     if !session_present {
         let mut inner = shared.inner.lock();
         inner.backlog.end = Some(inner.counters.received);
     }
-    while shared.inner.lock().backlog.end.is_none() {
+    loop {
+        if shared.inner.lock().backlog.end.is_some() {
+            (shared.wake)();
+            shared.backlog_begun.notified().await;
+        }
         tokio::time::sleep(SAMPLE_INTERVAL).await;
         let is_subscribed = matches!(status.get(), LinkState::Connected { .. });
         let mut inner = shared.inner.lock();
@@ -733,7 +746,6 @@ async fn watch_backlog(shared: Arc<SharedInbox>, status: Arc<LinkWatch>, session
             inner.backlog.sample(received);
         }
     }
-    (shared.wake)();
 }
 
 /// Sends what is due, in order; disconnects when the source is closing, or when a new connection is to fetch what this one

@@ -1,6 +1,6 @@
 //! The settings that all partitioned sources share, and their setup.
 
-use super::{LogServer, PartitionId, PartitionPosition, PartitionedSource};
+use super::{LogServer, PartitionId, PartitionPosition, PartitionShare, PartitionedSource};
 use crate::access::Resource;
 use crate::client_id::{fingerprint, fingerprint_of_bytes};
 use crate::client_identity::{ClientIdentity, ReplicaShare};
@@ -102,8 +102,7 @@ pub(crate) struct ReaderConfig {
     pub reads_key: bool,
     /// The index of this replica, and the number of replicas that divide the partitions.
     pub share: (u32, u32),
-    /// The same for the workers of one replica.
-    worker: (u32, u32),
+    worker: PartitionShare,
     pub stands_by: bool,
     pub handover: Option<Handover>,
     /// How often new partitions are looked for.
@@ -137,7 +136,7 @@ impl ReaderConfig {
             reads_headers: settings.flag(READS_HEADERS)?,
             reads_key: is_for_table || settings.flag(READS_KEY)?,
             share: if divides { (replica.into(), replicas.into()) } else { (0, 1) },
-            worker: (0, 1),
+            worker: PartitionShare { worker: 0, workers: 1, pinned: Vec::new() },
             stands_by: client.markers.stands_by,
             handover,
             discovery: Duration::from_secs(10),
@@ -146,11 +145,13 @@ impl ReaderConfig {
         })
     }
 
-    pub(super) fn owns(&self, id: &PartitionId) -> bool {
+    pub(super) fn owns<S: LogServer>(&self, id: &PartitionId) -> bool {
         // Topics with few partitions start at different workers.
         let index = self.filters.iter().position(|filter| *filter.text == *id.topic);
         let first = index.map_or_else(|| fingerprint_of_bytes(id.topic.as_bytes()) as u32, |index| index as u32);
-        id.partition % self.share.1 == self.share.0 && first.wrapping_add(id.partition) % self.worker.1 == self.worker.0
+        let pinned = self.worker.pinned.iter().find(|(filter, _)| S::overlaps(filter, &id.topic));
+        let worker = pinned.map_or(first.wrapping_add(id.partition) % self.worker.workers, |(_, worker)| *worker);
+        id.partition % self.share.1 == self.share.0 && worker == self.worker.worker
     }
 }
 
@@ -254,12 +255,12 @@ impl<S: LogServer> SourceSetup for PartitionedSetup<S> {
         if self.config.commits { SourceUnits::Partitions } else { SourceUnits::Whole }
     }
 
-    fn set_worker(&mut self, worker: u32, workers: u32) {
-        self.config.worker = (worker, workers);
+    fn set_worker(&mut self, share: PartitionShare) {
+        self.config.worker = share;
     }
 
     fn owns(&self, partition: &PartitionId) -> bool {
-        self.config.owns(partition)
+        self.config.owns::<S>(partition)
     }
 
     fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {

@@ -47,9 +47,9 @@ impl<S: LogServer> Driver<S> {
                 Err(interruption) => interruption,
             };
             {
-                let mut merge = shared.merge.lock();
-                merge.partitions.iter_mut().for_each(|partition| partition.reader = None);
-                merge.confirmed = None;
+                let mut buffers = shared.buffers.lock();
+                buffers.partitions.iter_mut().for_each(|partition| partition.reader = None);
+                buffers.confirmed = None;
             }
             if !shared.state.retry(&mut attempts, interruption).await {
                 return;
@@ -68,7 +68,7 @@ impl<S: LogServer> Driver<S> {
             let result = attempts.within(ROUND_LIMIT, self.round(log, &mut readers)).await;
             (shared.wake)();
             let (fault, has_lost_reader) = {
-                let partitions = &shared.merge.lock().partitions;
+                let partitions = &shared.buffers.lock().partitions;
                 let fault = partitions.iter().filter(|of| !of.is_gone).find_map(|of| of.fault.clone());
                 (fault, partitions.iter().filter(|of| of.reader.is_some()).count() < readers)
             };
@@ -100,7 +100,7 @@ impl<S: LogServer> Driver<S> {
         }
         let asked = Instant::now();
         let refreshed = self.refresh(log, readers).await;
-        shared.merge.lock().confirmed = refreshed.is_ok().then_some(asked);
+        shared.buffers.lock().confirmed = refreshed.is_ok().then_some(asked);
         let missing = refreshed?;
         self.commit(log).await?;
         if let Some(schemas) = &shared.schemas {
@@ -119,7 +119,7 @@ impl<S: LogServer> Driver<S> {
             let Listing { mut partitions, missing } = log.list().await?;
             partitions.sort_unstable();
             self.discover(log, &partitions).await?;
-            let attached = self.shared.merge.lock().partitions.iter().filter(|of| of.reader.is_some()).count();
+            let attached = self.shared.buffers.lock().partitions.iter().filter(|of| of.reader.is_some()).count();
             if attached < *readers {
                 return Err(Interruption::Retry("a topic was deleted, or cannot be read".into()));
             }
@@ -134,13 +134,13 @@ impl<S: LogServer> Driver<S> {
     async fn discover(&mut self, log: &mut S::Log, listed: &[PartitionId]) -> Result<(), Interruption> {
         let (shared, mut known) = (self.shared.clone(), HashSet::new());
         let config = &shared.config;
-        for partition in &mut shared.merge.lock().partitions {
+        for partition in &mut shared.buffers.lock().partitions {
             partition.is_gone = listed.binary_search(&partition.id).is_err();
             partition.reader.take_if(|_| partition.is_gone);
             known.insert(partition.id.clone());
         }
         let new: Vec<PartitionId> = listed.iter().filter(|id| !known.contains(id)).cloned().collect();
-        if new.iter().any(|id| config.owns(id)) {
+        if new.iter().any(|id| config.owns::<S>(id)) {
             let mut offsets = vec![None; new.len()];
             if config.commits && !config.forgets.load(Ordering::Relaxed) {
                 offsets = log.committed(&config.group, &new).await?;
@@ -156,11 +156,11 @@ impl<S: LogServer> Driver<S> {
                 log.commit(&config.group, &starts).await?;
             }
             let starts: HashMap<PartitionId, u64> = starts.into_iter().collect();
-            for (id, offset) in new.into_iter().zip(offsets).filter(|(id, _)| config.owns(id)) {
+            for (id, offset) in new.into_iter().zip(offsets).filter(|(id, _)| config.owns::<S>(id)) {
                 let offset = offset.unwrap_or_else(|| starts[&id]);
                 shared.add(id, (offset, NO_TIME));
             }
-            shared.merge.lock().has_advanced = true;
+            shared.buffers.lock().has_advanced = true;
         }
         if !std::mem::replace(&mut self.has_started, true) {
             let is_unmatched = |filter: &&str| !listed.iter().any(|id| S::overlaps(filter, &id.topic));
@@ -201,7 +201,7 @@ impl<S: LogServer> Driver<S> {
     /// Gives readers to the partitions that have none, after checking that their positions still exist.
     async fn assign(&self, log: &mut S::Log, readers: &mut usize) -> Result<(), Interruption> {
         let (indices, ids): (Vec<usize>, Vec<PartitionId>) = {
-            let partitions = &self.shared.merge.lock().partitions;
+            let partitions = &self.shared.buffers.lock().partitions;
             let unread = partitions.iter().enumerate().filter(|(_, of)| of.reader.is_none() && !of.is_gone);
             unread.map(|(index, partition)| (index, partition.id.clone())).unzip()
         };
@@ -210,14 +210,14 @@ impl<S: LogServer> Driver<S> {
         }
         let (firsts, ends) = (log.retained_from(&ids).await?, log.offsets(&ids, StartPosition::Latest).await?);
         for ((index, id), (first, end)) in indices.into_iter().zip(ids).zip(firsts.into_iter().zip(ends)) {
-            let next = self.shared.merge.lock().partitions[index].progress.next;
+            let next = self.shared.buffers.lock().partitions[index].progress.next;
             if !(first..=end).contains(&next) {
                 self.skip_gap(index, next, (first, end))?;
             }
-            let next = self.shared.merge.lock().partitions[index].progress.next;
+            let next = self.shared.buffers.lock().partitions[index].progress.next;
             let committed = self.shared.ledger.lock().acknowledged[index].0.min(next);
             let reader = log.assign(Assignment { id, committed, next, end }).await?;
-            self.shared.merge.lock().partitions[index].attach(reader, end, Instant::now());
+            self.shared.buffers.lock().partitions[index].attach(reader, end, Instant::now());
             *readers += 1;
         }
         Ok(())
@@ -225,8 +225,8 @@ impl<S: LogServer> Driver<S> {
 
     /// Applies `out_of_range` to a partition whose position `next` is not between `first` and `end`.
     fn skip_gap(&self, index: usize, next: u64, (first, end): (u64, u64)) -> Result<(), Interruption> {
-        let mut merge = self.shared.merge.lock();
-        let partition = &mut merge.partitions[index];
+        let mut buffers = self.shared.buffers.lock();
+        let partition = &mut buffers.partitions[index];
         let cause = match first.checked_sub(next) {
             Some(count) => format!("{count} records were deleted before they were read"),
             None => "the topic was truncated or created again".into(),
@@ -238,7 +238,7 @@ impl<S: LogServer> Driver<S> {
         }
         partition.skipped += first.saturating_sub(next);
         partition.progress.next = first;
-        drop(merge);
+        drop(buffers);
         self.say(format!("warning: {gap}; continuing at offset {first}"));
         Ok(())
     }
@@ -248,7 +248,7 @@ impl<S: LogServer> Driver<S> {
         let marks = self.shared.ledger.lock().acknowledged.clone();
         self.committed.resize(marks.len(), None);
         let changed: Vec<(PartitionId, u64)> = {
-            let partitions = &self.shared.merge.lock().partitions;
+            let partitions = &self.shared.buffers.lock().partitions;
             let all = partitions.iter().zip(&marks).zip(&self.committed);
             let changed = all.filter(|((of, mark), committed)| of.reader.is_some() && **committed != Some(mark.0));
             changed.map(|((partition, mark), _)| (partition.id.clone(), mark.0)).collect()
@@ -263,7 +263,7 @@ impl<S: LogServer> Driver<S> {
     /// Publishes where this replica has paused. Once all have, each reads up to the furthest of them.
     async fn agree_on_limits(&mut self, log: &mut S::Log, handover: &Handover) -> Result<(), Interruption> {
         let paused = |shared: &SharedPartitions| -> Vec<(PartitionId, u64)> {
-            let partitions = &shared.merge.lock().partitions;
+            let partitions = &shared.buffers.lock().partitions;
             partitions.iter().filter(|of| !of.is_gone).map(|of| (of.id.clone(), of.limit)).collect()
         };
         let (own, mut limits) = (&handover.groups[handover.replica], paused(&self.shared));
@@ -285,7 +285,7 @@ impl<S: LogServer> Driver<S> {
             return Ok(());
         }
         let limits: HashMap<PartitionId, u64> = limits.into_iter().collect();
-        for partition in &mut self.shared.merge.lock().partitions {
+        for partition in &mut self.shared.buffers.lock().partitions {
             partition.limit = limits.get(&partition.id).copied().unwrap_or(partition.limit);
         }
         self.shared.has_limits.store(true, Ordering::Release);

@@ -1,24 +1,23 @@
 //! Sources whose input is a set of partitions that can be read from any offset: Kafka and JetStream.
 //!
 //! ```text
-//!   server ──> PartitionReader … ──> PartitionMerge ──> pipeline
+//!   server ──> PartitionReader … ──> buffers ─────────> pipeline
 //!     ^               ^ assigns            │ offsets       │ receipts
 //!     └─ commits ── driver <───────── OffsetLedger <───────┘
 //! ```
 //! A protocol implements [`LogServer`], [`PartitionLog`] and [`PartitionReader`]; the rest is shared
 //! (docs/adr/0023-partitioned-sources.md).
 
+mod buffer;
 mod config;
 mod driver;
 mod ledger;
-mod merge;
 mod source;
 
 #[cfg(feature = "kafka")]
 pub(crate) use config::TopicFilter;
 pub(crate) use config::{GROUP_ID, OUT_OF_RANGE, ReaderConfig, START, StartPosition, plan_sources};
-pub use merge::{MessageTimer, PartitionClock};
-pub use source::PartitionedSource;
+use source::PartitionedSource;
 
 use crate::access::Resource;
 use crate::message::{Message, Receipt};
@@ -66,6 +65,15 @@ pub struct PartitionStatus {
     pub lag: u64,
     /// The number of offsets that the server deleted before they were read.
     pub skipped: u64,
+}
+
+/// The partitions that one of several workers reads.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PartitionShare {
+    pub worker: u32,
+    pub workers: u32,
+    /// The filters whose partitions are all read by one worker, with that worker.
+    pub pinned: Vec<(String, u32)>,
 }
 
 /// The partitions of an open source, between which its user chooses the order. A partition keeps its index.

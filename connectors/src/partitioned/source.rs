@@ -1,9 +1,10 @@
 //! An open partitioned source, as the pipeline sees it.
 
+use super::buffer::{Partition, PartitionBuffers};
 use super::driver::Driver;
 use super::ledger::{Mark, OffsetLedger};
-use super::merge::{MessageTimer, Partition, PartitionClock, PartitionMerge};
 use super::{LogServer, NO_TIME, PartitionId, PartitionPosition, PartitionStatus, ReaderConfig, Wake};
+use super::{PartitionState, Partitions, ReleasedRecord};
 use crate::connector::{Backlog, ConnectionState, MessageCounts, MessageSource, NoticeHook, SourceHooks};
 use crate::error::OpenError;
 use crate::io_threads::ConnectionTask;
@@ -16,10 +17,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// What a source and its driver share. `merge` is locked before `ledger`.
+/// What a source and its driver share. `buffers` is locked before `ledger`.
 pub(super) struct SharedPartitions {
     pub config: ReaderConfig,
-    pub merge: Mutex<PartitionMerge>,
+    pub buffers: Mutex<PartitionBuffers>,
     pub ledger: Mutex<OffsetLedger>,
     pub schemas: Option<Arc<SchemaCache>>,
     pub state: StateCell,
@@ -38,13 +39,13 @@ impl SharedPartitions {
         if self.config.handover.is_some() {
             partition.limit = mark.0;
         }
-        let mut merge = self.merge.lock();
-        merge.partitions.push(partition);
+        let mut buffers = self.buffers.lock();
+        buffers.partitions.push(partition);
         self.ledger.lock().acknowledged.push(mark);
     }
 }
 
-pub struct PartitionedSource {
+pub(super) struct PartitionedSource {
     name: String,
     shared: Arc<SharedPartitions>,
     overlaps: fn(&str, &str) -> bool,
@@ -62,17 +63,17 @@ impl PartitionedSource {
     ) -> Result<PartitionedSource, OpenError> {
         let urgent = Arc::new(Notify::new());
         let schemas = registry.map(|registry| Arc::new(SchemaCache::new(registry, urgent.clone())));
-        let mut merge = PartitionMerge::default();
+        let mut buffers = PartitionBuffers::default();
         if let Some(schemas) = schemas.clone() {
             let (filters, reads_key) = (config.filters.clone(), config.reads_key);
-            merge.transcoder = Some(Box::new(move |message| {
+            buffers.transcoder = Some(Box::new(move |message| {
                 let is_framed = filters.iter().any(|of| !of.is_verbatim && S::overlaps(&of.text, &message.topic));
                 !is_framed || schemas.transcode(message, reads_key)
             }));
         }
         let shared = Arc::new(SharedPartitions {
             config,
-            merge: Mutex::new(merge),
+            buffers: Mutex::new(buffers),
             ledger: Mutex::default(),
             schemas,
             state: StateCell::new(hooks.state),
@@ -85,7 +86,7 @@ impl PartitionedSource {
         let config = &shared.config;
         for PartitionPosition { id, offset, clock } in config.stored.iter().filter(|_| !config.stands_by) {
             let mut filters = config.filters.iter().filter(|filter| S::overlaps(&filter.text, &id.topic)).peekable();
-            if config.owns(id) && filters.peek().is_some() && filters.all(|filter| filter.resumes) {
+            if config.owns::<S>(id) && filters.peek().is_some() && filters.all(|filter| filter.resumes) {
                 shared.add(id.clone(), (*offset, clock.unwrap_or(NO_TIME)));
             }
         }
@@ -94,51 +95,67 @@ impl PartitionedSource {
         Ok(PartitionedSource { name, shared, overlaps: S::overlaps, received: AtomicU64::new(0), task })
     }
 
-    /// Returns the key of its positions in checkpoints.
-    pub fn name(&self) -> &str {
+    /// Reads from the partitions, and has the driver replace a reader that has failed.
+    fn read<T>(&self, read: impl FnOnce(&mut PartitionBuffers) -> T) -> T {
+        let mut buffers = self.shared.buffers.lock();
+        let readers = |buffers: &PartitionBuffers| buffers.partitions.iter().filter(|of| of.reader.is_some()).count();
+        let before = readers(&buffers);
+        let result = read(&mut buffers);
+        if readers(&buffers) < before {
+            self.shared.urgent.notify_one();
+        }
+        result
+    }
+}
+
+impl Partitions for PartitionedSource {
+    fn name(&self) -> &str {
         &self.name
     }
 
-    /// Makes it merge partitions by event time. Must be called before the first message is received.
-    pub fn set_timer(&self, timer: MessageTimer) {
-        self.shared.merge.lock().timer = Some(timer);
+    fn poll(&self, offer: &mut dyn FnMut(usize, &[Message])) -> Vec<PartitionState> {
+        let now = Instant::now();
+        self.read(|buffers| {
+            for index in 0..buffers.partitions.len() {
+                if let records @ [_, ..] = buffers.offer(index, &self.shared.ledger, now) {
+                    offer(index, records);
+                }
+            }
+            buffers.partitions.iter().map(|partition| partition.state(buffers.confirmed)).collect()
+        })
     }
 
-    /// Returns the clocks as of the last [`MessageSource::receive`]. A partition keeps its index.
-    pub fn clocks(&self) -> Vec<PartitionClock> {
-        self.shared.merge.lock().partitions.iter().map(Partition::clock).collect()
+    fn release(&self, records: &[ReleasedRecord]) -> Vec<Message> {
+        let mut buffers = self.shared.buffers.lock();
+        let mut ledger = self.shared.ledger.lock();
+        self.received.fetch_add(records.len() as u64, Ordering::Relaxed);
+        let release =
+            |of: &ReleasedRecord| buffers.release(of.partition, of.clock, &mut ledger).expect("it was offered");
+        records.iter().map(release).collect()
     }
 
-    /// Returns the positions after the messages up to and including `until`.
-    pub fn positions(&self, until: Receipt) -> Vec<PartitionPosition> {
-        let merge = self.shared.merge.lock();
+    fn positions(&self, until: Receipt) -> Vec<PartitionPosition> {
+        let buffers = self.shared.buffers.lock();
         let position = |(partition, (offset, clock)): (&Partition, Mark)| PartitionPosition {
             id: partition.id.clone(),
             offset,
             clock: (clock != NO_TIME).then_some(clock),
         };
-        merge.partitions.iter().zip(self.shared.ledger.lock().marks(until)).map(position).collect()
+        buffers.partitions.iter().zip(self.shared.ledger.lock().marks(until)).map(position).collect()
     }
 
-    /// Returns whether a position has changed without a message since the last call.
-    pub fn has_advanced(&self) -> bool {
-        std::mem::take(&mut self.shared.merge.lock().has_advanced)
+    fn has_advanced(&self) -> bool {
+        std::mem::take(&mut self.shared.buffers.lock().has_advanced)
     }
 
-    pub fn statuses(&self) -> Vec<PartitionStatus> {
-        self.shared.merge.lock().partitions.iter().filter(|of| !of.is_gone).map(Partition::status).collect()
+    fn statuses(&self) -> Vec<PartitionStatus> {
+        self.shared.buffers.lock().partitions.iter().filter(|of| !of.is_gone).map(Partition::status).collect()
     }
 }
 
 impl MessageSource for PartitionedSource {
     fn receive(&self, limit: usize) -> Vec<Message> {
-        let mut merge = self.shared.merge.lock();
-        let readers = |merge: &PartitionMerge| merge.partitions.iter().filter(|of| of.reader.is_some()).count();
-        let before = readers(&merge);
-        let messages = merge.take(limit, &self.shared.ledger, Instant::now());
-        if readers(&merge) < before {
-            self.shared.urgent.notify_one();
-        }
+        let messages = self.read(|buffers| buffers.take_in_turn(limit, &self.shared.ledger, Instant::now()));
         self.received.fetch_add(messages.len() as u64, Ordering::Relaxed);
         messages
     }
@@ -148,18 +165,18 @@ impl MessageSource for PartitionedSource {
     }
 
     fn backlog(&self) -> Backlog {
-        let merge = self.shared.merge.lock();
-        let is_unread = merge.confirmed.is_none() || merge.partitions.iter().any(Partition::has_backlog);
+        let buffers = self.shared.buffers.lock();
+        let is_unread = buffers.confirmed.is_none() || buffers.partitions.iter().any(Partition::has_backlog);
         if is_unread { Backlog::Unread } else { Backlog::Read }
     }
 
-    fn partitioned(&self) -> Option<&PartitionedSource> {
+    fn partitioned(&self) -> Option<&dyn Partitions> {
         Some(self)
     }
 
     fn is_handed_over(&self) -> bool {
         self.shared.has_limits.load(Ordering::Acquire)
-            && self.shared.merge.lock().partitions.iter().all(Partition::is_at_limit)
+            && self.shared.buffers.lock().partitions.iter().all(Partition::is_at_limit)
     }
 
     fn stop(&self) {}
@@ -171,7 +188,7 @@ impl MessageSource for PartitionedSource {
             self.task.wait(timeout);
         }
         self.task.cut();
-        self.shared.merge.lock().partitions.iter_mut().for_each(|partition| partition.reader = None);
+        self.shared.buffers.lock().partitions.iter_mut().for_each(|partition| partition.reader = None);
         self.shared.state.set(ConnectionState::Closed);
     }
 

@@ -7,7 +7,7 @@ use super::units::InputUnits;
 use super::{Member, MemberError, serve_link};
 use crate::checkpoint::{CompletedState, InputPosition, SinkOutputs};
 use crate::intake::clocks::ClockStatus;
-use crate::intake::wall_clock;
+use crate::order::SourceGraph;
 use crate::pipeline::LivePipeline;
 use crate::pipeline::host::OutputObserver;
 use crate::pipeline::status::EndpointStatus;
@@ -96,10 +96,22 @@ fn unpack(chunk: u64, outputs: Vec<(NodeId, PackedBatch)>) -> CompletedChunk {
 
 impl Primary {
     /// `inherited`: the outputs that secondaries take over from an earlier run.
-    pub(super) fn new(units: &InputUnits, threads: usize, first: u64, inherited: Vec<SinkOutputs>) -> Primary {
+    pub(super) fn new(
+        units: &InputUnits,
+        graph: SourceGraph,
+        threads: usize,
+        first: u64,
+        inherited: Vec<SinkOutputs>,
+    ) -> Primary {
         let merged = (0..units.sources.len() as u32).map(|source| units.is_merged(source));
         let state = PrimaryState {
-            sequencer: Sequencer::new(units.members, merged, first, (WINDOW_PER_PEER * units.members * threads) as u64),
+            sequencer: Sequencer::new(
+                units.members,
+                Arc::new(graph),
+                merged,
+                first,
+                (WINDOW_PER_PEER * units.members * threads) as u64,
+            ),
             assembly: CheckpointAssembly::default(),
             handed_on: 0,
             unconfirmed_from: vec![first; units.members],
@@ -174,7 +186,7 @@ impl Primary {
         let Some(pipeline) = member.pipeline() else { return };
         match message {
             ToPrimary::Sequencer(input) => {
-                self.sequence(member, &pipeline, |sequencer| sequencer.step(from, input, wall_clock(), Instant::now()));
+                self.sequence(member, &pipeline, |sequencer| sequencer.step(from, input, pipeline.clock.wall()));
             }
             ToPrimary::Confirmed(chunk) => self.confirm(member, &pipeline, from, chunk),
             ToPrimary::Position { chunk, position, seen } => {
@@ -433,7 +445,7 @@ fn tick(member: &Weak<Member>) {
         if primary.cause().is_some() || primary.state.lock().is_closed {
             return;
         }
-        primary.sequence(&member, &pipeline, |sequencer| sequencer.tick(wall_clock(), Instant::now()));
+        primary.sequence(&member, &pipeline, |sequencer| sequencer.tick(pipeline.clock.wall()));
         let mut nodes = pipeline.gauges().watched_nodes();
         nodes.retain(|node| !is_replicated(&pipeline.plan().nodes[*node as usize].op));
         let outputs = pipeline.host.observer().is_some_and(|observer| observer.is_followed());

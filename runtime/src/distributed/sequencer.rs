@@ -7,12 +7,16 @@
 //! Invariants: numbers have no gaps. A member gets its tickets in the order of its requests, and the order to note its
 //! position between those before a barrier and those after it. What a request reports takes effect with its ticket.
 
-use super::shares::{ClockRange, SourceReport, SourceShares};
+use super::shares::{ClockRange, Holder, SourceReport, SourceShares};
+use crate::order::{SourceGraph, UnitState};
 use rarog_dataflow::batch::IdleClock;
 use rarog_dataflow::clock::NEVER;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
-use std::time::Instant;
+use std::sync::Arc;
+
+/// Pauses are decided after this many records, and at every tick.
+const PAUSE_INTERVAL: usize = 4096;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum SequencerInput {
@@ -21,7 +25,6 @@ pub enum SequencerInput {
     Reached {
         source: u32,
         clock: i64,
-        records: u64,
     },
     Status(MemberStatus),
     /// The member has processed all chunks up to this one.
@@ -73,6 +76,11 @@ pub enum ChunkOrder {
     Barrier(u64),
     /// Whether the state of any member is at its limit.
     Rest(bool),
+    /// Stop reading a source because of `holder`, or resume.
+    Pause {
+        source: u32,
+        holder: Option<Holder>,
+    },
     Stop,
     End,
 }
@@ -85,6 +93,7 @@ pub struct ChunkTicket {
     /// The wall-clock time, in ns.
     pub now: i64,
     pub idle: Option<Vec<IdleClock>>,
+    pub follows: Option<Vec<i64>>,
     pub backlog_ends: Option<Vec<i64>>,
     pub loading: bool,
     pub clocks: ClockRange,
@@ -121,6 +130,9 @@ struct MemberQueue {
 pub struct Sequencer {
     members: Vec<MemberQueue>,
     sources: Vec<SourceShares>,
+    graph: Arc<SourceGraph>,
+    /// The records since pauses were last decided.
+    unchecked: usize,
     next: u64,
     /// How many chunks may be in flight.
     window: u64,
@@ -137,10 +149,18 @@ pub struct Sequencer {
 
 impl Sequencer {
     /// `merged` says of each source whether its clock is the minimum over several members. `first` is the first chunk.
-    pub fn new(members: usize, merged: impl Iterator<Item = bool>, first: u64, window: u64) -> Sequencer {
+    pub fn new(
+        members: usize,
+        graph: Arc<SourceGraph>,
+        merged: impl Iterator<Item = bool>,
+        first: u64,
+        window: u64,
+    ) -> Sequencer {
         Sequencer {
             members: vec![MemberQueue { incomplete: first, ..MemberQueue::default() }; members],
             sources: merged.map(|is_merged| SourceShares::new(members, is_merged)).collect(),
+            graph,
+            unchecked: 0,
             next: first,
             window,
             wall: NEVER,
@@ -162,29 +182,33 @@ impl Sequencer {
         self.members.iter().any(|member| condition(&member.status))
     }
 
-    pub fn step(&mut self, member: usize, input: SequencerInput, wall: i64, now: Instant) {
+    pub fn step(&mut self, member: usize, input: SequencerInput, wall: i64) {
         self.wall = self.wall.max(wall);
         match input {
             SequencerInput::Request(request) => {
                 if self.members[member].is_loading.is_none() {
                     self.adopt(member, &request);
                 }
+                for source in &request.sources {
+                    self.sources[*source as usize].requested(member);
+                }
                 self.members[member].requests.push_back(request);
             }
-            SequencerInput::Reached { source, clock, records } => {
-                self.sources[source as usize].reached(member, clock, records, now);
+            SequencerInput::Reached { source, clock } => {
+                self.sources[source as usize].reached(member, clock);
             }
             SequencerInput::Status(status) => self.set_status(member, status),
             SequencerInput::Completed(chunk) => self.members[member].incomplete = chunk + 1,
             SequencerInput::Barrier => self.wants_barrier = true,
         }
-        self.grant(now);
+        self.grant();
     }
 
-    /// Announces the clocks that have advanced without a chunk, and resumes the shares that have waited in vain.
-    pub fn tick(&mut self, wall: i64, now: Instant) {
+    /// Announces the clocks that have advanced without a chunk.
+    pub fn tick(&mut self, wall: i64) {
         self.wall = self.wall.max(wall);
-        self.grant(now);
+        self.grant();
+        self.update_pauses();
         for source in 0..self.sources.len() {
             if self.is_open()
                 && self.has_room()
@@ -193,6 +217,34 @@ impl Sequencer {
                 self.cut(0, TicketContent::Clock(clock), source as u32);
             }
         }
+    }
+
+    fn update_pauses(&mut self) {
+        self.unchecked = 0;
+        let holders: Vec<Holder> = (0..).zip(&self.sources).flat_map(|(source, of)| of.holders(source)).collect();
+        for (source, shares) in (0..).zip(&mut self.sources) {
+            let holds = |holder: &Holder| {
+                // The merge of its reader aligns an ordered group.
+                let group = |source| self.graph.relations.group_of(source);
+                self.graph.relations.share_operator(source, holder.source)
+                    && (group(source).is_none() || group(source) != group(holder.source))
+                    && holder.state.holds_back(self.graph.is_same_connector(source as usize, holder.source as usize))
+            };
+            // A table's initial load waits for nothing.
+            let is_loading = self.members.iter().any(|member| member.is_loading == Some(true));
+            let slowest = holders.iter().copied().filter(holds).min().filter(|_| !is_loading);
+            for member in 0..self.members.len() {
+                if let Some(is_paused) = shares.update_pause(member, slowest) {
+                    self.orders.push((member, ChunkOrder::Pause { source, holder: slowest.filter(|_| is_paused) }));
+                }
+            }
+        }
+    }
+
+    fn states_and_marks(&self) -> (Vec<UnitState>, Vec<IdleClock>) {
+        let (states, mut marks): (Vec<_>, Vec<_>) = self.sources.iter().map(|of| (of.state(), of.mark())).unzip();
+        self.graph.release_overdue(&states, &mut marks);
+        (states, marks)
     }
 
     fn set_status(&mut self, member: usize, status: MemberStatus) {
@@ -229,16 +281,15 @@ impl Sequencer {
         self.members.iter().any(|member| member.is_loading == Some(true))
     }
 
-    fn can_grant(&self, member: usize, now: Instant) -> bool {
+    fn can_grant(&self, member: usize) -> bool {
         let queue = &self.members[member];
         let Some(request) = queue.requests.front() else { return false };
         // While tables load, the events that would wait for them stay at their sources.
         let waits_for_tables = !request.sources.is_empty() && self.is_loading() && queue.is_loading == Some(false);
-        let is_paused = request.sources.iter().any(|source| self.sources[*source as usize].is_paused(member, now));
-        queue.status.input == InputProgress::Stopping || !waits_for_tables && !is_paused
+        queue.status.input == InputProgress::Stopping || !waits_for_tables
     }
 
-    fn grant(&mut self, now: Instant) {
+    fn grant(&mut self) {
         if !self.is_open() {
             return;
         }
@@ -248,8 +299,7 @@ impl Sequencer {
         }
         let count = self.members.len();
         while self.has_room()
-            && let Some(member) =
-                (self.turn..self.turn + count).map(|of| of % count).find(|of| self.can_grant(*of, now))
+            && let Some(member) = (self.turn..self.turn + count).map(|of| of % count).find(|of| self.can_grant(*of))
             && let Some(request) = self.members[member].requests.pop_front()
         {
             self.turn = (member + 1) % count;
@@ -258,7 +308,14 @@ impl Sequencer {
             if request.sources.is_empty() {
                 self.cut(member, TicketContent::Time, self.time_source());
             }
-            request.sources.iter().for_each(|source| self.cut(member, TicketContent::Input, *source));
+            for source in request.sources {
+                self.cut(member, TicketContent::Input, source);
+                self.sources[source as usize].granted(member, request.records);
+            }
+            self.unchecked += request.records;
+            if self.unchecked >= PAUSE_INTERVAL {
+                self.update_pauses();
+            }
         }
         let all_are = |input| self.members.iter().all(|member| member.status.input == input);
         let end = all_are(InputProgress::Ended);
@@ -277,11 +334,12 @@ impl Sequencer {
 
     /// The source of a chunk without input, which must not hold back the watermark; see [`IdleClock::rank`].
     fn time_source(&self) -> u32 {
-        (0..).zip(&self.sources).max_by_key(|(_, source)| source.mark().rank()).map_or(0, |(index, _)| index)
+        (0..).zip(self.states_and_marks().1).max_by_key(|(_, mark)| mark.rank()).map_or(0, |(index, _)| index)
     }
 
     fn cut(&mut self, member: usize, content: TicketContent, source: u32) {
-        let marks: Vec<IdleClock> = self.sources.iter().map(SourceShares::mark).collect();
+        let (states, mut marks) = self.states_and_marks();
+        let follows = self.graph.follow_ended(source, &states, &mut marks);
         let furthest = self.sources.iter().zip(&marks).map(|(of, mark)| match mark {
             IdleClock::RunsOn(time) | IdleClock::AtWallClock(time) => *time,
             IdleClock::Active | IdleClock::Idle => of.clock(),
@@ -300,6 +358,7 @@ impl Sequencer {
             backlog_ends: has_ends.then(|| ends.into_iter().map(|end| end.unwrap_or(NEVER)).collect()),
             idle: marks.iter().any(|mark| *mark != IdleClock::Active).then_some(marks),
             loading,
+            follows,
             overtaken: own.as_ref().map_or(NEVER, |of| of.overtaken),
             clocks: own.filter(|_| content == TicketContent::Input).map_or(ClockRange::ANY, |of| of.next_range(member)),
         };

@@ -1,18 +1,16 @@
 //! The event time of one source, from what the members that read it report. Pure.
 //!
 //! If several members read a source, each has a *share* of its units. The source's clock is then the minimum over the
-//! shares that are neither silent nor exhausted. Records pass at once; only their clocks are held back.
+//! shares that are neither idle nor ended. Records pass at once; only their clocks are held back.
 
+use crate::order::UnitState;
 use rarog_dataflow::batch::IdleClock;
 use rarog_dataflow::clock::{FOREVER, NEVER};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
 
-/// A share is paused while so many of its records wait for the watermark.
-const MAX_RECORDS_AHEAD: u64 = 65_536;
-/// It waits only for a share that has had input this recently.
-const BUSY: Duration = Duration::from_secs(1);
+/// A share is paused while so many of its records are ahead of a unit that is behind.
+const MAX_RECORDS_AHEAD: usize = 65_536;
 
 /// What one member knows of a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,17 +18,19 @@ pub struct SourceReport {
     pub mark: IdleClock,
     /// The largest event time so far, including that of earlier runs.
     pub clock: Option<i64>,
-    pub progress: ShareProgress,
+    pub state: UnitState,
+    /// The time at which it continues to read. Shares wait only for lower ones, so they cannot deadlock.
+    pub front: i64,
     /// See [`rarog_dataflow::batch::Chunk::backlog_ends`].
     pub backlog_end: Option<i64>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ShareProgress {
-    /// Records that are older than those of other shares may follow.
-    Reading,
-    Silent,
-    Exhausted,
+/// A source that others wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Holder {
+    pub front: i64,
+    pub source: u32,
+    pub state: UnitState,
 }
 
 /// The bounds of the clocks of one chunk.
@@ -57,14 +57,16 @@ struct Share {
     report: Option<SourceReport>,
     /// The largest event time in its chunks of this run.
     clock: i64,
-    /// The clock and size of its chunks that the source's clock has not passed.
-    ahead: VecDeque<(i64, u64)>,
-    last_input: Option<Instant>,
+    /// The front and size of its chunks that may be ahead of a unit which is behind.
+    ahead: VecDeque<(i64, usize)>,
+    is_paused: bool,
+    /// The number of its chunks that wait for a ticket.
+    requested: usize,
 }
 
 impl Share {
     fn is_reading(&self) -> bool {
-        self.report.is_some_and(|report| report.progress == ShareProgress::Reading)
+        self.requested > 0 || self.report.is_some_and(|report| report.state.is_active())
     }
 }
 
@@ -82,7 +84,7 @@ pub struct SourceShares {
 
 impl SourceShares {
     pub fn new(members: usize, is_merged: bool) -> SourceShares {
-        let share = Share { report: None, clock: NEVER, ahead: VecDeque::new(), last_input: None };
+        let share = Share { report: None, clock: NEVER, ahead: VecDeque::new(), is_paused: false, requested: 0 };
         SourceShares { shares: vec![share; members], is_merged, announced: NEVER, overtaken: NEVER }
     }
 
@@ -96,30 +98,45 @@ impl SourceShares {
     }
 
     /// A chunk of a share has been decoded.
-    pub fn reached(&mut self, member: usize, clock: i64, records: u64, now: Instant) {
+    pub fn reached(&mut self, member: usize, clock: i64) {
         let share = &mut self.shares[member];
-        (share.clock, share.last_input) = (share.clock.max(clock), Some(now));
-        share.ahead.push_back((share.clock, records));
-        let passed = self.shares.iter().filter(|share| share.is_reading()).map(|share| share.clock).min();
-        for share in &mut self.shares {
-            share.ahead.retain(|(clock, _)| passed.is_some_and(|passed| *clock > passed));
-        }
+        share.clock = share.clock.max(clock);
     }
 
-    /// Returns whether a share has to wait for another one that is far behind.
-    pub fn is_paused(&self, member: usize, now: Instant) -> bool {
-        let own = &self.shares[member];
-        let slowest = self.shares.iter().filter(|share| share.is_reading()).min_by_key(|share| share.clock);
-        let is_busy = |share: &Share| share.last_input.is_none_or(|last| now.saturating_duration_since(last) < BUSY);
-        let has_just_begun = own.last_input.is_some_and(|last| now.saturating_duration_since(last) < BUSY);
-        own.ahead.iter().map(|(_, records)| records).sum::<u64>() > MAX_RECORDS_AHEAD
-            && slowest
-                .is_some_and(|of| of.clock < own.clock && is_busy(of) && (of.last_input.is_some() || has_just_begun))
+    /// A share has input, so it is not idle, whatever it has reported.
+    pub fn requested(&mut self, member: usize) {
+        self.shares[member].requested += 1;
+    }
+
+    pub fn granted(&mut self, member: usize, records: usize) {
+        let share = &mut self.shares[member];
+        share.requested -= 1;
+        share.ahead.extend(share.report.map(|report| (report.front, records)));
+    }
+
+    /// Returns its shares that are behind. `source` is its index.
+    pub fn holders(&self, source: u32) -> impl Iterator<Item = Holder> {
+        let behind = self.reports().filter(|report| report.state.is_behind());
+        behind.map(move |report| Holder { front: report.front, source, state: report.state })
+    }
+
+    /// Pauses a share if it is far ahead of the slowest unit that holds it back. Returns the new state if it has changed.
+    pub fn update_pause(&mut self, member: usize, holder: Option<Holder>) -> Option<bool> {
+        let share = &mut self.shares[member];
+        let is_ahead = |front: i64| holder.is_some_and(|holder| front > holder.front);
+        share.ahead.retain(|(front, _)| is_ahead(*front));
+        let is_paused = share.report.is_some_and(|report| is_ahead(report.front) && report.state != UnitState::Ended)
+            && share.ahead.iter().map(|(_, records)| records).sum::<usize>() > MAX_RECORDS_AHEAD;
+        (std::mem::replace(&mut share.is_paused, is_paused) != is_paused).then_some(is_paused)
+    }
+
+    pub fn state(&self) -> UnitState {
+        self.reports().map(|report| report.state).min().unwrap_or(UnitState::Idle)
     }
 
     fn range(&self, member: Option<usize>) -> ClockRange {
         let reading = || self.shares.iter().enumerate().filter(|(_, share)| share.is_reading());
-        let is_exhausted = |share: &&Share| share.report.is_some_and(|of| of.progress == ShareProgress::Exhausted);
+        let is_exhausted = |share: &&Share| share.report.is_some_and(|of| of.state == UnitState::Ended);
         let exhausted = self.shares.iter().filter(is_exhausted).filter(|share| share.clock != NEVER).count();
         let is_strict = reading().next().is_some() && reading().count() + exhausted > 1;
         let reached = || self.shares.iter().map(|share| share.clock).max().unwrap_or(NEVER);
@@ -156,15 +173,15 @@ impl SourceShares {
 
     /// The source is idle only if all its shares are. Its clock then runs on from the latest record of any.
     pub fn mark(&self) -> IdleClock {
-        let open = self.reports().filter(|report| report.progress != ShareProgress::Exhausted);
+        let open = self.reports().filter(|report| report.state != UnitState::Ended);
         let at_wall_clock =
             |report: &SourceReport| if let IdleClock::AtWallClock(time) = report.mark { Some(time) } else { None };
         let is_active = |report: &SourceReport| match report.mark {
             IdleClock::Active => true,
-            IdleClock::Idle => self.is_merged && report.progress == ShareProgress::Reading,
+            IdleClock::Idle => self.is_merged && report.state.is_active(),
             IdleClock::RunsOn(_) | IdleClock::AtWallClock(_) => false,
         };
-        if open.clone().any(is_active) {
+        if open.clone().any(is_active) || self.shares.iter().any(|share| share.requested > 0) {
             return IdleClock::Active;
         }
         if let Some(time) = open.clone().filter_map(at_wall_clock).min() {

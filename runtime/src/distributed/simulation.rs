@@ -7,15 +7,15 @@ use super::assembly::{CheckpointAssembly, CheckpointPart};
 use super::sequencer::{
     ChunkOrder, ChunkRequest, InputProgress, MemberStatus, Sequencer, SequencerInput, TicketContent,
 };
-use super::shares::{ShareProgress, SourceReport};
+use super::shares::SourceReport;
 use super::units::{InputUnits, UnitReader};
 use crate::checkpoint::simulation::world::ScheduleRandom;
 use crate::checkpoint::{CompletedState, FileProgress, LivePosition, SourcePosition};
+use crate::order::UnitState;
 use rarog_dataflow::batch::IdleClock;
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::snapshot::{OperatorState, OperatorStates};
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Instant;
 
 const RECORDS: usize = 20;
 const MAX_STEPS: usize = 100_000;
@@ -88,28 +88,30 @@ impl Run<'_> {
         }
         let member = |&(cut, count): &(usize, u8)| {
             let mut member = ModelMember { requested: cut, cut, count, next_chunk: first, ..ModelMember::default() };
-            member.request(Vec::new(), ShareProgress::Reading);
+            member.request(Vec::new(), UnitState::Backlog);
             member
         };
         let mut units = InputUnits::default();
         (units.members, units.sources) =
             (parts.len() - usize::from(defect == Some(Defect::OmitsPart)), vec![UnitReader::All]);
-        let (members, sequencer) =
-            (parts.iter().map(member).collect(), Sequencer::new(parts.len(), [true].into_iter(), first, 6));
+        let (members, sequencer) = (
+            parts.iter().map(member).collect(),
+            Sequencer::new(parts.len(), Default::default(), [true].into_iter(), first, 6),
+        );
         let (assembly, chunks) = Default::default();
         Ok(Run { durable, defect, members, sequencer, assembly, units, chunks, last: None })
     }
 
-    fn step(&mut self, random: &mut ScheduleRandom, now: Instant) -> Result<(), String> {
+    fn step(&mut self, random: &mut ScheduleRandom) -> Result<(), String> {
         let index = random.below(self.members.len());
         match random.below(20) {
-            0 if self.assembly.is_empty() => self.sequencer.step(0, SequencerInput::Barrier, 0, now),
-            0 | 1 => self.sequencer.tick(0, now),
+            0 if self.assembly.is_empty() => self.sequencer.step(0, SequencerInput::Barrier, 0),
+            0 | 1 => self.sequencer.tick(0),
             2..=4 => self.members[index].read(),
             5..=9 => self.obey(index),
             10..=13 => self.process(index)?,
             _ => match self.members[index].outbox.pop_front() {
-                Some(Upward::Sequencer(input)) => self.sequencer.step(index, input, 0, now),
+                Some(Upward::Sequencer(input)) => self.sequencer.step(index, input, 0),
                 Some(Upward::Part(chunk, part)) if index < self.units.members => self.assemble(chunk, index, part)?,
                 _ => {}
             },
@@ -132,7 +134,7 @@ impl Run<'_> {
                     TicketContent::Input => {
                         let time = self.durable.files[index][member.cut];
                         member.cut += 1;
-                        member.tell(SequencerInput::Reached { source: 0, clock: time, records: 1 });
+                        member.tell(SequencerInput::Reached { source: 0, clock: time });
                         let clock = if has(Defect::IgnoresClockRange) { time - 1 } else { ticket.clocks.apply(time) };
                         (chunk.record, chunk.clock) = (Some(time), clock);
                     }
@@ -213,8 +215,9 @@ impl ModelMember {
         self.outbox.push_back(Upward::Sequencer(input));
     }
 
-    fn request(&mut self, sources: Vec<u32>, progress: ShareProgress) {
-        let reports = vec![Some(SourceReport { mark: IdleClock::Active, clock: None, progress, backlog_end: None })];
+    fn request(&mut self, sources: Vec<u32>, state: UnitState) {
+        let reports =
+            vec![Some(SourceReport { mark: IdleClock::Active, clock: None, state, front: NEVER, backlog_end: None })];
         self.tell(SequencerInput::Request(ChunkRequest {
             records: sources.len(),
             sources,
@@ -226,16 +229,16 @@ impl ModelMember {
     fn read(&mut self) {
         if self.requested < RECORDS.min(self.cut + 2) {
             self.requested += 1;
-            self.request(vec![0], ShareProgress::Reading);
+            self.request(vec![0], UnitState::Backlog);
         } else if self.cut == RECORDS && !std::mem::replace(&mut self.has_reported_end, true) {
-            self.request(Vec::new(), ShareProgress::Exhausted);
+            self.request(Vec::new(), UnitState::Ended);
             self.tell(SequencerInput::Status(MemberStatus { input: InputProgress::Ended, ..MemberStatus::default() }));
         }
     }
 }
 
 fn play(seed: u64, defect: Option<Defect>) -> Result<(), String> {
-    let (mut random, now) = (ScheduleRandom(seed), Instant::now());
+    let mut random = ScheduleRandom(seed);
     let members = 2 + random.below(3);
     let mut file = |_| (0..RECORDS).scan(0, |time, _| (*time += random.below(9) as i64, Some(*time)).1).collect();
     let files = (0..members).map(&mut file).collect();
@@ -244,7 +247,7 @@ fn play(seed: u64, defect: Option<Defect>) -> Result<(), String> {
         let steps = if crashes > 0 { random.below(600) } else { MAX_STEPS };
         let mut run = Run::resume(&mut durable, defect)?;
         for _ in 0..steps {
-            run.step(&mut random, now)?;
+            run.step(&mut random)?;
             if run.last.is_some_and(|last| run.durable.checkpoint.0 > last) {
                 let is_whole = run.durable.acknowledged.iter().all(|count| *count == RECORDS);
                 return if is_whole { Ok(()) } else { Err("it has ended early".into()) };

@@ -6,6 +6,7 @@ use super::secondary::Secondary;
 use super::units::{InputUnits, gathered_outputs, runs_on_all_members};
 use super::{Member, MemberError, MemberRole, receive_frame, send_frame};
 use crate::checkpoint::{LivePosition, SeenMessages, SinkOutputs};
+use crate::order::SourceGraph;
 use crate::pipeline::resume::{LiveStart, resume_sources};
 use crate::pipeline::sinks::heir;
 use crate::wiring::Wiring;
@@ -52,13 +53,14 @@ impl Member {
 /// Makes this worker the primary. Leaves only its own part in `wiring` and `start`.
 pub fn lead(links: MemberLinks, wiring: &mut Wiring, start: &mut LiveStart) -> Result<Arc<Member>, MemberError> {
     let has_checkpoints = start.checkpoints.as_ref().is_some_and(|checkpoints| !checkpoints.is_at_end());
-    let units = InputUnits::assign(wiring, links.workers.len(), has_checkpoints);
+    let graph = SourceGraph::new(wiring);
+    let units = InputUnits::assign(wiring, &graph.relations, links.workers.len(), has_checkpoints);
     let has_secondary = |SinkOutputs { sink, .. }: &mut SinkOutputs| {
         (1..units.members).contains(&(sink.member as usize))
             && heir(&wiring.sinks, sink).is_some_and(|heir| runs_on_all_members(&*wiring.sinks[heir].setup))
     };
     let inherited: Vec<SinkOutputs> = start.outputs.extract_if(.., has_secondary).collect();
-    let primary = Primary::new(&units, links.threads, start.start.chunk, inherited.clone());
+    let primary = Primary::new(&units, graph, links.threads, start.start.chunk, inherited.clone());
     let member = Member::new(links, wiring, units, MemberRole::Primary(Box::new(primary)));
     let (plan, states) = (wiring.plan.clone(), std::mem::take(&mut start.start.states));
     let part = |process| PeerLayout { process, ..member.layout }.states_of_process(&plan, &states);

@@ -2,8 +2,10 @@
 
 use super::remote_end::RemoteEnd;
 use crate::checkpoint::{FileProgress, LivePosition};
-use crate::wiring::{SinkEndpoint, SourceEndpoint, Wiring};
+use crate::order::InputRelations;
+use crate::wiring::{SinkEndpoint, SourceEndpoint, SourceRoute, Wiring};
 use rarog_connectors::connector::{SinkSetup, SourceUnits};
+use rarog_connectors::partitioned::PartitionShare;
 use rarog_dataflow::rt::route::leaves_process;
 use rarog_lang::plan::{MessageFormat, NodeId, Op, Plan, Window};
 use serde::{Deserialize, Serialize};
@@ -132,21 +134,46 @@ pub(super) fn gathered_outputs(wiring: &Wiring) -> Vec<NodeId> {
     sending.filter(|(_, sink)| is_on_primary(wiring, *sink)).map(|(node, _)| node).collect()
 }
 
+/// Returns for each endpoint the member that reads those of its units that are not divided. Endpoints with sources of the
+/// same ordered group get the same member.
+fn home_members(wiring: &Wiring, relations: &InputRelations, members: usize) -> Vec<usize> {
+    let ends = &wiring.sources;
+    let mut teams: Vec<usize> = (0..ends.len()).collect();
+    for group in &relations.groups {
+        let has_group = |end: &usize| ends[*end].routes.iter().any(|route| group.sources.contains(&route.source));
+        let joined: Vec<usize> = (0..ends.len()).filter(has_group).map(|end| teams[end]).collect();
+        for team in teams.iter_mut().filter(|team| joined.contains(team)) {
+            *team = joined[0];
+        }
+    }
+    let mut homes = BTreeMap::new();
+    for (end, team) in ends.iter().zip(&teams) {
+        if has_stateful_format(end, &wiring.plan)
+            || matches!(end.setup.units(), SourceUnits::Fixed | SourceUnits::Files(_))
+        {
+            homes.insert(*team, 0);
+        }
+    }
+    // The primary, which has the most other work, comes last.
+    let mut turns = (1..).map(|turn| turn % members);
+    teams.iter().map(|team| *homes.entry(*team).or_insert_with(|| turns.next().unwrap_or(0))).collect()
+}
+
 impl InputUnits {
     /// Spreads the units of a pipeline over its members. Lists the files of globs.
-    pub(super) fn assign(wiring: &Wiring, members: usize, has_checkpoints: bool) -> InputUnits {
+    pub(super) fn assign(
+        wiring: &Wiring,
+        relations: &InputRelations,
+        members: usize,
+        has_checkpoints: bool,
+    ) -> InputUnits {
         let plan = &wiring.plan;
-        let (mut globs, mut wholes) = (BTreeMap::new(), 0);
+        let homes = home_members(wiring, relations, members);
+        let is_ordered = |route: &SourceRoute| relations.group_of(route.source).is_some();
+        let mut globs = BTreeMap::new();
         let mut reader = |(index, end): (usize, &SourceEndpoint)| match end.setup.units() {
-            _ if has_stateful_format(end, plan) => UnitReader::One(0),
-            // The clock of a key needs its records in the order of one reader.
-            SourceUnits::Partitions | SourceUnits::Files(_) if !plan.key_clocks.is_empty() => UnitReader::One(0),
-            SourceUnits::Fixed => UnitReader::One(0),
-            SourceUnits::Whole => {
-                // The primary, which has the most other work, comes last.
-                wholes += 1;
-                UnitReader::One(wholes % members)
-            }
+            _ if has_stateful_format(end, plan) || end.routes.iter().all(is_ordered) => UnitReader::One(homes[index]),
+            SourceUnits::Fixed | SourceUnits::Whole => UnitReader::One(homes[index]),
             SourceUnits::Partitions => UnitReader::All,
             SourceUnits::Files(set) => match set.list() {
                 Ok(paths) if set.follows || !paths.is_empty() => {
@@ -159,8 +186,10 @@ impl InputUnits {
         };
         let endpoints: Vec<UnitReader> = wiring.sources.iter().enumerate().map(&mut reader).collect();
         let mut sources = vec![UnitReader::One(0); wiring.idle.len()];
-        for (end, reader) in wiring.sources.iter().zip(&endpoints) {
-            end.routes.iter().for_each(|route| sources[route.source as usize] = *reader);
+        for ((end, reader), home) in wiring.sources.iter().zip(&endpoints).zip(&homes) {
+            for route in &end.routes {
+                sources[route.source as usize] = if is_ordered(route) { UnitReader::One(*home) } else { *reader };
+            }
         }
         let (leaves, direct) = (leaves_process(plan), has_direct_rows(plan));
         let sinks = wiring.sending.iter().enumerate().filter_map(|(node, output)| Some((node, output.as_ref()?.sink)));
@@ -201,7 +230,15 @@ impl InputUnits {
                 continue;
             }
             if *reader == UnitReader::All {
-                end.setup.set_worker(member as u32, self.members as u32);
+                let pinned = end.routes.iter().filter_map(|route| match self.sources[route.source as usize] {
+                    UnitReader::One(reader) => Some((route.filter.clone(), reader as u32)),
+                    UnitReader::All => None,
+                });
+                end.setup.set_worker(PartitionShare {
+                    worker: member as u32,
+                    workers: self.members as u32,
+                    pinned: pinned.collect(),
+                });
             }
             if let Some((name, mut own)) =
                 end.setup.partitions_name().and_then(|of| position.partitions.remove_entry(of))

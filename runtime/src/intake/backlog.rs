@@ -3,7 +3,7 @@
 //! The connector says where a backlog ends. Invariant: from the start of a run until then, every chunk tells the
 //! operators that the backlog is unread, so that no absence fires (ADR 17).
 
-use super::{IntakeState, LiveIntake, wall_clock};
+use super::{IntakeState, LiveIntake};
 use crate::checkpoint::shown_age;
 use crate::source::{ChunkBody, OpenSource};
 use rarog_connectors::connector::Backlog;
@@ -40,7 +40,7 @@ impl Backlogs {
         Backlogs {
             unread: Vec::new(),
             ends: has_absence.then(|| Arc::new(vec![FOREVER; sources])),
-            is_awaited: has_absence || plan.tables().next().is_some(),
+            is_awaited: has_absence || plan.tables().next().is_some() || sources > 1 && plan.remembers_records(),
         }
     }
 
@@ -78,7 +78,8 @@ impl LiveIntake {
         state.backlogs.set_end(&others, NEVER);
         let mut clocks = self.clocks.lock();
         clocks.ignore_downtime(&rereadable);
-        clocks.set_backlog(&others, Backlog::Unknown, Instant::now());
+        clocks.set_backlog(&others, Backlog::Unknown, self.parts.clock.now());
+        clocks.opened(self.parts.clock.now());
     }
 
     /// Asks an endpoint whether the messages that it yields next belong to a backlog.
@@ -88,7 +89,7 @@ impl LiveIntake {
         if is_unread == state.backlogs.is_unread(inlet) {
             return;
         }
-        let (sources, wall) = (state.sources[inlet].sources(), state.wall.max(wall_clock()));
+        let (sources, wall) = (state.sources[inlet].sources(), state.wall.max(self.parts.clock.wall()));
         self.clocks.lock().set_backlog(&sources, backlog, now);
         let next = is_unread.then(|| UnreadBacklog { down_since: Some(wall), ..UnreadBacklog::default() });
         let Some(read) = std::mem::replace(&mut state.backlogs.unread[inlet], next) else {
@@ -107,7 +108,7 @@ impl LiveIntake {
         let (Some(backlog), ChunkBody::Messages { messages, .. }) = (&mut state.backlogs.unread[inlet], body) else {
             return;
         };
-        let wall = wall_clock();
+        let wall = self.parts.clock.wall();
         backlog.messages += messages.len();
         let is_long = wall - *backlog.first_message.get_or_insert(wall) > LONG_BACKLOG.as_nanos() as i64;
         if is_long && state.backlogs.ends.is_some() && !std::mem::replace(&mut backlog.is_logged_as_long, true) {

@@ -3,8 +3,8 @@
 //! A source that says nothing for its idle time does not count for watermarks; its clock then runs on with the wall clock,
 //! which matters to streams all of whose sources are silent. Pure: both clocks are arguments.
 //!
-//! Silence counts only while a source could be heard. What waits at a broker that cannot be reached, or that nobody takes from because
-//! outputs wait, has older times: if the clock ran on, it would come late.
+//! Silence counts only while a source is not behind. What waits at a broker, or is not taken because outputs wait, has older
+//! times: if the clock ran on, it would be late.
 //!
 //! A source whose latest record had no timestamp is never idle: its clock is the wall clock. For a source that feeds an
 //! absence, the silence before and during a restart counts as soon as its backlog is read (ADR 17).
@@ -13,9 +13,12 @@
 
 use crate::checkpoint::{LivePosition, SourcePosition};
 use crate::distributed::Member;
-use crate::distributed::shares::{ShareProgress, SourceReport};
-use rarog_connectors::connector::Backlog;
-use rarog_dataflow::batch::IdleClock;
+use crate::distributed::shares::SourceReport;
+use crate::order::{SourceGraph, UnitState};
+use crate::source::MergedProgress;
+use crate::wiring::{DEFAULT_IDLE, SourceRoute};
+use rarog_connectors::connector::{Backlog, ConnectionState};
+use rarog_dataflow::batch::{Chunk, IdleClock};
 use rarog_dataflow::clock::NEVER;
 use rarog_lang::plan::{Op, Plan};
 use std::sync::Arc;
@@ -29,6 +32,8 @@ const LONGEST_TICK: Duration = Duration::from_secs(5);
 const LAG: u32 = 32;
 /// How far an idle source's clock stays behind when it catches up after a restart, for messages in transit.
 const TRANSIT: Duration = Duration::from_secs(1);
+/// A longer pause between the messages of a session does not count as silence of its other topics.
+const DELIVERY_GAP: Duration = Duration::from_millis(500);
 /// A clock in a checkpoint of 0.2.0 that is further behind than this belongs to historical data.
 const LIVE_CLOCK_LAG: Duration = Duration::from_secs(24 * 3600);
 
@@ -64,13 +69,44 @@ struct SourceClock {
     latest_chunk: u64,
     is_untimed: bool,
     resumed: Option<ResumedSilence>,
-    /// Whether it has a partition that is not idle; `None` unless its partitions have clocks.
-    has_active_partition: Option<bool>,
+    /// The state of its units, if they know more than its connection does.
+    units: Option<UnitState>,
+    /// The time by which it takes part in a merge.
+    front: Option<i64>,
+    endpoint: Option<usize>,
+    /// The first subscription that reads it.
+    subscription: Option<u32>,
+    /// `None` while it is connected or not yet open.
+    down_since: Option<Instant>,
+    /// Whether its first attempt to connect is still under way.
+    is_connecting: bool,
+    /// For how long its session has delivered only other topics.
+    passed_over: Duration,
     /// Whether another member reads it. It then counts as ended here, until events are injected.
     is_remote: bool,
 }
 
 impl SourceClock {
+    fn is_overdue(&self, now: Instant) -> bool {
+        // The idle timeout of a table is shorter than some logins.
+        let timeout = if self.is_connecting { self.idle_after.max(DEFAULT_IDLE) } else { self.idle_after };
+        self.down_since.is_some_and(|since| now.saturating_duration_since(since) >= timeout)
+    }
+
+    fn state(&self, now: Instant, is_held: bool) -> UnitState {
+        match self.units {
+            _ if self.ended && self.undecoded == 0 => UnitState::Ended,
+            Some(state) if state.is_behind() => state,
+            None if self.heard_since.is_none() => UnitState::Disconnected { is_overdue: self.is_overdue(now) },
+            _ if is_held => UnitState::Backlog,
+            None if self.is_behind || !self.is_asked => UnitState::Backlog,
+            _ if self.undecoded > 0 => UnitState::CaughtUp,
+            Some(state) => state,
+            None if now < self.idle_since() || !self.is_silent(now, is_held) => UnitState::CaughtUp,
+            None => UnitState::Idle,
+        }
+    }
+
     fn idle_since(&self) -> Instant {
         self.last + self.idle_after.saturating_sub(self.caught_up().map_or(Duration::ZERO, |(before, _)| before))
     }
@@ -117,12 +153,25 @@ pub struct ClockStatus {
     pub silent: Duration,
     /// The idle timeout.
     pub idle_after: Duration,
+    pub state: UnitState,
+    /// The first subscription that reads it.
+    pub subscription: Option<u32>,
+}
+
+#[derive(Debug)]
+struct EndpointClock {
+    sources: Vec<usize>,
+    last_delivery: Instant,
 }
 
 /// Tracks idle sources and timers, which advance a pipeline without input.
 #[derive(Debug)]
 pub struct SourceClocks {
     sources: Vec<SourceClock>,
+    endpoints: Vec<EndpointClock>,
+    graph: Arc<SourceGraph>,
+    /// Whether the state is at its limit. Only advancing watermarks free it, so sources that are behind can be idle.
+    pub rests: bool,
     /// Does anything fire by event time, or is forgotten?
     by_event_time: bool,
     /// Interval and initial delay of each timer, ns.
@@ -166,7 +215,13 @@ impl SourceClocks {
             latest_chunk: 0,
             is_untimed: false,
             resumed: None,
-            has_active_partition: None,
+            units: None,
+            front: None,
+            endpoint: None,
+            subscription: None,
+            down_since: None,
+            is_connecting: true,
+            passed_over: Duration::ZERO,
             is_remote: false,
         };
         let by_event_time = plan.nodes.iter().any(|node| node.op.goes_by_watermark());
@@ -176,6 +231,9 @@ impl SourceClocks {
         });
         SourceClocks {
             sources: (0..).zip(idle).map(source).collect(),
+            endpoints: Vec::new(),
+            graph: Arc::default(),
+            rests: false,
             by_event_time,
             timers: timers.collect(),
             origin: None,
@@ -186,17 +244,53 @@ impl SourceClocks {
         }
     }
 
-    fn mark(&self, source: &SourceClock, now: Instant) -> IdleClock {
+    /// Sets how the sources are related, and the routes of each endpoint.
+    pub fn set_endpoints(&mut self, graph: Arc<SourceGraph>, routes: &[Vec<SourceRoute>]) {
+        self.graph = graph;
+        for (endpoint, routes) in routes.iter().enumerate() {
+            let sources = routes.iter().map(|route| route.source as usize).collect();
+            self.endpoints.push(EndpointClock { sources, last_delivery: self.last_chunk });
+            for route in routes {
+                let source = &mut self.sources[route.source as usize];
+                source.endpoint = Some(endpoint);
+                source.subscription = route.subscriptions.first().copied();
+            }
+        }
+    }
+
+    fn state(&self, source: usize, now: Instant) -> UnitState {
+        self.sources[source].state(now, self.is_held)
+    }
+
+    /// Returns the mark of a source, regardless of other sources.
+    fn mark(&self, index: usize, now: Instant) -> IdleClock {
+        let source = &self.sources[index];
+        let may_lag = self.rests || self.graph.polled.contains(&(index as u32));
+        // A record without a timestamp is never late.
+        let is_untimed = source.is_by_arrival == Some(true) && !source.units.is_some_and(UnitState::is_behind);
+        let is_behind = self.state(index, now).is_behind() && !may_lag && !is_untimed;
+        let after = |clock: i64, silence| IdleClock::RunsOn(clock.saturating_add(nanos(silence)));
         match source.clock {
             _ if source.ended => IdleClock::Idle,
-            _ if source.has_active_partition == Some(true) => IdleClock::Active,
+            // A session keeps the order of its topics, so one of them can be quiet within a backlog.
+            clock if is_behind && source.passed_over > source.idle_after => {
+                clock.map_or(IdleClock::Idle, |clock| after(clock, source.passed_over - source.idle_after))
+            }
+            _ if is_behind || source.units.is_some_and(UnitState::is_active) => IdleClock::Active,
             _ if source.is_at_wall_clock(self.is_held) => IdleClock::AtWallClock(self.wall(now)),
             _ if now < source.idle_since() => IdleClock::Active,
-            Some(clock) if source.is_silent(now, self.is_held) => {
-                IdleClock::RunsOn(clock.saturating_add(nanos(source.idle_progress(now, self.transit))))
-            }
+            Some(clock) if source.is_silent(now, self.is_held) => after(clock, source.idle_progress(now, self.transit)),
+            // Readers of its windows keep waiting for them.
+            Some(clock) if !may_lag && source.heard_since.is_some() => IdleClock::RunsOn(clock),
             _ => IdleClock::Idle,
         }
+    }
+
+    fn states_and_marks(&self, now: Instant) -> (Vec<UnitState>, Vec<IdleClock>) {
+        let (states, mut marks): (Vec<_>, Vec<_>) =
+            (0..self.sources.len()).map(|source| (self.state(source, now), self.mark(source, now))).unzip();
+        self.graph.release_overdue(&states, &mut marks);
+        (states, marks)
     }
 
     /// Leaves the sources that a member does not read, and the timers unless it is the primary, to the other members.
@@ -210,21 +304,15 @@ impl SourceClocks {
 
     /// Returns what the primary needs to know of each source, apart from its backlog.
     pub(crate) fn reports(&self, now: Instant) -> impl Iterator<Item = Option<SourceReport>> {
-        self.sources.iter().map(move |source| {
-            let is_reading = match source.has_active_partition {
-                Some(is_active) => is_active || source.is_behind,
-                None => source.undecoded > 0 || now < source.idle_since() || !source.is_silent(now, self.is_held),
-            };
-            let progress = match (source.ended && source.undecoded == 0, is_reading || source.ended) {
-                (true, _) => ShareProgress::Exhausted,
-                (false, true) => ShareProgress::Reading,
-                (false, false) => ShareProgress::Silent,
-            };
-            let mark = if source.undecoded > 0 { IdleClock::Active } else { self.mark(source, now) };
-            (!(source.is_remote && source.ended)).then_some(SourceReport {
-                mark,
+        self.sources.iter().enumerate().map(move |(index, source)| {
+            // The topics of a session are paused together.
+            let of_endpoint =
+                || self.endpoints[source.endpoint?].sources.iter().filter_map(|of| self.sources[*of].clock).max();
+            (!(source.is_remote && source.ended)).then(|| SourceReport {
+                mark: if source.undecoded > 0 { IdleClock::Active } else { self.mark(index, now) },
                 clock: source.clock,
-                progress,
+                state: self.state(index, now),
+                front: source.front.or_else(of_endpoint).unwrap_or(NEVER),
                 backlog_end: None,
             })
         })
@@ -253,14 +341,17 @@ impl SourceClocks {
     }
 
     pub fn clock_statuses(&self, now: Instant) -> Vec<ClockStatus> {
-        let standing = |source: &SourceClock| ClockStatus {
+        let (states, marks) = self.states_and_marks(now);
+        let standing = |(index, source): (usize, &SourceClock)| ClockStatus {
+            state: states[index],
+            subscription: source.subscription,
             clock: source.clock,
-            mark: self.mark(source, now),
+            mark: marks[index],
             still: now.saturating_duration_since(source.moved),
             silent: now.saturating_duration_since(source.last),
             idle_after: source.idle_after,
         };
-        self.sources.iter().map(standing).collect()
+        self.sources.iter().enumerate().map(standing).collect()
     }
 
     /// Restores what [`Self::save`] wrote into a checkpoint at the time `written`. `wall` is the current time, in ns.
@@ -291,6 +382,7 @@ impl SourceClocks {
         for source in sources {
             let Some(source) = self.sources.get_mut(*source as usize) else { continue };
             source.is_behind = backlog == Backlog::Unread;
+            source.passed_over = Duration::ZERO;
             let resumed = source.resumed.as_mut().filter(|of| of.backlog_read.is_none() && !source.is_behind);
             let Some(resumed) = resumed else { continue };
             resumed.backlog_read = Some(now);
@@ -316,6 +408,7 @@ impl SourceClocks {
             }
             source.ended &= !source.is_remote;
             source.last = now;
+            source.passed_over = Duration::ZERO;
             source.undecoded += 1;
         }
     }
@@ -330,18 +423,52 @@ impl SourceClocks {
         }
     }
 
-    /// Records that a source has connected or disconnected.
-    pub fn connected(&mut self, source: u32, is_connected: bool, now: Instant) {
-        if let Some(source) = self.sources.get_mut(source as usize).filter(|source| !source.is_remote) {
-            source.heard_since = is_connected.then(|| source.heard_since.unwrap_or(now));
+    pub fn connected(&mut self, source: u32, state: &ConnectionState, now: Instant) {
+        let Some(source) = self.sources.get_mut(source as usize).filter(|source| !source.is_remote) else { return };
+        let is_connected = *state == ConnectionState::Connected;
+        source.heard_since = is_connected.then(|| source.heard_since.unwrap_or(now));
+        source.is_connecting = *state == ConnectionState::Connecting;
+        source.passed_over = Duration::ZERO;
+        if !source.is_connecting {
+            source.down_since = (!is_connected).then(|| source.down_since.unwrap_or(now));
         }
     }
 
-    pub fn set_has_active_partition(&mut self, source: u32, is_active: bool) {
-        self.sources
-            .get_mut(source as usize)
-            .into_iter()
-            .for_each(|source| source.has_active_partition = Some(is_active));
+    /// Records that the sources are open, and have begun to connect.
+    pub fn opened(&mut self, now: Instant) {
+        for source in self.sources.iter_mut().filter(|source| source.heard_since.is_none()) {
+            source.down_since.get_or_insert(now);
+        }
+    }
+
+    /// Returns whether an endpoint has been disconnected for longer than the idle timeout of its sources.
+    pub fn is_overdue(&self, endpoint: usize, now: Instant) -> bool {
+        let mut sources = self.endpoints[endpoint].sources.iter().map(|source| &self.sources[*source]);
+        sources.all(|source| source.is_remote || source.is_overdue(now))
+    }
+
+    /// Sets the state of an endpoint that is read on its own.
+    pub fn set_endpoint(&mut self, endpoint: usize, state: Option<UnitState>) {
+        for source in self.endpoints.get(endpoint).into_iter().flat_map(|endpoint| &endpoint.sources) {
+            self.sources[*source].units = state;
+        }
+    }
+
+    pub fn set_merged(&mut self, progress: &[MergedProgress]) {
+        for progress in progress {
+            let source = &mut self.sources[progress.source as usize];
+            source.units = progress.state;
+            source.front = progress.front;
+        }
+    }
+
+    /// Records that a session delivers messages, before [`Self::spoke`] says for which sources.
+    pub fn delivered(&mut self, endpoint: usize, now: Instant) {
+        let Some(endpoint) = self.endpoints.get_mut(endpoint) else { return };
+        let gap = now.saturating_duration_since(std::mem::replace(&mut endpoint.last_delivery, now));
+        for source in &endpoint.sources {
+            self.sources[*source].passed_over += gap.min(DELIVERY_GAP);
+        }
     }
 
     /// Records that consumption of the sources is paused or resumed.
@@ -410,16 +537,16 @@ impl SourceClocks {
         self.last_chunk = now;
     }
 
-    /// Returns the idle marks for a chunk, or `None` while all sources are active.
-    pub fn marks(&self, now: Instant) -> Option<Arc<Vec<IdleClock>>> {
-        let marks: Vec<IdleClock> = self.sources.iter().map(|source| self.mark(source, now)).collect();
-        marks.iter().any(|mark| *mark != IdleClock::Active).then(|| Arc::new(marks))
+    /// Sets the marks of a chunk, and the ended sources that follow it.
+    pub fn mark_chunk(&self, chunk: &mut Chunk, now: Instant) {
+        let (states, mut marks) = self.states_and_marks(now);
+        chunk.follows = self.graph.follow_ended(chunk.source, &states, &mut marks).map(Arc::new);
+        chunk.idle = marks.iter().any(|mark| *mark != IdleClock::Active).then(|| Arc::new(marks));
     }
 
     /// Returns the source to attribute an empty chunk to.
     pub fn active_source(&self, now: Instant) -> u32 {
-        let best = self.sources.iter().enumerate().max_by_key(|(_, source)| self.mark(source, now).rank());
-        best.map_or(0, |(index, _)| index as u32)
+        (0..).zip(self.states_and_marks(now).1).max_by_key(|(_, mark)| mark.rank()).map_or(0, |(source, _)| source)
     }
 
     /// Returns the time until the next empty chunk is due.
@@ -475,7 +602,17 @@ mod tests {
         let node = |op| Node { op, inputs: vec![], layout: 0, stream: 0, span: Span::default() };
         let plan = Plan { nodes: op.into_iter().map(node).collect(), ..Plan::default() };
         let idle: Vec<Duration> = idle.iter().map(|idle| seconds(*idle)).collect();
-        SourceClocks::new(&plan, &idle, now)
+        let mut clocks = SourceClocks::new(&plan, &idle, now);
+        clocks.set_backlog(&[0, 1], Backlog::Read, now);
+        clocks
+    }
+
+    impl SourceClocks {
+        fn marks(&self, now: Instant) -> Option<Arc<Vec<IdleClock>>> {
+            let mut chunk = Chunk::default();
+            self.mark_chunk(&mut chunk, now);
+            chunk.idle
+        }
     }
 
     fn window() -> Option<Op> {
@@ -518,12 +655,12 @@ mod tests {
         let after = |number| start + seconds(number);
         let mut clocks = clocks(window(), &[10], start);
         clocks.reached(0, 100 * SECOND, Some(170 * SECOND));
-        clocks.connected(0, false, after(5));
-        assert_eq!(clocks.marks(after(60)).as_deref(), Some(&vec![IdleClock::Idle]), "its broker is away");
-        clocks.connected(0, true, after(60));
+        clocks.connected(0, &ConnectionState::Closed, after(5));
+        assert_eq!(clocks.marks(after(60)), None, "its broker is away");
+        clocks.connected(0, &ConnectionState::Connected, after(60));
         assert_eq!(
             clocks.marks(after(69)).as_deref(),
-            Some(&vec![IdleClock::Idle]),
+            Some(&vec![IdleClock::RunsOn(100 * SECOND)]),
             "what waited there may still come"
         );
         assert_eq!(
@@ -532,9 +669,9 @@ mod tests {
             "nothing has come"
         );
         clocks.hold(true);
-        assert_eq!(clocks.marks(after(90)).as_deref(), Some(&vec![IdleClock::Idle]), "nobody takes what it has");
+        assert_eq!(clocks.marks(after(90)), None, "nobody takes what it has");
         clocks.hold(false);
-        assert_eq!(clocks.marks(after(90)).as_deref(), Some(&vec![IdleClock::Idle]), "something may wait there");
+        assert_eq!(clocks.marks(after(90)), None, "something may wait there");
         assert!(clocks.found_empty(&[0]));
         assert_eq!(clocks.marks(after(90)).as_deref(), Some(&vec![IdleClock::RunsOn(180 * SECOND)]));
     }
@@ -545,7 +682,7 @@ mod tests {
         let mut clocks = clocks(window(), &[10], start);
         assert_eq!(clocks.are_by_arrival(), None);
         clocks.reached(0, 100 * SECOND, Some(100 * SECOND));
-        clocks.connected(0, false, start);
+        clocks.connected(0, &ConnectionState::Closed, start);
         clocks.hold(true);
         assert_eq!(clocks.are_by_arrival(), Some(true));
         assert_eq!(clocks.marks(start + seconds(12)).as_deref(), Some(&vec![IdleClock::RunsOn(102 * SECOND)]));
@@ -586,8 +723,8 @@ mod tests {
         let start = Instant::now();
         let saved = SourcePosition { clock: Some(40 * SECOND), silent_since: Some(100 * SECOND), ..Default::default() };
         let mut clocks = resumed(saved, start);
-        let mark = |clocks: &SourceClocks, after| clocks.mark(&clocks.sources[0], start + seconds(after));
-        assert_eq!([0, 20].map(|after| mark(&clocks, after)), [IdleClock::Active, IdleClock::Idle]);
+        let mark = |clocks: &SourceClocks, after| clocks.mark(0, start + seconds(after));
+        assert_eq!([0, 20].map(|after| mark(&clocks, after)), [IdleClock::Active; 2]);
         // By its timestamp, this message was sent at second 102.
         clocks.spoke(0, start + seconds(1));
         clocks.reached(0, 42 * SECOND, Some(131 * SECOND));

@@ -8,6 +8,7 @@
 
 mod backlog;
 pub mod clocks;
+mod fill;
 pub mod loading;
 mod observers;
 mod partitions;
@@ -24,17 +25,20 @@ pub use reinjection::{InjectionTarget, ReinjectedMessage};
 pub use wakers::Wakers;
 
 use crate::checkpoint::{Checkpoints, InputPosition, LivePosition};
+use crate::clock::Clock;
 use crate::delivery::causes::{of_messages, of_mixed_records};
 use crate::delivery::output_id::ProducerIdentity;
 use crate::delivery::progress::{ChunkOrigin, DeliveryProgress};
 use crate::distributed::Member;
 use crate::intake::clocks::{ClockStatus, SourceClocks};
+use crate::order::{ClockBounds, SourceGraph};
 use crate::pipeline::options::ChangeHook;
-use crate::source::{ChunkBody, MessageEnvelope, OpenSource, TextRecords};
+use crate::source::{ChunkBody, MergeScope, MergedSources, MessageEnvelope, OpenSource, TextRecords};
+use crate::wiring::SourceRoute;
 use backlog::Backlogs;
 use loading::TableLoad;
 use parking_lot::Mutex;
-use rarog_connectors::connector::MessageSource;
+use rarog_connectors::connector::{ConnectionState, MessageSource};
 use rarog_connectors::message::{Message, Receipt};
 use rarog_dataflow::batch::{Chunk, phase};
 use rarog_dataflow::decode::{
@@ -48,7 +52,7 @@ use rarog_lang::topic::MARKER_TOPICS;
 use replies::Replies;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use tickets::{Tickets, ends_backlog};
 use tokio::sync::mpsc::Receiver;
 
@@ -60,6 +64,8 @@ pub(crate) const LINE_BYTES: usize = 64;
 const NO_INLET: u32 = u32::MAX;
 /// How often it is looked whether tables are loaded.
 const LOAD_TICK: Duration = Duration::from_millis(25);
+/// How often units are polled while one waits for another.
+const WAIT_TICK: Duration = Duration::from_millis(100);
 
 /// Injected chunks that may wait.
 const INJECTED_LIMIT: usize = 1024;
@@ -95,6 +101,11 @@ pub struct IntakeParts {
     pub loading: Vec<loading::LoadingSource>,
     /// The connector of each endpoint.
     pub connectors: Vec<Arc<str>>,
+    /// The routes of each endpoint.
+    pub routes: Vec<Vec<SourceRoute>>,
+    pub graph: Arc<SourceGraph>,
+    pub merge_scope: MergeScope,
+    pub clock: Clock,
     /// When the checkpoint that the run resumes from was written, in ns since the Unix epoch.
     pub checkpointed_at: Option<i64>,
     /// The log callback.
@@ -105,6 +116,9 @@ pub struct IntakeParts {
 
 pub struct LiveIntake {
     parts: IntakeParts,
+    plan: Arc<Plan>,
+    /// The idle timeout of each source.
+    idle: Vec<Duration>,
     decoder: Arc<Decoder>,
     /// Inputs of the plan.
     inputs: usize,
@@ -117,6 +131,7 @@ pub struct LiveIntake {
 
 struct IntakeState {
     sources: Vec<OpenSource>,
+    merged: Option<Box<MergedSources>>,
     /// Are they all it gets?
     is_attached: bool,
     /// The inlet that is asked first.
@@ -176,14 +191,22 @@ impl Drop for ClockPromise {
 impl LiveIntake {
     /// Creates an intake, which yields nothing until it is [attached](Self::attach). `idle` holds each source's idle
     /// timeout, `chunk` is the number of the first chunk, and `from` holds the start positions of the plan's sources.
-    pub fn new(parts: IntakeParts, plan: &Plan, idle: &[Duration], chunk: u64, mut from: LivePosition) -> LiveIntake {
-        let mut clocks = SourceClocks::new(plan, idle, Instant::now());
-        clocks.resume(&from, parts.checkpointed_at, wall_clock());
+    pub fn new(
+        parts: IntakeParts,
+        plan: &Arc<Plan>,
+        idle: &[Duration],
+        chunk: u64,
+        mut from: LivePosition,
+    ) -> LiveIntake {
+        let mut clocks = SourceClocks::new(plan, idle, parts.clock.now());
+        clocks.set_endpoints(parts.graph.clone(), &parts.routes);
+        clocks.resume(&from, parts.checkpointed_at, parts.clock.wall());
         parts.member.iter().for_each(|(member, _)| clocks.keep_those_of(member));
         let decoder = Arc::new(Decoder::new(plan));
         decoder.readings().restore(&std::mem::take(&mut from.codecs));
         let state = IntakeState {
             sources: Vec::new(),
+            merged: None,
             is_attached: false,
             turn: 0,
             ready: VecDeque::new(),
@@ -209,6 +232,8 @@ impl LiveIntake {
         };
         LiveIntake {
             parts,
+            plan: plan.clone(),
+            idle: idle.to_vec(),
             turn: decoder.readings().is_stateful().then(Mutex::default),
             replies: Arc::default(),
             decoder,
@@ -237,6 +262,7 @@ impl LiveIntake {
                 return;
             }
             state.taken = vec![Receipt::NONE; sources.len()];
+            state.merged = self.merge(&sources).map(Box::new);
             (state.sources, state.is_attached) = (sources, true);
             self.begin_backlogs(&mut state);
             self.hold(&mut state);
@@ -253,7 +279,7 @@ impl LiveIntake {
             if state.stopping || state.ended || waiting + bodies.len() > INJECTED_LIMIT {
                 return false;
             }
-            let now = Instant::now();
+            let now = self.parts.clock.now();
             bodies.into_iter().for_each(|(inlet, body)| self.push(&mut state, inlet.unwrap_or(NO_INLET), body, now));
         }
         self.parts.wakers.wake();
@@ -271,10 +297,12 @@ impl LiveIntake {
         self.parts.observers.add(state.seq)
     }
 
-    /// Records that sources have connected or disconnected.
-    pub fn connected(&self, sources: &[u32], is_connected: bool) {
-        let (mut clocks, now) = (self.clocks.lock(), Instant::now());
-        sources.iter().for_each(|source| clocks.connected(*source, is_connected, now));
+    /// Records the state of the connection of these sources.
+    pub fn connected(&self, sources: &[u32], state: &ConnectionState) {
+        for source in sources {
+            self.clocks.lock().connected(*source, state, self.parts.clock.now());
+        }
+        self.parts.wakers.wake();
     }
 
     /// Pauses or resumes consumption. Time keeps passing during a pause.
@@ -296,12 +324,13 @@ impl LiveIntake {
     fn hold(&self, state: &mut IntakeState) {
         let is_held = state.is_full || state.rests || state.tickets.rests || state.load.is_under_way();
         self.clocks.lock().hold(is_held);
-        // What has no sources is asked by nobody: events are put in.
-        let has_sources = !state.sources.is_empty();
-        if !is_held && !has_sources && state.is_attached {
-            self.clocks.lock().found_empty(&[0]);
+        self.clocks.lock().rests = state.rests || state.tickets.rests;
+        // The source of injected events comes last, and has no endpoint to poll.
+        let routes: usize = self.parts.routes.iter().map(Vec::len).sum();
+        if !is_held && state.is_attached && routes < self.idle.len() {
+            self.clocks.lock().found_empty(&[routes as u32]);
         }
-        state.is_reopened = !is_held && has_sources;
+        state.is_reopened = !is_held && !state.sources.is_empty();
     }
 
     /// Returns whether all clocks follow arrival time, and so advance without input. `None` before the first record.
@@ -334,10 +363,17 @@ impl LiveIntake {
                 self.parts.wakers.wake();
                 return Some(LOAD_TICK);
             }
-            let due = self.clocks.lock().next_tick(wall_clock(), Instant::now());
+            let due = self.clocks.lock().next_tick(self.parts.clock.wall(), self.parts.clock.now());
             // Without room for outputs nothing but a checkpoint is given; it has beats all the same.
             let due = if state.is_full || state.tickets.are_awaited() { due.map(|_| Duration::MAX) } else { due };
-            due.into_iter().chain(self.checkpoint_due(&state)).min()
+            // A wait for a disconnected unit can end by time alone.
+            let waits =
+                !state.tickets.paused.is_empty() || state.merged.as_ref().is_some_and(|of| of.longest_wait().is_some());
+            if waits {
+                self.parts.wakers.wake();
+            }
+            let of_waits = (self.parts.routes.len() > 1).then_some(if waits { WAIT_TICK } else { Duration::MAX });
+            due.into_iter().chain(of_waits).chain(self.checkpoint_due(&state)).min()
         };
         // A run with checkpoints now and then has beats, though perhaps none now.
         let by_time = self.parts.checkpoints.as_ref().filter(|checkpoints| !checkpoints.is_at_end());
@@ -390,7 +426,7 @@ impl LiveIntake {
 
     /// Returns the event-time status of each source.
     pub fn clock_statuses(&self) -> Vec<ClockStatus> {
-        let mut clocks = self.clocks.lock().clock_statuses(Instant::now());
+        let mut clocks = self.clocks.lock().clock_statuses(self.parts.clock.now());
         if let Some((member, primary)) = self.member().and_then(|member| Some((member, member.primary()?))) {
             primary.add_clocks(member, &mut clocks);
         }
@@ -434,51 +470,6 @@ impl LiveIntake {
         self.state.lock().sources.iter().map(of_source).sum()
     }
 
-    /// Asks the inlets in turn until one has something.
-    fn fill(&self, state: &mut IntakeState, now: Instant) {
-        for _ in 0..state.sources.len() {
-            let index = state.turn;
-            state.turn = (state.turn + 1) % state.sources.len();
-            if !state.load.admits(index) {
-                continue;
-            }
-            self.poll_backlog(state, index, now);
-            let was_at_marker = state.sources[index].is_at_marker();
-            let bodies = state.sources[index].take(self.parts.chunk_rows, self.parts.pace.records());
-            self.note_partitions(state, index);
-            if state.load.is_under_way() {
-                self.note_load(state, index, &bodies, now);
-            }
-            if state.is_reopened && bodies.is_empty() && !state.sources[index].has_passed_over() {
-                let sources = state.sources[index].sources();
-                state.is_reopened = !self.clocks.lock().found_empty(&sources);
-            }
-            if !was_at_marker && state.sources[index].is_at_marker() {
-                self.parts.notice.iter().for_each(|notice| notice());
-            }
-            if let Some(source) = state.sources[index].ended() {
-                let has_ended = |source: &OpenSource| source.ended().is_some() || source.polled().is_some();
-                if self.parts.keeps_time && state.sources.iter().all(has_ended) {
-                    state.stopping = true;
-                    state.sources.iter().for_each(OpenSource::stop);
-                } else {
-                    self.clocks.lock().ended(source);
-                }
-            }
-            for body in bodies {
-                self.note_best_effort_rows(state, index, &body);
-                self.count_backlog(state, index, &body);
-                self.push(state, index as u32, body, now);
-            }
-            if state.next_ready().is_some() {
-                return;
-            }
-        }
-        if state.sources.iter().any(OpenSource::has_passed_over) {
-            self.parts.wakers.wake();
-        }
-    }
-
     fn push(&self, state: &mut IntakeState, inlet: u32, body: ChunkBody, now: Instant) {
         state.dirty = true;
         let mut clocks = self.clocks.lock();
@@ -498,7 +489,7 @@ impl LiveIntake {
     /// The frame of the next chunk.
     fn frame(&self, state: &mut IntakeState, source: u32, now: Instant) -> Chunk {
         let ticket = state.tickets.current.take();
-        state.wall = ticket.as_ref().map_or_else(|| state.wall.max(wall_clock()), |ticket| ticket.now);
+        state.wall = ticket.as_ref().map_or_else(|| state.wall.max(self.parts.clock.wall()), |ticket| ticket.now);
         let mut clocks = self.clocks.lock();
         clocks.cut(state.wall, now);
         state.dirty |= clocks.has_timers();
@@ -506,31 +497,69 @@ impl LiveIntake {
             state.seq = ticket.seq + 1;
             return ticket.frame(member);
         }
-        let idle = clocks.marks(now);
         let seq = state.seq;
         state.seq += 1;
         let loading = state.load.is_under_way();
         // A pipeline at its state limit reads no further, and only advancing watermarks free its state.
         let backlog_ends = state.backlogs.ends.clone().filter(|_| !state.rests);
-        Chunk { seq, source, now: Some(state.wall), idle, loading, backlog_ends, ..Chunk::default() }
+        let mut chunk = Chunk { seq, source, now: Some(state.wall), loading, backlog_ends, ..Chunk::default() };
+        clocks.mark_chunk(&mut chunk, now);
+        chunk
+    }
+
+    /// The frame of the next chunk, which has the records of an endpoint.
+    fn frame_of_records(
+        &self,
+        state: &mut IntakeState,
+        inlet: u32,
+        source: u32,
+        bounds: &ClockBounds,
+        now: Instant,
+    ) -> Chunk {
+        let mut chunk = self.frame(state, source, now);
+        state.last_input = chunk.seq;
+        chunk.follows = match (chunk.follows.take(), &bounds.follows) {
+            (Some(ended), Some(merged)) => {
+                Some(Arc::new(ended.iter().zip(merged.iter()).map(|(a, b)| *a.max(b)).collect()))
+            }
+            (ended, merged) => ended.or_else(|| merged.clone()),
+        };
+        if let Some(member) = self.member().filter(|_| self.parts.graph.relations.group_of(source).is_none()) {
+            let (source, part) = match state.sources.get(inlet as usize) {
+                Some(open) if open.has_partitions() => (source, bounds.partition as usize),
+                Some(_) => (self.parts.routes[inlet as usize][0].source, member.layout.process),
+                None => (source, 0),
+            };
+            let parts = (usize::from(u16::MAX) / self.idle.len().max(1)).max(1);
+            chunk.sender.unit = (source as usize * parts + part.min(parts - 1)).try_into().unwrap_or(u16::MAX);
+        }
+        chunk
     }
 
     fn cut(&self, state: &mut IntakeState, inlet: u32, body: ChunkBody, now: Instant) -> PullResult {
         match body {
             ChunkBody::Clock { source, clock } => self.cut_partition_clock(state, (source, clock), now),
-            ChunkBody::Messages { messages, readings, sources, clock_limit } => {
+            ChunkBody::Messages { messages, readings, sources, bounds } => {
                 state.linger.cut(messages.len(), now);
                 let has_waited = state.backlogs.is_unread(inlet as usize) && messages.iter().any(|of| !of.is_snapshot);
-                self.cut_messages(state, inlet, (messages, readings), (&sources, true), (has_waited, clock_limit), now)
+                self.cut_messages(state, inlet, (messages, readings), (&sources, true), (has_waited, bounds), now)
             }
             ChunkBody::Injected { messages, readings, source, is_routed, cut } => {
                 cut(state.tickets.current.as_ref().map_or(state.seq, |ticket| ticket.seq));
-                self.cut_messages(state, inlet, (messages, readings), (&[source], is_routed), (false, i64::MAX), now)
+                self.cut_messages(
+                    state,
+                    inlet,
+                    (messages, readings),
+                    (&[source], is_routed),
+                    (false, ClockBounds::default()),
+                    now,
+                )
             }
             ChunkBody::Refresh(part, source) => self.cut_refresh(state, inlet, (part, source), now),
             ChunkBody::Text(mut records) => {
                 let position = &mut state.position.sources[records.source as usize];
                 (position.offset, position.form) = (records.part.behind, records.form.clone());
+                position.batch = records.batch.unwrap_or(position.batch);
                 position.files = std::mem::take(&mut records.files);
                 self.cut_text(state, inlet, records, now)
             }
@@ -543,12 +572,11 @@ impl LiveIntake {
         inlet: u32,
         (messages, readings): (Vec<Message>, Vec<Arc<TopicReading>>),
         (sources, is_routed): (&[u32], bool),
-        (has_waited, clock_limit): (bool, i64),
+        (has_waited, bounds): (bool, ClockBounds),
         now: Instant,
     ) -> PullResult {
         let source = sources[0];
-        let mut chunk = Chunk { has_waited, ..self.frame(state, source, now) };
-        state.last_input = chunk.seq;
+        let mut chunk = Chunk { has_waited, ..self.frame_of_records(state, inlet, source, &bounds, now) };
         if chunk.loading && messages.iter().all(|message| message.is_snapshot) {
             chunk.now = Some(*state.snapshot_at.get_or_insert(state.wall));
         }
@@ -587,13 +615,7 @@ impl LiveIntake {
             let seq = chunk.seq;
             let DecodedMessages { chunk: mut decoded, messages: of_records } =
                 MessageEnvelope::decode(&messages, &readings, |incoming| decoding.decode(chunk, incoming));
-            decoded
-                .chunk
-                .clocks
-                .iter_mut()
-                .rev()
-                .take_while(|clock| **clock > clock_limit)
-                .for_each(|clock| *clock = clock_limit);
+            bounds.apply(&mut decoded.chunk.clocks);
             replies.send(&mut decoded, source_of_inlet.as_deref());
             decoded.chunk.sender.causes = identity.map(|identity| of_messages(identity, &messages, &of_records));
             let one_each = of_records.len() == messages.len() && (0..).zip(&of_records).all(|(at, of)| at == *of);
@@ -614,9 +636,8 @@ impl LiveIntake {
     }
 
     fn cut_text(&self, state: &mut IntakeState, inlet: u32, records: TextRecords, now: Instant) -> PullResult {
-        let TextRecords { part, reading, source, by_arrival, .. } = records;
-        let mut chunk = self.frame(state, source, now);
-        state.last_input = chunk.seq;
+        let TextRecords { part, reading, source, by_arrival, bounds, .. } = records;
+        let mut chunk = self.frame_of_records(state, inlet, source, &bounds, now);
         let count = || part.text.iter().filter(|byte| **byte == b'\n').count().max(part.ends.len()) as u64;
         self.parts.observers.show(chunk.seq, count, state.wall, || match part.syntax {
             TextSyntax::Evt => ObservedRecords::EvtLines(part.text.clone()),
@@ -643,6 +664,7 @@ impl LiveIntake {
         PullResult::Chunk(Box::new(move || {
             let seq = chunk.seq;
             let mut decoded = decoder.text_of(&reading, chunk, &part, (batch, &carry));
+            bounds.apply(&mut decoded.chunk.clocks);
             decoded.chunk.sender.causes =
                 identity.flatten().map(|identity| of_mixed_records(identity, &part, &decoded));
             if let Some(clock) = decoded.chunk.clocks.last() {
@@ -722,7 +744,7 @@ pub(crate) fn in_turn(turn: Option<&Mutex<()>>, pull: impl FnOnce() -> PullResul
 impl LiveIntake {
     fn next(&self) -> PullResult {
         let mut state = self.state.lock();
-        let now = Instant::now();
+        let now = self.parts.clock.now();
         if state.ended {
             return PullResult::End;
         }
@@ -739,7 +761,7 @@ impl LiveIntake {
             return if is_due { self.cut_time(&mut state, false, false, now) } else { PullResult::Pending };
         }
         if state.next_ready().is_none() && !state.stopping && !state.rests {
-            if let Some(delay) = state.linger.remaining(now) {
+            if let Some(delay) = state.linger.remaining(now).filter(|_| self.parts.clock.is_real()) {
                 self.parts.wakers.set_timer(true);
                 return PullResult::Later(delay);
             }
@@ -767,7 +789,7 @@ impl LiveIntake {
             if clocks.all_ended(&LiveIntake::passive_sources(&state, clocks.has_timers())) {
                 None
             } else {
-                Some(clocks.next_tick(wall_clock(), now))
+                Some(clocks.next_tick(self.parts.clock.wall(), now))
             }
         };
         match due {
@@ -831,12 +853,6 @@ fn ends_untimed(decoded: &DecodedChunk) -> Option<bool> {
     Some(Some(row.map_or(clocks[last], |(_, time)| *time)) == decoded.chunk.now)
 }
 
-/// Nanoseconds since 1970.
-pub(crate) fn wall_clock() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -863,6 +879,10 @@ mod tests {
             observers: Arc::default(),
             loading: Vec::new(),
             connectors: Vec::new(),
+            routes: Vec::new(),
+            graph: Arc::default(),
+            merge_scope: MergeScope::All,
+            clock: Clock::System,
             checkpointed_at: None,
             say: Box::new(|_| {}),
             notice: None,
@@ -872,7 +892,7 @@ mod tests {
 
     #[test]
     fn sources_that_come_after_a_stop_are_closed() {
-        let plan = Plan::default();
+        let plan = Arc::default();
         let from = LivePosition { sources: vec![SourcePosition::default()], ..LivePosition::default() };
         let intake = LiveIntake::new(parts(), &plan, &[], 0, from);
         let closed = Arc::new(AtomicBool::new(false));
@@ -894,7 +914,7 @@ mod tests {
         let wakers = Arc::new(Wakers::default());
         let parts = IntakeParts { wakers, ..parts() };
         let from = LivePosition { sources: vec![SourcePosition::default()], ..LivePosition::default() };
-        let intake = LiveIntake::new(parts, &Plan::default(), &[], 0, from);
+        let intake = LiveIntake::new(parts, &Arc::default(), &[], 0, from);
         let note = woken.clone();
         intake.on_data(Box::new(move || note.store(true, Ordering::Release)));
         let (filter, position_name) = ("t".to_owned(), String::new());

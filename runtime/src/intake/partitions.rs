@@ -16,16 +16,6 @@ pub(super) fn save(state: &mut IntakeState) {
 }
 
 impl LiveIntake {
-    /// Called after an endpoint has been polled.
-    pub(super) fn note_partitions(&self, state: &mut IntakeState, inlet: usize) {
-        let source = &state.sources[inlet];
-        // A position that stays behind would be out of range one day, although nothing was lost.
-        state.dirty |= source.messages().is_some_and(|source| source.partitioned().is_some_and(|of| of.has_advanced()));
-        for (source, is_active) in source.partition_activity() {
-            self.clocks.lock().set_has_active_partition(source, is_active);
-        }
-    }
-
     pub(super) fn cut_partition_clock(
         &self,
         state: &mut IntakeState,

@@ -22,8 +22,8 @@ impl LiveIntake {
     }
 
     /// An inlet has given these while tables are loaded.
-    pub(super) fn note_load(&self, state: &mut IntakeState, inlet: usize, bodies: &[ChunkBody], now: Instant) {
-        let has_snapshot = |body: &ChunkBody| matches!(body, ChunkBody::Messages { messages, .. } if messages.iter().any(|of| of.is_snapshot));
+    pub(super) fn note_load(&self, state: &mut IntakeState, inlet: usize, bodies: &[&ChunkBody], now: Instant) {
+        let has_snapshot = |body: &&ChunkBody| matches!(body, ChunkBody::Messages { messages, .. } if messages.iter().any(|of| of.is_snapshot));
         let sign = match (state.sources[inlet].polled(), state.sources[inlet].messages()) {
             (Some(table), _) if table.is_reading() || !bodies.is_empty() => LoadSign::Reading,
             (Some(table), _) if table.is_through() => LoadSign::Done,

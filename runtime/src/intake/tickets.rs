@@ -1,18 +1,20 @@
 //! The intake of one member among several: it cuts each chunk only when the primary has granted a ticket for it.
 
-use super::{IntakeState, LiveIntake, partitions, settle, wall_clock};
+use super::{IntakeState, LiveIntake, ends_untimed, partitions, settle};
 use crate::delivery::progress::ChunkOrigin;
 use crate::distributed::Member;
 use crate::distributed::sequencer::{
     ChunkOrder, ChunkRequest, ChunkTicket, InputProgress, MemberStatus, SequencerInput, TicketContent,
 };
-use crate::distributed::shares::{ShareProgress, SourceReport};
+use crate::distributed::shares::SourceReport;
+use crate::order::{InputWait, OrderNeed, UnitState};
 use crate::source::{ChunkBody, OpenSource};
 use rarog_dataflow::batch::{Chunk, ChunkSender};
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::rt::{DecodedChunk, PullResult};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// The shortest time between two requests for little input. Each chunk costs several messages between the members.
@@ -34,11 +36,29 @@ pub(super) struct Tickets {
     lingers_until: Option<Instant>,
     /// What the primary was last told.
     status: MemberStatus,
-    progress: Option<Vec<Option<ShareProgress>>>,
+    progress: Option<Vec<Option<ToldProgress>>>,
+    /// The sources that are too far ahead of another one.
+    pub paused: BTreeMap<u32, InputWait>,
     /// Whether the state of any member is at its limit.
     pub rests: bool,
     /// Whether the last chunk has ended event time.
     has_ended: bool,
+    /// Whether a record without a timestamp has been reported in a unit that `out_of_order` has split off.
+    has_warned: Arc<AtomicBool>,
+}
+
+/// The part of a report whose change the sequencer must learn at once.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct ToldProgress {
+    state: UnitState,
+    front: Option<i64>,
+}
+
+impl ToldProgress {
+    fn of(report: Option<SourceReport>) -> Option<ToldProgress> {
+        report
+            .map(|report| ToldProgress { state: report.state, front: report.state.is_behind().then_some(report.front) })
+    }
 }
 
 impl Tickets {
@@ -50,8 +70,6 @@ impl Tickets {
 
 impl ChunkTicket {
     pub(super) fn frame(&self, member: &Member) -> Chunk {
-        let (process, source) = (member.layout.process, self.source as usize);
-        let unit = source * member.layout.processes + if member.units.is_shared(self.source) { process } else { 0 };
         Chunk {
             seq: self.seq,
             source: self.source,
@@ -59,11 +77,8 @@ impl ChunkTicket {
             idle: self.idle.clone().map(Arc::new),
             loading: self.loading,
             backlog_ends: self.backlog_ends.clone().map(Arc::new),
-            sender: ChunkSender {
-                process: process as u16,
-                unit: unit.try_into().unwrap_or(u16::MAX),
-                ..Default::default()
-            },
+            follows: self.follows.clone().map(Arc::new),
+            sender: ChunkSender { process: member.layout.process as u16, ..Default::default() },
             ..Chunk::default()
         }
     }
@@ -72,7 +87,7 @@ impl ChunkTicket {
 impl LiveIntake {
     pub(super) fn next_of_member(&self, member: &Arc<Member>) -> PullResult {
         let mut state = self.state.lock();
-        let now = Instant::now();
+        let now = self.parts.clock.now();
         let mut later = None;
         if !state.ended {
             later = self.request(&mut state, member, now);
@@ -93,6 +108,11 @@ impl LiveIntake {
                     state.tickets.rests = rests;
                     state.owes_chunk |= rests;
                     self.hold(&mut state);
+                }
+                ChunkOrder::Pause { source, holder: None } => _ = state.tickets.paused.remove(&source),
+                ChunkOrder::Pause { source, holder: Some(holder) } => {
+                    let name = self.parts.graph.names[holder.source as usize].clone();
+                    state.tickets.paused.insert(source, InputWait { since: now, holder: name, state: holder.state });
                 }
                 ChunkOrder::Stop => {
                     state.stopping = true;
@@ -121,7 +141,11 @@ impl LiveIntake {
         loop {
             while let Some((inlet, body)) = state.next_ready().and_then(|place| state.ready.remove(place)) {
                 let request = self.chunk_request(state, body.sources(), body.records(), now);
-                let is_little = request.records < MANY_RECORDS && !matches!(body, ChunkBody::Clock { .. });
+                let is_behind = |source: &u32| request.reports[*source as usize].is_some_and(|of| of.state.is_behind());
+                let is_little = request.records < MANY_RECORDS
+                    && !matches!(body, ChunkBody::Clock { .. })
+                    && !(state.merged.is_some() && request.sources.iter().any(is_behind))
+                    && self.parts.clock.is_real();
                 state.tickets.lingers_until = is_little.then(|| now + LINGER).or(state.tickets.lingers_until);
                 state.tickets.requested.push_back((inlet, body));
                 member.tell_sequencer(SequencerInput::Request(request));
@@ -150,8 +174,8 @@ impl LiveIntake {
             return;
         }
         let clocks = self.clocks.lock();
-        let is_due = clocks.next_tick(wall_clock(), now).is_some_and(|due| due.is_zero());
-        let progress = clocks.reports(now).map(|report| Some(report?.progress));
+        let is_due = clocks.next_tick(self.parts.clock.wall(), now).is_some_and(|due| due.is_zero());
+        let progress = clocks.reports(now).map(ToldProgress::of);
         let has_changed = state.tickets.progress.as_ref().is_none_or(|told| !progress.eq(told.iter().copied()));
         drop(clocks);
         if std::mem::take(&mut state.owes_chunk) || is_due || has_changed {
@@ -166,7 +190,7 @@ impl LiveIntake {
             Some(SourceReport { backlog_end: backlog_end(source), ..report? })
         };
         let reports: Vec<_> = self.clocks.lock().reports(now).enumerate().map(with_end).collect();
-        state.tickets.progress = Some(reports.iter().map(|report| report.map(|report| report.progress)).collect());
+        state.tickets.progress = Some(reports.iter().copied().map(ToldProgress::of).collect());
         ChunkRequest { sources, records, reports, is_loading: state.load.is_under_way() }
     }
 
@@ -220,15 +244,29 @@ impl LiveIntake {
             self.cut(state, inlet, body, now)
         };
         let PullResult::Chunk(decode) = pulled else { return pulled };
-        let (member, clocks) = (member.clone(), self.clocks.clone());
+        let member = member.clone();
+        let clocks = self.clocks.clone();
+        let graph = self.parts.graph.clone();
+        let needs_times = graph.relations.need(source) == OrderNeed::Ties
+            && graph.relations.group_of(source).is_none()
+            && self.parts.routes.len() > 1
+            && !is_injected;
+        let has_warned = state.tickets.has_warned.clone();
         PullResult::Chunk(Box::new(move || {
             let before = clocks.lock().clock(source).unwrap_or(NEVER);
             let mut decoded = decode();
+            if needs_times && ends_untimed(&decoded) == Some(true) && !has_warned.swap(true, Ordering::Relaxed) {
+                decoded.advice.push(format!(
+                    "{} has events without a timestamp, and out_of_order lets workers read it in parallel with other \
+                     topics, so the order between them is lost; add timestamps, or remove out_of_order",
+                    graph.names[source as usize]
+                ));
+            }
             let chunk = &mut decoded.chunk;
             (chunk.sender.is_injected, chunk.sender.clock_bound) =
                 (is_injected, Some(range.apply(before).max(overtaken)));
             if let Some(&clock) = chunk.clocks.last().filter(|_| member.units.is_merged(source)) {
-                member.tell_sequencer(SequencerInput::Reached { source, clock, records: chunk.clocks.len() as u64 });
+                member.tell_sequencer(SequencerInput::Reached { source, clock });
                 chunk.clocks.iter_mut().for_each(|clock| *clock = range.apply(*clock));
             }
             decoded

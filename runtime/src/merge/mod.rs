@@ -15,12 +15,13 @@ pub use sort::SortedRecords;
 use crate::checkpoint::FileProgress;
 use crate::chunks::ChunkCutter;
 use crate::error::{InputError, TextError};
+use crate::order::{RecordTime, UnitClass, UnitMerge, UnitRank, UnitState};
 use rarog_connectors::file::{NextPiece, PieceReader};
+use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::decode::{RecordTimer, TimedRecord};
 use rarog_dataflow::text::{SourceFile, TextFormat};
 use rarog_lang::plan::Plan;
-use std::cmp::Reverse;
-use std::collections::{BinaryHeap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
@@ -46,8 +47,10 @@ pub struct MergedFile<S> {
     name: Arc<str>,
     cutter: ChunkCutter,
     /// Known with the first records.
-    file: Option<Arc<SourceFile>>,
+    pub file: Option<Arc<SourceFile>>,
     records: VecDeque<TimedRecord>,
+    /// Their times, while no merge has them.
+    times: VecDeque<RecordTime>,
     /// The time of the last record that was merged.
     time: i64,
     /// `.evt`: the offset of the last BATCH that was read.
@@ -96,33 +99,60 @@ impl<S: ByteSource> FileMerge<S> {
         let format = format.or((reading.has_plain_lines() && !self.replaces_sources).then_some(TextFormat::Lines));
         let cutter = ChunkCutter::new(format, None, from.offset, from.form).for_reading(decoder, reading);
         let (name, records) = (name.into(), VecDeque::new());
-        self.files.push(MergedFile { source, name, cutter, file: None, records, time: from.time, batch: from.batch });
+        self.files.push(MergedFile {
+            source,
+            name,
+            cutter,
+            file: None,
+            records,
+            times: VecDeque::new(),
+            time: from.time,
+            batch: from.batch,
+        });
     }
 
     /// Returns up to `most` records, or none if no file has any now.
     pub fn next_records(&mut self, most: usize) -> Result<Vec<TimedRecord>, InputError> {
-        let mut heads = BinaryHeap::new();
-        for index in 0..self.files.len() {
-            heads.extend(self.head(index)?);
+        let mut merge = UnitMerge::default();
+        let class = merge.class(UnitClass::default(), |_, _| true);
+        for file in &mut self.files {
+            let unit = merge.add(class, UnitRank::default(), NEVER);
+            merge.units[unit].times = std::mem::take(&mut file.times);
         }
-        let (mut records, mut bytes) = (Vec::new(), 0);
-        while records.len() < most
-            && bytes < CHUNK_BYTES
-            && let Some(Reverse((time, index))) = heads.pop()
-        {
-            let record = self.files[index].records.pop_front().expect("it has a head");
-            self.files[index].time = time;
-            bytes += record.bytes.len();
-            records.push(record);
-            heads.extend(self.head(index)?);
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        while records.len() < most && bytes < CHUNK_BYTES && self.offer(&mut merge)? {
+            let mut picks = merge.pick(most, most - records.len()).into_iter();
+            while bytes < CHUNK_BYTES
+                && let Some(pick) = picks.next()
+            {
+                let file = &mut self.files[pick.unit];
+                let record = file.records.pop_front().expect("it was offered");
+                file.time = record.time;
+                bytes += record.bytes.len();
+                records.push(record);
+            }
+            for unused in picks.rev() {
+                merge.units[unused.unit].times.push_front(unused.time);
+            }
+        }
+        for (file, unit) in self.files.iter_mut().zip(merge.units) {
+            file.times = unit.times;
         }
         Ok(records)
     }
 
-    /// Returns the time of a file's next record, with the index of the file.
-    fn head(&mut self, index: usize) -> Result<Option<Reverse<(i64, usize)>>, InputError> {
-        self.fill(index).map_err(|error| InputError::Text { name: self.files[index].name.to_string(), error })?;
-        Ok(self.files[index].records.front().map(|record| Reverse((record.time, index))))
+    /// Reads the files that have no record at hand, and returns whether any has one.
+    fn offer(&mut self, merge: &mut UnitMerge) -> Result<bool, InputError> {
+        let units = merge.units.iter_mut().enumerate();
+        for (index, unit) in units.filter(|(_, unit)| unit.times.is_empty() && unit.state.is_behind()) {
+            self.fill(index).map_err(|error| InputError::Text { name: self.files[index].name.to_string(), error })?;
+            unit.times.extend(self.files[index].records.iter().map(|record| RecordTime::at(record.time)));
+            if unit.times.is_empty() {
+                unit.state = UnitState::CaughtUp;
+            }
+        }
+        Ok(merge.units.iter().any(|unit| !unit.times.is_empty()))
     }
 
     fn fill(&mut self, index: usize) -> Result<(), TextError> {

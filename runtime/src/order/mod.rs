@@ -1,5 +1,50 @@
-//! The model of input (ADR 34).
+//! The model of input: the order of records and the clocks of sources, derived from the states of input units (ADR 34).
+//!
+//! ```text
+//!   plan ──> InputRelations ─┬─> UnitMerge ──> runs of records, with the bounds of their clocks
+//!   UnitState of each unit ──┴─> idleness ───> the sources that count for watermarks
+//! ```
+//! Pure. The live intake, the merge of files and the sequencer of several workers supply the states.
 
+mod idleness;
+mod merge;
 mod relations;
+mod runs;
+#[cfg(test)]
+mod tests;
 
+pub use idleness::{InputWait, SourceGraph, unit_name};
+pub use merge::{RecordTime, UnitClass, UnitMerge, UnitRank};
 pub use relations::{InputRelations, OrderNeed, OrderedGroup};
+pub use runs::{ClockBounds, ClockRule, Regrouping, Run};
+
+use serde::{Deserialize, Serialize};
+
+/// What is known about the records that a unit has yet to deliver. A source has the first of its units' states.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum UnitState {
+    /// It may have a backlog. `is_overdue`: for longer than its idle timeout.
+    Disconnected {
+        is_overdue: bool,
+    },
+    Backlog,
+    CaughtUp,
+    Idle,
+    Ended,
+}
+
+impl UnitState {
+    pub fn is_behind(self) -> bool {
+        self <= UnitState::Backlog
+    }
+
+    /// Returns whether its clock counts for that of its source.
+    pub fn is_active(self) -> bool {
+        self <= UnitState::CaughtUp
+    }
+
+    /// Returns whether it holds back the later records of a unit with which it shares an operator.
+    pub fn holds_back(self, is_same_connector: bool) -> bool {
+        self.is_behind() && (is_same_connector || self != UnitState::Disconnected { is_overdue: true })
+    }
+}

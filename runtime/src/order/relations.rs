@@ -56,6 +56,7 @@ impl InputRelations {
         };
         let mut needs: BTreeMap<&BTreeSet<u32>, OrderNeed> = BTreeMap::new();
         let mut orders: Vec<OutputOrder> = Vec::with_capacity(plan.nodes.len());
+        let mut splittable = Vec::new();
         let upstream = upstream_sources(plan, sources, polled);
         for ((id, node), own) in (0..).zip(&plan.nodes).zip(&upstream) {
             let input = match node.inputs[..] {
@@ -69,8 +70,15 @@ impl InputRelations {
                 op if need_of(op) == OrderNeed::Ties && reads_fired_results(plan, node) => OrderNeed::Arrival,
                 op => need_of(op),
             };
+            // With `out_of_order`, these get a reorder buffer.
+            let would_sort = matches!(node.op, Op::Remember(_) | Op::Window { window: Window::WhileSame { .. }, .. })
+                && plan.key_clock(id).is_none()
+                && !reads_fired_results(plan, node);
             orders.push(input.after(&node.op));
-            if own.is_empty() || !node.op.remembers_records() {
+            // Such a lookup treats each record on its own.
+            let is_independent =
+                matches!(node.op, Op::Lookup(_)) && !node.op.waits_for_watermark() && need == OrderNeed::Nothing;
+            if own.is_empty() || !node.op.remembers_records() || is_independent {
                 continue;
             }
             let known = needs.entry(own).or_insert(need);
@@ -79,14 +87,20 @@ impl InputRelations {
             let is_untimed = |input: u32| {
                 plan.subscriptions.iter().any(|of| of.by_arrival && of.event == plan.inputs[input as usize].event)
             };
-            let can_split = need == OrderNeed::Ties && !terms.iter().filter_map(|term| term.input).any(is_untimed);
-            if need != OrderNeed::Nothing && !(can_split && terms.iter().all(|term| term.delay > 0)) {
-                relations.add_group(OrderedGroup {
-                    sources: own.clone(),
-                    node: id,
-                    is_lifted_by_out_of_order: can_split,
-                });
+            let can_split =
+                (need == OrderNeed::Ties || would_sort) && !terms.iter().filter_map(|term| term.input).any(is_untimed);
+            let group = OrderedGroup { sources: own.clone(), node: id, is_lifted_by_out_of_order: can_split };
+            match need {
+                OrderNeed::Nothing => {}
+                OrderNeed::Ties if can_split && terms.iter().all(|term| term.delay > 0) => splittable.push(group),
+                OrderNeed::Ties | OrderNeed::Arrival => relations.add_group(group),
             }
+        }
+        // An operator orders its ties either all by unit or all as merged.
+        while let Some(index) =
+            splittable.iter().position(|group| group.sources.iter().any(|source| relations.group_of(*source).is_some()))
+        {
+            relations.add_group(splittable.swap_remove(index));
         }
         for (set, need) in needs {
             for source in set.iter().map(|source| *source as usize) {

@@ -11,6 +11,7 @@ pub mod watch;
 
 use crate::checkpoint::SourcePosition;
 use crate::checkpoint::{Checkpoints, FinalCheckpoint, PauseSummary, SinkOutputs, StandardOutput};
+use crate::clock::Clock;
 use crate::dead_letters::DeadLetterStore;
 use crate::delivery::output_id::ProducerIdentity;
 use crate::delivery::progress::DeliveryProgress;
@@ -18,6 +19,7 @@ use crate::distributed::Member;
 use crate::enrichment::Enrichment;
 use crate::error::PipelineError;
 use crate::intake::{self, IntakeObservers, LiveIntake, Wakers};
+use crate::order::SourceGraph;
 use crate::pipeline::host::{LiveCheckpointing, LiveHost, OutputObserver};
 use crate::pipeline::options::{ChangeHook, PipelineOptions};
 use crate::pipeline::resume::LiveStart;
@@ -27,7 +29,7 @@ use crate::reporter::Reporter;
 use crate::run_report::{RunContext, RunReport};
 use crate::secrets::Secrets;
 use crate::sink::OpenSink;
-use crate::source::{OpenSource, TextStart};
+use crate::source::{MergeScope, OpenSource, TextStart};
 use crate::stop::Stop;
 use crate::wiring::SourceRoute;
 use crate::wiring::{EndpointName, SourceEndpoint, Wiring};
@@ -76,6 +78,7 @@ pub struct LivePipeline {
     /// Does it go on from a checkpoint?
     is_resumed: bool,
     is_paused: bool,
+    pub(crate) clock: Clock,
 }
 
 impl LivePipeline {
@@ -105,6 +108,7 @@ impl LivePipeline {
         let records = position.sources.iter().map(|source| source.records).collect();
         prepare_files(name, &mut wiring, (start.chunk, checkpoints.as_deref()), options)?;
         let storing = storing(&wiring, checkpoints.clone(), standard);
+        let graph = Arc::new(SourceGraph::new(&wiring));
         let Wiring { plan, sources, sinks, requests, sending, idle, warnings } = wiring;
         let secrets = &context.secrets;
         let source_names: Vec<EndpointName> = sources.iter().map(|end| end.name.clone()).collect();
@@ -145,6 +149,10 @@ impl LivePipeline {
             observers: observers.clone(),
             loading,
             connectors: source_names.iter().map(|name| name.connector.clone()).collect(),
+            routes: sources.iter().map(|end| end.routes.clone()).collect(),
+            graph,
+            merge_scope: merge_scope(&sources, options),
+            clock: options.clock.clone(),
             checkpointed_at,
             say: watch.speaker(),
             progress: progress.clone(),
@@ -209,13 +217,14 @@ impl LivePipeline {
             notice: options.notice.clone(),
             is_resumed,
             is_paused: options.is_paused,
+            clock: options.clock.clone(),
         });
         pipeline.member.iter().try_for_each(|member| member.attach(&pipeline)).map_err(OpenError::Spawn)?;
         if only_delivers {
             pipeline.checkpoints.iter().for_each(|checkpoints| checkpoints.close());
             pipeline.stop.request();
         }
-        pipeline.connect(sources, (places, idle), watch, options.clone())?;
+        pipeline.connect(sources, places, watch, options.clone())?;
         Ok((pipeline, job))
     }
 
@@ -223,13 +232,13 @@ impl LivePipeline {
     fn connect(
         self: &Arc<Self>,
         sources: Vec<SourceEndpoint>,
-        (places, idle): (Vec<SourcePosition>, Vec<Duration>),
+        places: Vec<SourcePosition>,
         watch: ConnectionWatch,
         options: PipelineOptions,
     ) -> Result<(), PipelineError> {
         // Also while the sinks are waited for: what waits at brokers must not come late because time has run on.
         let unheard: Vec<u32> = sources.iter().flat_map(|end| &end.routes).map(|route| route.source).collect();
-        self.intake.connected(&unheard, false);
+        self.intake.connected(&unheard, &ConnectionState::Connecting);
         let this = self.clone();
         let connect = move || {
             if this.is_paused || !this.wait_for_sinks() {
@@ -239,8 +248,7 @@ impl LivePipeline {
                 return;
             }
             match this.open_sources(sources, &places, &watch, &options) {
-                Ok(mut sources) => {
-                    sources.iter_mut().for_each(|source| source.merge_partitions(&this.plan, &idle));
+                Ok(sources) => {
                     // Before anything can be read, so that nothing is acknowledged to nobody.
                     this.progress.connect(sources.iter().map(OpenSource::messages).collect());
                     this.intake.attach(sources);
@@ -332,7 +340,7 @@ impl LivePipeline {
             let source = OpenSource::open(end, start, hooks, self.intake.decoder())?;
             // Files and those that others connect to have no connection whose state could be told.
             if source.polled().is_none() && source.messages().is_none_or(|source| source.listens_on().is_some()) {
-                self.intake.connected(&sources, true);
+                self.intake.connected(&sources, &ConnectionState::Connected);
             }
             if let Some(address) = source.messages().and_then(|source| source.listens_on()) {
                 watch.say(&format!("{what} (in): listening on {address}"));
@@ -347,7 +355,7 @@ impl LivePipeline {
         let intake = Arc::downgrade(&self.intake);
         Box::new(move |state| {
             if let Some(intake) = intake.upgrade() {
-                intake.connected(&sources, *state == ConnectionState::Connected);
+                intake.connected(&sources, state);
             }
             hook(state);
         })
@@ -420,6 +428,16 @@ impl LivePipeline {
             limit.as_secs(),
             checkpoints.needs()
         ))
+    }
+
+    /// Returns a warning that names the input unit for which others have waited for longer than `limit`.
+    pub fn holdup(&self, limit: Duration) -> Option<String> {
+        let wait = self.context.secrets.hidden(&self.intake.holdup(limit)?);
+        let cause = self.ends().into_iter().find_map(|EndpointStatus { name, state, .. }| {
+            let ConnectionState::Disconnected(why) = state else { return None };
+            Some(format!("{} ({}): {why}; ", name.connector, if name.comes_in { "in" } else { "out" }))
+        });
+        Some(cause.unwrap_or_default() + &wait)
     }
 
     pub fn intake(&self) -> Arc<LiveIntake> {
@@ -678,6 +696,16 @@ impl LivePipeline {
         if leftovers > 0 {
             say(format!("{leftovers} messages came from subscriptions left by an earlier run of {}", self.name));
         }
+    }
+}
+
+fn merge_scope(sources: &[SourceEndpoint], options: &PipelineOptions) -> MergeScope {
+    if options.member.is_some() {
+        MergeScope::Member
+    } else if options.partition.is_some() || sources.iter().any(|end| end.payloads.is_some()) {
+        MergeScope::Replica
+    } else {
+        MergeScope::All
     }
 }
 

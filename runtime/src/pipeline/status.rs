@@ -33,7 +33,7 @@ impl EndpointStatus {
         let state = source.map_or(ConnectionState::Connected, |source| source.state());
         let MessageCounts { received, sessions_lost, .. } = source.map(|source| source.counts()).unwrap_or_default();
         let partitions =
-            source.and_then(MessageSource::partitioned).map(|source| source.statuses()).unwrap_or_default();
+            source.and_then(|source| source.partitioned()).map(|source| source.statuses()).unwrap_or_default();
         EndpointStatus { state, received, sessions_lost, partitions, ..EndpointStatus::waiting(name) }
     }
 

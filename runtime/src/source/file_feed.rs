@@ -2,6 +2,7 @@
 //!
 //! Files are tracked by identity, not by name, so a rotated file is read to its end once.
 
+use super::held_text::FileBatch;
 use super::tracked_file::{FileId, TrackedFile, id_of};
 use crate::checkpoint::FileProgress;
 use crate::chunks::text_format;
@@ -11,14 +12,13 @@ use crate::merge::{CHUNK_RECORDS, FileMerge, MergedFile, OrderedRecords};
 use parking_lot::Mutex;
 use rarog_connectors::file::{FileSet, PieceReader};
 use rarog_connectors::text::LineFormat;
-use rarog_dataflow::decode::TimedRecord;
-use rarog_dataflow::text::{TextChunk, TextFormat};
+use rarog_dataflow::text::TextFormat;
 use rarog_lang::plan::Plan;
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -29,8 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const CHUNK_QUEUE: usize = 2;
 
 pub(super) enum FeedItem {
-    /// Records, and the position of each file after them.
-    Records(TextChunk, Vec<FileProgress>),
+    Records(FileBatch),
     End,
     Failed(InputError),
 }
@@ -40,6 +39,12 @@ pub(super) struct FileFeed {
     items: Mutex<Receiver<FeedItem>>,
     /// The records that a chunk may have.
     most: Arc<AtomicUsize>,
+    /// Whether the thread has sent all that followed files have.
+    is_at_end: Arc<AtomicBool>,
+    /// Whether nothing was left to take the last time.
+    pub is_caught_up: bool,
+    /// Whether its records come with their event times.
+    pub has_times: bool,
 }
 
 /// What the thread starts with.
@@ -59,18 +64,24 @@ impl FileFeed {
         let (sender, items) = sync_channel(CHUNK_QUEUE);
         // The first chunk is cut before the intake has said how large it may be.
         let most = Arc::new(AtomicUsize::new(1));
-        let out = FeedSender { sender, most: Arc::downgrade(&most), wake: start.wake.clone() };
+        let is_at_end = Arc::new(AtomicBool::new(false));
+        let out =
+            FeedSender { sender, is_at_end: is_at_end.clone(), most: Arc::downgrade(&most), wake: start.wake.clone() };
+        let has_times = start.set.is_glob() || start.set.sorts;
         let run = move || {
             let ended = if start.set.sorts { sort(&start, &out) } else { FileTracker::new(&start).run(&out) };
             out.send(ended.map_or_else(FeedItem::Failed, |()| FeedItem::End));
         };
         std::thread::Builder::new().name("files".into()).spawn(run)?;
-        Ok(FileFeed { items: Mutex::new(items), most })
+        Ok(FileFeed { items: Mutex::new(items), most, is_at_end, is_caught_up: false, has_times })
     }
 
-    pub fn take(&self, most: Option<usize>) -> Option<FeedItem> {
+    pub fn take(&mut self, most: Option<usize>) -> Option<FeedItem> {
         self.most.store(most.unwrap_or(CHUNK_RECORDS).clamp(1, CHUNK_RECORDS), Ordering::Relaxed);
-        match self.items.lock().try_recv() {
+        let was_at_end = self.is_at_end.load(Ordering::SeqCst);
+        let item = self.items.lock().try_recv();
+        self.is_caught_up = was_at_end && item.is_err();
+        match item {
             Err(TryRecvError::Disconnected) => Some(FeedItem::Failed(InputError::file(
                 Path::new("files"),
                 io::Error::other("their reader has failed"),
@@ -83,6 +94,7 @@ impl FileFeed {
 struct FeedSender {
     sender: SyncSender<FeedItem>,
     most: Weak<AtomicUsize>,
+    is_at_end: Arc<AtomicBool>,
     wake: Arc<dyn Fn() + Send + Sync>,
 }
 
@@ -93,6 +105,7 @@ impl FeedSender {
     }
 
     fn send(&self, item: FeedItem) {
+        self.is_at_end.store(false, Ordering::SeqCst);
         _ = self.sender.send(item);
         (self.wake)();
     }
@@ -133,7 +146,7 @@ fn sort(start: &FeedStart, out: &FeedSender) -> Result<(), InputError> {
         if records.is_empty() {
             break;
         }
-        out.send(FeedItem::Records(TimedRecord::chunk(records, 0), Vec::new()));
+        out.send(FeedItem::Records(FileBatch { records, positions: Vec::new(), files: Vec::new() }));
     }
     Ok(())
 }
@@ -165,11 +178,13 @@ impl<'s> FileTracker<'s> {
             let records = self.merge.next_records(most)?;
             if !records.is_empty() {
                 let progress = |file: &MergedFile<TrackedFile>| file.source.identify(file.progress());
-                out.send(FeedItem::Records(
-                    TimedRecord::chunk(records, 0),
-                    self.merge.files.iter().map(progress).collect(),
-                ));
+                let positions = self.merge.files.iter().map(progress).collect();
+                let files = self.merge.files.iter().map(|file| file.file.clone()).collect();
+                out.send(FeedItem::Records(FileBatch { records, positions, files }));
             } else if set.follows {
+                if !out.is_at_end.swap(true, Ordering::SeqCst) {
+                    (out.wake)();
+                }
                 std::thread::sleep(POLL_INTERVAL);
             } else {
                 break;

@@ -1,14 +1,16 @@
 //! A text that a pipeline reads by itself: the bytes of a file or of standard input, or lines of a generator, as records.
 
 use super::file_feed::{FeedItem, FeedStart, FileFeed};
+use super::held_text::{FileBatch, HeldText};
 use crate::checkpoint::{FileProgress, SourcePosition};
 use crate::chunks::{ChunkCutter, text_format};
 use crate::distributed::units::FileShare;
 use crate::error::InputError;
+use crate::order::{ClockBounds, RecordTime, UnitState};
 use rarog_connectors::file::FileSet;
 use rarog_connectors::text::{TextBlock, TextSource, TextUnit};
-use rarog_dataflow::decode::{Decoder, TopicReading};
-use rarog_dataflow::text::{TextChunk, TextForm, TextFormat, TextSyntax};
+use rarog_dataflow::decode::{Decoder, MAX_AHEAD_NS, RecordTimer, TimedRecord, TopicReading};
+use rarog_dataflow::text::{SourceFile, TextChunk, TextForm, TextFormat, TextSyntax};
 use rarog_lang::evt::{LineContent, content};
 use rarog_lang::plan::Plan;
 use std::sync::Arc;
@@ -27,6 +29,9 @@ pub struct TextRecords {
     pub source: u32,
     /// Whether records without a timestamp get their arrival time, instead of the time of the previous record.
     pub by_arrival: bool,
+    /// `.evt`: the offset of the last BATCH, unless `part` tells it.
+    pub batch: Option<i64>,
+    pub bounds: ClockBounds,
 }
 
 /// The start position and the callbacks of a text source.
@@ -53,6 +58,10 @@ pub struct OpenText {
     is_over: bool,
     /// It cannot be read, which ends the pipeline.
     has_failed: bool,
+    subscriptions: Vec<u32>,
+    /// Created when it is first merged with other units.
+    timer: Option<RecordTimer>,
+    held: HeldText,
 }
 
 enum TextInput {
@@ -75,7 +84,8 @@ impl OpenText {
         (source, subscriptions): (u32, &[u32]),
         decoder: &Arc<Decoder>,
     ) -> OpenText {
-        let (reading, is_live) = (Arc::new(decoder.readings().of_lines(Some(subscriptions))), text.is_live);
+        let reading = Arc::new(decoder.readings().of_lines(Some(subscriptions)));
+        let is_live = text.is_live;
         let input = match text.unit {
             TextUnit::Lines => TextInput::Lines(text),
             TextUnit::Bytes(format) => {
@@ -85,7 +95,18 @@ impl OpenText {
                 TextInput::Bytes { text, cutter, name, decoder: decoder.clone() }
             }
         };
-        OpenText { input, start, source, reading, is_live, is_over: false, has_failed: false }
+        OpenText {
+            input,
+            start,
+            source,
+            reading,
+            is_live,
+            is_over: false,
+            has_failed: false,
+            subscriptions: subscriptions.to_vec(),
+            timer: None,
+            held: HeldText::default(),
+        }
     }
 
     pub(super) fn of_files(
@@ -125,6 +146,9 @@ impl OpenText {
             is_live,
             is_over: false,
             has_failed: false,
+            subscriptions: subscriptions.to_vec(),
+            timer: None,
+            held: HeldText::default(),
         })
     }
 
@@ -140,28 +164,109 @@ impl OpenText {
 
     /// Returns whether all records have been taken.
     pub fn has_ended(&self) -> bool {
-        self.is_over
+        self.is_over && self.held.is_empty()
+    }
+
+    /// Returns whether it reads files, as opposed to a pipe or a generator.
+    pub(super) fn is_file(&self) -> bool {
+        match &self.input {
+            TextInput::Lines(_) => false,
+            TextInput::Bytes { text, .. } => !text.is_live,
+            TextInput::Files(_) => true,
+        }
+    }
+
+    /// Returns what follows the records that were taken or offered.
+    pub fn state(&self) -> UnitState {
+        match &self.input {
+            _ if self.is_over => UnitState::Ended,
+            TextInput::Files(feed) if feed.is_caught_up => UnitState::CaughtUp,
+            _ if self.is_file() => UnitState::Backlog,
+            _ => UnitState::CaughtUp,
+        }
     }
 
     /// Takes the available records without blocking, at most `most` if given.
     pub fn take(&mut self, most: Option<usize>) -> Option<TextRecords> {
-        if self.is_over || self.has_failed {
-            return None;
+        Some(match self.read(most)? {
+            TextPart::Chunk(part, form) => {
+                self.is_live = self.is_live && !has_offsets(&part);
+                self.records(part, form)
+            }
+            TextPart::Files(batch) => self.mixed_records(batch.records, batch.positions),
+        })
+    }
+
+    /// Reads more records if all that it offered before are released, and returns their times.
+    pub(super) fn offer(&mut self, wall: i64) -> Vec<RecordTime> {
+        while self.held.is_empty()
+            && let Some(part) = self.read(None)
+        {
+            let before = &mut self.start.position;
+            let mut batch = match part {
+                TextPart::Files(batch) => batch,
+                TextPart::Chunk(part, form) => {
+                    let file = Arc::new(SourceFile { name: "".into(), syntax: part.syntax.clone() });
+                    let records = RecordTimer::split(&part, &file, before.time, &mut before.batch);
+                    let after =
+                        FileProgress { offset: part.behind, batch: before.batch, form, ..FileProgress::default() };
+                    FileBatch { records, positions: vec![after], files: vec![Some(file)] }
+                }
+            };
+            if !matches!(&self.input, TextInput::Files(feed) if feed.has_times) {
+                let timer =
+                    self.timer.get_or_insert_with(|| RecordTimer::new(&self.start.plan, Some(&self.subscriptions)));
+                timer.set_times(&mut batch.records);
+            }
+            let is_past = |record: &TimedRecord| record.time <= wall.saturating_add(MAX_AHEAD_NS);
+            let time =
+                |record: &TimedRecord| if is_past(record) { RecordTime::at(record.time) } else { RecordTime::NONE };
+            let times: Vec<RecordTime> = batch.records.iter().map(time).collect();
+            self.held = HeldText::new(batch);
+            if !times.is_empty() {
+                return times;
+            }
         }
-        let next = self.next(most).unwrap_or_else(|error| {
-            self.has_failed = true;
-            (self.start.failed)(error);
-            None
-        });
-        let (part, form, files) = next?;
-        self.is_live = self.is_live && !has_offsets(&part);
-        Some(TextRecords {
+        Vec::new()
+    }
+
+    /// Takes the next `count` offered records.
+    pub(super) fn release(&mut self, count: usize, bounds: ClockBounds) -> TextRecords {
+        let records = self.held.release(count);
+        let mut records = TextRecords { bounds, ..self.mixed_records(records, self.held.positions.clone()) };
+        if !matches!(self.input, TextInput::Files(_)) {
+            records.batch = records.files.pop().map(|only| only.batch);
+        }
+        records
+    }
+
+    fn mixed_records(&self, records: Vec<TimedRecord>, files: Vec<FileProgress>) -> TextRecords {
+        let part = TextChunk { behind: files.last().map_or(0, |last| last.offset), ..TimedRecord::chunk(records, 0) };
+        let form = files.last().and_then(|last| last.form.clone());
+        TextRecords { files, ..self.records(part, form) }
+    }
+
+    fn records(&self, part: TextChunk, form: Option<TextForm>) -> TextRecords {
+        TextRecords {
             part,
             form,
-            files,
+            files: Vec::new(),
             reading: self.reading.clone(),
             source: self.source,
             by_arrival: self.is_live,
+            batch: None,
+            bounds: ClockBounds::default(),
+        }
+    }
+
+    fn read(&mut self, most: Option<usize>) -> Option<TextPart> {
+        if self.is_over || self.has_failed {
+            return None;
+        }
+        self.next(most).unwrap_or_else(|error| {
+            self.has_failed = true;
+            (self.start.failed)(error);
+            None
         })
     }
 
@@ -174,13 +279,10 @@ impl OpenText {
                     behind: block.behind,
                     ..TextChunk::lines(TextSyntax::JsonLines, block.bytes, block.offset)
                 };
-                return Ok(block.map(|block| (lines(block), None, Vec::new())));
+                return Ok(block.map(|block| TextPart::Chunk(lines(block), None)));
             }
             TextInput::Files(feed) => match feed.take(most) {
-                Some(FeedItem::Records(part, files)) => {
-                    let (behind, form) = files.last().map(|last| (last.offset, last.form.clone())).unwrap_or_default();
-                    return Ok(Some((TextChunk { behind, ..part }, form, files)));
-                }
+                Some(FeedItem::Records(batch)) => return Ok(Some(TextPart::Files(batch))),
                 Some(FeedItem::Failed(error)) => return Err(error),
                 item => self.is_over = item.is_some(),
             },
@@ -193,7 +295,7 @@ impl OpenText {
                     self.is_over = cut.is_some() && cutter.is_empty();
                     match cut {
                         Some(part) if part.text.is_empty() => {}
-                        Some(part) => return Ok(Some((part, cutter.form().cloned(), Vec::new()))),
+                        Some(part) => return Ok(Some(TextPart::Chunk(part, cutter.form().cloned()))),
                         None => match text.take() {
                             Some(block) => cutter.push(&block.bytes),
                             None if text.has_ended() => cutter.end(),
@@ -207,8 +309,10 @@ impl OpenText {
     }
 }
 
-/// Records, with the form of their text and the positions of their files.
-type TextPart = (TextChunk, Option<TextForm>, Vec<FileProgress>);
+enum TextPart {
+    Chunk(TextChunk, Option<TextForm>),
+    Files(FileBatch),
+}
 
 /// Returns whether these are `.evt` lines with offsets. Those count from 1970, so the text is a replay.
 fn has_offsets(part: &TextChunk) -> bool {

@@ -33,6 +33,7 @@ pub struct TableRoute {
     pub has_ttl: bool,
     /// Whether the source is a file without `refresh`. A run with only such sources ends by itself.
     pub is_plain_file: bool,
+    pub is_polled: bool,
 }
 
 /// The planned client of an `.enrich`.
@@ -92,6 +93,7 @@ pub(super) fn route(plan: &Plan, subscription: u32, has_snapshot: bool) -> Optio
         load: (has_snapshot || polled.is_some()).then(|| duration(given.load)),
         is_only_source: plan.subscriptions_of_table(node).count() == 1,
         has_ttl: table.ttl.is_some(),
+        is_polled: polled.is_some(),
         is_plain_file: given.refresh.is_none() && polled.is_some_and(|setup| setup.file().is_some()),
     })
 }

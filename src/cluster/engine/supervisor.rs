@@ -281,7 +281,8 @@ impl PipelineSupervisor {
                 || open.pipeline.overdue_checkpoint(OVERDUE).filter(|_| open.pipeline.ends().iter().all(stands));
             let of_state = self.judge_state(&open.pipeline);
             let of_others = || open.pipeline.trouble_of_secondaries();
-            open.pipeline.long_turn(LONG_TURN).or(of_state).or_else(of_others).or_else(overdue)
+            let holdup = || open.pipeline.holdup(LONG_TURN);
+            open.pipeline.long_turn(LONG_TURN).or(of_state).or_else(of_others).or_else(overdue).or_else(holdup)
         });
         let mut state = self.state.lock();
         if state.trouble != trouble {

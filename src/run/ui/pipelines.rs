@@ -74,7 +74,10 @@ impl WatchedPipeline {
             (Some(Some(failure)), _) => (PipelineStatus::Failed, Some(failure.clone())),
             (Some(None), _) => (PipelineStatus::Ended, None),
             (None, Some(_)) if SystemClock.now_ms() < self.began.0 + CONNECT_MS => (PipelineStatus::Deploying, None),
-            (None, away) => away
+            (None, away) => self
+                .live
+                .holdup(PATIENCE)
+                .or(away)
                 .or_else(trouble)
                 .map_or((PipelineStatus::Running, None), |why| (PipelineStatus::Degraded, Some(why))),
         };

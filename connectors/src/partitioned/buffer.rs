@@ -1,0 +1,185 @@
+//! The records of each partition between its reader and the pipeline. It performs no I/O, and the clock is an argument.
+//!
+//! Invariant: a partition keeps its order, and reads more only when all its records are released.
+
+use super::ledger::OffsetLedger;
+use super::{PartitionId, PartitionReader, PartitionRest, PartitionState, PartitionStatus, ReadProgress};
+use crate::message::Message;
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+/// Rewrites a message before it is offered. Returns `false` if that has to be tried again later.
+pub(super) type Transcoder = Box<dyn FnMut(&mut Message) -> bool + Send>;
+
+pub(super) struct Partition {
+    pub id: PartitionId,
+    /// `None` while there is no connection.
+    pub reader: Option<Box<dyn PartitionReader>>,
+    /// Whether the server no longer lists it.
+    pub is_gone: bool,
+    /// The error of its last reader, until a new one has made progress.
+    pub fault: Option<String>,
+    /// The offset at which this replica stops.
+    pub limit: u64,
+    /// The end of the backlog that was there when the reader was assigned.
+    pub backlog_end: u64,
+    pub skipped: u64,
+    pub progress: ReadProgress,
+    /// The records that are read and not released.
+    records: VecDeque<Message>,
+    /// How many of them have been offered.
+    offered: usize,
+    /// The offset after the released records.
+    pub released: u64,
+    reached: i64,
+    last_heard: Instant,
+}
+
+fn offset(message: &Message) -> u64 {
+    message.place.map_or(0, |place| place.offset)
+}
+
+impl Partition {
+    pub fn new(id: PartitionId, (next, reached): (u64, i64), now: Instant) -> Partition {
+        Partition {
+            id,
+            reader: None,
+            is_gone: false,
+            fault: None,
+            limit: u64::MAX,
+            backlog_end: u64::MAX,
+            skipped: 0,
+            progress: ReadProgress { next, lag: 0, is_behind: true },
+            records: VecDeque::new(),
+            offered: 0,
+            released: next,
+            reached,
+            last_heard: now,
+        }
+    }
+
+    pub fn attach(&mut self, reader: Box<dyn PartitionReader>, end: u64, now: Instant) {
+        (self.progress, self.backlog_end, self.last_heard) = (reader.progress(), end, now);
+        self.reader = Some(reader);
+    }
+
+    /// Returns the offset of the first record that is not released.
+    fn position(&self) -> u64 {
+        self.records.front().map_or(self.progress.next, offset)
+    }
+
+    pub fn is_at_limit(&self) -> bool {
+        self.is_gone && self.records.is_empty() || self.position() >= self.limit
+    }
+
+    /// Returns whether it has records that are not released, apart from those beyond its limit.
+    fn has_more(&self) -> bool {
+        !self.is_at_limit() && (!self.records.is_empty() || self.progress.is_behind || self.reader.is_none())
+    }
+
+    pub fn has_backlog(&self) -> bool {
+        self.has_more() && self.position() < self.backlog_end
+    }
+
+    fn read(&mut self, now: Instant) {
+        let Some(reader) = &mut self.reader else { return };
+        let result = reader.read(&mut self.records);
+        self.progress = reader.progress();
+        if !self.records.is_empty() || self.progress.lag > 0 {
+            self.last_heard = now;
+        }
+        match result {
+            Err(fault) => (self.fault, self.reader) = (Some(format!("{}: {fault}", self.id)), None),
+            Ok(()) if !self.records.is_empty() || !self.progress.is_behind => self.fault = None,
+            Ok(()) => {}
+        }
+    }
+
+    pub fn status(&self) -> PartitionStatus {
+        let lag = self.reader.as_ref().map_or(self.progress.lag, |reader| reader.progress().lag);
+        let (id, lag) = (self.id.clone(), lag + self.records.len() as u64);
+        PartitionStatus { id, offset: self.position(), lag, skipped: self.skipped }
+    }
+
+    /// `confirmed` is when the server last told where it ends.
+    pub fn state(&self, confirmed: Option<Instant>) -> PartitionState {
+        let next = self.records.get(self.offered);
+        let rest = match confirmed {
+            _ if next.map_or(self.progress.next, offset) >= self.limit => PartitionRest::Nothing(Duration::ZERO),
+            None => PartitionRest::Unknown,
+            Some(_) if next.is_some() => PartitionRest::Records,
+            Some(_) if self.is_gone => PartitionRest::Nothing(Duration::MAX),
+            Some(_) if self.reader.is_none() => PartitionRest::Unknown,
+            Some(_) if self.progress.is_behind => PartitionRest::Records,
+            // An open transaction, or a handover.
+            Some(_) if self.progress.lag > 0 || self.limit != u64::MAX => PartitionRest::Nothing(Duration::ZERO),
+            Some(confirmed) => PartitionRest::Nothing(confirmed.saturating_duration_since(self.last_heard)),
+        };
+        PartitionState { id: self.id.clone(), clock: self.reached, rest }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct PartitionBuffers {
+    /// Partitions are only appended, in step with the ledger.
+    pub partitions: Vec<Partition>,
+    pub transcoder: Option<Transcoder>,
+    /// When the server last told where all partitions end; `None` while it cannot.
+    pub confirmed: Option<Instant>,
+    /// Whether a position has changed without a record.
+    pub has_advanced: bool,
+    /// The partition that was last in turn.
+    turn: usize,
+}
+
+impl PartitionBuffers {
+    /// Reads and transcodes more records of a partition that has released all that it offered, and returns them.
+    pub fn offer(&mut self, index: usize, ledger: &Mutex<OffsetLedger>, now: Instant) -> &[Message] {
+        let partition = &mut self.partitions[index];
+        if partition.offered > 0 {
+            return &[];
+        }
+        if partition.records.is_empty() {
+            partition.read(now);
+        }
+        if partition.position() > partition.released {
+            partition.released = partition.position();
+            ledger.lock().advance(index, (partition.released, partition.reached));
+            self.has_advanced = true;
+        }
+        let records = partition.records.make_contiguous();
+        let own = records.partition_point(|record| offset(record) < partition.limit);
+        let pending =
+            self.transcoder.as_mut().and_then(|transcode| records[..own].iter_mut().position(|of| !transcode(of)));
+        partition.offered = pending.unwrap_or(own);
+        &records[..partition.offered]
+    }
+
+    /// Takes the next offered record of a partition, after which it has reached `clock`.
+    pub fn release(&mut self, index: usize, clock: i64, ledger: &mut OffsetLedger) -> Option<Message> {
+        let partition = &mut self.partitions[index];
+        partition.offered = partition.offered.checked_sub(1)?;
+        let mut message = partition.records.pop_front()?;
+        partition.reached = clock;
+        partition.released = offset(&message) + 1;
+        message.receipt = ledger.record(index, (partition.released, clock));
+        Some(message)
+    }
+
+    /// Releases up to `limit` records in no particular order.
+    pub fn take_in_turn(&mut self, limit: usize, ledger: &Mutex<OffsetLedger>, now: Instant) -> Vec<Message> {
+        let mut released = Vec::new();
+        let mut exhausted = 0;
+        while released.len() < limit && exhausted < self.partitions.len() {
+            self.turn = (self.turn + 1) % self.partitions.len();
+            self.offer(self.turn, ledger, now);
+            let count = self.partitions[self.turn].offered.min(limit - released.len());
+            let mut ledger = ledger.lock();
+            released.reserve(count);
+            released.extend((0..count).filter_map(|_| self.release(self.turn, super::NO_TIME, &mut ledger)));
+            exhausted = if count == 0 { exhausted + 1 } else { 0 };
+        }
+        released
+    }
+}

@@ -1,0 +1,146 @@
+//! Takes input from the endpoints in turn. Those whose units wait for each other take their turn together.
+
+use super::{IntakeState, LiveIntake};
+use crate::order::{InputWait, UnitState};
+use crate::source::{ChunkBody, MergedSources, OpenSource, PollContext};
+use std::time::{Duration, Instant};
+
+impl LiveIntake {
+    pub(super) fn merge(&self, sources: &[OpenSource]) -> Option<MergedSources> {
+        if self.parts.stands_by || !self.plan.remembers_records() {
+            return None;
+        }
+        let is_own =
+            |source: u32| self.member().is_none_or(|of| of.units.sources[source as usize].includes(of.layout.process));
+        let mut routes = self.parts.routes.clone();
+        for routes in &mut routes {
+            routes.retain(|route| is_own(route.source));
+        }
+        MergedSources::new(&self.plan, &self.parts.graph, sources, routes, &self.idle, self.parts.merge_scope)
+    }
+
+    /// Polls endpoints until one has input.
+    pub(super) fn fill(&self, state: &mut IntakeState, now: Instant) {
+        let at_markers = |state: &IntakeState| state.sources.iter().filter(|source| source.is_at_marker()).count();
+        let were_at_markers = at_markers(state);
+        for _ in 0..state.sources.len() {
+            let index = state.turn;
+            state.turn = (state.turn + 1) % state.sources.len();
+            if let Some(mut merged) = state.merged.take_if(|merged| merged.includes(index)) {
+                if merged.endpoints().next() == Some(index) {
+                    self.fill_merged(state, &mut merged, now);
+                }
+                state.merged = Some(merged);
+            } else if state.load.admits(index) {
+                self.fill_alone(state, index, now);
+            }
+            if state.next_ready().is_some() {
+                break;
+            }
+        }
+        if let Some(notice) = self.parts.notice.as_ref().filter(|_| at_markers(state) > were_at_markers) {
+            notice();
+        }
+        if state.next_ready().is_none() && state.sources.iter().any(OpenSource::has_passed_over) {
+            self.parts.wakers.wake();
+        }
+    }
+
+    fn fill_alone(&self, state: &mut IntakeState, index: usize, now: Instant) {
+        self.poll_backlog(state, index, now);
+        let paused = &state.tickets.paused;
+        let is_paused = !paused.is_empty() && state.sources[index].sources().iter().any(|of| paused.contains_key(of));
+        let source = &mut state.sources[index];
+        let bodies = if is_paused {
+            Vec::new()
+        } else {
+            source.take(self.parts.chunk_rows, self.parts.pace.records(), &self.parts.clock)
+        };
+        let is_behind = is_paused || matches!(source, OpenSource::Text(text) if text.state().is_behind());
+        self.clocks.lock().set_endpoint(index, source.state_at_marker().or(is_behind.then_some(UnitState::Backlog)));
+        self.note_poll(state, index, &Vec::from_iter(&bodies), now);
+        self.note_end(state, index);
+        for body in bodies {
+            self.push(state, index as u32, body, now);
+        }
+    }
+
+    fn fill_merged(&self, state: &mut IntakeState, merged: &mut MergedSources, now: Instant) {
+        let rows = self.parts.chunk_rows.min(self.parts.pace.records().unwrap_or(usize::MAX));
+        let polled: Vec<usize> = merged.endpoints().filter(|index| state.load.admits(*index)).collect();
+        for &index in &polled {
+            if !merged.holds_messages(index) {
+                self.poll_backlog(state, index, now);
+            }
+            let context = PollContext {
+                rows,
+                wall: self.parts.clock.wall(),
+                is_overdue: self.clocks.lock().is_overdue(index, now),
+                is_paused: &|source| state.tickets.paused.contains_key(&source),
+            };
+            merged.poll(index, &mut state.sources[index], &context);
+            self.note_end(state, index);
+        }
+        let bodies = merged.release(&mut state.sources, rows, state.load.is_under_way(), now);
+        self.clocks.lock().set_merged(&merged.progress(&state.sources));
+        for index in polled {
+            let own = bodies.iter().filter(|(of, _)| *of == index).map(|(_, body)| body);
+            self.note_poll(state, index, &Vec::from_iter(own), now);
+        }
+        for (index, body) in bodies {
+            self.push(state, index as u32, body, now);
+        }
+    }
+
+    /// Accounts for what an endpoint has yielded.
+    fn note_poll(&self, state: &mut IntakeState, index: usize, bodies: &[&ChunkBody], now: Instant) {
+        // A position that stays behind would be out of range one day, although nothing was lost.
+        state.dirty |=
+            state.sources[index].messages().is_some_and(|of| of.partitioned().is_some_and(|of| of.has_advanced()));
+        if state.load.is_under_way() {
+            self.note_load(state, index, bodies, now);
+        }
+        if !bodies.is_empty() && !state.sources[index].has_partitions() {
+            self.clocks.lock().delivered(index, now);
+        }
+        if state.is_reopened && bodies.is_empty() && !state.sources[index].has_passed_over() {
+            let sources = state.sources[index].sources();
+            state.is_reopened = !self.clocks.lock().found_empty(&sources);
+        }
+        for body in bodies {
+            self.note_best_effort_rows(state, index, body);
+            self.count_backlog(state, index, body);
+        }
+    }
+
+    fn note_end(&self, state: &mut IntakeState, index: usize) {
+        let Some(source) = state.sources[index].ended() else { return };
+        let has_ended = |source: &OpenSource| source.ended().is_some() || source.polled().is_some();
+        if self.parts.keeps_time && state.sources.iter().all(has_ended) {
+            state.stopping = true;
+            state.sources.iter().for_each(OpenSource::stop);
+        } else {
+            self.clocks.lock().ended(source);
+        }
+    }
+
+    /// Names the unit that has held back the input of others for longer than `limit`.
+    pub fn holdup(&self, limit: Duration) -> Option<String> {
+        let now = self.parts.clock.now();
+        let clocks = self.clock_statuses();
+        let states: Vec<UnitState> = clocks.iter().map(|clock| clock.state).collect();
+        let graph = &self.parts.graph;
+        // Units that are read in parallel hold back the watermark before they hold back records.
+        let of_clocks = clocks.iter().enumerate().filter_map(|(source, clock)| {
+            let holds = matches!(clock.state, UnitState::Disconnected { .. })
+                && graph.waiting_for(source, &states).any(|waits| waits);
+            let since = now.checked_sub(clock.silent).filter(|_| holds)?;
+            Some(InputWait { since, holder: graph.names[source].clone(), state: clock.state })
+        });
+        let state = self.state.lock();
+        let of_merge = state.merged.as_ref().and_then(|merged| merged.longest_wait());
+        let mut waits = of_merge.into_iter().chain(state.tickets.paused.values().cloned()).chain(of_clocks);
+        let wait = waits.find(|wait| now.saturating_duration_since(wait.since) > limit)?;
+        (!state.is_full && !state.rests).then(|| wait.to_string())
+    }
+}

@@ -1,0 +1,108 @@
+//! Decides for a chunk how disconnected and ended sources count, which depends on the sources that they meet.
+
+use super::{InputRelations, UnitState};
+use crate::wiring::Wiring;
+use rarog_dataflow::batch::IdleClock;
+use rarog_dataflow::clock::{FOREVER, NEVER};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// The sources of a wired plan.
+#[derive(Clone, Debug, Default)]
+pub struct SourceGraph {
+    pub relations: InputRelations,
+    /// By source.
+    pub connectors: Vec<Arc<str>>,
+    /// By source, its connector and topic.
+    pub names: Vec<String>,
+    /// The sources that fetch whole tables. They are never behind.
+    pub polled: Vec<u32>,
+}
+
+/// Input that waits for a unit which is behind.
+#[derive(Clone, Debug)]
+pub struct InputWait {
+    pub since: Instant,
+    pub holder: String,
+    pub state: UnitState,
+}
+
+impl fmt::Display for InputWait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let cause =
+            if matches!(self.state, UnitState::Disconnected { .. }) { "is disconnected" } else { "has a backlog" };
+        write!(f, "its input waits for {}, which {cause}", self.holder)
+    }
+}
+
+/// `plant (sensors/#)`.
+pub fn unit_name(connector: &str, topic: &str) -> String {
+    if topic.is_empty() { connector.into() } else { format!("{connector} ({topic})") }
+}
+
+impl SourceGraph {
+    pub fn new(wiring: &Wiring) -> SourceGraph {
+        let sources = wiring.idle.len();
+        let mut connectors = vec![Arc::default(); sources];
+        let mut names = vec![String::new(); sources];
+        let mut polled = Vec::new();
+        for end in &wiring.sources {
+            for route in &end.routes {
+                connectors[route.source as usize] = end.name.connector.clone();
+                names[route.source as usize] = unit_name(&end.name.connector, &route.filter);
+                polled.extend(route.tables.iter().any(|table| table.is_polled).then_some(route.source));
+            }
+        }
+        SourceGraph { relations: InputRelations::new(&wiring.plan, sources, &polled), connectors, names, polled }
+    }
+
+    pub fn is_same_connector(&self, one: usize, other: usize) -> bool {
+        self.connectors.get(one) == self.connectors.get(other)
+    }
+
+    /// Returns the other sources that share an operator with one.
+    fn partners(&self, source: usize) -> impl Iterator<Item = usize> + Clone {
+        (0..self.connectors.len())
+            .filter(move |other| *other != source && self.relations.share_operator(source as u32, *other as u32))
+    }
+
+    /// Returns for each connected partner of a source whether it has to wait for that source.
+    pub fn waiting_for(&self, source: usize, states: &[UnitState]) -> impl Iterator<Item = bool> {
+        let is_up = |other: &usize| !matches!(states[*other], UnitState::Disconnected { .. } | UnitState::Ended);
+        self.partners(source)
+            .filter(is_up)
+            .map(move |other| states[source].holds_back(self.is_same_connector(source, other)))
+    }
+
+    /// Marks a source as idle if it has been disconnected for too long and only other connectors wait for it.
+    pub fn release_overdue(&self, states: &[UnitState], marks: &mut [IdleClock]) {
+        for (source, state) in states.iter().enumerate() {
+            if *state != (UnitState::Disconnected { is_overdue: true }) || marks[source] != IdleClock::Active {
+                continue;
+            }
+            if self.waiting_for(source, states).max() == Some(false) {
+                marks[source] = IdleClock::Idle;
+            }
+        }
+    }
+
+    /// Lets ended sources keep pace with their partners, so that their last results are not late where they meet.
+    /// Returns the value of `Chunk::follows` for a chunk of the source `own`.
+    pub fn follow_ended(&self, own: u32, states: &[UnitState], marks: &mut [IdleClock]) -> Option<Vec<i64>> {
+        let mut follows = None;
+        for source in (0..states.len()).filter(|source| states[*source] == UnitState::Ended) {
+            if self.partners(source).any(|other| other == own as usize) {
+                follows.get_or_insert_with(|| vec![NEVER; states.len()])[source] = FOREVER;
+            }
+            let times = self.partners(source).filter_map(|other| match marks[other] {
+                IdleClock::RunsOn(time) | IdleClock::AtWallClock(time) => Some(time),
+                IdleClock::Active | IdleClock::Idle => None,
+            });
+            if let Some(time) = times.min().filter(|_| source != own as usize) {
+                marks[source] = IdleClock::RunsOn(time);
+            }
+        }
+        follows
+    }
+}

@@ -1,0 +1,78 @@
+//! A batch of records from files, which a merge with other units releases piece by piece.
+
+use crate::checkpoint::FileProgress;
+use rarog_dataflow::decode::TimedRecord;
+use rarog_dataflow::text::SourceFile;
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+/// Consecutive records of a source.
+pub(super) struct FileBatch {
+    pub records: Vec<TimedRecord>,
+    /// The position of each file after them.
+    pub positions: Vec<FileProgress>,
+    /// For each position, the file as its records name it.
+    pub files: Vec<Option<Arc<SourceFile>>>,
+}
+
+/// The part of a [`FileProgress`] that changes with each record.
+struct FilePlace {
+    file: usize,
+    offset: u64,
+    time: i64,
+    batch: i64,
+}
+
+#[derive(Default)]
+pub(super) struct HeldText {
+    /// Each with the place after it.
+    records: VecDeque<(TimedRecord, Option<FilePlace>)>,
+    /// The position of each file before them.
+    pub positions: Vec<FileProgress>,
+}
+
+impl HeldText {
+    pub fn new(FileBatch { records, positions, files }: FileBatch) -> HeldText {
+        let indices: HashMap<*const SourceFile, usize> =
+            files.iter().enumerate().filter_map(|(index, file)| Some((Arc::as_ptr(file.as_ref()?), index))).collect();
+        let mut held = HeldText { records: VecDeque::with_capacity(records.len()), positions };
+        for record in records.into_iter().rev() {
+            let after = indices.get(&Arc::as_ptr(&record.source.file)).map(|&file| {
+                held.move_to(FilePlace {
+                    file,
+                    offset: record.source.position,
+                    time: record.time,
+                    batch: record.source.batch,
+                })
+            });
+            held.records.push_front((record, after));
+        }
+        held
+    }
+
+    /// Returns the previous place in that file.
+    fn move_to(&mut self, mut place: FilePlace) -> FilePlace {
+        let position = &mut self.positions[place.file];
+        std::mem::swap(&mut position.offset, &mut place.offset);
+        std::mem::swap(&mut position.time, &mut place.time);
+        std::mem::swap(&mut position.batch, &mut place.batch);
+        place
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    pub fn release(&mut self, count: usize) -> Vec<TimedRecord> {
+        let mut records = Vec::with_capacity(count);
+        while records.len() < count
+            && let Some((record, after)) = self.records.pop_front()
+        {
+            records.push(record);
+            if let Some(after) = after {
+                self.move_to(after);
+            }
+        }
+        records
+    }
+}

@@ -1,0 +1,83 @@
+//! Finds the event times by which messages are merged.
+
+use super::envelope::MessageEnvelope;
+use crate::order::RecordTime;
+use rarog_connectors::message::Message;
+use rarog_dataflow::batch::{Chunk, phase};
+use rarog_dataflow::decode::{DecodedMessages, Decoder, MAX_AHEAD_NS, TopicReading};
+use rarog_lang::plan::Plan;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+const READINGS_LIMIT: usize = 4096;
+
+/// It has a decoder of its own, so that warnings and the state of codecs are left to the real one.
+pub struct MessageTimer {
+    decoder: Decoder,
+    readings: HashMap<Arc<str>, Arc<TopicReading>>,
+    /// By input of the plan, whether only tables use its time.
+    are_rows: Vec<bool>,
+    /// By input, whether it has `timestamp: null`.
+    are_by_arrival: Vec<bool>,
+}
+
+impl MessageTimer {
+    pub fn new(plan: &Plan) -> MessageTimer {
+        let decoder = Decoder::new(plan);
+        MessageTimer {
+            are_rows: (0..plan.inputs.len() as u32).map(|input| plan.is_time_only_a_version(input)).collect(),
+            are_by_arrival: plan.inputs.iter().map(|input| decoder.is_by_arrival(&input.event)).collect(),
+            readings: HashMap::new(),
+            decoder,
+        }
+    }
+
+    /// Returns the time of each message. `subscriptions` returns those that read a topic, or none if its order does
+    /// not matter.
+    pub fn times(
+        &mut self,
+        messages: &[Message],
+        wall: i64,
+        subscriptions: impl Fn(&str) -> Vec<u32>,
+    ) -> Vec<RecordTime> {
+        let mut readings: Vec<Arc<TopicReading>> = Vec::with_capacity(messages.len());
+        for run in messages.chunk_by(|one, next| Arc::ptr_eq(&one.topic, &next.topic)) {
+            if self.readings.len() >= READINGS_LIMIT {
+                self.readings.clear();
+            }
+            let reading = self.readings.entry(run[0].topic.clone()).or_insert_with_key(|topic| {
+                Arc::new(match &subscriptions(topic)[..] {
+                    [] => TopicReading::of_nothing(),
+                    subscriptions => self.decoder.readings().of_messages(subscriptions, topic, false),
+                })
+            });
+            readings.resize(readings.len() + run.len(), reading.clone());
+        }
+        // No timestamp has these nanoseconds, so they identify the records that have none.
+        let arrival = wall | 1;
+        let chunk = Chunk { now: Some(arrival), ..Chunk::default() };
+        let DecodedMessages { chunk: decoded, messages: of_records } =
+            MessageEnvelope::decode(messages, &readings, |incoming| self.decoder.messages(chunk, incoming));
+        // A record that no stream reads has no row, and matters only if it moves the clock.
+        let mut previous = None;
+        let moves = |clock: &i64| (previous.replace(*clock) < Some(*clock)).then_some(*clock);
+        let mut record_times: Vec<Option<i64>> = decoded.chunk.clocks.iter().map(moves).collect();
+        for (input, rows) in decoded.inputs.iter().enumerate() {
+            for (pos, &time) in rows.iter().flat_map(|rows| rows.pos.iter().zip(rows.time.iter())) {
+                let is_future = time > wall.saturating_add(MAX_AHEAD_NS);
+                let is_timeless = self.are_rows[input] && (is_future || time == arrival || self.are_by_arrival[input]);
+                let time = time.min(wall.saturating_add(MAX_AHEAD_NS));
+                record_times[(pos >> phase::BITS) as usize] = (!is_timeless).then_some(time);
+            }
+        }
+        let mut times = vec![RecordTime::NONE; messages.len()];
+        for (message, time) in of_records.into_iter().map(|message| message as usize).zip(record_times) {
+            match time.filter(|_| !messages[message].is_snapshot) {
+                Some(time) if times[message] == RecordTime::NONE => times[message] = RecordTime::at(time),
+                Some(time) => times[message].highest = times[message].highest.max(time),
+                None => {}
+            }
+        }
+        times
+    }
+}
