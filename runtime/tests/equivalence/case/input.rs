@@ -1,0 +1,83 @@
+//! The records of a case, and their merge by event time. It shares no code with the engine's merge.
+
+use super::{Case, Connector};
+use std::collections::{BTreeMap, VecDeque};
+
+const TEN_YEARS: i64 = 3_650 * 86_400_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordKind {
+    Valid,
+    /// A row that exists before the first start. MQTT retains it.
+    InitialRow,
+    FutureRow,
+    /// It becomes a dead letter.
+    Invalid,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Record {
+    pub topic: usize,
+    pub partition: usize,
+    pub time: i64,
+    pub key: i64,
+    pub value: i64,
+    pub id: usize,
+    pub kind: RecordKind,
+}
+
+impl Record {
+    /// Returns it as JSON, with a timestamp if there is an `origin` in ms since the Unix epoch.
+    pub fn payload(&self, origin: Option<i64>) -> String {
+        let Record { topic, key, value, id, .. } = self;
+        let time = self.time + if self.kind == RecordKind::FutureRow { TEN_YEARS } else { 0 };
+        let timestamp = origin.map(|origin| format!(r#","ts":{}"#, origin + time)).unwrap_or_default();
+        match self.kind {
+            RecordKind::Invalid => format!(r#"{{"event_type":"E{topic}","k":"none","id":{id}}}"#),
+            _ => format!(r#"{{"event_type":"E{topic}","k":{key},"v":{value},"id":{id}{timestamp}}}"#),
+        }
+    }
+
+    pub fn usable_time(&self) -> Option<i64> {
+        matches!(self.kind, RecordKind::Valid | RecordKind::InitialRow).then_some(self.time)
+    }
+}
+
+/// Identifies a unit, and orders equal times.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct UnitRank {
+    has_events: bool,
+    topic: usize,
+    partition: usize,
+}
+
+impl Case {
+    /// Returns the unit of a record if each topic is read on its own.
+    pub(super) fn split_unit(&self, record: &Record) -> UnitRank {
+        UnitRank { has_events: !self.topics[record.topic].is_table, topic: record.topic, partition: record.partition }
+    }
+
+    fn unit(&self, record: &Record) -> UnitRank {
+        let mut unit = self.split_unit(record);
+        for (index, topic) in self.topics.iter().enumerate() {
+            if topic.connector == self.topics[record.topic].connector && self.connector_of(index) == Connector::Mqtt {
+                unit.has_events |= !topic.is_table;
+                unit.topic = unit.topic.min(index);
+            }
+        }
+        unit
+    }
+
+    /// Returns the input of the reference run. Records are published in this order too.
+    pub fn merged(&self) -> Vec<Record> {
+        let mut units: BTreeMap<UnitRank, VecDeque<Record>> = BTreeMap::new();
+        for record in &self.records {
+            units.entry(self.unit(record)).or_default().push_back(*record);
+        }
+        let earliest =
+            || units.values_mut().filter(|unit| !unit.is_empty()).min_by_key(|unit| unit[0].usable_time())?.pop_front();
+        let mut merged: Vec<Record> = std::iter::from_fn(earliest).collect();
+        merged.sort_by_key(|record| record.kind != RecordKind::InitialRow);
+        merged
+    }
+}
