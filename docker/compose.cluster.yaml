@@ -39,7 +39,7 @@ x-coordinator: &coordinator
 
 services:
   mosquitto:
-    image: eclipse-mosquitto:2.1.2
+    image: eclipse-mosquitto:2.0.22
     volumes:
       - ./mosquitto.conf:/mosquitto/config/mosquitto.conf:ro
       - broker:/mosquitto/data

@@ -18,7 +18,7 @@ x-worker: &worker
 
 services:
   mosquitto:
-    image: eclipse-mosquitto:2.1.2
+    image: eclipse-mosquitto:2.0.22
     volumes:
       - ./mosquitto.conf:/mosquitto/config/mosquitto.conf:ro
       - broker:/mosquitto/data
@@ -88,7 +88,7 @@ services:
       deploy: { condition: service_completed_successfully }
 
   watch:
-    image: eclipse-mosquitto:2.1.2
+    image: eclipse-mosquitto:2.0.22
     command: [mosquitto_sub, -h, mosquitto, -v, -t, alerts, -t, means]
     depends_on:
       mosquitto: { condition: service_healthy }

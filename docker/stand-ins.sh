@@ -2,7 +2,7 @@
 # Makes images under the names that the Dockerfile and the compose files use, where no registry can be reached: from Debian's
 # packages, with mmdebstrap. Images that are there already are left alone.
 #
-#   docker/stand-ins.sh            debian:bookworm-slim and eclipse-mosquitto:2.1.2
+#   docker/stand-ins.sh            debian:bookworm-slim and eclipse-mosquitto:2.0.22
 #   docker/stand-ins.sh --rust     and rust:1-bookworm, with the toolchain of this machine (for the target `product`)
 set -euo pipefail
 
@@ -36,8 +36,9 @@ if ! is_there debian:bookworm-slim; then
         --change 'CMD ["bash"]' "$work/base.tar" debian:bookworm-slim > /dev/null
 fi
 
-if ! is_there eclipse-mosquitto:2.1.2; then
-    step eclipse-mosquitto:2.1.2
+# Use a published tag here: a stand-in would hide that users cannot pull the image.
+if ! is_there eclipse-mosquitto:2.0.22; then
+    step eclipse-mosquitto:2.0.22
     mkdir "$work/broker"
     cat > "$work/broker/Dockerfile" << 'DOCKERFILE'
 FROM debian:bookworm-slim
@@ -46,7 +47,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends mosquitto mosqu
 EXPOSE 1883
 CMD ["mosquitto", "-c", "/mosquitto/config/mosquitto.conf"]
 DOCKERFILE
-    docker build --quiet -t eclipse-mosquitto:2.1.2 "$work/broker" > /dev/null
+    docker build --quiet -t eclipse-mosquitto:2.0.22 "$work/broker" > /dev/null
 fi
 
 if [ "${1:-}" = --rust ] && ! is_there rust:1-bookworm; then

@@ -12,7 +12,7 @@ if [ -z "${RAROG_BIN-}" ]; then
 fi
 command -v mosquitto_pub > /dev/null || install_with_apt mosquitto-clients
 objcopy --strip-debug "$RAROG_BIN" docker/dist/rarog
-docker pull --quiet debian:bookworm-slim > /dev/null 2>&1 && docker pull --quiet eclipse-mosquitto:2.1.2 > /dev/null 2>&1 || docker/stand-ins.sh
+docker pull --quiet debian:bookworm-slim > /dev/null 2>&1 && docker pull --quiet eclipse-mosquitto:2.0.22 > /dev/null 2>&1 || docker/stand-ins.sh
 docker build --quiet -f docker/Dockerfile --target prebuilt -t localhost/rarog:e2e . > /dev/null
 
 work=$(mktemp -d)
@@ -20,5 +20,5 @@ trap '[ ! -x "$work/down" ] || "$work/down"; rm -rf --one-file-system "$work"' E
 K8S_TOOLS=$RAROG_CACHE/tools/kubernetes tests/e2e-k8s/cluster.sh "$work" "${K8S_PORT:-16443}"
 # shellcheck disable=SC1091 # written by cluster.sh
 . "$work/env"
-for image in localhost/rarog:e2e eclipse-mosquitto:2.1.2; do docker save "$image" | "$work/load" > /dev/null; done
+for image in localhost/rarog:e2e eclipse-mosquitto:2.0.22; do docker save "$image" | "$work/load" > /dev/null; done
 "$work/inside" python3 tests/e2e-k8s/phases.py "$work"

@@ -74,7 +74,7 @@ build_outside() {
     done
 }
 build_images() {
-    local target=$1 bases=(debian:bookworm-slim eclipse-mosquitto:2.1.2) missing=no image
+    local target=$1 bases=(debian:bookworm-slim eclipse-mosquitto:2.0.22) missing=no image
     [ "$target" = prebuilt ] || bases+=(rust:1-bookworm)
     for image in "${bases[@]}"; do
         docker image inspect "$image" > /dev/null 2>&1 || docker pull --quiet "$image" > /dev/null 2>&1 || missing=yes

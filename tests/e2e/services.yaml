@@ -1,7 +1,7 @@
 # What the clusters of both suites are made of. Fixed addresses, so that a container that was cut off comes back where it was.
 services:
   mosquitto:
-    image: eclipse-mosquitto:2.1.2
+    image: eclipse-mosquitto:2.0.22
     volumes: ["../../docker/mosquitto.conf:/mosquitto/config/mosquitto.conf:ro"]
     stop_grace_period: 10s
     healthcheck:

@@ -65,7 +65,7 @@ autoscaling:
 # A broker for trying things out. It has no authentication.
 mqtt:
   enabled: false
-  image: eclipse-mosquitto:2.1.2
+  image: eclipse-mosquitto:2.0.22
   port: 1883
   resources:
     requests: {cpu: 50m, memory: 32Mi}
