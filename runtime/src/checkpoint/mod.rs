@@ -53,6 +53,7 @@ pub use resume_point::ResumePoint;
 pub use sink_outputs::SinkOutputs;
 pub use storage::{CheckpointStorage, StorageTask, StoredHook};
 
+use crate::clock::Clock;
 use crate::dead_letters::DeadFile;
 use crate::error::PipelineError;
 use crate::reporter::Reporter;
@@ -72,7 +73,7 @@ use schedule::CheckpointSchedule;
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime};
 use storage::{FolderStorage, MemoryStorage};
 use store::CheckpointStore;
 use tokio::sync::oneshot;
@@ -167,7 +168,7 @@ impl Checkpoints {
         let mut incarnation = 0;
         if settings.forget {
             store.clear()?;
-            incarnation = wall_clock().unsigned_abs();
+            incarnation = Clock::System.wall().unsigned_abs();
         }
         let found = store.newest()?;
         found
@@ -197,6 +198,7 @@ impl Checkpoints {
             incarnation,
             output: Some(output),
             cut: settings.cut,
+            clock: Clock::System,
         };
         let schedule = CheckpointSchedule::new((!settings.cut).then_some(settings.interval), Instant::now());
         let storage = Arc::new(FolderStorage::start(store)?);
@@ -232,9 +234,16 @@ impl Checkpoints {
             }
             resumed = Some(point);
         }
-        let writer = CheckpointWriter { program, pipeline: pipeline.into(), incarnation, output: None, cut: false };
+        let writer = CheckpointWriter {
+            program,
+            pipeline: pipeline.into(),
+            incarnation,
+            output: None,
+            cut: false,
+            clock: storage.clock(),
+        };
         let schedule = interval.map(|interval| {
-            CheckpointSchedule::new(Some(interval), Instant::now()).with_min_interval(storage.min_interval())
+            CheckpointSchedule::new(Some(interval), writer.clock.now()).with_min_interval(storage.min_interval())
         });
         Ok((Checkpoints::new(schedule, writer, storage, chain, reporter), resumed))
     }
@@ -312,7 +321,7 @@ impl Checkpoints {
     pub fn begin(&self, chunk: u64, is_last: bool) -> Barrier {
         let mut machine = self.machine.lock();
         let barrier = machine.barrier(is_last);
-        let actions = machine.step(CheckpointInput::Barrier { chunk, is_last }, Instant::now());
+        let actions = machine.step(CheckpointInput::Barrier { chunk, is_last }, self.writer.clock.now());
         debug_assert!(actions.is_empty(), "a barrier causes no action");
         barrier
     }
@@ -371,7 +380,7 @@ impl Checkpoints {
 
     /// The time until the next barrier is due; `None` while a checkpoint is in progress or none is planned.
     pub fn due_in(&self) -> Option<Duration> {
-        self.machine.lock().due_in(Instant::now())
+        self.machine.lock().due_in(self.writer.clock.now())
     }
 
     /// Whether there are no periodic checkpoints, only requested ones.
@@ -427,7 +436,7 @@ impl Checkpoints {
 
     /// How long a checkpoint has been waiting for remote storage without any being stored.
     pub fn overdue(&self) -> Duration {
-        self.machine.lock().overdue(Instant::now())
+        self.machine.lock().overdue(self.writer.clock.now())
     }
 
     /// What the storage needs in order to accept checkpoints, as a hint for the user.
@@ -439,7 +448,7 @@ impl Checkpoints {
 /// The execution of actions.
 impl Checkpoints {
     fn step(&self, input: CheckpointInput) -> Vec<CheckpointAction> {
-        self.machine.lock().step(input, Instant::now())
+        self.machine.lock().step(input, self.writer.clock.now())
     }
 
     /// Applies an input that causes neither `Encode` nor `Put`.
@@ -512,12 +521,6 @@ pub fn has_outputs(checkpoint: &SharedContent) -> bool {
         None => Checkpoint::read_plain(&checkpoint.rest).map(|checkpoint| checkpoint.manifest),
     };
     manifest.is_ok_and(|manifest| !manifest.sinks.is_empty())
-}
-
-/// Nanoseconds since 1970.
-fn wall_clock() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@ use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::format::Checkpoint;
 use crate::checkpoint::manifest::{InputPosition, Manifest, OutputPosition};
 use crate::checkpoint::resume::StatefulProgram;
-use crate::checkpoint::{SeenMessages, SinkOutputs, wall_clock};
+use crate::checkpoint::{SeenMessages, SinkOutputs};
+use crate::clock::Clock;
 use crate::reporter::Reporter;
 use rarog_dataflow::rt::StartPoint;
 use std::sync::Arc;
@@ -42,7 +43,7 @@ pub fn resume(
 ) -> Result<ResumePoint, CheckpointError> {
     let sinks = checkpoint.take_outputs().map_err(|error| CheckpointError::concerning(pipeline, error))?;
     let manifest = checkpoint.manifest.clone();
-    let age = shown_age(wall_clock(), manifest.written);
+    let age = shown_age(Clock::System.wall(), manifest.written);
     let place = match &manifest.input {
         InputPosition::File(at) => format!("{} from byte {}", at.path, at.offset),
         InputPosition::Live(_) => "after the messages that it covers".into(),

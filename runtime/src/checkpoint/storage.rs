@@ -9,6 +9,7 @@
 use crate::checkpoint::chain::SharedContent;
 use crate::checkpoint::error::{CheckpointError, StorageError};
 use crate::checkpoint::store::CheckpointStore;
+use crate::clock::Clock;
 use parking_lot::Mutex;
 use std::sync::mpsc::{Sender, channel};
 use std::thread::{self, JoinHandle};
@@ -31,6 +32,11 @@ pub trait CheckpointStorage: Send + Sync {
     /// The minimum time between two checkpoints, which bounds the requests to a store that charges for them.
     fn min_interval(&self) -> Duration {
         Duration::ZERO
+    }
+
+    /// The clock by which its checkpoints are scheduled and dated.
+    fn clock(&self) -> Clock {
+        Clock::System
     }
 
     /// Runs `task` on a thread that may block. Must not block the caller, which may be a dataflow thread.

@@ -1,6 +1,7 @@
 //! Syncs the outputs that a checkpoint covers, then assembles and serializes it. This blocks, so it runs on a thread of the
 //! storage and never on a dataflow thread.
 
+use crate::checkpoint::CompletedState;
 use crate::checkpoint::error::{OutputLoss, StorageError};
 use crate::checkpoint::format::{self, Checkpoint};
 use crate::checkpoint::machine::{CheckpointEncoding, CheckpointInput, CheckpointJob, EncodedCheckpoint};
@@ -8,7 +9,7 @@ use crate::checkpoint::manifest::{FORMAT, InputPosition, Manifest};
 use crate::checkpoint::output::StandardOutput;
 use crate::checkpoint::resume::StatefulProgram;
 use crate::checkpoint::resume_point::seen_bytes;
-use crate::checkpoint::{CompletedState, wall_clock};
+use crate::clock::Clock;
 use bytes::Bytes;
 use rarog_dataflow::snapshot::{OperatorState, hash_check};
 use std::fs::File;
@@ -24,6 +25,7 @@ pub struct CheckpointWriter {
     pub output: Option<Arc<StandardOutput>>,
     /// See [`CheckpointSettings::cut`](super::CheckpointSettings::cut).
     pub cut: bool,
+    pub clock: Clock,
 }
 
 impl CheckpointWriter {
@@ -74,7 +76,7 @@ impl CheckpointWriter {
             pipeline: self.pipeline.clone(),
             incarnation: self.incarnation,
             chunk,
-            written: wall_clock(),
+            written: self.clock.wall(),
             key_hash: hash_check(),
             program: self.program.id,
             input,

@@ -42,6 +42,7 @@ use sequencer::{ChunkOrder, SequencerInput};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
@@ -72,6 +73,7 @@ pub struct Member {
     /// What the intake does next.
     orders: Mutex<VecDeque<ChunkOrder>>,
     pipeline: OnceLock<Weak<LivePipeline>>,
+    messages_handled: AtomicU64,
 }
 
 enum MemberRole {
@@ -200,6 +202,26 @@ impl Member {
         self.primary().iter().for_each(|primary| primary.wait_for_parts(self, deadline));
     }
 
+    /// At the primary, lets the sequencer act on the time that has passed.
+    pub fn tick(&self) {
+        if let Some((primary, pipeline)) = self.primary().zip(self.pipeline()) {
+            primary.sequence(self, &pipeline, |sequencer| sequencer.tick(pipeline.clock.wall()));
+        }
+    }
+
+    /// Returns the number of messages that it has queued for other members, apart from watched rows. Simulations compare
+    /// it with [`Member::messages_handled`] to know that none is in transit.
+    pub fn messages_sent(&self) -> u64 {
+        match &self.role {
+            MemberRole::Primary(primary) => primary.messages_sent.load(Ordering::SeqCst),
+            MemberRole::Secondary(secondary) => secondary.messages_sent.load(Ordering::SeqCst),
+        }
+    }
+
+    pub fn messages_handled(&self) -> u64 {
+        self.messages_handled.load(Ordering::SeqCst)
+    }
+
     /// Ends the dataflow in all members.
     pub(crate) fn close_mesh(&self) {
         self.mesh.links.iter().flatten().for_each(|link| link.close());
@@ -249,7 +271,12 @@ fn serve_link<Out: Serialize + Send + 'static, In: DeserializeOwned>(
             let batch = receive_frame::<Vec<In>>(&*of_reader);
             let Some(member) = member.upgrade() else { return };
             match batch {
-                Ok(batch) => batch.into_iter().for_each(|message| receive(&member, Ok(message))),
+                Ok(batch) => {
+                    for message in batch {
+                        receive(&member, Ok(message));
+                        member.messages_handled.fetch_add(1, Ordering::SeqCst);
+                    }
+                }
                 Err(error) => return receive(&member, Err(error)),
             }
         }

@@ -19,6 +19,7 @@ use rarog_dataflow::rt::wire::PackedBatch;
 use rarog_dataflow::rt::{CompletedChunk, OperatorCounts, OutputRows};
 use rarog_lang::plan::NodeId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
@@ -59,6 +60,7 @@ pub struct Primary {
     changed: Condvar,
     /// To the secondaries.
     outboxes: OnceLock<Vec<Sender<ToSecondary>>>,
+    pub(super) messages_sent: AtomicU64,
 }
 
 struct PrimaryState {
@@ -122,7 +124,12 @@ impl Primary {
             first_end: None,
             is_closed: false,
         };
-        Primary { state: Mutex::new(state), changed: Condvar::new(), outboxes: OnceLock::new() }
+        Primary {
+            state: Mutex::new(state),
+            changed: Condvar::new(),
+            outboxes: OnceLock::new(),
+            messages_sent: AtomicU64::new(0),
+        }
     }
 
     pub(super) fn start(&self, member: &Arc<Member>) -> io::Result<()> {
@@ -144,6 +151,7 @@ impl Primary {
             None => member.obey(message),
             // A thread is gone only with its link, which is reported by itself.
             Some(secondary) => {
+                self.messages_sent.fetch_add(1, Ordering::SeqCst);
                 self.outboxes.get().iter().for_each(|outboxes| _ = outboxes[secondary].send(message.clone()))
             }
         }
@@ -168,7 +176,7 @@ impl Primary {
     }
 
     /// Runs the sequencer. Its orders are sent under the lock, which keeps them in order.
-    fn sequence(&self, member: &Member, pipeline: &LivePipeline, step: impl FnOnce(&mut Sequencer)) {
+    pub(super) fn sequence(&self, member: &Member, pipeline: &LivePipeline, step: impl FnOnce(&mut Sequencer)) {
         let mut state = self.state.lock();
         let demand = |sequencer: &Sequencer| (sequencer.any(|of| of.is_dirty), sequencer.any(|of| of.is_urgent));
         let before = demand(&state.sequencer);
@@ -445,7 +453,7 @@ fn tick(member: &Weak<Member>) {
         if primary.cause().is_some() || primary.state.lock().is_closed {
             return;
         }
-        primary.sequence(&member, &pipeline, |sequencer| sequencer.tick(pipeline.clock.wall()));
+        member.tick();
         let mut nodes = pipeline.gauges().watched_nodes();
         nodes.retain(|node| !is_replicated(&pipeline.plan().nodes[*node as usize].op));
         let outputs = pipeline.host.observer().is_some_and(|observer| observer.is_followed());

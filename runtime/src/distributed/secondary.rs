@@ -11,7 +11,7 @@ use rarog_dataflow::rt::{CompletedChunk, DeadRecord, Link, RecordObserver};
 use rarog_lang::plan::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -49,6 +49,7 @@ pub struct Secondary {
     /// Whether a user follows the outputs.
     is_followed: AtomicBool,
     latest: RowQuotas,
+    pub(super) messages_sent: AtomicU64,
 }
 
 #[derive(Default)]
@@ -62,7 +63,14 @@ impl Default for Secondary {
     fn default() -> Secondary {
         let (outbox, queue) = channel();
         let (state, is_followed, latest) = Default::default();
-        Secondary { outbox, queue: Mutex::new(Some(queue)), state, is_followed, latest }
+        Secondary {
+            outbox,
+            queue: Mutex::new(Some(queue)),
+            state,
+            is_followed,
+            latest,
+            messages_sent: AtomicU64::new(0),
+        }
     }
 }
 
@@ -85,6 +93,7 @@ impl Secondary {
     }
 
     pub(super) fn send(&self, message: ToPrimary) {
+        self.messages_sent.fetch_add(1, Ordering::SeqCst);
         // The thread is gone only with its link, which is reported by itself.
         _ = self.outbox.send(message);
     }

@@ -45,8 +45,17 @@ impl Member {
     fn new(links: MemberLinks, wiring: &Wiring, units: InputUnits, role: MemberRole) -> Member {
         let MemberLinks { workers, control, data, threads } = links;
         let mesh = ProcessMesh { links: data, gathered: gathered_outputs(wiring) };
-        let (orders, pipeline) = Default::default();
-        Member { layout: mesh.layout(threads), workers, mesh, control, units, role, orders, pipeline }
+        Member {
+            layout: mesh.layout(threads),
+            workers,
+            mesh,
+            control,
+            units,
+            role,
+            orders: Default::default(),
+            pipeline: Default::default(),
+            messages_handled: Default::default(),
+        }
     }
 }
 

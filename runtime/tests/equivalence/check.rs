@@ -1,0 +1,132 @@
+//! Runs a case, and judges its results.
+
+use crate::brokers::topic_name;
+use crate::case::features::Property;
+use crate::case::input::RecordKind;
+use crate::case::program::Environment;
+use crate::case::{Case, Connector};
+use crate::outcome::{compare, field};
+use crate::simulation::ORIGIN_MS;
+use crate::{reference, simulation};
+use rarog_lang::compile::{CompileOptions, compile};
+use rarog_lang::connector_kind::{ConditionalText, ConnectorKindInfo, KindParameter, ParameterType};
+use rarog_lang::plan::Plan;
+use rarog_lang::topic::TopicSyntax;
+use std::fs;
+use std::panic::catch_unwind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Returns the folder for the files of a case.
+pub fn folder(case: &Case) -> PathBuf {
+    Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("equivalence-{}-{}", std::process::id(), case.seed))
+}
+
+pub fn program(case: &Case) -> String {
+    let connector = |index: usize| match case.connectors[index] {
+        Connector::Mqtt => r#"mqtt(host: "localhost")"#.into(),
+        Connector::Kafka => r#"kafka(brokers: "localhost")"#.into(),
+        Connector::JetStream => r#"nats(servers: "localhost", jetstream: true)"#.into(),
+        Connector::Files => r#"file(path: "unused")"#.into(),
+    };
+    let topic = |topic| match case.connector_of(topic) {
+        Connector::Files => format!("{}/{topic}-*.jsonl", folder(case).display()),
+        _ => topic_name(topic),
+    };
+    let echoes_input = case.exception().is_some();
+    case.program(&Environment { connector: &connector, topic: &topic, sink: "", echoes_input })
+}
+
+fn connector_kind(name: &'static str, topic_syntax: TopicSyntax) -> ConnectorKindInfo {
+    let declared = rarog_connectors::kind(name).unwrap().declaration();
+    let parameters = declared.parameters.iter().map(|of| KindParameter {
+        name: of.name,
+        takes: ParameterType::Any,
+        default: of.default,
+    });
+    ConnectorKindInfo {
+        name,
+        parameters: parameters.collect(),
+        one_of: &[],
+        pair: None,
+        shown: None,
+        topic: declared.topic,
+        topic_syntax,
+        source: vec![ConditionalText { when: &[], text: "" }],
+        sink: Vec::new(),
+    }
+}
+
+pub fn plan(case: &Case) -> Arc<Plan> {
+    let kinds = [
+        connector_kind("mqtt", TopicSyntax::Mqtt),
+        connector_kind("kafka", TopicSyntax::Kafka),
+        connector_kind("nats", TopicSyntax::Nats),
+        connector_kind("file", TopicSyntax::Path),
+    ];
+    let options = CompileOptions { connector_kinds: &kinds, ..CompileOptions::default() };
+    let compiled = compile(&program(case), &options);
+    Arc::new(compiled.plan.unwrap_or_else(|| panic!("{}{:?}", program(case), compiled.diagnostics)))
+}
+
+/// An error says before its first colon what kind of failure it is.
+pub fn check(case: &Case) -> Result<(), String> {
+    write_files(case);
+    let verdict = catch_unwind(|| run_and_judge(case)).unwrap_or_else(|_| Err("the simulation panicked".into()));
+    fs::remove_dir_all(folder(case)).unwrap();
+    verdict
+}
+
+fn write_files(case: &Case) {
+    fs::create_dir_all(folder(case)).unwrap();
+    for topic in (0..case.topics.len()).filter(|topic| case.connector_of(*topic) == Connector::Files) {
+        for partition in 0..case.topics[topic].partitions {
+            let records = case.records.iter().filter(|record| record.topic == topic && record.partition == partition);
+            let text: String = records.map(|record| record.payload(Some(ORIGIN_MS)) + "\n").collect();
+            fs::write(folder(case).join(format!("{topic}-{partition}.jsonl")), text).unwrap();
+        }
+    }
+}
+
+fn run_and_judge(case: &Case) -> Result<(), String> {
+    let plan = plan(case);
+    let actual = simulation::run(case, &plan)?;
+    if case.exception().is_some() {
+        return account_for_events(case, &actual);
+    }
+    let stays_open = case.connectors.iter().any(|connector| *connector != Connector::Files);
+    let expected = reference::run(case, &plan, stays_open)?;
+    // The time of a tick is that of the wall clock.
+    let comparable = |lines: Vec<String>| -> Vec<String> {
+        lines.into_iter().map(|line| field(&line, "tick").map_or(line, |tick| format!("tick {tick}"))).collect()
+    };
+    compare("results differ from the reference", &comparable(expected), &comparable(actual))
+}
+
+/// Checks that each event is read once, and that the stages which count their input have counted or reported all of it.
+fn account_for_events(case: &Case, lines: &[String]) -> Result<(), String> {
+    let starting = |prefix: String| lines.iter().filter(move |line| line.starts_with(&prefix));
+    let results = |stream: String| starting(format!("{{\"event_type\":\"{stream}\""));
+    let expected = case.records.iter().filter_map(|record| match record.kind {
+        RecordKind::Invalid => Some(format!("dead letter of input: bad_field, id {}", record.id)),
+        _ => (!case.topics[record.topic].is_table).then(|| format!("id {}", record.id)),
+    });
+    let seen = (0..case.topics.len()).flat_map(|topic| results(format!("Seen{topic}")));
+    let seen = seen.map(|line| format!("id {}", field(line, "id").unwrap()));
+    let actual = seen.chain(starting("dead letter of input".into()).cloned());
+    compare("events are lost or repeated", &Vec::from_iter(expected), &Vec::from_iter(actual))?;
+    for stage in (0..case.stages.len()).filter(|stage| case.stages[*stage].feature.is(Property::Counts)) {
+        let input = match case.stage_before(stage) {
+            Some(before) => results(format!("S{before}")).count(),
+            None => case.head.iter().flat_map(|topic| results(format!("Seen{topic}"))).count(),
+        };
+        let counted: i64 = results(format!("S{stage}")).filter_map(|line| field(line, "n")).sum();
+        let late = starting(format!("dead letter of S{stage}:")).count();
+        if counted as usize + late != input {
+            return Err(format!(
+                "records are unaccounted for: S{stage} counted {counted} of {input}, and reported {late}"
+            ));
+        }
+    }
+    Ok(())
+}

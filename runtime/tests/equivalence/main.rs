@@ -1,0 +1,58 @@
+//! Every way of running a pipeline gives the results of one undisturbed thread on the merged input (docs/testing.md).
+//!
+//! `RAROG_CASES` cases are drawn from consecutive seeds, starting at `RAROG_FIRST_SEED`.
+
+mod activity;
+mod brokers;
+mod case;
+mod check;
+mod connection;
+mod operators;
+mod outcome;
+mod placement;
+mod reduce;
+mod reference;
+mod simulation;
+mod storage;
+
+use case::Case;
+use parking_lot::Mutex;
+use reduce::Failure;
+use std::thread;
+
+const DEFAULT_CASES: u64 = 500;
+
+fn setting(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name} must be a number")))
+}
+
+#[test]
+fn equivalence_of_all_ways_to_run() {
+    let first = setting("RAROG_FIRST_SEED", 0);
+    let count = setting("RAROG_CASES", DEFAULT_CASES);
+    let max_failures = setting("RAROG_FAILURES", 1) as usize;
+    let exact = (first..first + count).filter(|seed| Case::generate(*seed).exception().is_none()).count() as u64;
+    println!("{count} cases from seed {first}, of which {exact} are compared exactly");
+    assert!(count < DEFAULT_CASES || exact * 100 >= count * 80, "fewer than 80 % of the cases are compared exactly");
+    let seeds = Mutex::new(first..first + count);
+    let failed = Mutex::new(Vec::new());
+    let next_seed = || seeds.lock().next().filter(|_| failed.lock().len() < max_failures);
+    let work = || {
+        while let Some(seed) = next_seed() {
+            let case = Case::generate(seed);
+            let Err(message) = check::check(&case) else { continue };
+            failed.lock().push(seed);
+            println!("RAROG_FIRST_SEED={seed} RAROG_CASES=1 fails: {}", message.lines().next().unwrap());
+            let mut failure = Failure { case, message };
+            failure.reduce();
+            println!("\nSeed {seed}, reduced:\n{}\n", failure.describe());
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(work);
+        }
+    });
+    let failed = failed.into_inner();
+    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+}

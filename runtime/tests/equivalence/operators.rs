@@ -1,0 +1,69 @@
+//! Holds the generator to the operators of the language. A new operator does not compile here until it is listed.
+
+use crate::case::Case;
+use crate::check::plan;
+use rarog_lang::plan::{Changes, Lookup, LookupWait, Op, SequenceSummary, Window};
+use std::collections::BTreeSet;
+
+macro_rules! operators {
+    (generated: [$($generated:pat),+] stateless: $stateless:pat) => {
+        const GENERATED: &[&str] = &[$(stringify!($generated)),+];
+
+        fn pattern_of(op: &Op) -> Option<&'static str> {
+            let summary = if let Op::Sequence(sequence) = op { sequence.summary.as_ref() } else { None };
+            match (op, summary) {
+                $($generated => Some(stringify!($generated)),)+
+                ($stateless, _) => None,
+            }
+        }
+    };
+}
+
+operators! {
+    generated: [
+        (Op::Timer { .. }, _),
+        (Op::Merge(_), _),
+        (Op::Window { window: Window::Time { .. }, .. }, _),
+        (Op::Window { window: Window::Calendar(_), .. }, _),
+        (Op::Window { window: Window::Session { .. }, .. }, _),
+        (Op::Window { window: Window::LimitedSession { .. }, .. }, _),
+        (Op::Window { window: Window::Count { .. }, .. }, _),
+        (Op::Window { window: Window::WhileSame { .. }, .. }, _),
+        (Op::AggregateReleased { .. }, _),
+        (Op::ReleasedFilter(_), _),
+        (Op::AggregateRunning { .. }, _),
+        (Op::Distinct { within: None, .. }, _),
+        (Op::Distinct { within: Some(_), .. }, _),
+        (Op::Limit(_), _),
+        (Op::Join(_), _),
+        (Op::Sequence(_), None),
+        (Op::Sequence(_), Some(SequenceSummary::Trends(_))),
+        (Op::Sequence(_), Some(SequenceSummary::Forecast(_))),
+        (Op::Late { .. }, _),
+        (Op::Table(_), _),
+        (Op::View(_), _),
+        (Op::Lookup(Lookup { wait: LookupWait::Watermark, .. }), _),
+        (Op::Lookup(_), _),
+        (Op::Changes(Changes { every: None, .. }), _),
+        (Op::Changes(Changes { every: Some(_), .. }), _),
+        (Op::Remember(_), _),
+        (Op::Reorder { .. }, _)
+    ]
+    stateless:
+        Op::Input(_) | Op::Filter(_) | Op::Project { .. } | Op::Retype(_) | Op::Process { .. } | Op::Print(_)
+        | Op::Log { .. } | Op::Alert { .. } | Op::Send { .. } | Op::Emit | Op::Enrich(_) | Op::Score(_)
+}
+
+#[test]
+fn equivalence_covers_every_stateful_operator() {
+    let mut missing: BTreeSet<&str> = GENERATED.iter().copied().collect();
+    for case in (0..crate::DEFAULT_CASES).map(Case::generate).filter(|case| case.exception().is_none()) {
+        for node in &plan(&case).nodes {
+            match pattern_of(&node.op) {
+                Some(pattern) => _ = missing.remove(pattern),
+                None => assert!(!node.op.remembers_records(), "{:?} is not stateless", node.op),
+            }
+        }
+    }
+    assert!(missing.is_empty(), "no case compares these operators; add them to case/features.rs: {missing:#?}");
+}

@@ -1,0 +1,176 @@
+//! Takes the steps of a case on simulated brokers and a virtual clock.
+//!
+//! The seed decides when each unit connects and fetches. The operating system decides how threads interleave in between.
+
+use crate::brokers::Brokers;
+use crate::case::Case;
+use crate::case::random::Random;
+use crate::case::schedule::{Layout, Shutdown, Step};
+use crate::outcome::Collector;
+use crate::placement::Placement;
+use parking_lot::Mutex;
+use rarog_lang::plan::Plan;
+use rarog_runtime::checkpoint::SharedContent;
+use rarog_runtime::clock::{Clock, VirtualClock};
+use rarog_runtime::threads::WorkerPool;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// 2026-01-01, in ms since the Unix epoch.
+pub const ORIGIN_MS: i64 = 1_767_225_600_000;
+/// Idleness fires all windows and deadlines within this many ms.
+const FINAL_SILENCE: i64 = 600_000;
+
+pub fn wall_at(time: i64) -> i64 {
+    (ORIGIN_MS + time) * 1_000_000
+}
+
+pub struct Simulation<'c> {
+    pub case: &'c Case,
+    pub plan: Arc<Plan>,
+    pub clock: Arc<VirtualClock>,
+    pub brokers: Arc<Mutex<Brokers>>,
+    pub collector: Arc<Collector>,
+    /// The one that the next placement resumes from.
+    pub checkpoint: Option<SharedContent>,
+    placement: Option<Placement>,
+    /// It waits for its pipelines, so it is dropped after the placement.
+    pub pool: WorkerPool,
+    layout: Layout,
+    now: i64,
+    random: Random,
+    /// See [`Connection::step`](crate::connection::Connection::step).
+    speed: usize,
+}
+
+/// Returns the results and dead letters of a case.
+pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
+    // A timestamp that equals the arrival time counts as none.
+    let transit_ns = if case.is_untimed { 0 } else { 500_000 };
+    let clock = Arc::new(VirtualClock::new(wall_at(0) + transit_ns));
+    let mut simulation = Simulation {
+        case,
+        plan: plan.clone(),
+        brokers: Arc::new(Mutex::new(Brokers::new(case, Clock::Virtual(clock.clone())))),
+        clock,
+        collector: Collector::new(plan),
+        checkpoint: None,
+        placement: None,
+        pool: WorkerPool::new(),
+        layout: case.layout,
+        now: 0,
+        random: Random(case.seed),
+        speed: 100,
+    };
+    for step in case.steps() {
+        simulation.take(step)?;
+    }
+    simulation.settle()?;
+    let unread: usize = simulation.brokers.lock().connections.values().map(|connection| connection.unread()).sum();
+    if unread > 0 {
+        return Err(format!("records are held back although no unit is behind: {unread}"));
+    }
+    simulation.advance(simulation.now + FINAL_SILENCE)?;
+    simulation.advance(simulation.now + FINAL_SILENCE)?;
+    simulation.settle()?;
+    simulation.shut_down(Shutdown::Crash)?;
+    Ok(simulation.collector.lines())
+}
+
+impl Simulation<'_> {
+    fn take(&mut self, step: Step) -> Result<(), String> {
+        match step {
+            Step::Advance(time) => self.advance(time)?,
+            Step::Publish(records) => {
+                self.settle()?;
+                self.speed = self.random.pick(&[50, 100, 100, 100]);
+                self.change_network(|brokers| {
+                    for record in &records {
+                        brokers.publish(record);
+                    }
+                });
+            }
+            Step::Start(layout) => self.start(layout)?,
+            Step::Shutdown(shutdown) => self.shut_down(shutdown)?,
+            Step::Network(fault) => {
+                self.settle()?;
+                self.speed = 50;
+                self.change_network(|brokers| brokers.fault = fault);
+            }
+            Step::Record => {}
+        }
+        Ok(())
+    }
+
+    fn advance(&mut self, time: i64) -> Result<(), String> {
+        self.settle()?;
+        let _gate = self.placement.as_ref().map(|placement| placement.activity.gate.write());
+        self.clock.advance(Duration::from_millis((time - self.now).try_into().unwrap()));
+        self.now = time;
+        // A reducer that removes a step leaves the choices of later ones as they were.
+        self.random = Random(self.case.seed ^ ((time as u64) << 32));
+        Ok(())
+    }
+
+    /// Makes a change, and lets each connection take a step. Returns whether one had anything to do.
+    fn change_network(&mut self, change: impl FnOnce(&mut Brokers)) -> bool {
+        let _gate = self.placement.as_ref().map(|placement| placement.activity.gate.write());
+        let mut brokers = self.brokers.lock();
+        change(&mut brokers);
+        let mut has_work = false;
+        for connection in brokers.connections.values() {
+            has_work |= connection.step(brokers.fault, self.speed, &mut self.random);
+        }
+        has_work
+    }
+
+    fn round(&mut self) -> Result<bool, String> {
+        let Some(placement) = &self.placement else { return Ok(false) };
+        placement.catch_up()?;
+        Ok(self.change_network(|_| ()))
+    }
+
+    fn settle(&mut self) -> Result<(), String> {
+        while self.round()? {}
+        if let Some(placement) = self.placement.as_ref().filter(|_| self.brokers.lock().fault.is_none()) {
+            placement.read_files()?;
+            placement.catch_up()?;
+        }
+        Ok(())
+    }
+
+    fn start(&mut self, layout: Layout) -> Result<(), String> {
+        self.shut_down(Shutdown::Stop)?;
+        self.layout = layout;
+        self.speed = self.random.pick(&[30, 50, 100]);
+        self.placement = Placement::start(self, layout, false)?;
+        // Without a checkpoint, a restart would load the table again.
+        if self.checkpoint.is_none() && self.case.topics.iter().any(|topic| topic.is_table) {
+            self.advance(self.now + 500)?;
+            self.settle()?;
+            self.placement.as_ref().unwrap().primary().store_state();
+        }
+        Ok(())
+    }
+
+    /// Ends the placement wherever it is in its backlog.
+    fn shut_down(&mut self, shutdown: Shutdown) -> Result<(), String> {
+        for _ in 0..self.random.below(6) {
+            self.round()?;
+            if let Some(placement) = self.placement.as_ref().filter(|_| self.random.percent(20)) {
+                placement.primary().intake().hurry();
+            }
+        }
+        let Some(placement) = self.placement.take() else { return Ok(()) };
+        if shutdown != Shutdown::Crash {
+            placement.stop()?;
+        }
+        self.checkpoint = placement.checkpoint();
+        drop(placement);
+        self.brokers.lock().connections.clear();
+        if shutdown == Shutdown::Pause {
+            self.placement = Placement::start(self, self.layout, true)?;
+        }
+        Ok(())
+    }
+}
