@@ -34,6 +34,8 @@ pub struct Chunk {
     /// The running maximum of event times *within this chunk*, for each record whether or not a stream reads it. A
     /// consumer that processes chunks in order computes the clock as `max(clock before this chunk, clocks[i])`.
     pub clocks: Vec<i64>,
+    /// Set if the messages belong to several sources, all of them active. [`Chunk::source`] is then that of the first.
+    pub mixed: Option<Arc<MixedSources>>,
     /// Set if [`Chunk::clocks`] covers only the records of one key that has its own clock: the indices of these
     /// records, followed by the total number of records.
     pub moved_behind: Option<Arc<Vec<u32>>>,
@@ -66,6 +68,32 @@ pub struct Chunk {
     pub sender: ChunkSender,
 }
 
+/// The sources within a chunk. It has the effect of one chunk per message, at a fraction of the cost.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct MixedSources {
+    /// Sorted and distinct.
+    pub sources: Vec<u32>,
+    /// The source of each message.
+    #[serde(skip)]
+    pub of_messages: Vec<u32>,
+    /// For each record, its source and the time to which it moves that clock. The decoder fills it in.
+    pub records: Vec<(u32, i64)>,
+}
+
+impl MixedSources {
+    pub fn new(of_messages: Vec<u32>) -> MixedSources {
+        let mut sources = of_messages.clone();
+        sources.sort_unstable();
+        sources.dedup();
+        MixedSources { sources, of_messages, records: Vec::new() }
+    }
+
+    /// Returns the index and time of each record of a source.
+    pub fn records_of(&self, source: u32) -> impl DoubleEndedIterator<Item = (usize, i64)> {
+        self.records.iter().enumerate().filter(move |(_, of)| of.0 == source).map(|(index, of)| (index, of.1))
+    }
+}
+
 /// Where a chunk entered a computation of several processes. With one process, it has the default value.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ChunkSender {
@@ -93,6 +121,11 @@ impl Chunk {
     #[inline]
     pub fn order(&self) -> u64 {
         u64::from(self.sender.unit) << 48 | self.seq
+    }
+
+    /// Returns the sources of its records.
+    pub fn sources(&self) -> &[u32] {
+        self.mixed.as_ref().map_or(std::slice::from_ref(&self.source), |mixed| &mixed.sources)
     }
 
     /// See [`Chunk::follows`].

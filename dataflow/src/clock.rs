@@ -4,9 +4,10 @@
 //! that processes chunks in order can query it before and after each record, and find the record at which it reached a
 //! given time.
 
-use crate::batch::{Chunk, IdleClock};
+use crate::batch::{Chunk, IdleClock, MixedSources};
 use rarog_lang::plan::{ClockTerm, Plan};
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// The watermark before any input.
@@ -138,7 +139,11 @@ impl Watermark {
     /// Returns the highest event time of its sources, up to and including a chunk.
     pub fn highest_clock(&self, chunk: &Chunk) -> i64 {
         let clocks = (0..).zip(&self.clocks).filter(|(source, _)| self.reads(*source)).map(|(_, clock)| clock);
-        clocks.chain(chunk.clocks.last().filter(|_| self.reads(chunk.source))).fold(self.floor, |a, b| a.max(*b))
+        let of_chunk = match &chunk.mixed {
+            Some(mixed) => mixed.records.iter().filter(|(source, _)| self.reads(*source)).map(|(_, time)| time).max(),
+            None => chunk.clocks.last().filter(|_| self.reads(chunk.source)),
+        };
+        clocks.chain(of_chunk).fold(self.floor, |a, b| a.max(*b))
     }
 
     /// Resumes from a saved watermark. Sources that it does not contain start without a clock.
@@ -179,12 +184,17 @@ impl Watermark {
         let mut bound = FOREVER;
         let mut delay = None::<i64>;
         let mut runs_on = None;
+        let mut mixed_terms = Vec::new();
         for term in &self.terms {
             for source in 0..self.clocks.len() as u32 {
                 if !term.reads(source) {
                     continue;
                 }
                 let mut clock = self.clocks[source as usize];
+                if chunk.mixed.as_ref().is_some_and(|mixed| mixed.sources.binary_search(&source).is_ok()) {
+                    mixed_terms.push((source as usize, term.delay));
+                    continue;
+                }
                 if let Some(limit) = chunk.follow_limit(source) {
                     bound = bound.min(sub(clock.max(limit), term.delay));
                     if clock < limit {
@@ -208,7 +218,7 @@ impl Watermark {
                 }
             }
         }
-        if let (None, FOREVER) = (delay, bound) {
+        if delay.is_none() && bound == FOREVER && mixed_terms.is_empty() {
             bound = runs_on.unwrap_or(NEVER);
         }
         let bound = self.producers.iter().filter_map(|terms| Watermark::while_idle(terms, chunk)).fold(bound, i64::min);
@@ -217,8 +227,8 @@ impl Watermark {
             _ => NEVER,
         };
         let is_held = chunk.loading || chunk.awaits_backlog(self.backlog_delay, |source| self.reads(source));
-        Progress {
-            clocks: &chunk.clocks,
+        let progress = Progress {
+            clocks: Cow::Borrowed(&chunk.clocks),
             records: chunk.moved_behind.as_deref().map_or(&[], Vec::as_slice),
             base: self.clocks[own as usize],
             run_on,
@@ -226,13 +236,39 @@ impl Watermark {
             bound: if is_held { NEVER } else { bound },
             floor: self.floor,
             end: chunk.end,
+        };
+        match chunk.mixed.as_deref().filter(|_| !mixed_terms.is_empty()) {
+            Some(mixed) => self.over_mixed(progress, mixed, &mixed_terms),
+            None => progress,
         }
+    }
+
+    /// Adds the sources within a chunk, given with their delays, to the progress of all others.
+    fn over_mixed<'c>(&self, others: Progress<'c>, mixed: &MixedSources, terms: &[(usize, i64)]) -> Progress<'c> {
+        let mut clocks = self.clocks.clone();
+        let slowest = |clocks: &[i64]| {
+            terms.iter().map(|(source, delay)| (sub(clocks[*source], *delay), *source)).fold((FOREVER, 0), Ord::min)
+        };
+        let (mut watermark, mut holder) = slowest(&clocks);
+        let mut watermarks = Vec::with_capacity(mixed.records.len());
+        for (&(source, time), highest) in mixed.records.iter().zip(others.clocks.iter()) {
+            clocks[source as usize] = clocks[source as usize].max(time);
+            if source as usize == holder {
+                (watermark, holder) = slowest(&clocks);
+            }
+            watermarks.push(others.delay.map_or(watermark, |of_followers| watermark.min(sub(*highest, of_followers))));
+        }
+        Progress { clocks: Cow::Owned(watermarks), base: NEVER, run_on: NEVER, delay: Some(0), ..others }
     }
 
     /// Advances past a chunk.
     pub fn pass(&mut self, chunk: &Chunk) {
         self.floor = self.over(chunk).last();
-        if let (Some(clock), Some(slot)) = (chunk.clocks.last(), self.clocks.get_mut(chunk.source as usize)) {
+        if let Some(mixed) = &chunk.mixed {
+            for &(source, time) in &mixed.records {
+                self.clocks[source as usize] = self.clocks[source as usize].max(time);
+            }
+        } else if let (Some(clock), Some(slot)) = (chunk.clocks.last(), self.clocks.get_mut(chunk.source as usize)) {
             *slot = (*slot).max(*clock);
         }
         if let (Some(clock), Some(limits)) = (chunk.clocks.last(), &chunk.follows) {
@@ -250,7 +286,7 @@ fn sub(clock: i64, delay: i64) -> i64 {
 /// The progress of a watermark over the records of one chunk.
 #[derive(Clone, Debug)]
 pub struct Progress<'c> {
-    clocks: &'c [i64],
+    clocks: Cow<'c, [i64]>,
     /// See [`Chunk::moved_behind`]; empty: behind every record.
     records: &'c [u32],
     base: i64,

@@ -28,6 +28,7 @@ use rarog_connectors::client_identity::PayloadFilter;
 use rarog_connectors::connector::{MessageSource, OpenConnectorSource, SourceHooks};
 use rarog_connectors::error::OpenError;
 use rarog_connectors::message::Message;
+use rarog_dataflow::batch::MixedSources;
 use rarog_dataflow::decode::{Decoder, TopicReading, TopicReadings};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -35,22 +36,32 @@ use std::time::Duration;
 
 /// Payload bytes of one chunk, unless a single message has more.
 const CHUNK_PAYLOAD_BYTES: usize = 4 << 20;
+/// Messages of several sources in one chunk. Some work per chunk grows with the product of the two.
+const MIXED_MESSAGES: usize = 512;
 /// Topics whose subscriptions are remembered.
 const TOPICS_REMEMBERED: usize = 4096;
 
+/// Consecutive messages of an endpoint.
+#[derive(Default)]
+pub struct MessageBatch {
+    pub messages: Vec<Message>,
+    /// How to decode each message.
+    pub readings: Vec<Arc<TopicReading>>,
+    /// The plan's sources that receive the first message; never empty.
+    pub sources: Arc<[u32]>,
+    /// Set if others have another source.
+    pub mixed: Option<MixedSources>,
+    pub bounds: ClockBounds,
+}
+
 /// The raw input of a chunk.
 pub enum ChunkBody {
-    /// Messages for the same subscriptions.
-    Messages {
-        messages: Vec<Message>,
-        /// How to decode each message.
-        readings: Vec<Arc<TopicReading>>,
-        /// The plan's sources that receive them; never empty.
-        sources: Arc<[u32]>,
-        bounds: ClockBounds,
-    },
+    Messages(MessageBatch),
     /// The clock of a source with partitions has advanced.
-    Clock { source: u32, clock: i64 },
+    Clock {
+        source: u32,
+        clock: i64,
+    },
     /// Injected messages, which need no acknowledgement.
     Injected {
         messages: Vec<Message>,
@@ -72,7 +83,7 @@ impl ChunkBody {
     /// Returns the plan's sources that see it.
     pub fn sources(&self) -> Vec<u32> {
         match self {
-            ChunkBody::Messages { sources, .. } => sources.to_vec(),
+            ChunkBody::Messages(MessageBatch { sources, .. }) => sources.to_vec(),
             ChunkBody::Clock { source, .. }
             | ChunkBody::Injected { source, .. }
             | ChunkBody::Text(TextRecords { source, .. })
@@ -83,7 +94,7 @@ impl ChunkBody {
     /// Estimates the number of its records.
     pub fn records(&self) -> usize {
         match self {
-            ChunkBody::Messages { messages, .. } | ChunkBody::Injected { messages, .. } => messages.len(),
+            ChunkBody::Messages(MessageBatch { messages, .. }) | ChunkBody::Injected { messages, .. } => messages.len(),
             ChunkBody::Text(TextRecords { part, .. }) | ChunkBody::Refresh(RefreshPart::Rows(part), _) => {
                 part.text.len() / LINE_BYTES
             }
@@ -245,6 +256,8 @@ pub struct RoutedMessages {
     is_at_marker: bool,
     /// Were the last messages all for others? Then more may be there already, of which the source does not tell.
     has_passed_over: bool,
+    /// Whether a chunk may have several sources.
+    pub(crate) mixes: bool,
 }
 
 /// What is known of a topic.
@@ -254,6 +267,8 @@ struct TopicRoute {
     reading: Arc<TopicReading>,
     /// Are its messages for this replica? `None`: each says it.
     is_own: Option<bool>,
+    /// Whether its messages can share a chunk with those of other sources.
+    can_mix: bool,
 }
 
 /// Messages for one chunk.
@@ -263,6 +278,9 @@ struct MessageChunk {
     messages: Vec<Message>,
     readings: Vec<Arc<TopicReading>>,
     bytes: usize,
+    can_mix: bool,
+    /// The source of each message, once they differ.
+    of_messages: Vec<u32>,
 }
 
 impl MessageChunk {
@@ -273,7 +291,14 @@ impl MessageChunk {
     }
 
     fn body(self, bounds: ClockBounds) -> ChunkBody {
-        ChunkBody::Messages { messages: self.messages, readings: self.readings, sources: self.sources, bounds }
+        let mixed = (!self.of_messages.is_empty()).then(|| MixedSources::new(self.of_messages));
+        ChunkBody::Messages(MessageBatch {
+            messages: self.messages,
+            readings: self.readings,
+            sources: self.sources,
+            mixed,
+            bounds,
+        })
     }
 }
 
@@ -296,6 +321,7 @@ impl RoutedMessages {
             markers,
             is_at_marker,
             has_passed_over,
+            mixes: false,
         }
     }
 
@@ -356,13 +382,21 @@ impl RoutedMessages {
                 continue;
             }
             let bytes = message.payload.len();
-            // The order of arrival holds over all sources: a chunk ends where the next message is another's.
-            match gathered.last_mut() {
-                Some(open) if open.sources == known.sources && open.bytes + bytes <= CHUNK_PAYLOAD_BYTES => {
+            match gathered.last_mut().filter(|open| open.bytes + bytes <= CHUNK_PAYLOAD_BYTES) {
+                Some(open) if open.sources == known.sources && open.of_messages.is_empty() => {
+                    open.push(message, known.reading.clone());
+                }
+                Some(open) if open.can_mix && known.can_mix && open.messages.len() < MIXED_MESSAGES => {
+                    open.of_messages.resize(open.messages.len(), open.sources[0]);
+                    open.of_messages.push(known.sources[0]);
                     open.push(message, known.reading.clone());
                 }
                 _ => {
-                    let mut open = MessageChunk { sources: known.sources.clone(), ..MessageChunk::default() };
+                    let mut open = MessageChunk {
+                        sources: known.sources.clone(),
+                        can_mix: known.can_mix,
+                        ..MessageChunk::default()
+                    };
                     open.push(message, known.reading.clone());
                     gathered.push(open);
                 }
@@ -393,7 +427,9 @@ impl RoutedMessages {
         let is_for_all = reading.is_stateful() || routes().any(|route| !route.tables.is_empty());
         let is_own =
             if is_for_all { Some(true) } else { self.payloads.as_ref().and_then(|payloads| payloads.takes_topic(key)) };
-        let route = TopicRoute { sources: sources.into(), reading: Arc::new(reading), is_own };
+        // Whether rows have waited, or belong to the initial load, is a property of their chunk.
+        let can_mix = self.mixes && !is_snapshot && sources.len() == 1 && routes().all(|route| route.tables.is_empty());
+        let route = TopicRoute { sources: sources.into(), reading: Arc::new(reading), is_own, can_mix };
         let known = &mut self.known[usize::from(is_snapshot)];
         if known.len() >= TOPICS_REMEMBERED {
             known.clear();

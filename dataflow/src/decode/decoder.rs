@@ -439,6 +439,7 @@ impl Decoder {
         let (text, invalid) = utf8(&bytes, |_| records.iter().map(|record| record.span).collect());
         let PooledScanner { mut scanner, expected } = self.messages.take(self.tables.inputs.len());
         let mut builder = RowBuilder::new(&self.tables, &text, &expected, default_time, chunk.now);
+        builder.is_mixed = chunk.mixed.is_some();
         let (of_records, messages) = each_record(&mut scanner, &text, &records, &self.tables, &mut builder);
         if let Some(carry) = carry {
             pass_time(&mut builder, carry);
@@ -455,7 +456,15 @@ impl Decoder {
             let record = &records[records.partition_point(|record| record.span.1 <= start)];
             dead(InvalidRecord::new(record.message, record.span, Reason::BadEventTime, ""), None)
         };
-        let chunk = conclude(chunk, (builder, &place), &text, letters, scanner, &self.messages);
+        let mut chunk = conclude(chunk, (builder, &place), &text, letters, scanner, &self.messages);
+        if let Some(mixed) = chunk.chunk.mixed.as_mut().map(Arc::make_mut) {
+            let mut highest = i64::MIN;
+            for (message, clock) in messages.iter().zip(&mut chunk.chunk.clocks) {
+                mixed.records.push((mixed.of_messages[*message as usize], *clock));
+                highest = highest.max(*clock);
+                *clock = highest;
+            }
+        }
         DecodedMessages {
             chunk: DecodedChunk { notes: DecodeNotes { sequence_gaps, replies, ..notes }, ..chunk },
             messages,

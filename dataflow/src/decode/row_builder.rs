@@ -56,6 +56,8 @@ pub(super) struct RowBuilder<'t> {
     /// Where each record stands, if that is asked for.
     places: Vec<RawRow>,
     clock: i64,
+    /// Whether the clock starts afresh with each record of a message.
+    pub(super) is_mixed: bool,
     pub(super) arrival: DefaultTime,
     /// How the message is read that the next record is of; `None`: it is of none.
     pub(super) reading: Option<&'t FormReading>,
@@ -116,6 +118,7 @@ impl<'t> RowBuilder<'t> {
             clocks: Vec::with_capacity(expected.iter().sum::<usize>()),
             places: Vec::with_capacity(if tables.places { expected.iter().sum() } else { 0 }),
             clock: i64::MIN,
+            is_mixed: false,
             arrival,
             reading: None,
             envelope: None,
@@ -133,6 +136,9 @@ impl<'t> RowBuilder<'t> {
     /// The next records are of a message that is read like this.
     pub fn came_by(&mut self, reading: &'t FormReading) {
         self.reading = Some(reading);
+        if self.is_mixed {
+            self.clock = i64::MIN;
+        }
     }
 
     /// The next records are of a message with this envelope.

@@ -9,6 +9,7 @@ use rarog_lang::plan::Plan;
 const SHOWN: usize = 200;
 
 /// A record that moved a source's clock.
+#[derive(Clone)]
 struct ClockMover {
     time: i64,
     records: Whole,
@@ -17,10 +18,18 @@ struct ClockMover {
 
 impl ClockMover {
     /// The one that moved the clock to where it is before a record of a chunk; `None`: it came before the chunk.
-    fn in_chunk(chunk: &Chunk, before: usize) -> Option<ClockMover> {
-        let clocks = &chunk.clocks[..before.min(chunk.clocks.len())];
-        let (time, records) = (*clocks.last()?, chunk.records.clone()?);
-        let record = clocks.partition_point(|clock| *clock < time);
+    fn in_chunk(chunk: &Chunk, source: u32, before: usize) -> Option<ClockMover> {
+        let records = chunk.records.clone().filter(|_| chunk.sources().contains(&source))?;
+        let (record, time) = match &chunk.mixed {
+            Some(mixed) => {
+                mixed.records_of(source).rev().filter(|(record, _)| *record < before).max_by_key(|of| of.1)?
+            }
+            None => {
+                let clocks = &chunk.clocks[..before.min(chunk.clocks.len())];
+                let time = *clocks.last()?;
+                (clocks.partition_point(|clock| *clock < time), time)
+            }
+        };
         records.has(record).then_some(ClockMover { time, records, record })
     }
 
@@ -40,25 +49,27 @@ pub struct ClockMovers(Vec<Option<ClockMover>>);
 impl ClockMovers {
     /// Takes a chunk as done.
     pub fn pass(&mut self, chunk: &Chunk) {
-        let source = chunk.source as usize;
-        if self.0.len() <= source {
-            self.0.resize_with(source + 1, || None);
-        }
-        let moved = self.0[source].as_ref().map(|mover| mover.time) < chunk.clocks.last().copied();
-        if let Some(mover) = ClockMover::in_chunk(chunk, chunk.clocks.len()).filter(|_| moved) {
-            self.0[source] = Some(mover);
+        for &source in chunk.sources() {
+            self.0.resize_with(self.0.len().max(source as usize + 1), || None);
+            let known = &mut self.0[source as usize];
+            if let Some(mover) = ClockMover::in_chunk(chunk, source, chunk.clocks.len())
+                && known.as_ref().is_none_or(|known| known.time < mover.time)
+            {
+                *known = Some(mover);
+            }
         }
     }
 
     /// Which record made one late that has this time and stands there in the chunk: its time, and the record as text.
     pub fn of_late(&self, chunk: &Chunk, index: usize, time: i64, plan: &Plan) -> Option<(i64, String)> {
-        let source = chunk.source as usize;
-        let earlier = |source: usize| self.0.get(source).and_then(Option::as_ref);
-        let own = ClockMover::in_chunk(chunk, index);
-        let own = own.as_ref().into_iter().chain(earlier(source)).max_by_key(|mover| mover.time);
-        let others = (0..self.0.len()).filter(|other| *other != source).filter_map(earlier);
+        let latest = |source: u32| {
+            let earlier = self.0.get(source as usize).cloned().flatten();
+            ClockMover::in_chunk(chunk, source, index).into_iter().chain(earlier).max_by_key(|mover| mover.time)
+        };
+        let others = (0..self.0.len() as u32).filter(|source| !chunk.sources().contains(source));
+        let movers = others.chain(chunk.sources().iter().copied()).filter_map(latest);
         // The slowest source that counts says where the watermark is.
-        let mover = others.chain(own).filter(|mover| mover.time > time).min_by_key(|mover| mover.time)?;
+        let mover = movers.filter(|mover| mover.time > time).min_by_key(|mover| mover.time)?;
         Some((mover.time, mover.text(plan)))
     }
 }

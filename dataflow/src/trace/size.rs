@@ -20,6 +20,7 @@ pub fn of_chunk(chunk: &Chunk, inputs: &[Option<Rows>]) -> usize {
     });
     let key_times = chunk.key_times.iter().flat_map(|times| times.iter()).map(|times| size_of_val(&times[..]));
     2 * size_of::<Chunk>()
+        + chunk.mixed.as_ref().map_or(0, |mixed| size_of_val(&*mixed.records) + size_of_val(&*mixed.of_messages))
         + chunk.clocks.capacity() * size_of::<i64>()
         + key_times.sum::<usize>()
         + chunk.records.as_ref().map_or(0, of_whole)

@@ -334,7 +334,8 @@ impl Sequencer {
 
     /// The source of a chunk without input, which must not hold back the watermark; see [`IdleClock::rank`].
     fn time_source(&self) -> u32 {
-        (0..).zip(self.states_and_marks().1).max_by_key(|(_, mark)| mark.rank()).map_or(0, |(index, _)| index)
+        let (states, marks) = self.states_and_marks();
+        SourceGraph::time_source(&states, &marks)
     }
 
     fn cut(&mut self, member: usize, content: TicketContent, source: u32) {

@@ -173,7 +173,8 @@ impl SourceShares {
 
     /// The source is idle only if all its shares are. Its clock then runs on from the latest record of any.
     pub fn mark(&self) -> IdleClock {
-        let open = self.reports().filter(|report| report.state != UnitState::Ended);
+        let has_ended = self.state() == UnitState::Ended;
+        let open = self.reports().filter(|report| has_ended || report.state != UnitState::Ended);
         let at_wall_clock =
             |report: &SourceReport| if let IdleClock::AtWallClock(time) = report.mark { Some(time) } else { None };
         let is_active = |report: &SourceReport| match report.mark {

@@ -5,7 +5,7 @@
 
 use super::{IntakeState, LiveIntake};
 use crate::checkpoint::shown_age;
-use crate::source::{ChunkBody, OpenSource};
+use crate::source::{ChunkBody, MessageBatch, OpenSource};
 use rarog_connectors::connector::Backlog;
 use rarog_dataflow::clock::{FOREVER, NEVER};
 use rarog_lang::plan::Plan;
@@ -105,7 +105,9 @@ impl LiveIntake {
 
     /// Counts the messages just taken from an endpoint if they belong to a backlog.
     pub(super) fn count_backlog(&self, state: &mut IntakeState, inlet: usize, body: &ChunkBody) {
-        let (Some(backlog), ChunkBody::Messages { messages, .. }) = (&mut state.backlogs.unread[inlet], body) else {
+        let (Some(backlog), ChunkBody::Messages(MessageBatch { messages, .. })) =
+            (&mut state.backlogs.unread[inlet], body)
+        else {
             return;
         };
         let wall = self.parts.clock.wall();

@@ -271,6 +271,9 @@ impl SourceClocks {
         let is_behind = self.state(index, now).is_behind() && !may_lag && !is_untimed;
         let after = |clock: i64, silence| IdleClock::RunsOn(clock.saturating_add(nanos(silence)));
         match source.clock {
+            Some(clock) if source.ended && self.graph.is_endless && !source.is_remote => {
+                after(clock, source.idle_progress(now, self.transit))
+            }
             _ if source.ended => IdleClock::Idle,
             // A session keeps the order of its topics, so one of them can be quiet within a backlog.
             clock if is_behind && source.passed_over > source.idle_after => {
@@ -423,6 +426,19 @@ impl SourceClocks {
         }
     }
 
+    /// Takes the clocks of a decoded chunk. `is_untimed` is about its last record.
+    pub fn decoded_chunk(&mut self, chunk: &Chunk, is_untimed: Option<bool>) {
+        let Some(mixed) = &chunk.mixed else {
+            self.reached(chunk.source, chunk.clocks.last().copied().unwrap_or(NEVER), chunk.now);
+            return self.decoded(chunk.source, chunk.seq, is_untimed);
+        };
+        for &source in &mixed.sources {
+            let times = || mixed.records_of(source).map(|(_, time)| time);
+            self.reached(source, times().max().unwrap_or(NEVER), chunk.now);
+            self.decoded(source, chunk.seq, times().next_back().map(|time| Some(time) == chunk.now));
+        }
+    }
+
     pub fn connected(&mut self, source: u32, state: &ConnectionState, now: Instant) {
         let Some(source) = self.sources.get_mut(source as usize).filter(|source| !source.is_remote) else { return };
         let is_connected = *state == ConnectionState::Connected;
@@ -546,13 +562,15 @@ impl SourceClocks {
 
     /// Returns the source to attribute an empty chunk to.
     pub fn active_source(&self, now: Instant) -> u32 {
-        (0..).zip(self.states_and_marks(now).1).max_by_key(|(_, mark)| mark.rank()).map_or(0, |(source, _)| source)
+        let (states, marks) = self.states_and_marks(now);
+        SourceGraph::time_source(&states, &marks)
     }
 
     /// Returns the time until the next empty chunk is due.
     pub fn next_tick(&self, wall: i64, now: Instant) -> Option<Duration> {
         let timers = self.timers.iter().map(|timer| self.next_timer(*timer, wall));
-        let silences = self.sources.iter().filter(|source| self.by_event_time && !source.ended);
+        let can_run_on = |source: &SourceClock| !source.ended || self.graph.is_endless && !source.is_remote;
+        let silences = self.sources.iter().filter(|source| self.by_event_time && can_run_on(source));
         let silences = silences.map(|source| {
             let since = if source.is_untimed { source.last } else { source.idle_since() };
             let due = match now.checked_duration_since(since) {

@@ -33,17 +33,16 @@ use crate::distributed::Member;
 use crate::intake::clocks::{ClockStatus, SourceClocks};
 use crate::order::{ClockBounds, SourceGraph};
 use crate::pipeline::options::ChangeHook;
-use crate::source::{ChunkBody, MergeScope, MergedSources, MessageEnvelope, OpenSource, TextRecords};
+use crate::source::{ChunkBody, MergeScope, MergedSources, MessageBatch, MessageEnvelope, OpenSource, TextRecords};
 use crate::wiring::SourceRoute;
 use backlog::Backlogs;
 use loading::TableLoad;
 use parking_lot::Mutex;
 use rarog_connectors::connector::{ConnectionState, MessageSource};
-use rarog_connectors::message::{Message, Receipt};
+use rarog_connectors::message::Receipt;
 use rarog_dataflow::batch::{Chunk, phase};
 use rarog_dataflow::decode::{
-    DecodedMessages, Decoder, LastTime, RecordRouter, TimeCarry, TimeCarryChain, TopicReading, TopicReadings,
-    batch_offset_behind,
+    DecodedMessages, Decoder, LastTime, RecordRouter, TimeCarry, TimeCarryChain, TopicReadings, batch_offset_behind,
 };
 use rarog_dataflow::rt::{DecodedChunk, EmissionPace, Intake, PullResult};
 use rarog_dataflow::text::TextSyntax;
@@ -176,6 +175,14 @@ impl IntakeState {
     }
 }
 
+struct MessageOrigin {
+    inlet: u32,
+    /// Whether the messages belong to a backlog.
+    has_waited: bool,
+    /// Whether a keyed replica keeps only its own records.
+    is_routed: bool,
+}
+
 /// Clocks of a chunk that several sources see, known once it is decoded, when it came, and [`ends_untimed`].
 type SharedClocks = Arc<OnceLock<(Vec<i64>, Option<i64>, Option<bool>)>>;
 
@@ -253,7 +260,7 @@ impl LiveIntake {
     }
 
     /// Attaches the open sources; call it once. If the intake is already stopped, they are closed.
-    pub fn attach(&self, sources: Vec<OpenSource>) {
+    pub fn attach(&self, mut sources: Vec<OpenSource>) {
         {
             let mut state = self.state.lock();
             if state.stopping {
@@ -262,6 +269,11 @@ impl LiveIntake {
                 return;
             }
             state.taken = vec![Receipt::NONE; sources.len()];
+            for source in &mut sources {
+                if let OpenSource::Messages(routed) = source {
+                    routed.mixes = self.plan.key_clocks.is_empty() && self.parts.merge_scope != MergeScope::Replica;
+                }
+            }
             state.merged = self.merge(&sources).map(Box::new);
             (state.sources, state.is_attached) = (sources, true);
             self.begin_backlogs(&mut state);
@@ -475,7 +487,11 @@ impl LiveIntake {
         let mut clocks = self.clocks.lock();
         match &body {
             ChunkBody::Clock { .. } => {}
-            ChunkBody::Messages { sources, .. } => sources.iter().for_each(|source| clocks.spoke(*source, now)),
+            ChunkBody::Messages(batch) => {
+                for source in batch.mixed.as_ref().map_or(&*batch.sources, |mixed| &mixed.sources) {
+                    clocks.spoke(*source, now);
+                }
+            }
             ChunkBody::Text(TextRecords { source, .. })
             | ChunkBody::Refresh(_, source)
             | ChunkBody::Injected { source, .. } => {
@@ -539,21 +555,16 @@ impl LiveIntake {
     fn cut(&self, state: &mut IntakeState, inlet: u32, body: ChunkBody, now: Instant) -> PullResult {
         match body {
             ChunkBody::Clock { source, clock } => self.cut_partition_clock(state, (source, clock), now),
-            ChunkBody::Messages { messages, readings, sources, bounds } => {
-                state.linger.cut(messages.len(), now);
-                let has_waited = state.backlogs.is_unread(inlet as usize) && messages.iter().any(|of| !of.is_snapshot);
-                self.cut_messages(state, inlet, (messages, readings), (&sources, true), (has_waited, bounds), now)
+            ChunkBody::Messages(batch) => {
+                state.linger.cut(batch.messages.len(), now);
+                let has_waited =
+                    state.backlogs.is_unread(inlet as usize) && batch.messages.iter().any(|of| !of.is_snapshot);
+                self.cut_messages(state, MessageOrigin { inlet, has_waited, is_routed: true }, batch, now)
             }
             ChunkBody::Injected { messages, readings, source, is_routed, cut } => {
                 cut(state.tickets.current.as_ref().map_or(state.seq, |ticket| ticket.seq));
-                self.cut_messages(
-                    state,
-                    inlet,
-                    (messages, readings),
-                    (&[source], is_routed),
-                    (false, ClockBounds::default()),
-                    now,
-                )
+                let batch = MessageBatch { messages, readings, sources: [source].into(), ..MessageBatch::default() };
+                self.cut_messages(state, MessageOrigin { inlet, has_waited: false, is_routed }, batch, now)
             }
             ChunkBody::Refresh(part, source) => self.cut_refresh(state, inlet, (part, source), now),
             ChunkBody::Text(mut records) => {
@@ -569,14 +580,16 @@ impl LiveIntake {
     fn cut_messages(
         &self,
         state: &mut IntakeState,
-        inlet: u32,
-        (messages, readings): (Vec<Message>, Vec<Arc<TopicReading>>),
-        (sources, is_routed): (&[u32], bool),
-        (has_waited, bounds): (bool, ClockBounds),
+        MessageOrigin { inlet, has_waited, is_routed }: MessageOrigin,
+        MessageBatch { messages, readings, sources, mixed, bounds }: MessageBatch,
         now: Instant,
     ) -> PullResult {
         let source = sources[0];
-        let mut chunk = Chunk { has_waited, ..self.frame_of_records(state, inlet, source, &bounds, now) };
+        let mut chunk = Chunk {
+            has_waited,
+            mixed: mixed.map(Arc::new),
+            ..self.frame_of_records(state, inlet, source, &bounds, now)
+        };
         if chunk.loading && messages.iter().all(|message| message.is_snapshot) {
             chunk.now = Some(*state.snapshot_at.get_or_insert(state.wall));
         }
@@ -622,11 +635,8 @@ impl LiveIntake {
             if !one_each {
                 progress.records(seq, of_records);
             }
-            if let Some(clock) = decoded.chunk.clocks.last() {
-                clocks.lock().reached(source, *clock, decoded.chunk.now);
-            }
             let is_untimed = ends_untimed(&decoded);
-            clocks.lock().decoded(source, seq, is_untimed);
+            clocks.lock().decoded_chunk(&decoded.chunk, is_untimed);
             if let Some(ClockPromise(shared)) = &owed {
                 _ = shared.set((decoded.chunk.clocks.clone(), decoded.chunk.now, is_untimed));
             }
@@ -667,10 +677,7 @@ impl LiveIntake {
             bounds.apply(&mut decoded.chunk.clocks);
             decoded.chunk.sender.causes =
                 identity.flatten().map(|identity| of_mixed_records(identity, &part, &decoded));
-            if let Some(clock) = decoded.chunk.clocks.last() {
-                clocks.lock().reached(source, *clock, decoded.chunk.now);
-            }
-            clocks.lock().decoded(source, seq, ends_untimed(&decoded));
+            clocks.lock().decoded_chunk(&decoded.chunk, ends_untimed(&decoded));
             // Whoever waits for the time behind this chunk must not wait for this.
             drop(carry);
             settle(stand, seq);
@@ -862,6 +869,7 @@ mod tests {
     use bytes::Bytes;
     use rarog_connectors::client_identity::PayloadFilter;
     use rarog_connectors::connector::MessageCounts;
+    use rarog_connectors::message::Message;
     use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
     fn parts() -> IntakeParts {

@@ -3,7 +3,7 @@
 use super::loading::LoadSign;
 use super::{IntakeState, LiveIntake, ObservedRecords, settle};
 use crate::delivery::progress::ChunkOrigin;
-use crate::source::{ChunkBody, OpenSource, PolledTable, RefreshPart};
+use crate::source::{ChunkBody, MessageBatch, OpenSource, PolledTable, RefreshPart};
 use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_connectors::message::Message;
 use rarog_dataflow::clock::NEVER;
@@ -23,7 +23,7 @@ impl LiveIntake {
 
     /// An inlet has given these while tables are loaded.
     pub(super) fn note_load(&self, state: &mut IntakeState, inlet: usize, bodies: &[&ChunkBody], now: Instant) {
-        let has_snapshot = |body: &&ChunkBody| matches!(body, ChunkBody::Messages { messages, .. } if messages.iter().any(|of| of.is_snapshot));
+        let has_snapshot = |body: &&ChunkBody| matches!(body, ChunkBody::Messages(MessageBatch { messages, .. }) if messages.iter().any(|of| of.is_snapshot));
         let sign = match (state.sources[inlet].polled(), state.sources[inlet].messages()) {
             (Some(table), _) if table.is_reading() || !bodies.is_empty() => LoadSign::Reading,
             (Some(table), _) if table.is_through() => LoadSign::Done,
@@ -54,7 +54,7 @@ impl LiveIntake {
 
     /// Marks the tables that receive rows which the broker does not keep while the pipeline is down, and warns once.
     pub(super) fn note_best_effort_rows(&self, state: &mut IntakeState, inlet: usize, body: &ChunkBody) {
-        let ChunkBody::Messages { sources, messages, .. } = body else { return };
+        let ChunkBody::Messages(MessageBatch { sources, messages, .. }) = body else { return };
         for source in sources.iter() {
             let position = state
                 .position

@@ -8,7 +8,7 @@ use crate::distributed::sequencer::{
 };
 use crate::distributed::shares::SourceReport;
 use crate::order::{InputWait, OrderNeed, UnitState};
-use crate::source::{ChunkBody, OpenSource};
+use crate::source::{ChunkBody, MessageBatch, OpenSource};
 use rarog_dataflow::batch::{Chunk, ChunkSender};
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::rt::{DecodedChunk, PullResult};
@@ -236,11 +236,15 @@ impl LiveIntake {
             return self.cut_without_input(state, member, content, now);
         }
         let mut is_injected = false;
+        let mut sources = vec![source];
         let pulled = if let Some((source, shared)) = state.clock_chunks.pop_front() {
             self.cut_clock_chunk(state, source, shared, now)
         } else {
             let (inlet, body) = state.tickets.requested.pop_front().expect("each ticket was requested");
             is_injected = matches!(body, ChunkBody::Injected { .. });
+            if let ChunkBody::Messages(MessageBatch { mixed: Some(mixed), .. }) = &body {
+                sources.clone_from(&mixed.sources);
+            }
             self.cut(state, inlet, body, now)
         };
         let PullResult::Chunk(decode) = pulled else { return pulled };
@@ -253,7 +257,7 @@ impl LiveIntake {
             && !is_injected;
         let has_warned = state.tickets.has_warned.clone();
         PullResult::Chunk(Box::new(move || {
-            let before = clocks.lock().clock(source).unwrap_or(NEVER);
+            let before = sources.iter().filter_map(|source| clocks.lock().clock(*source)).max().unwrap_or(NEVER);
             let mut decoded = decode();
             if needs_times && ends_untimed(&decoded) == Some(true) && !has_warned.swap(true, Ordering::Relaxed) {
                 decoded.advice.push(format!(

@@ -1,7 +1,7 @@
 //! Decides for a chunk how disconnected and ended sources count, which depends on the sources that they meet.
 
 use super::{InputRelations, UnitState};
-use crate::wiring::Wiring;
+use crate::wiring::{SourceEndpoint, Wiring};
 use rarog_dataflow::batch::IdleClock;
 use rarog_dataflow::clock::{FOREVER, NEVER};
 use std::fmt;
@@ -18,6 +18,8 @@ pub struct SourceGraph {
     pub names: Vec<String>,
     /// The sources that fetch whole tables. They are never behind.
     pub polled: Vec<u32>,
+    /// Whether the run outlasts its files, so that their last results have to fire by the wall clock.
+    pub is_endless: bool,
 }
 
 /// Input that waits for a unit which is behind.
@@ -54,7 +56,15 @@ impl SourceGraph {
                 polled.extend(route.tables.iter().any(|table| table.is_polled).then_some(route.source));
             }
         }
-        SourceGraph { relations: InputRelations::new(&wiring.plan, sources, &polled), connectors, names, polled }
+        let is_live = |end: &SourceEndpoint| end.name.kind != "file" && !polled.contains(&end.routes[0].source);
+        let is_endless = wiring.plan.follows_files() || wiring.sources.iter().any(is_live);
+        SourceGraph {
+            is_endless,
+            relations: InputRelations::new(&wiring.plan, sources, &polled),
+            connectors,
+            names,
+            polled,
+        }
     }
 
     pub fn is_same_connector(&self, one: usize, other: usize) -> bool {
@@ -87,6 +97,12 @@ impl SourceGraph {
         }
     }
 
+    /// Returns the source of a chunk without input; see [`IdleClock::rank`].
+    pub fn time_source(states: &[UnitState], marks: &[IdleClock]) -> u32 {
+        let rank = |of: &usize| (marks[*of].rank().0, states[*of] != UnitState::Ended, marks[*of].rank().1);
+        (0..marks.len()).max_by_key(rank).unwrap_or(0) as u32
+    }
+
     /// Lets ended sources keep pace with their partners, so that their last results are not late where they meet.
     /// Returns the value of `Chunk::follows` for a chunk of the source `own`.
     pub fn follow_ended(&self, own: u32, states: &[UnitState], marks: &mut [IdleClock]) -> Option<Vec<i64>> {
@@ -95,12 +111,15 @@ impl SourceGraph {
             if self.partners(source).any(|other| other == own as usize) {
                 follows.get_or_insert_with(|| vec![NEVER; states.len()])[source] = FOREVER;
             }
-            let times = self.partners(source).filter_map(|other| match marks[other] {
+            let open = || self.partners(source).filter(|other| states[*other] != UnitState::Ended);
+            let times = open().filter_map(|other| match marks[other] {
                 IdleClock::RunsOn(time) | IdleClock::AtWallClock(time) => Some(time),
                 IdleClock::Active | IdleClock::Idle => None,
             });
-            if let Some(time) = times.min().filter(|_| source != own as usize) {
+            if let Some(time) = times.min() {
                 marks[source] = IdleClock::RunsOn(time);
+            } else if open().any(|other| marks[other] == IdleClock::Active) {
+                marks[source] = IdleClock::Idle;
             }
         }
         follows
