@@ -143,6 +143,7 @@ fn is_evt(events: &str) -> bool {
     let is_event = fields.len() < first.len()
         && (fields.trim_start().starts_with('{') || fields.starts_with('(') && !fields.contains("),"));
     is_event
+        || events.lines().any(rarog_runtime::recording::is_header)
         || first.starts_with("BATCH ")
         || first.strip_prefix('@').is_some_and(|offset| offset.starts_with(char::is_numeric))
 }

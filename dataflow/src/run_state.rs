@@ -7,7 +7,7 @@ use crate::gauge::{Gauges, OperatorCounts};
 use crate::operators::EnrichRequest;
 use crate::rt::route::is_replicated;
 use crate::rt::{PeerLayout, PreparedOperators, RunError};
-use crate::snapshot::{OperatorState, OperatorStates, SnapshotWriter};
+use crate::snapshot::{OperatorState, OperatorStates, SnapshotRequests, SnapshotWriter};
 use crate::table::Tables;
 use crate::thread_owner::ThreadOwner;
 use crate::trace::{Retention, RunEndCounts, Tracer};
@@ -155,6 +155,8 @@ pub struct Counters {
     pub tracer: Option<Tracer>,
     /// Set for a live run whose input is kept for such a replay.
     pub retention: Option<Arc<Retention>>,
+    /// The snapshots with which recordings start.
+    pub snapshots: SnapshotRequests,
 }
 
 impl Counters {

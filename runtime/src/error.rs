@@ -129,6 +129,8 @@ pub enum InputError {
     NotSeekable(PathBuf),
     #[error("{}, line {line}: invalid recorded response: {error}", path.display())]
     RecordedAnswer { path: PathBuf, line: u64, error: serde_json::Error },
+    #[error("{}, line {line}: invalid recording: {reason}", path.display())]
+    Recording { path: PathBuf, line: u64, reason: String },
     #[error("the program computes its rows, so --table cannot supply them; supply its inputs instead")]
     ComputedTable,
     #[error("cannot sort in {directory}: {0}; set TMPDIR to a directory with room for the input", directory = std::env::temp_dir().display())]

@@ -8,6 +8,7 @@ use rarog_dataflow::text::TextFormat;
 use rarog_lang::eval::interpreter::EVAL_STEPS;
 use rarog_lang::plan::Plan;
 use rarog_runtime::chunks::text_format;
+use rarog_runtime::replay::{FileInputs, MergedInputs};
 use rarog_runtime::results::{ResultFormat, ResultTable};
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
@@ -100,7 +101,7 @@ pub struct FileInputArgs {
     /// Time zone of timestamps without one, unless a `.from` specifies it: Europe/Berlin, UTC, +01:00
     #[arg(long, value_name = "ZONE", value_parser = time_zone)]
     pub time_zone: Option<Arc<str>>,
-    /// What the end of the input files does to event time [default: flush]
+    /// What the end of the input files does to event time [default: flush; keep for a recording]
     #[arg(long, value_enum)]
     pub end: Option<InputEnd>,
     /// Input format; by default detected from the file extension or, if there is none, from the content
@@ -200,6 +201,16 @@ impl FileInputArgs {
     /// Returns the declared format of an input file.
     pub fn format(&self, input: &Path) -> Option<TextFormat> {
         self.input_format.map(TextFormat::from).or_else(|| LineFormat::of_path(input).map(text_format))
+    }
+
+    pub fn file_inputs(&self) -> FileInputs {
+        let files = self.input.iter().map(|input| (input.clone(), self.format(input))).collect();
+        FileInputs {
+            events: MergedInputs { files, sorts: self.sort, checksum: None },
+            tables: self.tables.clone(),
+            keeps_time: self.end.map(|end| end == InputEnd::Keep),
+            ..FileInputs::default()
+        }
     }
 
     /// Sets the default time zone and event type of a plan.

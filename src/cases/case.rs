@@ -100,6 +100,10 @@ impl Case {
         Ok(text.unwrap_or_default().lines().count())
     }
 
+    pub fn set_expected(&self, outputs: String, dead: &BTreeMap<String, i128>) -> Result<(), String> {
+        self.write(&[(OUTPUTS, outputs), (DEAD, dead_text(dead))])
+    }
+
     /// Runs it; with `bless` what came out is written as what is expected.
     pub fn check(&self, connectors: &ConnectorArgs, bless: bool) -> CaseOutcome {
         let result = match self.input() {

@@ -15,6 +15,7 @@ use case::{Case, CaseOutcome, CaseVerdict};
 use parking_lot::Mutex;
 use process::{ProcessOutput, run_on};
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -44,13 +45,27 @@ pub fn expect(folder: &Path) -> Result<usize, Failure> {
     let case = case::of(folder)?;
     let CaseOutcome { verdict, message, .. } = case.check(&ConnectorArgs::default(), true);
     if verdict == CaseVerdict::Failed {
-        let why = message.unwrap_or_default();
-        return Err(Failure::failed(format!(
-            "{} is written, but its program cannot run on it: {why}",
-            folder.display()
-        )));
+        return Err(cannot_run(folder, &message.unwrap_or_default()));
     }
     case.expected()
+}
+
+/// Writes what a live run has emitted as what a case expects. Returns how a replay differs, if it does.
+pub fn expect_recorded(
+    folder: &Path,
+    results: String,
+    dead: &BTreeMap<String, i128>,
+) -> Result<Option<String>, Failure> {
+    let case = case::of(folder)?;
+    case.set_expected(results, dead).map_err(Failure::usage)?;
+    match case.check(&ConnectorArgs::default(), false) {
+        CaseOutcome { message: Some(why), difference, .. } if difference.is_empty() => Err(cannot_run(folder, &why)),
+        outcome => Ok(outcome.message),
+    }
+}
+
+fn cannot_run(folder: &Path, why: &str) -> Failure {
+    Failure::failed(format!("{} is written, but its program cannot run on it: {why}", folder.display()))
 }
 
 /// Does something to each case, on all processors; what comes of it is in the order of the cases.

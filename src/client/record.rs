@@ -1,6 +1,6 @@
 //! `rarog record`: what comes into a pipeline, as a case of `rarog test`.
 //!
-//! Invariant: where records are missing, the input says so.
+//! Invariants: where records are missing, the input says so. The case has only complete chunks, with their results.
 
 use super::call::ClusterClient;
 use super::logs::{EventStreamParser, MISSED, PAUSE, ServerSentEvent};
@@ -10,9 +10,11 @@ use crate::failure::Failure;
 use crate::{cases, exit, files, stdout};
 use rarog_control::http_client::StreamedResponse;
 use rarog_control::units::counted;
+use rarog_runtime::recording::{RecordingItem, is_header, is_preamble};
 use serde_json::Value;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -36,6 +38,15 @@ struct Recording {
     missed: u64,
     /// Times when the pipeline was away.
     breaks: u64,
+    /// The `#recording` line. Servers before 0.4.0 send none, and no results.
+    header: Option<String>,
+    /// The items of the chunk that is not complete yet.
+    pending: Vec<RecordingItem>,
+    has_chunks: bool,
+    results: String,
+    dead: BTreeMap<String, i128>,
+    /// Why the server does not send the state.
+    refusal: Option<String>,
 }
 
 /// Records; is nothing missing?
@@ -45,8 +56,8 @@ pub fn record(args: &RecordArgs) -> Result<bool, Failure> {
     let mut recording = Recording::begin(args, &pipeline)?;
     let program = args.output.join("program.vpl");
     fs::write(&program, source).map_err(|error| Failure::usage(files::cannot_write(&program, &error)))?;
-    let ended = recording.follow(&client, &format!("{path}/tap?raw=true"));
-    let Recording { path, input, records, missed, breaks, .. } = recording;
+    let ended = recording.follow(&client, &path);
+    let Recording { path, input, records, missed, breaks, header, results, dead, .. } = recording;
     let written = input.into_inner().map_err(|error| Failure::usage(files::cannot_write(&path, error.error())));
     if records == 0 {
         // What was just made holds nothing.
@@ -57,7 +68,20 @@ pub fn record(args: &RecordArgs) -> Result<bool, Failure> {
     }
     written?;
     ended?;
-    let outputs = cases::expect(&args.output)?;
+    let outputs = if header.is_some() {
+        let count = results.lines().count();
+        if let Some(why) = cases::expect_recorded(&args.output, results, &dead)? {
+            let folder = args.output.display();
+            say_line!(
+                "rarog record: warning: a replay does not reproduce the live run: {why}; `rarog test {folder}` shows \
+                 how, and --bless accepts the replay"
+            );
+        }
+        count
+    } else {
+        say_line!("rarog record: warning: servers before 0.4.0 send only the input, so the live results may differ");
+        cases::expect(&args.output)?
+    };
     let (folder, records) = (args.output.display(), counted(records as usize, "record"));
     stdout::print(&format!("{records} of {pipeline} in {folder}, which produce {}\n", counted(outputs, "output")));
     if missed > 0 {
@@ -89,7 +113,22 @@ impl Recording {
             listening.map_err(|error| Failure::failed(format!("cannot listen to signals: {error}")))?;
         }
         let until = args.duration.map(|duration| Instant::now() + duration);
-        Ok(Recording { path, input, left: args.limit, until, stopped, records: 0, missed: 0, breaks: 0 })
+        Ok(Recording {
+            path,
+            input,
+            left: args.limit,
+            until,
+            stopped,
+            records: 0,
+            missed: 0,
+            breaks: 0,
+            header: None,
+            pending: Vec::new(),
+            has_chunks: false,
+            results: String::new(),
+            dead: BTreeMap::new(),
+            refusal: None,
+        })
     }
 
     fn is_over(&self) -> bool {
@@ -101,7 +140,7 @@ impl Recording {
     fn follow(&mut self, client: &ClusterClient, path: &str) -> Result<(), Failure> {
         let mut has_run = false;
         while !self.is_over() {
-            match client.follow(path) {
+            match self.connect(client, path) {
                 Ok(stream) => {
                     if has_run {
                         self.breaks += 1;
@@ -120,6 +159,17 @@ impl Recording {
             }
         }
         Ok(())
+    }
+
+    fn connect(&mut self, client: &ClusterClient, path: &str) -> Result<StreamedResponse, Failure> {
+        self.pending.clear();
+        if !self.has_chunks {
+            match client.follow(&format!("{path}/recording?limit={}", self.left)) {
+                Ok(stream) => return Ok(stream),
+                Err(failure) => self.refusal = failure.message.lines().next().map(str::to_owned),
+            }
+        }
+        client.follow(&format!("{path}/tap?raw=true&recording={}", self.left)).inspect_err(|_| self.refusal = None)
     }
 
     fn take_all(&mut self, client: &ClusterClient, mut stream: StreamedResponse) -> Result<(), Failure> {
@@ -143,13 +193,53 @@ impl Recording {
             let missed: Value = serde_json::from_str(&event.data).unwrap_or_default();
             let missed = missed["missed"].as_u64().unwrap_or(0);
             self.missed += missed;
-            return self.write(&format!("# {missed} records are missing here: they arrived too fast"));
+            return self.write(&RecordingItem::Missed(missed).into_line());
         }
-        if !event.data.starts_with('#') {
+        if is_header(&event.data) {
+            if self.has_chunks && self.header.as_ref() != Some(&event.data) {
+                say_line!("rarog record: the sources of the pipeline have changed, so the recording ends here");
+                self.left = 0;
+                return Ok(());
+            }
+            self.header = Some(event.data.clone());
+        }
+        if self.header.is_none() {
+            self.has_chunks = true;
+            return self.add_input(&event.data);
+        }
+        match RecordingItem::from_line(event.data.clone()) {
+            RecordingItem::ChunkEnd => return self.complete_chunk(),
+            // After a break, a replay continues with its own state.
+            RecordingItem::Input(line) if self.has_chunks && is_preamble(&line) => {}
+            RecordingItem::Warning(_) if self.has_chunks => {}
+            item => self.pending.push(item),
+        }
+        Ok(())
+    }
+
+    fn complete_chunk(&mut self) -> Result<(), Failure> {
+        self.has_chunks = true;
+        for item in std::mem::take(&mut self.pending) {
+            match item {
+                RecordingItem::Result(line) => self.results.extend([&line, "\n"]),
+                RecordingItem::Dead(reason) => *self.dead.entry(reason).or_default() += 1,
+                RecordingItem::Warning(text) => {
+                    let cause = self.refusal.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
+                    say_line!("rarog record: warning: {text}{cause}");
+                    self.write(&format!("# {text}"))?;
+                }
+                other => self.add_input(&other.into_line())?,
+            }
+        }
+        Ok(())
+    }
+
+    fn add_input(&mut self, line: &str) -> Result<(), Failure> {
+        if !line.starts_with('#') {
             self.records += 1;
-            self.left -= 1;
+            self.left = self.left.saturating_sub(1);
         }
-        self.write(&event.data)
+        self.write(line)
     }
 
     fn write(&mut self, line: &str) -> Result<(), Failure> {

@@ -97,13 +97,10 @@ pub fn rows(live: &LivePipeline, request: &RowRequest) -> Option<Result<FoundRow
 
 /// Begins to show records as they pass.
 pub fn look(live: &LivePipeline, glance: &RecordFilter) -> Result<Box<dyn OutputWatch>, String> {
-    if glance.raw && live.member().is_some() {
-        return Err(
-            "the input of a pipeline on several workers cannot be recorded; use tap, or rescale it to one worker"
-                .into(),
-        );
+    if glance.raw || glance.recording.is_some() {
+        return Ok(recording::record(live, glance));
     }
-    if glance.raw { Ok(recording::record(&live.intake())) } else { probe::look(live.plan(), live.gauges(), glance) }
+    probe::look(live.plan(), live.gauges(), glance)
 }
 
 fn operator(passed: &OperatorCounts) -> OperatorFlow {

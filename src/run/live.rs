@@ -174,8 +174,14 @@ fn start(
     if wiring.sources.is_empty() && !causes::has_timer(&wiring.plan) {
         return Err("no input: no stream has a .from; supply events with --input FILE".into());
     }
-    let begun = resume::begin(options.checkpoints.as_ref(), &name, &mut wiring, options.several, &context.reporter)
-        .map_err(|error| error.to_string())?;
+    let begun = resume::begin(
+        options.checkpoints.as_ref(),
+        &name,
+        resume::RunInput::Connectors(&mut wiring),
+        options.several,
+        &context.reporter,
+    )
+    .map_err(|error| error.to_string())?;
     let (pipeline, job) =
         LivePipeline::open(&name, wiring, begun, context, options).map_err(|error| error.to_string())?;
     let steps = StepWatch::start(pipeline.plan(), pipeline.counters(), views.steps);

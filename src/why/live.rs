@@ -11,7 +11,7 @@ use rarog_control::units::size;
 use rarog_control::worker::ExplanationTask;
 use rarog_dataflow::batch::{Barrier, Chunk};
 use rarog_dataflow::operators::EnrichRequest;
-use rarog_dataflow::rt::{DecodedChunk, Intake, PullResult, StartPoint};
+use rarog_dataflow::rt::{Counters, DecodedChunk, Intake, PullResult, StartPoint};
 use rarog_dataflow::trace::{RetainedChunk, RetainedInput, Retention, RetentionGap, RowId};
 use rarog_lang::plan::Plan;
 use rarog_runtime::pipeline::LivePipeline;
@@ -98,11 +98,11 @@ fn explain(plan: &Plan, retention: &Retention, query: &WhyQuery) -> Result<Expla
     // Tables of a group are shared with the pipelines that run.
     let replay = Arc::new(TracedReplay::new(
         Arc::new(Plan { group: None, ..plan.clone() }),
+        Counters::new(plan),
         Some(question),
         TRACE_BYTES,
         enricher,
     ));
-    replay.found.lock().has_earlier_input = states.values().any(|state| !state.bins.is_empty());
     let start = StartPoint { chunk: first.seq, states, ..StartPoint::default() };
     let ran = replay.run(Arc::new(RetainedIntake(Mutex::new(chunks.into_iter()))), (clock_mode, start), Some(TIMEOUT));
     if !ran.map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "replay_failed", error))? {

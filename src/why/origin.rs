@@ -107,7 +107,7 @@ impl TraceReader<'_> {
             Op::AggregateRunning { .. } | Op::Remember(_) => true,
             _ => false,
         };
-        let is_cut = if self.is_live { self.found.has_earlier_input } else { *first > 0 };
+        let is_cut = self.found.has_earlier_input || !self.is_live && self.found.is_full && *first > 0;
         (is_earlier && is_cut)
             .then(|| format!("{stream} may also have counted events before {}, whose input is gone", time_text(began)))
     }

@@ -53,7 +53,7 @@ pub struct Findings {
     /// Whether the replay has resumed from a snapshot that earlier input has contributed to.
     pub has_earlier_input: bool,
     /// Whether the trace has reached its memory limit.
-    is_full: bool,
+    pub is_full: bool,
     /// The chunks from this one on are not traced.
     end: Option<u64>,
 }
@@ -72,14 +72,17 @@ impl Intake for EndableIntake {
 }
 
 impl TracedReplay {
-    pub fn new(plan: Arc<Plan>, question: Option<Question>, trace_bytes: usize, enricher: Enricher) -> TracedReplay {
+    pub fn new(
+        plan: Arc<Plan>,
+        counters: Counters,
+        question: Option<Question>,
+        trace_bytes: usize,
+        enricher: Enricher,
+    ) -> TracedReplay {
         let result_nodes = result_nodes(&plan, question.as_ref().and_then(|question| question.stream));
         let encoder = |node| result_nodes.contains(&node).then(|| ResultEncoder::of_node(&plan, node));
         TracedReplay {
-            counters: Arc::new(Counters {
-                tracer: question.as_ref().map(|_| Tracer::default()),
-                ..Counters::new(&plan)
-            }),
+            counters: Arc::new(Counters { tracer: question.as_ref().map(|_| Tracer::default()), ..counters }),
             encoders: (0..plan.nodes.len() as NodeId).map(encoder).collect(),
             plan,
             question,
@@ -99,6 +102,7 @@ impl TracedReplay {
         (clock_mode, start): (ClockMode, StartPoint),
         timeout: Option<Duration>,
     ) -> Result<bool, String> {
+        self.found.lock().has_earlier_input = start.states.values().any(|state| !state.bins.is_empty());
         let (plan, counters, intake) = (self.plan.clone(), self.counters.clone(), EndableIntake(intake, self.clone()));
         let job = PipelineJob { plan, host: self.clone(), counters, intake: Arc::new(intake), clock_mode, start };
         let thread = WorkerThread::start("rarog-why").map_err(|error| error.to_string())?;
@@ -133,6 +137,9 @@ impl TracedReplay {
                 return Err("there is no result in the input that is available; ask for a key to see why not".into());
             }
         };
+        if found.has_earlier_input && !is_live {
+            explanation.notes.push("the recording starts with state, whose events and rows are not shown".into());
+        }
         if found.is_full {
             let times =
                 trace.chunks.values().flat_map(|of| of.chunk.clocks.first().into_iter().chain(of.chunk.clocks.last()));

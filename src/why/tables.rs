@@ -101,9 +101,15 @@ impl<'t> TraceReader<'t> {
         (!is_missing).then_some((of.name, found.map(|row| row.id)))
     }
 
+    fn has_untraced_rows(&self) -> bool {
+        self.is_live || self.found.has_earlier_input
+    }
+
     /// Returns whether a lookup can have passed a record on, as far as the trace shows.
     pub fn can_find_row(&self, node: NodeId, id: RowId) -> bool {
-        let Some(of) = self.lookup(node).filter(|of| !of.lookup.outer && !self.is_live) else { return true };
+        let Some(of) = self.lookup(node).filter(|of| !of.lookup.outer && !self.has_untraced_rows()) else {
+            return true;
+        };
         let key = self.values(&of.lookup.key, id);
         self.versions(&of, &key).iter().any(|row| is_same_key(&row.key, &key))
     }
@@ -128,7 +134,7 @@ impl<'t> TraceReader<'t> {
                 (None, Some(similar)) => {
                     step(StepOutcome::OtherKey, format!("{no_row}, but one for {}", key_text(&similar.key)))
                 }
-                (None, None) if self.is_live && of.lookup.residual.is_some() => {
+                (None, None) if self.has_untraced_rows() && of.lookup.residual.is_some() => {
                     step(StepOutcome::NoRow, format!("{no_row} that satisfies the condition"))
                 }
                 (None, None) => step(StepOutcome::NoRow, format!("{no_row}; outer: true would keep the record")),

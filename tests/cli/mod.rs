@@ -37,6 +37,7 @@ mod payloads;
 #[path = "../support/process.rs"]
 mod process;
 mod projects;
+mod recordings;
 mod run;
 mod score;
 mod scratch;

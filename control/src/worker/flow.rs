@@ -7,7 +7,7 @@ use super::{CallDurations, FoundRows, OutputWatch, RowRequest, WorkerApi, logs};
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
 use crate::api::types::{Explanation, PartitionLag, PipelineSpread, WhyQuery};
-use crate::api::types::{FlowCounters, FlowList, OperatorFlow, RecordFilter, StreamClock};
+use crate::api::types::{FlowCounters, FlowList, OperatorFlow, RecordFilter, RecordingQuery, StreamClock};
 use crate::model::ids::PipelineKey;
 use axum::Json;
 use axum::extract::State;
@@ -116,6 +116,15 @@ pub(super) async fn tap(
         Some(_) => logs::gathered_stream(watch).into_response(),
         None => logs::stream(watch).into_response(),
     })
+}
+
+pub(super) async fn recording(
+    local: LocalState,
+    id: PathParams<String>,
+    QueryParams(query): QueryParams<RecordingQuery>,
+) -> Result<impl IntoResponse, ApiError> {
+    let [recording, max_state_bytes] = [query.limit, query.max_state_bytes].map(|limit| limit.or(Some(u64::MAX)));
+    tap(local, id, QueryParams(RecordFilter { recording, max_state_bytes, ..RecordFilter::default() })).await
 }
 
 pub(super) async fn why(

@@ -6,8 +6,8 @@ use crate::api::auth::Role::{Operator, Viewer};
 use crate::api::error::ApiError;
 use crate::api::extract::PathParams;
 use crate::api::types::{
-    DeclaredTables, Explanation, LatestResults, LetterList, LettersCleared, PipelineGraph, RecordFilter, ReplayRequest,
-    Replayed, RowPage, RowQuery, Selection, WhyQuery,
+    DeclaredTables, Explanation, LatestResults, LetterList, LettersCleared, PipelineGraph, RecordFilter,
+    RecordingQuery, ReplayRequest, Replayed, RowPage, RowQuery, Selection, WhyQuery,
 };
 use crate::api::{ApiRoute, ResponseBody, below, delete, get, post};
 use crate::model::ids::PipelineKey;
@@ -50,6 +50,11 @@ pub(super) fn routes() -> Vec<ApiRoute<Arc<dyn LocalPipelines>>> {
         get("/tap", Viewer, flow::tap)
             .says("Stream the records that pass through a pipeline")
             .asks::<RecordFilter>()
+            .answers(200, ResponseBody::Events)
+            .fails(&[404]),
+        get("/recording", Operator, flow::recording)
+            .says("Stream a recording of a pipeline: its state, input and results")
+            .asks::<RecordingQuery>()
             .answers(200, ResponseBody::Events)
             .fails(&[404]),
         get("/why", Viewer, flow::why)

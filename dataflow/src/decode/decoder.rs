@@ -5,9 +5,9 @@ use super::error::{DecodeError, Reason};
 use super::event_time::Remark;
 use super::lines::{each_line, line_spans};
 use super::messages::{IncomingMessage, PlacedMessage, RecordBuffer, each_record};
-use super::notes::DecodeNotes;
+use super::notes::{DecodeNotes, DecodedClocks};
 use super::reading::{TopicReading, TopicReadings};
-use super::recorded::RecordedLines;
+use super::recorded::{RecordedLines, TranslatedRecord};
 use super::row_builder::{ChunkRows, DefaultTime, RowBuilder};
 use super::scan::Scanner;
 use super::shared::shared;
@@ -312,13 +312,33 @@ impl Decoder {
     pub fn json_lines(&self, part: &TextChunk) -> Vec<u8> {
         match part.syntax {
             TextSyntax::JsonLines => part.text.clone(),
-            TextSyntax::Evt => {
-                let (original, invalid) = utf8(&part.text, line_spans);
-                let is_invalid = |start| invalid.contains_key(&start);
-                evt::translate(&original, 0, is_invalid, |event| self.declares_data(event)).text.into_bytes()
-            }
+            TextSyntax::Evt => self.evt_translation(&part.text, 0).text.into_bytes(),
             _ => self.translation(part).0.text.into_bytes(),
         }
+    }
+
+    /// Converts the records of a text chunk to JSON lines that decode to the same rows and dead letters. `batch` is as
+    /// in [`Decoder::evt_of`].
+    pub fn translate(&self, part: &TextChunk, batch: i64) -> Vec<TranslatedRecord> {
+        let line = |bytes: &[u8], offset| TranslatedRecord::Line { bytes: bytes.to_vec(), offset };
+        let Translation { text, lines, refused, .. } = match part.syntax {
+            TextSyntax::JsonLines => return part.text.split(|byte| *byte == b'\n').map(|of| line(of, None)).collect(),
+            TextSyntax::Evt => self.evt_translation(&part.text, batch),
+            _ => self.translation(part).0,
+        };
+        let lines = lines.iter().zip(text.split('\n')).map(|(of, text)| (of.index, line(text.as_bytes(), of.offset)));
+        let rejected = refused.into_iter().map(|refused| {
+            let raw = &part.text[refused.span.0..refused.span.1];
+            (refused.index, TranslatedRecord::Rejected(refused.into_dead(0, raw, None)))
+        });
+        let mut records: Vec<_> = lines.chain(rejected).collect();
+        records.sort_by_key(|(index, _)| *index);
+        records.into_iter().map(|(_, record)| record).collect()
+    }
+
+    fn evt_translation(&self, text: &[u8], batch: i64) -> Translation {
+        let (original, invalid) = utf8(text, line_spans);
+        evt::translate(&original, batch, |start| invalid.contains_key(&start), |event| self.declares_data(event))
     }
 
     pub(super) fn declares_data(&self, event: &str) -> bool {
@@ -466,7 +486,10 @@ impl Decoder {
             }
         }
         DecodedMessages {
-            chunk: DecodedChunk { notes: DecodeNotes { sequence_gaps, replies, ..notes }, ..chunk },
+            chunk: DecodedChunk {
+                notes: DecodeNotes { clocks: chunk.notes.clocks, sequence_gaps, replies, ..notes },
+                ..chunk
+            },
             messages,
         }
     }
@@ -500,6 +523,7 @@ fn conclude(
     let expected = rows.map(|rows| rows + rows / 8).collect();
     pool.put(PooledScanner { scanner, expected });
     let records = gathered.clocks.len() as u64;
+    let notes = DecodeNotes { clocks: DecodedClocks::of(&gathered.clocks), ..DecodeNotes::default() };
     chunk.clocks = gathered.clocks;
     chunk.records = gathered.records;
     let ChunkRows { inputs, no_reader, unread, remarks, .. } = gathered;
@@ -508,15 +532,5 @@ fn conclude(
         RecordRemark { chunk, index, position, text }
     };
     let remarks = remarks.into_iter().map(remark).collect();
-    DecodedChunk {
-        chunk,
-        inputs,
-        dead,
-        records,
-        no_reader,
-        unread,
-        remarks,
-        advice: advice.take(),
-        notes: DecodeNotes::default(),
-    }
+    DecodedChunk { chunk, inputs, dead, records, no_reader, unread, remarks, advice: advice.take(), notes }
 }

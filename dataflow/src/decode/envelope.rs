@@ -39,6 +39,8 @@ pub struct RecordedEnvelope {
     pub time_ns: Option<i64>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub tombstone: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rejection: Option<String>,
 }
 
 /// A string, or an array of bytes that are not UTF-8.
@@ -55,7 +57,7 @@ impl RecordedBytes {
             .map_or_else(|_| RecordedBytes::Binary(bytes.into()), |text| RecordedBytes::Text(text.into()))
     }
 
-    fn as_bytes(&self) -> &[u8] {
+    pub fn as_bytes(&self) -> &[u8] {
         match self {
             RecordedBytes::Text(text) => text.as_bytes(),
             RecordedBytes::Binary(bytes) => bytes,
@@ -82,5 +84,9 @@ impl BrokerEnvelope for RecordedEnvelope {
 
     fn is_tombstone(&self) -> bool {
         self.tombstone
+    }
+
+    fn rejection(&self) -> Option<&str> {
+        self.rejection.as_deref()
     }
 }

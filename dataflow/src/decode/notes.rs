@@ -5,10 +5,26 @@ use crate::codec::Reply;
 /// The notes on one chunk.
 #[derive(Debug, Default)]
 pub struct DecodeNotes {
+    pub clocks: DecodedClocks,
     /// CSV cells such as `n/a` that became null.
     pub missing_cells: u64,
     /// Gaps in the sequence numbers of senders.
     pub sequence_gaps: u64,
     /// Messages for the source to publish.
     pub replies: Vec<Reply>,
+}
+
+/// The clocks that the records of a chunk had before an intake adjusted them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DecodedClocks {
+    pub count: usize,
+    pub first: i64,
+    pub last: i64,
+}
+
+impl DecodedClocks {
+    pub(super) fn of(clocks: &[i64]) -> DecodedClocks {
+        let [first, last] = [clocks.first(), clocks.last()].map(|clock| clock.copied().unwrap_or_default());
+        DecodedClocks { count: clocks.len(), first, last }
+    }
 }

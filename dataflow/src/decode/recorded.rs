@@ -8,6 +8,7 @@
 use super::envelope::{BrokerEnvelope, RecordedEnvelope};
 use super::messages::IncomingMessage;
 use super::reading::{TopicReading, TopicReadings};
+use crate::run_state::DeadRecord;
 use indexmap::IndexMap;
 use rarog_lang::eval::text::write_json_string;
 use serde_json::value::RawValue;
@@ -35,7 +36,7 @@ impl<'t> RecordedLines<'t> {
         let mut recorded = RecordedLines { lines: Vec::new(), readings: Vec::new(), envelopes: HashMap::new() };
         let mut known: HashMap<(Arc<str>, bool), usize> = HashMap::default();
         for line in lines {
-            let line = match told(line) {
+            let line = match RecordedMessage::parse(line) {
                 _ if line.trim_ascii().is_empty() => None,
                 None => Some((Cow::Borrowed(line), 0)),
                 Some(RecordedMessage { topic: None, payload, .. }) => Some((Cow::Owned(payload), 0)),
@@ -64,41 +65,56 @@ impl<'t> RecordedLines<'t> {
     }
 }
 
-/// What a line says of the message that it was.
-struct RecordedMessage {
-    topic: Option<Arc<str>>,
-    retained: bool,
-    payload: Vec<u8>,
-    envelope: Option<RecordedEnvelope>,
+/// A record of a text in any format; see [`Decoder::translate`](super::Decoder::translate).
+pub enum TranslatedRecord {
+    /// `offset` is the event time beside it, in ns.
+    Line {
+        bytes: Vec<u8>,
+        offset: Option<i64>,
+    },
+    Rejected(DeadRecord),
 }
 
-fn told(line: &[u8]) -> Option<RecordedMessage> {
-    let may_be_key = |at: usize| [&b"@topic"[..], b"@payload", b"\\u00"].iter().any(|key| line[at..].starts_with(key));
-    if !memchr::memchr2_iter(b'@', b'\\', line).any(may_be_key) {
-        return None;
-    }
-    let mut members: IndexMap<String, &RawValue> = serde_json::from_slice(line).ok()?;
-    let mut take = |key: &str| members.shift_remove(key).map(RawValue::get);
-    let text = |json: Option<&str>| json.and_then(|json| serde_json::from_str::<String>(json).ok());
-    let [topic, retained, payload, hex] = KEYS.map(&mut take);
-    let envelope = members.get(ENVELOPE).and_then(|json| serde_json::from_str(json.get()).ok());
-    members.retain(|key, _| envelope.is_none() || key != ENVELOPE);
-    let (topic, payload) = (text(topic), text(payload).map(String::into_bytes).or_else(|| bytes(&text(hex)?)));
-    if topic.is_none() && payload.is_none() {
-        return None;
-    }
-    let payload = payload.unwrap_or_else(|| {
-        let mut object = String::from("{");
-        for (key, value) in &members {
-            object += if object.len() > 1 { "," } else { "" };
-            write_json_string(&mut object, key);
-            object.push(':');
-            object += value.get();
+/// What a line says of the message that it was.
+#[derive(Default)]
+pub struct RecordedMessage {
+    pub topic: Option<Arc<str>>,
+    pub retained: bool,
+    pub payload: Vec<u8>,
+    pub envelope: Option<RecordedEnvelope>,
+}
+
+impl RecordedMessage {
+    /// Returns `None` if the line is an ordinary record.
+    pub fn parse(line: &[u8]) -> Option<RecordedMessage> {
+        let may_be_key =
+            |at: usize| [&b"@topic"[..], b"@payload", b"\\u00"].iter().any(|key| line[at..].starts_with(key));
+        if !memchr::memchr2_iter(b'@', b'\\', line).any(may_be_key) {
+            return None;
         }
-        object.push('}');
-        object.into_bytes()
-    });
-    Some(RecordedMessage { topic: topic.map(Arc::from), retained: retained == Some("true"), payload, envelope })
+        let mut members: IndexMap<String, &RawValue> = serde_json::from_slice(line).ok()?;
+        let mut take = |key: &str| members.shift_remove(key).map(RawValue::get);
+        let text = |json: Option<&str>| json.and_then(|json| serde_json::from_str::<String>(json).ok());
+        let [topic, retained, payload, hex] = KEYS.map(&mut take);
+        let envelope = members.get(ENVELOPE).and_then(|json| serde_json::from_str(json.get()).ok());
+        members.retain(|key, _| envelope.is_none() || key != ENVELOPE);
+        let (topic, payload) = (text(topic), text(payload).map(String::into_bytes).or_else(|| bytes(&text(hex)?)));
+        if topic.is_none() && payload.is_none() {
+            return None;
+        }
+        let payload = payload.unwrap_or_else(|| {
+            let mut object = String::from("{");
+            for (key, value) in &members {
+                object += if object.len() > 1 { "," } else { "" };
+                write_json_string(&mut object, key);
+                object.push(':');
+                object += value.get();
+            }
+            object.push('}');
+            object.into_bytes()
+        });
+        Some(RecordedMessage { topic: topic.map(Arc::from), retained: retained == Some("true"), payload, envelope })
+    }
 }
 
 /// Bytes in hexadecimal digits.

@@ -5,7 +5,7 @@
 //! Invariant: exactly one replica keeps each record or dead letter, except that all of them keep the rows of tables.
 
 use super::messages::RecordBuffer;
-use super::{DecodedMessages, Decoder, IncomingMessage, RecordKey, TopicReading};
+use super::{DecodeNotes, DecodedMessages, Decoder, IncomingMessage, RecordKey, TopicReading};
 use crate::batch::{Chunk, Rows, phase};
 use crate::operators::KeyColumns;
 use crate::snapshot::{bin, hash_values, peer};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// One of several replicas that partition records by a field.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub struct ReplicaPartition {
     pub field: Arc<str>,
     pub replica: u16,
@@ -114,7 +114,8 @@ impl RecordRouter {
         chunk.records = is_own.iter().filter(|is_own| **is_own).count() as u64;
         if !has_unread {
             // One replica counts, and answers, for all.
-            (chunk.no_reader, chunk.notes) = Default::default();
+            chunk.no_reader = 0;
+            chunk.notes = DecodeNotes { clocks: chunk.notes.clocks, ..DecodeNotes::default() };
         }
         chunk.dead.retain(|dead| self.owns_rejected(&dead.raw, messages[dead.index as usize].reading));
         RoutedRecords { decoded, is_own }

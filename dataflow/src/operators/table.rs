@@ -310,7 +310,7 @@ impl Operator for Table {
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
         // A live run begins with a new refresh.
-        let refresh = self.refresh.as_ref().filter(|_| context.clock_mode.replay);
+        let refresh = self.refresh.as_ref().filter(|_| context.clock_mode.replay || into.is_for_replay);
         into.common(&(self.watermark.saved(), self.of_lookups.saved(), refresh));
         self.rows.write().save(into, refresh.is_some());
     }

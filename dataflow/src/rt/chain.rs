@@ -52,8 +52,7 @@ impl OperatorRunner {
             context.tracer().iter().for_each(|of| of.output(context.plan(), (chunk.seq, context.node), &mut rows));
             let late = context.late_rows(&chunk);
             let gauges = &context.shared.counters.gauges;
-            let is_copy = context.shared.layout.process > 0 && is_replicated(&context.node().op);
-            let Some(version) = operator.state_version().filter(|_| !is_copy) else { return (rows, late) };
+            let Some(version) = operator.state_version().filter(|_| !is_copy(context)) else { return (rows, late) };
             // A barrier tells the size for nothing.
             if chunk.barrier == Barrier::None && size_meter.is_due(gauges) {
                 let began = Instant::now();
@@ -95,12 +94,23 @@ impl OperatorRunner {
     }
 }
 
-/// Serializes an operator's state before a chunk, if a segment of the retained input begins there.
+/// Returns whether the first process has the same state.
+fn is_copy(context: &OperatorContext) -> bool {
+    context.shared.layout.process > 0 && is_replicated(&context.node().op)
+}
+
+/// Serializes an operator's state before a chunk, if a recording or a segment of the retained input begins there.
 fn retain_state(operator: &mut dyn Operator, chunk: u64, context: &OperatorContext) {
+    let requests = &context.shared.counters.snapshots;
+    if requests.may_want(chunk)
+        && let Some(version) = operator.state_version().filter(|_| !is_copy(context))
+    {
+        requests.serve(chunk, context.node, version, |snapshot| operator.snapshot(snapshot, context));
+    }
     if let Some(retention) = context.shared.counters.retention.as_ref().filter(|of| of.wants_snapshot(chunk))
         && let Some(version) = operator.state_version()
     {
-        let (began, mut snapshot) = (Instant::now(), SnapshotWriter::new(version));
+        let (began, mut snapshot) = (Instant::now(), SnapshotWriter::for_replay(version));
         operator.snapshot(&mut snapshot, context);
         retention.add_snapshot(chunk, context.node, snapshot, began.elapsed());
     }

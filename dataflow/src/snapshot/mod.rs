@@ -13,12 +13,14 @@
 
 mod bytes;
 mod changes;
+mod requests;
 mod size;
 mod state;
 
 pub use crate::key_hash::{hash_check, hash_values};
 pub use bytes::SnapshotError;
 pub use changes::{EntryId, LaterState, StateChanges, StateView, later_states, newest_states};
+pub use requests::{RequestedSnapshot, SnapshotRequests};
 pub use size::EntrySample;
 pub use state::{OperatorState, OperatorStates, StateParts};
 
@@ -65,6 +67,8 @@ pub struct SnapshotWriter {
     is_to_be_complete: bool,
     /// Is something missing that later ones will have?
     is_partial: bool,
+    /// Whether a run that starts from it gets exactly the chunks that follow it.
+    pub(crate) is_for_replay: bool,
 }
 
 /// Entries whose bytes are counted and not kept.
@@ -95,6 +99,7 @@ impl SnapshotWriter {
             peer: (0, 1),
             is_to_be_complete: false,
             is_partial: false,
+            is_for_replay: false,
         }
     }
 
@@ -134,6 +139,10 @@ impl SnapshotWriter {
     pub fn weighing(version: u32) -> SnapshotWriter {
         let weighed = Some(WeighedEntries::default());
         SnapshotWriter { bins: vec![Vec::new()], weighed, ..SnapshotWriter::new(version) }
+    }
+
+    pub(crate) fn for_replay(version: u32) -> SnapshotWriter {
+        SnapshotWriter { is_for_replay: true, ..SnapshotWriter::new(version) }
     }
 
     /// Declares the next entries a sample of a larger set, for estimating the state size.

@@ -77,7 +77,7 @@ use std::time::{Duration, Instant, SystemTime};
 use storage::{FolderStorage, MemoryStorage};
 use store::CheckpointStore;
 use tokio::sync::oneshot;
-use writer::CheckpointWriter;
+pub(crate) use writer::CheckpointWriter;
 
 /// The exit code with which [`CheckpointSettings::cut`] simulates a crash.
 const CUT: i32 = 86;

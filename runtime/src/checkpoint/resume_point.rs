@@ -27,13 +27,6 @@ pub struct ResumePoint {
     pub written: i64,
 }
 
-impl ResumePoint {
-    /// The recorded length of the file at `path`. The empty path is standard output.
-    pub fn output(&self, path: &str) -> Option<&OutputPosition> {
-        self.outputs.iter().find(|output| output.path == path)
-    }
-}
-
 /// Resumes from a checkpoint and reports what happens to its states.
 pub fn resume(
     program: &StatefulProgram,

@@ -55,7 +55,7 @@ impl CheckpointWriter {
         self.output.as_ref().map_or(Ok(()), |output| output.sync())
     }
 
-    fn assemble(&self, chunk: u64, input: InputPosition, state: CompletedState) -> io::Result<Checkpoint> {
+    pub fn assemble(&self, chunk: u64, input: InputPosition, state: CompletedState) -> io::Result<Checkpoint> {
         let CompletedState { states: of_nodes, outputs, seen, sinks, .. } = state;
         let mut states: Vec<OperatorState> = Vec::new();
         let operators = of_nodes.into_iter().filter_map(|(node, state)| {

@@ -5,13 +5,15 @@ use super::sequencer::{ChunkOrder, SequencerInput};
 use crate::checkpoint::{LivePosition, SeenMessages, SinkOutputs};
 use crate::dead_letters::RecordOrigin;
 use crate::intake::clocks::ClockStatus;
+use crate::intake::{Observation, ObservedChunk, ObservedLetter, ObservedStart};
 use crate::pipeline::status::EndpointStatus;
+use crate::recording::ChunkHeader;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rarog_connectors::connector::ConnectionState;
 use rarog_connectors::partitioned::PartitionStatus;
 use rarog_dataflow::rt::wire::PackedBatch;
-use rarog_dataflow::rt::{CounterSample, DeadRecord, KeySamples, SnapshotPause};
+use rarog_dataflow::rt::{CounterSample, DeadRecord, KeySamples, OutputRows, SnapshotPause};
 use rarog_dataflow::snapshot::{OperatorState, OperatorStates};
 use rarog_lang::plan::NodeId;
 use serde::de::{DeserializeOwned, Error as _};
@@ -53,6 +55,10 @@ pub enum ToPrimary {
         rows: Option<Box<PackedBatch>>,
         missed: u64,
     },
+    /// The answer to [`ToSecondary::Record`].
+    Recording,
+    /// The member's part of the next chunk, for the recording with this id.
+    Recorded(u64, Box<SentChunk>),
     Report(Box<MemberReport>),
     Ended(MemberError),
 }
@@ -67,6 +73,9 @@ pub enum ToSecondary {
         nodes: BTreeSet<NodeId>,
         outputs: bool,
     },
+    Record(Observation),
+    /// The recording with this id has ended.
+    EndRecording(u64),
     /// Nothing more is released.
     Close,
 }
@@ -166,6 +175,48 @@ impl SentStates {
                 (node, OperatorState { version, common: common.into(), bins, since, is_partial, accumulators })
             };
         self.0.into_iter().map(state).collect()
+    }
+}
+
+/// A rendered [`ObservedChunk`]. The primary has the tables and the stateful formats.
+#[derive(Serialize, Deserialize)]
+pub struct SentChunk {
+    states: Option<SentStates>,
+    header: Option<Json<ChunkHeader>>,
+    record_count: u64,
+    sources: Vec<u32>,
+    lines: Vec<String>,
+    answers: String,
+    outputs: Vec<(NodeId, PackedBatch)>,
+    dead: Vec<ObservedLetter>,
+}
+
+impl SentChunk {
+    pub(super) fn of(chunk: ObservedChunk) -> SentChunk {
+        SentChunk {
+            states: chunk.start.and_then(|start| start.states).map(SentStates::of),
+            header: chunk.header.map(Json),
+            record_count: chunk.record_count,
+            sources: chunk.sources,
+            lines: chunk.lines,
+            answers: chunk.answers,
+            outputs: chunk.outputs.iter().map(|output| (output.node, PackedBatch::of(&output.rows))).collect(),
+            dead: chunk.dead,
+        }
+    }
+
+    pub(super) fn into_chunk(self) -> ObservedChunk {
+        ObservedChunk {
+            start: self.states.map(|sent| ObservedStart { states: Some(sent.into_states()), ..Default::default() }),
+            header: self.header.map(|Json(header)| header),
+            record_count: self.record_count,
+            sources: self.sources,
+            lines: self.lines,
+            answers: self.answers,
+            outputs: self.outputs.into_iter().map(|(node, rows)| OutputRows { node, rows: rows.unpack() }).collect(),
+            dead: self.dead,
+            ..ObservedChunk::default()
+        }
     }
 }
 

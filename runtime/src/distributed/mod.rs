@@ -32,9 +32,10 @@ pub use primary::WorkerShare;
 pub use start::{MemberLinks, follow, lead};
 
 use crate::checkpoint::{CompletedState, LivePosition, SeenMessages};
+use crate::intake::ObservedChunk;
 use crate::pipeline::LivePipeline;
 use crate::pipeline::host::OutputObserver;
-use messages::{Json, SentStates, ToPrimary, ToSecondary};
+use messages::{Json, SentChunk, SentStates, ToPrimary, ToSecondary};
 use parking_lot::Mutex;
 use rarog_dataflow::rt::{CompletedChunk, Link, PeerLayout, ProcessMesh, RunError};
 use secondary::Secondary;
@@ -119,6 +120,11 @@ impl Member {
                 pipeline.wake();
             }
             ToSecondary::Release(chunk) => pipeline.release(chunk),
+            ToSecondary::Record(observation) => {
+                pipeline.join_recording(observation, None);
+                self.send(ToPrimary::Recording);
+            }
+            ToSecondary::EndRecording(id) => pipeline.recorders.remove(id),
             ToSecondary::Watch { .. } | ToSecondary::Close => {}
         }
     }
@@ -145,6 +151,10 @@ impl Member {
                 secondary.send(ToPrimary::State { chunk, states: SentStates::of(states), pause, sinks });
             }
         }
+    }
+
+    pub(crate) fn send_recorded(&self, id: u64, part: ObservedChunk) {
+        self.send(ToPrimary::Recorded(id, Box::new(SentChunk::of(part))));
     }
 
     pub(crate) fn outputs_changed(&self, is_awaited: bool) {

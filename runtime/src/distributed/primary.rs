@@ -6,6 +6,7 @@ use super::sequencer::{MemberStatus, Sequencer};
 use super::units::InputUnits;
 use super::{Member, MemberError, serve_link};
 use crate::checkpoint::{CompletedState, InputPosition, SinkOutputs};
+use crate::intake::Observation;
 use crate::intake::clocks::ClockStatus;
 use crate::order::SourceGraph;
 use crate::pipeline::LivePipeline;
@@ -65,6 +66,9 @@ pub struct Primary {
 
 struct PrimaryState {
     sequencer: Sequencer,
+    /// The secondaries that have yet to join a recording. Orders wait meanwhile, because a chunk could overtake the
+    /// request on another link.
+    joining: usize,
     assembly: CheckpointAssembly,
     /// The checkpoints that have left the assembly and not yet reached the storage.
     handed_on: usize,
@@ -115,6 +119,7 @@ impl Primary {
                 (WINDOW_PER_PEER * units.members * threads) as u64,
             ),
             assembly: CheckpointAssembly::default(),
+            joining: 0,
             handed_on: 0,
             unconfirmed_from: vec![first; units.members],
             injected: BTreeMap::new(),
@@ -181,12 +186,26 @@ impl Primary {
         let demand = |sequencer: &Sequencer| (sequencer.any(|of| of.is_dirty), sequencer.any(|of| of.is_urgent));
         let before = demand(&state.sequencer);
         step(&mut state.sequencer);
-        state.sequencer.orders.drain(..).for_each(|(to, order)| self.send(member, to, ToSecondary::Order(order)));
+        if state.joining == 0 {
+            for (to, order) in state.sequencer.orders.drain(..) {
+                self.send(member, to, ToSecondary::Order(order));
+            }
+        }
         let (records, after) = (std::mem::take(&mut state.sequencer.records), demand(&state.sequencer));
         drop(state);
         pipeline.checkpoints.iter().filter(|_| records > 0).for_each(|checkpoints| checkpoints.count(records));
         if after.0 && after != before {
             pipeline.wake();
+        }
+    }
+
+    /// Calls `begin` with the number of the next chunk, and makes the secondaries join before that chunk is cut.
+    pub fn begin_recording(&self, member: &Member, begin: impl FnOnce(u64) -> Observation) {
+        let mut state = self.state.lock();
+        let observation = begin(state.sequencer.next_chunk());
+        for secondary in 1..member.layout.processes {
+            state.joining += 1;
+            self.send(member, secondary, ToSecondary::Record(observation));
         }
     }
 
@@ -221,6 +240,15 @@ impl Primary {
             ToPrimary::Observed { node, rows, missed } => {
                 pipeline.gauges().show(node, rows.map(|rows| rows.unpack()).as_ref());
                 pipeline.gauges().miss(node, missed);
+            }
+            ToPrimary::Recording => {
+                self.state.lock().joining -= 1;
+                self.sequence(member, &pipeline, |_| {});
+            }
+            ToPrimary::Recorded(id, part) => {
+                if !pipeline.recorders.add_part(id, from, part.into_chunk()) {
+                    self.send(member, from, ToSecondary::EndRecording(id));
+                }
             }
             ToPrimary::Report(report) => self.add_report(&pipeline, from, report),
             ToPrimary::Ended(MemberError::Failed(why)) => {

@@ -154,7 +154,7 @@ impl Enricher {
         let reply = move |answers: Vec<EnrichAnswer>| {
             let line =
                 |(key, answer): (&Option<Arc<str>>, _)| Some(recording::answer_line(&name, key.as_ref()?, answer));
-            observers.answered(chunk, answers.len(), || all.iter().zip(&answers).filter_map(line).collect());
+            observers.update(chunk, |observed| observed.answers.extend(all.iter().zip(&answers).filter_map(line)));
             reply(answers);
         };
         let open = Arc::new(OpenRequest {

@@ -20,7 +20,10 @@ pub mod ticker;
 mod tickets;
 mod wakers;
 
-pub use observers::{IntakeObservers, ObservedChunk, ObservedRecords};
+pub use observers::{IntakeObservers, ObservedRecords};
+pub(crate) use observers::{
+    Observation, ObservedChunk, ObservedChunks, ObservedIntake, ObservedLetter, ObservedStart, RecorderQueue,
+};
 pub use reinjection::{InjectionTarget, ReinjectedMessage};
 pub use wakers::Wakers;
 
@@ -53,7 +56,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 use tickets::{Tickets, ends_backlog};
-use tokio::sync::mpsc::Receiver;
 
 /// The default maximum number of messages per chunk.
 pub const CHUNK_ROWS: usize = 8192;
@@ -302,11 +304,10 @@ impl LiveIntake {
         &self.decoder
     }
 
-    /// Subscribes to the input from now on. A slow receiver misses records.
-    pub fn look_on(&self) -> Receiver<ObservedChunk> {
-        // No chunk is cut meanwhile.
+    /// Calls `action` with the number of the next chunk. No chunk is cut meanwhile.
+    pub(crate) fn before_next_chunk<T>(&self, action: impl FnOnce(u64) -> T) -> T {
         let state = self.state.lock();
-        self.parts.observers.add(state.seq)
+        action(state.seq)
     }
 
     /// Records the state of the connection of these sources.
@@ -649,9 +650,10 @@ impl LiveIntake {
         let TextRecords { part, reading, source, by_arrival, bounds, .. } = records;
         let mut chunk = self.frame_of_records(state, inlet, source, &bounds, now);
         let count = || part.text.iter().filter(|byte| **byte == b'\n').count().max(part.ends.len()) as u64;
-        self.parts.observers.show(chunk.seq, count, state.wall, || match part.syntax {
-            TextSyntax::Evt => ObservedRecords::EvtLines(part.text.clone()),
-            _ => ObservedRecords::JsonLines(self.decoder.json_lines(&part)),
+        self.parts.observers.show(chunk.seq, count, state.wall, || ObservedRecords::Text {
+            part: part.clone(),
+            batch: state.position.sources[source as usize].batch,
+            previous: (!by_arrival).then(|| state.carry_chains[source as usize].last_time()),
         });
         self.parts.progress.open(chunk.seq, inlet, ChunkOrigin::Positions);
         let carry =

@@ -1,139 +1,327 @@
-//! Shows somebody what comes in, as it came.
+//! Collects what recordings need of each chunk: its input, its final header and its results, from all workers.
 //!
-//! Invariant: the intake never waits for who looks on: what finds no room in their queue is counted, and they learn how much is
-//! missing before what. Without anybody a chunk costs one look.
+//! Invariants: the pipeline never waits for a recorder. A chunk that finds no room in the queue is dropped as a whole,
+//! and counted. Without a recorder, each call costs one atomic load.
 
-use crate::recording;
+use crate::recording::{self, ChunkHeader, RecordingOptions};
 use crate::wiring::tables::TableRoute;
 use parking_lot::Mutex;
 use rarog_connectors::message::Message;
-use rarog_dataflow::table::{TableExport, Tables};
+use rarog_dataflow::batch::Rows;
+use rarog_dataflow::codec::CodecState;
+use rarog_dataflow::decode::{Decoder, LastTime};
+use rarog_dataflow::rt::{CompletedChunk, Counters, DeadRecord, Intake, OutputRows, PullResult};
+use rarog_dataflow::snapshot::{OperatorStates, RequestedSnapshot};
+use rarog_dataflow::table::TableExport;
+use rarog_dataflow::text::TextChunk;
 use rarog_lang::plan::Plan;
+use serde::{Deserialize, Serialize};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
-use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Chunks that somebody may be behind.
-const BEHIND_LIMIT: usize = 32;
-/// The same for who reads all rows of tables first.
-const BEHIND_TABLES_LIMIT: usize = 256;
-
-/// The raw input of a chunk.
-#[derive(Debug)]
-pub struct ObservedChunk {
-    /// The number of earlier records that were dropped because the observer was too slow.
-    pub missed: u64,
-    /// When the chunk was cut, in ns since the Unix epoch. This is the event time of records without a timestamp.
-    pub now: i64,
-    pub records: ObservedRecords,
-}
+/// How far a recorder may be behind.
+const QUEUE_BYTES: usize = 64 << 20;
+/// The estimated size of a result, or of a message without its payload.
+const ROW_BYTES: usize = 256;
 
 /// Records before decoding.
 #[derive(Debug)]
 pub enum ObservedRecords {
     Messages(Arc<Vec<Message>>),
-    /// JSON lines from a file or a generator.
-    JsonLines(Vec<u8>),
-    /// Lines of `.evt`.
-    EvtLines(Vec<u8>),
-    /// JSON lines that are rows of a table.
-    Rows(TableRoute, Vec<u8>),
-    /// The contents of the tables before all other records, by table name.
-    Tables(Vec<(Arc<str>, TableExport)>),
+    Text {
+        part: TextChunk,
+        /// `.evt`: the offset of the last BATCH before it, in ns.
+        batch: i64,
+        /// The time of the previous record, unless lines without a timestamp get their arrival time.
+        previous: Option<LastTime>,
+    },
+    /// The fetched rows of a table.
+    Rows(TableRoute, TextChunk),
+    /// The `.evt` line that begins or ends the refresh of a table.
+    Command(TableRoute, String),
 }
 
-#[derive(Debug)]
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ObservedLetter {
+    pub reason: String,
+    /// The index of the record, if it was decoded.
+    pub record: Option<u64>,
+}
+
+impl From<&DeadRecord> for ObservedLetter {
+    fn from(dead: &DeadRecord) -> ObservedLetter {
+        ObservedLetter { reason: dead.reason.into(), record: dead.stream.as_ref().map(|_| dead.index) }
+    }
+}
+
+/// The pipeline before the first chunk of a recording.
+#[derive(Default)]
+pub(crate) struct ObservedStart {
+    pub chunk: u64,
+    /// `None` if they are too large, or not wanted.
+    pub states: Option<OperatorStates>,
+    pub codecs: CodecState,
+    pub tables: Vec<(Arc<str>, TableExport)>,
+}
+
+/// A chunk, or one worker's part of it. Only the worker that read it has its header and input.
+#[derive(Default)]
+pub(crate) struct ObservedChunk {
+    pub start: Option<ObservedStart>,
+    /// The number of records in the chunks that were dropped before it, if any were.
+    pub missed: Option<u64>,
+    pub header: Option<ChunkHeader>,
+    /// The input with its arrival time, until it is rendered into `lines`.
+    pub records: Option<(ObservedRecords, i64)>,
+    pub record_count: u64,
+    /// The source of each message, if they differ.
+    pub sources: Vec<u32>,
+    /// The indices of the messages that a keyed replica keeps.
+    pub own_messages: Option<Vec<usize>>,
+    pub lines: Vec<String>,
+    /// The lines for the answers to `.enrich`.
+    pub answers: String,
+    pub outputs: Vec<OutputRows>,
+    pub dead: Vec<ObservedLetter>,
+    /// Its room in the queue.
+    pub permit: Option<OwnedSemaphorePermit>,
+}
+
+pub(crate) type ObservedChunks = UnboundedReceiver<ObservedChunk>;
+
+impl ObservedChunk {
+    /// Adds the part of a secondary, which is rendered.
+    fn merge(mut self, part: ObservedChunk) -> ObservedChunk {
+        self.header = self.header.or(part.header);
+        self.record_count += part.record_count;
+        self.sources.extend(part.sources);
+        self.lines.extend(part.lines);
+        self.answers += &part.answers;
+        self.dead.extend(part.dead);
+        let mut outputs: BTreeMap<_, Vec<Rows>> = BTreeMap::new();
+        for OutputRows { node, rows } in self.outputs.into_iter().chain(part.outputs) {
+            outputs.entry(node).or_default().push(rows);
+        }
+        let merged = |(node, parts)| Some(OutputRows { node, rows: Rows::in_order(parts)? });
+        self.outputs = outputs.into_iter().filter_map(merged).collect();
+        if let Some(start) = &mut self.start {
+            start.states = start.states.take().zip(part.start.and_then(|of| of.states)).map(|(mut all, more)| {
+                for (node, state) in more {
+                    match all.entry(node) {
+                        Entry::Vacant(entry) => _ = entry.insert(state),
+                        Entry::Occupied(entry) => entry.into_mut().merge(state),
+                    }
+                }
+                all
+            });
+        }
+        self
+    }
+
+    fn estimated_bytes(&self) -> usize {
+        let input = match self.records.as_ref().map(|(records, _)| records) {
+            Some(ObservedRecords::Messages(messages)) => messages.iter().map(|of| of.payload.len() + ROW_BYTES).sum(),
+            Some(ObservedRecords::Text { part, .. } | ObservedRecords::Rows(_, part)) => part.text.len(),
+            Some(ObservedRecords::Command(..)) | None => self.lines.iter().map(String::len).sum(),
+        };
+        let rows: usize = self.outputs.iter().map(|output| output.rows.len()).sum();
+        size_of::<ObservedChunk>() + input + self.answers.len() + (rows + self.dead.len()) * ROW_BYTES
+    }
+}
+
+/// Puts the parts of all workers together, and passes the chunks to a recorder.
+pub(crate) struct RecorderQueue {
+    sender: UnboundedSender<ObservedChunk>,
+    room: Arc<Semaphore>,
+    missed: Option<u64>,
+    /// By worker, the parts of the chunks that another one has not completed.
+    parts: Vec<VecDeque<ObservedChunk>>,
+}
+
+impl RecorderQueue {
+    pub fn new(workers: usize) -> (RecorderQueue, ObservedChunks) {
+        let (sender, receiver) = unbounded_channel();
+        let parts = (0..workers).map(|_| Default::default()).collect();
+        (RecorderQueue { sender, room: Arc::new(Semaphore::new(QUEUE_BYTES)), missed: None, parts }, receiver)
+    }
+
+    fn add(&mut self, worker: usize, part: ObservedChunk) {
+        self.parts[worker].push_back(part);
+        if self.parts.iter().any(|parts| parts.is_empty()) {
+            return;
+        }
+        let parts = self.parts.iter_mut().filter_map(|parts| parts.pop_front());
+        let Some(mut chunk) = parts.reduce(ObservedChunk::merge) else { return };
+        match self.room.clone().try_acquire_many_owned(chunk.estimated_bytes().min(QUEUE_BYTES) as u32) {
+            Ok(permit) => {
+                chunk.permit = Some(permit);
+                chunk.missed = self.missed.take();
+                // A recorder that is gone is removed with the next chunk.
+                _ = self.sender.send(chunk);
+            }
+            Err(_) => *self.missed.get_or_insert(0) += chunk.record_count,
+        }
+    }
+}
+
+/// Tells a worker to take part in a recording.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Observation {
+    pub id: u64,
+    /// The first chunk, which must not be cut yet.
+    pub from: u64,
+    pub options: RecordingOptions,
+}
+
 struct IntakeObserver {
-    arrivals: Sender<ObservedChunk>,
-    missed: u64,
-    /// The first chunk that it sees.
-    from: u64,
-    /// What tables have in front of that, until it is through.
-    tables: Option<Vec<(Arc<str>, mpsc::Receiver<TableExport>)>>,
-    /// By chunk that is not through: answers, and behind them its records with their number.
-    held: BTreeMap<u64, VecDeque<(u64, ObservedChunk)>>,
+    observation: Observation,
+    plan: Arc<Plan>,
+    decoder: Arc<Decoder>,
+    /// These three become the [`ObservedStart`].
+    snapshot: Option<Arc<RequestedSnapshot>>,
+    tables: Vec<(Arc<str>, mpsc::Receiver<TableExport>)>,
+    codecs: Option<CodecState>,
+    in_flight: BTreeMap<u64, ObservedChunk>,
+    /// `None` at a secondary.
+    queue: Option<RecorderQueue>,
 }
 
 impl IntakeObserver {
-    fn send(&mut self, count: impl FnOnce() -> u64, chunk: impl FnOnce() -> ObservedChunk) {
-        match self.arrivals.try_reserve() {
-            Ok(room) => room.send(ObservedChunk { missed: std::mem::take(&mut self.missed), ..chunk() }),
-            Err(_) => self.missed += count(),
+    fn complete(&mut self, completed: &CompletedChunk) -> ObservedChunk {
+        let seq = completed.chunk.seq;
+        let mut chunk = self.in_flight.remove(&seq).unwrap_or_default();
+        if !self.observation.options.is_plain {
+            let results = completed.outputs.iter().filter(|of| self.plan.nodes[of.node as usize].op.gives_results());
+            chunk.outputs = results.cloned().collect();
         }
+        chunk.start = (seq == self.observation.from).then(|| ObservedStart {
+            chunk: seq,
+            states: self.snapshot.take().and_then(|snapshot| snapshot.take()),
+            codecs: self.codecs.replace(CodecState::default()).unwrap_or_else(|| self.decoder.readings().save()),
+            tables: self.tables.drain(..).filter_map(|(name, rows)| Some((name, rows.try_recv().ok()?))).collect(),
+        });
+        chunk
     }
 }
 
-/// The observers of a pipeline's input.
-#[derive(Debug, Default)]
+/// The recordings of a pipeline that are in progress on this worker.
+#[derive(Default)]
 pub struct IntakeObservers {
     is_any: AtomicBool,
     all: Mutex<Vec<IntakeObserver>>,
-    /// Of a plan whose results depend on tables or answers. A chunk is shown when it is through then, behind what it needs.
-    depends_on: Option<(Arc<Plan>, Arc<Tables>)>,
 }
 
 impl IntakeObservers {
-    pub fn new(plan: &Arc<Plan>, tables: &Arc<Tables>) -> IntakeObservers {
-        IntakeObservers {
-            depends_on: recording::has_notes(plan).then(|| (plan.clone(), tables.clone())),
-            ..IntakeObservers::default()
-        }
-    }
-
-    /// Adds an observer that starts at chunk `from`, which must not be cut yet.
-    pub fn add(&self, from: u64) -> Receiver<ObservedChunk> {
-        let (arrivals, receiver) = channel(if self.depends_on.is_some() { BEHIND_TABLES_LIMIT } else { BEHIND_LIMIT });
-        let tables = self.depends_on.as_ref().map(|(plan, tables)| {
-            let of_events = plan.tables().filter(|(node, ..)| plan.input_of_table(*node).is_some());
-            of_events.map(|(node, name, _)| (name.clone(), tables.request_export(node, from))).collect()
-        });
+    pub(crate) fn add(
+        &self,
+        observation: Observation,
+        queue: Option<RecorderQueue>,
+        plan: &Arc<Plan>,
+        decoder: &Arc<Decoder>,
+        counters: &Counters,
+    ) {
+        let Observation { from, options, .. } = observation;
+        let tables = plan.tables().filter(|(node, ..)| queue.is_some() && plan.input_of_table(*node).is_some());
+        let observer = IntakeObserver {
+            observation,
+            plan: plan.clone(),
+            decoder: decoder.clone(),
+            snapshot: options.max_state_bytes.map(|limit| counters.snapshots.request(from, limit)),
+            tables: tables.map(|(node, name, _)| (name.clone(), counters.tables.request_export(node, from))).collect(),
+            codecs: None,
+            in_flight: BTreeMap::new(),
+            queue,
+        };
         let mut all = self.all.lock();
-        all.push(IntakeObserver { arrivals, missed: 0, from, tables, held: BTreeMap::new() });
+        all.push(observer);
         self.is_any.store(true, Ordering::Release);
-        receiver
     }
 
-    /// Passes the records of a chunk to the observers.
+    pub(crate) fn remove(&self, id: u64) {
+        self.all.lock().retain(|observer| observer.observation.id != id);
+    }
+
+    /// Notes the records of a chunk, which arrived at `now`. Messages must not be decoded yet.
     pub fn show(&self, chunk: u64, count: impl Fn() -> u64, now: i64, records: impl Fn() -> ObservedRecords) {
-        let observed = || ObservedChunk { missed: 0, now, records: records() };
-        self.each(chunk, |observer| match self.depends_on {
-            Some(_) => observer.held.entry(chunk).or_default().push_back((count(), observed())),
-            None => observer.send(&count, observed),
+        self.update(chunk, |observed| {
+            observed.records = Some((records(), now));
+            observed.record_count = count();
         });
     }
 
-    /// Passes the `.enrich` answers of a chunk to the observers, as lines of a recording.
-    pub fn answered(&self, chunk: u64, count: usize, lines: impl Fn() -> String) {
-        let observed = || ObservedChunk { missed: 0, now: 0, records: ObservedRecords::EvtLines(lines().into_bytes()) };
-        self.each(chunk, |observer| observer.held.entry(chunk).or_default().push_front((count as u64, observed())));
-    }
-
-    /// Records that a chunk is complete.
-    pub fn completed(&self, chunk: u64) {
+    /// Adds to what each recording knows of a chunk that is not complete.
+    pub(crate) fn update(&self, chunk: u64, change: impl Fn(&mut ObservedChunk)) {
         self.each(chunk, |observer| {
-            if let Some(tables) = observer.tables.take() {
-                let tables = tables.into_iter().filter_map(|(name, export)| Some((name, export.try_recv().ok()?)));
-                observer.send(
-                    || 0,
-                    || ObservedChunk { missed: 0, now: 0, records: ObservedRecords::Tables(tables.collect()) },
-                );
-            }
-            for (count, observed) in observer.held.remove(&chunk).unwrap_or_default() {
-                observer.send(|| count, || observed);
-            }
+            observer.codecs.get_or_insert_with(|| observer.decoder.readings().save());
+            change(observer.in_flight.entry(chunk).or_default());
         });
     }
 
-    /// Those who see a chunk.
-    fn each(&self, chunk: u64, tell: impl Fn(&mut IntakeObserver)) {
+    /// Passes on a completed chunk. A secondary calls `forward` with the id of each recording and its part.
+    pub(crate) fn completed(&self, completed: &CompletedChunk, forward: impl Fn(u64, ObservedChunk)) {
+        self.each(completed.chunk.seq, |observer| {
+            let mut chunk = observer.complete(completed);
+            if let Some(queue) = &mut observer.queue {
+                return queue.add(0, chunk);
+            }
+            recording::render(&mut chunk, &observer.plan, &observer.decoder, observer.observation.options.is_plain);
+            forward(observer.observation.id, chunk);
+        });
+    }
+
+    /// Adds a secondary's part of its next chunk. Returns `false` if the recording has ended.
+    pub(crate) fn add_part(&self, id: u64, worker: usize, part: ObservedChunk) -> bool {
+        let mut all = self.all.lock();
+        let observer = all.iter_mut().find(|observer| observer.observation.id == id);
+        let Some(queue) = observer.and_then(|observer| observer.queue.as_mut()) else { return false };
+        queue.add(worker, part);
+        true
+    }
+
+    fn each(&self, chunk: u64, visit: impl Fn(&mut IntakeObserver)) {
         if !self.is_any.load(Ordering::Acquire) {
             return;
         }
         let mut all = self.all.lock();
-        all.iter_mut().filter(|observer| observer.from <= chunk).for_each(tell);
-        all.retain(|observer| !observer.arrivals.is_closed());
+        all.retain(|observer| observer.queue.as_ref().is_none_or(|queue| !queue.sender.is_closed()));
+        for observer in all.iter_mut().filter(|observer| observer.observation.from <= chunk) {
+            visit(observer);
+        }
         self.is_any.store(!all.is_empty(), Ordering::Release);
+    }
+}
+
+/// Shows the header of each chunk to the observers as the dataflow gets it.
+pub(crate) struct ObservedIntake<I> {
+    pub intake: Arc<I>,
+    pub observers: Arc<IntakeObservers>,
+}
+
+impl<I: Intake> Intake for ObservedIntake<I> {
+    fn pull(&self) -> PullResult {
+        match self.intake.pull() {
+            PullResult::Chunk(decode) if self.observers.is_any.load(Ordering::Acquire) => {
+                let observers = self.observers.clone();
+                PullResult::Chunk(Box::new(move || {
+                    let decoded = decode();
+                    observers.update(decoded.chunk.seq, |chunk| {
+                        chunk.header = Some(ChunkHeader::of(&decoded));
+                        chunk.sources =
+                            decoded.chunk.mixed.as_ref().map(|mixed| mixed.of_messages.clone()).unwrap_or_default();
+                    });
+                    decoded
+                }))
+            }
+            other => other,
+        }
+    }
+
+    fn on_data(&self, wake: Box<dyn Fn() + Send + Sync>) {
+        self.intake.on_data(wake);
     }
 }
 
@@ -142,20 +330,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_too_slow_learns_what_is_missing_and_where() {
-        let onlookers = IntakeObservers::default();
-        let show = |now: i64| onlookers.show(0, || 10, now, || ObservedRecords::JsonLines(Vec::new()));
-        show(0);
-        let mut arrivals = onlookers.add(0);
-        (1..=BEHIND_LIMIT as i64 + 3).for_each(show);
-        let mut next = || arrivals.try_recv().ok().map(|ObservedChunk { missed, now, .. }| (missed, now));
-        assert_eq!(next(), Some((0, 1)), "from when it looks on");
-        show(100);
-        let seen: Vec<(u64, i64)> = std::iter::from_fn(next).collect();
-        let without_gaps = (2..=BEHIND_LIMIT as i64).map(|now| (0, now));
-        assert_eq!(seen, without_gaps.chain([(30, 100)]).collect::<Vec<_>>());
-        drop(arrivals);
-        show(101);
-        assert!(!onlookers.is_any.load(Ordering::Acquire), "nobody is left");
+    fn slow_recorder_misses_whole_chunks() {
+        let (mut queue, mut chunks) = RecorderQueue::new(2);
+        let mut add = |record_count| {
+            let lines = vec![" ".repeat(QUEUE_BYTES / 3)];
+            queue.add(1, ObservedChunk { record_count, lines, ..ObservedChunk::default() });
+            queue.add(0, ObservedChunk::default());
+        };
+        let mut next = || chunks.try_recv().ok().map(|chunk| (chunk.missed, chunk.record_count));
+        for count in 1..=4 {
+            add(count);
+        }
+        assert_eq!(next(), Some((None, 1)));
+        add(5);
+        assert_eq!([next(), next(), next()], [Some((None, 2)), Some((Some(7), 5)), None]);
     }
 }

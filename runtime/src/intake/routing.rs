@@ -1,7 +1,5 @@
 //! Decodes a chunk of messages, through the router if the pipeline is one of several keyed replicas, and shows them to
 //! observers.
-//!
-//! Invariant: observers of a replica see only the messages of which it keeps something.
 
 use super::{IntakeObservers, LiveIntake, ObservedRecords};
 use rarog_connectors::message::Message;
@@ -13,13 +11,7 @@ use std::sync::Arc;
 pub(super) enum MessageDecoding {
     Plain(Arc<Decoder>),
     Unrouted(Arc<RecordRouter>),
-    /// Observers see the messages after decoding. That keeps their order, because a replica runs on one thread.
-    Routed {
-        router: Arc<RecordRouter>,
-        observers: Arc<IntakeObservers>,
-        messages: Arc<Vec<Message>>,
-        wall: i64,
-    },
+    Routed { router: Arc<RecordRouter>, observers: Arc<IntakeObservers> },
 }
 
 impl MessageDecoding {
@@ -27,12 +19,10 @@ impl MessageDecoding {
         match self {
             MessageDecoding::Plain(decoder) => decoder.messages(chunk, incoming),
             MessageDecoding::Unrouted(router) => router.keep_all(chunk, incoming),
-            MessageDecoding::Routed { router, observers, messages, wall } => {
+            MessageDecoding::Routed { router, observers } => {
                 let seq = chunk.seq;
                 let routed = router.route(chunk, incoming);
-                let own = || routed.own_messages().into_iter().map(|index| messages[index].clone());
-                let shown = || ObservedRecords::Messages(Arc::new(own().collect()));
-                observers.show(seq, || own().len() as u64, wall, shown);
+                observers.update(seq, |observed| observed.own_messages = Some(routed.own_messages()));
                 routed.decoded
             }
         }
@@ -45,7 +35,7 @@ impl LiveIntake {
         self.parts.router.as_ref()?.records_without_key()
     }
 
-    /// Chooses the decoding of chunk `seq`, cut at `wall`. Messages that need no routing are shown to observers now.
+    /// Chooses the decoding of chunk `seq`, cut at `wall`, and shows its messages to observers.
     pub(super) fn decoding(
         &self,
         messages: &Arc<Vec<Message>>,
@@ -53,14 +43,10 @@ impl LiveIntake {
         (seq, wall): (u64, i64),
     ) -> MessageDecoding {
         let observers = &self.parts.observers;
+        observers.show(seq, || messages.len() as u64, wall, || ObservedRecords::Messages(messages.clone()));
         match self.parts.router.clone() {
-            Some(router) if is_routed => {
-                MessageDecoding::Routed { router, observers: observers.clone(), messages: messages.clone(), wall }
-            }
-            router => {
-                observers.show(seq, || messages.len() as u64, wall, || ObservedRecords::Messages(messages.clone()));
-                router.map_or_else(|| MessageDecoding::Plain(self.decoder.clone()), MessageDecoding::Unrouted)
-            }
+            Some(router) if is_routed => MessageDecoding::Routed { router, observers: observers.clone() },
+            router => router.map_or_else(|| MessageDecoding::Plain(self.decoder.clone()), MessageDecoding::Unrouted),
         }
     }
 }

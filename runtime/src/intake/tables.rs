@@ -102,8 +102,8 @@ impl LiveIntake {
             || decoded.records,
             polled.came(),
             || match &part {
-                RefreshPart::Command(line) => ObservedRecords::EvtLines(line.clone().into_bytes()),
-                RefreshPart::Rows(rows) => ObservedRecords::Rows(polled.table.clone(), self.decoder.json_lines(rows)),
+                RefreshPart::Command(line) => ObservedRecords::Command(polled.table.clone(), line.clone()),
+                RefreshPart::Rows(rows) => ObservedRecords::Rows(polled.table.clone(), rows.clone()),
             },
         );
         if let Some(clock) = decoded.chunk.clocks.last().filter(|clock| **clock != NEVER) {

@@ -1,42 +1,27 @@
-//! The host of a live run: assigns ids and tags to outputs, sends them to sinks, and starts storing checkpoints.
+//! The host of every run, live or on files: writes results and dead letters, and starts storing checkpoints.
 //!
 //! It runs on a dataflow thread that other pipelines share, so it never waits for a broker or an `fsync`. Invariant: a
 //! chunk is reported as complete only after its dead letters and file outputs are written and its other outputs are
 //! counted.
 
-use crate::checkpoint::{self, Checkpoints, CompletedState, OutputLoss, SinkOutputs, StandardOutput};
-use crate::dead_letters::{DeadFile, RecordOrigin};
-use crate::delivery::causes::{FiringKind, OutputIds};
-use crate::delivery::outbox::OutputsChanged;
-use crate::delivery::output_id::ProducerIdentity;
-use crate::delivery::progress::{ChunkOrigin, DeliveryProgress};
+use super::sending::ConnectorEnds;
+use crate::checkpoint::{self, Checkpoints, CompletedState, OutputLoss, StandardOutput};
+use crate::dead_letters::RecordOrigin;
 use crate::distributed::Member;
 use crate::enrichment::Enrichment;
 use crate::intake::IntakeObservers;
-use crate::reporter::{Reporter, on_one_line};
-use crate::run_report::RunReport;
-use crate::sink::content::OutputContent;
-use crate::sink::{OpenSink, SinkReports};
-use crate::wiring::{EndpointName, NodeOutput};
+use crate::reporter::on_one_line;
+use crate::run_report::{RunContext, RunReport};
 use parking_lot::Mutex;
-use rarog_connectors::message::{Outcome, Output};
-use rarog_dataflow::batch::{Chunk, RecordCause, phase};
 use rarog_dataflow::operators::EnrichRequest;
-use rarog_dataflow::rt::{CompletedChunk, DeadRecord, Host, OutputRows, RecordRemark, SnapshotPause, outputs_in_order};
+use rarog_dataflow::rt::{CompletedChunk, DeadRecord, Host, RecordRemark, SnapshotPause};
 use rarog_dataflow::snapshot::OperatorStates;
-use rarog_dataflow::trace::Retention;
-use rarog_lang::plan::{NodeId, Plan};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-
-/// A node that sends.
-struct OutputSender {
-    content: OutputContent,
-    firing: FiringKind,
-}
 
 /// Observes the outputs of a pipeline. Called on a shared dataflow thread, so it must not block.
 pub trait OutputObserver: Send + Sync {
@@ -50,44 +35,35 @@ pub trait OutputObserver: Send + Sync {
     }
 }
 
-/// The dependencies of a [`LiveHost`].
-pub struct HostParts {
-    pub sinks: Arc<Vec<OpenSink>>,
-    pub progress: Arc<DeliveryProgress>,
-    /// Receives the outputs that are refused before they reach a sink.
-    pub sink_reports: SinkReports,
+pub(super) enum HostEnds {
+    Connectors(Box<ConnectorEnds>),
+    /// All records come from these `--input` files, and nothing is sent or acknowledged.
+    Files(RecordOrigin),
+}
+
+/// The dependencies of a [`PipelineHost`].
+pub(super) struct HostParts {
+    pub ends: HostEnds,
     /// Results and dead letters.
     pub report: Arc<RunReport>,
-    /// Lines of `.print` and `.log`.
-    pub reporter: Reporter,
-    pub dead_file: DeadFile,
-    /// The producer part of output ids.
-    pub identity: ProducerIdentity,
-    pub source_names: Vec<EndpointName>,
+    pub context: RunContext,
     /// Called when a file cannot be written.
     pub on_failure: Box<dyn Fn(String) + Send + Sync>,
     /// `None` without checkpoints.
-    pub storing: Option<Arc<LiveCheckpointing>>,
+    pub storing: Option<HostCheckpointing>,
     /// Answers `.enrich` requests.
     pub enrichment: Enrichment,
     /// The recorders of input.
     pub recorders: Arc<IntakeObservers>,
-    /// Keeps the ids of outputs with their input.
-    pub retention: Option<Arc<Retention>>,
     /// Set if the pipeline runs on several workers.
     pub member: Option<Arc<Member>>,
-    /// `None` without checkpoints.
-    pub outputs_changed: Option<OutputsChanged>,
 }
 
-pub struct LiveHost {
+pub struct PipelineHost {
     parts: HostParts,
-    plan: Arc<Plan>,
-    senders: Vec<Option<OutputSender>>,
     observer: OnceLock<Arc<dyn OutputObserver>>,
-    /// Records of each source in the chunks before, for sources with positions.
-    positions: Mutex<Vec<u64>>,
-    sent: AtomicU64,
+    /// The checkpoints of a run on files record the length of the dead-letter file, so letters wait for their chunk.
+    held_letters: Mutex<BTreeMap<u64, Vec<DeadRecord>>>,
     /// Dead letters that may still be in the file's buffer.
     unwritten: AtomicBool,
     /// Something could not be written: nothing is sent or completed any more.
@@ -95,7 +71,7 @@ pub struct LiveHost {
 }
 
 /// What a host needs for checkpoints.
-pub struct LiveCheckpointing {
+pub struct HostCheckpointing {
     pub checkpoints: Arc<Checkpoints>,
     /// Standard output, unless several pipelines share it.
     pub output: Option<Arc<StandardOutput>>,
@@ -103,7 +79,7 @@ pub struct LiveCheckpointing {
     pub files: Vec<PathBuf>,
 }
 
-impl LiveCheckpointing {
+impl HostCheckpointing {
     /// The lengths of the output files, and handles with which the checkpoint writer syncs them.
     fn outputs(&self) -> io::Result<(Vec<checkpoint::OutputPosition>, Vec<File>)> {
         let mut outputs: Vec<checkpoint::OutputPosition> =
@@ -116,54 +92,57 @@ impl LiveCheckpointing {
     }
 }
 
-impl LiveHost {
-    /// `sending`: the output of each node, if it has one. `records`: each source's record count before the first chunk.
-    pub fn new(parts: HostParts, plan: &Arc<Plan>, sending: Vec<Option<NodeOutput>>, records: Vec<u64>) -> LiveHost {
-        let sender = |(node, sending): (usize, Option<NodeOutput>)| {
-            let content = OutputContent::new(plan, node as NodeId, sending?);
-            Some(OutputSender { content, firing: FiringKind::of(plan, node as NodeId) })
-        };
-        LiveHost {
+impl PipelineHost {
+    pub(super) fn new(parts: HostParts) -> PipelineHost {
+        PipelineHost {
             parts,
-            plan: plan.clone(),
-            senders: sending.into_iter().enumerate().map(sender).collect(),
             observer: OnceLock::new(),
-            positions: Mutex::new(records),
-            sent: AtomicU64::new(0),
+            held_letters: Mutex::default(),
             unwritten: AtomicBool::new(false),
             failed: AtomicBool::new(false),
         }
     }
 
+    fn connectors(&self) -> Option<&ConnectorEnds> {
+        if let HostEnds::Connectors(ends) = &self.parts.ends { Some(ends) } else { None }
+    }
+
     /// Stores the checkpoint after a chunk as soon as all outputs up to it are confirmed.
-    fn store(&self, seq: u64, (states, pause): (OperatorStates, SnapshotPause)) -> Result<(), OutputLoss> {
+    fn store(&self, seq: u64, states: OperatorStates, pause: SnapshotPause) -> Result<(), OutputLoss> {
         // Before the flush: an output that the outbox has already written off must be among the flushed dead letters.
-        let sinks = self.parts.sinks.iter().flat_map(|open| &open.outbox);
-        let sinks: Vec<SinkOutputs> = sinks.filter_map(|outbox| outbox.checkpoint(seq)).collect();
-        let Some(storing) = self.parts.storing.clone() else {
+        let sinks = self.connectors().map(|ends| ends.undelivered(seq)).unwrap_or_default();
+        let mut state = CompletedState { states, pause, sinks, ..CompletedState::default() };
+        let Some(storing) = &self.parts.storing else {
             if let Some(secondary) = &self.parts.member {
-                secondary.send_state(seq, CompletedState { states, pause, sinks, ..CompletedState::default() });
+                secondary.send_state(seq, state);
             }
             return Ok(());
         };
-        let dead_letters = self.parts.dead_file.clone();
-        dead_letters.flush()?;
-        let (outputs, files) = storing.outputs().map_err(OutputLoss::File)?;
-        let syncs = self.parts.sinks.iter().filter_map(|open| open.sink.barrier(seq)).collect();
-        let records = self.positions.lock().clone();
-        let state =
-            CompletedState { states, pause, records, outputs, files, syncs, dead_letters, seen: Vec::new(), sinks };
+        state.dead_letters = self.parts.context.dead.clone();
+        state.dead_letters.flush()?;
+        (state.outputs, state.files) = storing.outputs().map_err(OutputLoss::File)?;
+        let Some(ends) = self.connectors() else {
+            state.outputs.extend(storing.output.as_ref().and_then(|_| state.dead_letters.position()));
+            // Results that could not be printed must be printed by the next run.
+            if self.parts.report.failure().is_none() && !self.parts.context.stop.reader_is_gone() {
+                storing.checkpoints.store(seq, state);
+            }
+            return Ok(());
+        };
+        state.syncs = ends.sinks.iter().filter_map(|open| open.sink.barrier(seq)).collect();
+        state.records = ends.positions.lock().clone();
         if let Some(primary) = &self.parts.member {
             // The position of each member waits for its confirmations.
             primary.send_state(seq, state);
             return Ok(());
         }
-        let progress = Arc::downgrade(&self.parts.progress);
+        let progress = Arc::downgrade(&ends.progress);
+        let checkpoints = storing.checkpoints.clone();
         let store = move || {
             let seen = progress.upgrade().map(|progress| progress.seen(seq)).unwrap_or_default();
-            storing.checkpoints.store(seq, CompletedState { seen, ..state });
+            checkpoints.store(seq, CompletedState { seen, ..state });
         };
-        self.parts.progress.when_done(seq, Box::new(store));
+        ends.progress.when_done(seq, Box::new(store));
         Ok(())
     }
 
@@ -190,149 +169,62 @@ impl LiveHost {
 
     /// Writes the dead letters so far. If that fails, so does the pipeline, and the result is `false`.
     pub(crate) fn flush_dead_letters(&self) -> bool {
-        self.parts.dead_file.flush().map_err(|error| self.fail(&error.into())).is_ok()
+        self.parts.context.dead.flush().map_err(|error| self.fail(&error.into())).is_ok()
     }
 
     /// The number of outputs passed to sinks.
     pub fn sent(&self) -> u64 {
-        self.sent.load(Ordering::Relaxed)
-    }
-
-    /// Position of a chunk's first record in its source.
-    fn position(&self, source: u32, records: usize) -> u64 {
-        let mut positions = self.positions.lock();
-        let Some(position) = positions.get_mut(source as usize) else { return 0 };
-        let first = *position;
-        *position += records as u64;
-        first
+        self.connectors().map_or(0, |ends| ends.sent.load(Ordering::Relaxed))
     }
 
     /// Sends and counts what a chunk has caused, and reports the chunk as completed.
-    fn deliver(&self, completed: &CompletedChunk, states: Option<(OperatorStates, SnapshotPause)>) {
-        if self.failed.load(Ordering::Acquire) {
-            return;
-        }
+    fn deliver(&self, completed: &CompletedChunk, states: Option<OperatorStates>) -> Result<(), OutputLoss> {
         let seq = completed.chunk.seq;
-        let sent = self.send(completed).map_err(|error| OutputLoss::Write(error.to_string()));
-        self.parts.report.completed(completed);
-        let written =
-            || if self.unwritten.swap(false, Ordering::AcqRel) { self.parts.dead_file.flush() } else { Ok(()) };
-        match sent.and_then(|holds| written().map(|()| holds).map_err(OutputLoss::from)) {
-            Ok(holds) => {
-                self.parts.progress.completed(seq);
-                match states.map(|states| self.store(seq, states)) {
-                    None if holds => {
-                        self.parts.outputs_changed.iter().for_each(|changed| changed(true));
-                        self.parts.sink_reports.wakers.wake();
+        match &self.parts.ends {
+            HostEnds::Files(origin) => {
+                while let Some(due) = self.held_letters.lock().first_entry().filter(|first| *first.key() <= seq) {
+                    for record in due.remove() {
+                        self.add_dead_letter(&record, origin);
                     }
-                    // Without a checkpoint, a restart would fire again what time alone has fired.
-                    None if completed.chunk.clocks.is_empty() && !completed.outputs.is_empty() => {
-                        self.parts.outputs_changed.iter().for_each(|changed| changed(false));
-                    }
-                    None | Some(Ok(())) => {}
-                    Some(Err(loss)) => self.fail(&loss),
+                }
+                self.parts.report.completed(completed);
+            }
+            HostEnds::Connectors(ends) => {
+                let sent = ends.send(completed);
+                self.parts.report.completed(completed);
+                let holds = sent.map_err(|error| OutputLoss::Write(error.to_string()))?;
+                if self.unwritten.swap(false, Ordering::AcqRel) {
+                    self.parts.context.dead.flush()?;
+                }
+                ends.progress.completed(seq);
+                if states.is_none() {
+                    ends.request_checkpoint(completed, holds);
                 }
             }
-            // The chunk's messages are not acknowledged: they come again when there is room on the disk.
-            Err(loss) => self.fail(&loss),
         }
+        states.map_or(Ok(()), |states| self.store(seq, states, completed.pause))
     }
 
     fn fail(&self, loss: &OutputLoss) {
         self.failed.store(true, Ordering::Release);
         (self.parts.on_failure)(loss.to_string());
     }
-
-    /// Gives outputs to their sinks; do some wait for a checkpoint?
-    fn send(&self, completed: &CompletedChunk) -> io::Result<bool> {
-        let mut holds = false;
-        let chunk = &completed.chunk;
-        let origin = self.parts.progress.origin(chunk.seq);
-        // The chunks of other workers are counted too.
-        let origin = if chunk.sender.has_positions { ChunkOrigin::Positions } else { origin };
-        let first = match origin {
-            ChunkOrigin::Positions => self.position(chunk.source, chunk.clocks.len()),
-            ChunkOrigin::Messages(_) | ChunkOrigin::Time => 0,
-        };
-        let mut by_sink: Vec<Vec<(&OutputRows, &OutputSender)>> = vec![Vec::new(); self.parts.sinks.len()];
-        for of_node in &completed.outputs {
-            let Some(sender) = &self.senders[of_node.node as usize] else { continue };
-            by_sink[sender.content.sending.sink].push((of_node, sender));
-        }
-        for (open, nodes) in self.parts.sinks.iter().zip(by_sink).filter(|(_, nodes)| !nodes.is_empty()) {
-            let of_node = |node: &(_, _)| self.outputs(open, *node, (chunk, &origin, first));
-            let mut outputs: Vec<Vec<Option<Output>>> = nodes.iter().map(of_node).collect();
-            let outputs: Vec<Output> = match &mut outputs[..] {
-                [only] => std::mem::take(only).into_iter().flatten().collect(),
-                // An all-clear from one stream must not overtake the alarm from another.
-                several => {
-                    let rows: Vec<&OutputRows> = nodes.iter().map(|(rows, _)| *rows).collect();
-                    let order = outputs_in_order(&self.plan, &rows);
-                    order.into_iter().filter_map(|(node, row)| several[node][row].take()).collect()
-                }
-            };
-            self.sent.fetch_add(outputs.len() as u64, Ordering::Relaxed);
-            match open.holding() {
-                Some(outbox) => {
-                    holds |= !outputs.is_empty();
-                    outbox.hold(chunk.seq, outputs);
-                }
-                None => open.sink.send(&outputs)?,
-            }
-        }
-        Ok(holds)
-    }
-
-    /// Returns the output of each row, or `None` where it has become a dead letter. `first` is the position of the
-    /// chunk's first record.
-    fn outputs(
-        &self,
-        open: &OpenSink,
-        (OutputRows { node, rows }, sender): (&OutputRows, &OutputSender),
-        (chunk, origin, first): (&Chunk, &ChunkOrigin, u64),
-    ) -> Vec<Option<Output>> {
-        let mut causes: Vec<u64> = rows.pos.iter().map(|pos| pos >> phase::BITS).collect();
-        match origin {
-            ChunkOrigin::Messages(_) => self.parts.progress.messages(chunk.seq, &mut causes),
-            ChunkOrigin::Positions => causes.iter_mut().for_each(|cause| *cause += first),
-            ChunkOrigin::Time => {}
-        }
-        let tags = match open.holding() {
-            // The outbox gives them numbers. No message waits for them.
-            Some(_) => vec![0; causes.len()],
-            None => self.parts.progress.caused(chunk.seq, causes.iter().copied()),
-        };
-        let mut ids = OutputIds::new(self.parts.identity, (*node, sender.firing), (origin, chunk.source), &causes);
-        if self.parts.member.is_some() {
-            ids = ids.divided(chunk.sender.causes.as_deref().map(Vec::as_slice));
-        }
-        let mut retained = vec![0; if self.parts.retention.is_some() { rows.len() } else { 0 }];
-        let outputs = sender.content.outputs(rows, tags, |row, json| {
-            let id = ids.next(rows, row, json);
-            retained.get_mut(row).into_iter().for_each(|retained| *retained = RecordCause::from(id).0);
-            id.text().into()
-        });
-        if let Some(retention) = &self.parts.retention {
-            retention.add_ids(chunk.seq, *node, retained);
-        }
-        let mut refused = Vec::new();
-        let outputs = outputs.into_iter().map(|output| output.map_err(|refusal| refused.push(refusal)).ok()).collect();
-        if open.holding().is_some() {
-            // Nobody waits for them.
-            let undeliverable = &self.parts.sink_reports.undeliverable;
-            refused.iter().for_each(|refused| _ = undeliverable(&refused.output, &refused.reason));
-        } else if !refused.is_empty() {
-            self.parts.sink_reports.outcomes(&refused.into_iter().map(Outcome::Failed).collect::<Vec<_>>());
-        }
-        outputs
-    }
 }
 
-impl Host for LiveHost {
+impl Host for PipelineHost {
     fn completed(&self, mut completed: CompletedChunk) {
-        let states = completed.states.take().map(|states| (states, completed.pause));
-        self.deliver(&completed, states);
-        self.parts.recorders.completed(completed.chunk.seq);
+        let states = completed.states.take();
+        if !self.failed.load(Ordering::Acquire)
+            && let Err(loss) = self.deliver(&completed, states)
+        {
+            // The chunk's messages are not acknowledged: they come again when there is room on the disk.
+            self.fail(&loss);
+        }
+        self.parts.recorders.completed(&completed, |id, part| {
+            if let Some(secondary) = &self.parts.member {
+                secondary.send_recorded(id, part);
+            }
+        });
         match &self.parts.member {
             Some(_) if self.failed.load(Ordering::Acquire) => {}
             Some(member) => member.completed(completed, self.observer()),
@@ -341,25 +233,26 @@ impl Host for LiveHost {
     }
 
     fn dead(&self, mut record: DeadRecord) {
-        let (inlet, message) = self.parts.progress.place(&record).unzip();
-        let (topic, place) = message.flatten().map(|message| (message.topic, message.place)).unzip();
-        record.position = place.flatten().map(|place| place.offset).or(record.position);
-        let place = RecordOrigin {
-            connector: inlet.and_then(|inlet| self.parts.source_names.get(inlet)).map(|name| name.connector.clone()),
-            topic,
-            partition: place.flatten().map(|place| place.partition),
-        };
-        self.add_dead_letter(&record, &place);
+        self.parts.recorders.update(record.chunk, |observed| observed.dead.push((&record).into()));
+        match &self.parts.ends {
+            HostEnds::Connectors(ends) => {
+                let origin = ends.locate(&mut record);
+                self.add_dead_letter(&record, &origin);
+            }
+            HostEnds::Files(origin) if self.parts.storing.is_none() => self.add_dead_letter(&record, origin),
+            HostEnds::Files(_) => self.held_letters.lock().entry(record.chunk).or_default().push(record),
+        }
     }
 
     fn remark(&self, remark: RecordRemark) {
-        let place = self.parts.progress.place_of_message(remark.chunk, remark.index);
-        let connector = place.as_ref().and_then(|(inlet, _)| self.parts.source_names.get(*inlet));
-        let connector = connector.map(|name| format!(" from {}", name.connector)).unwrap_or_default();
-        let topic =
-            place.and_then(|(_, message)| message).map(|message| format!(", {}", message.topic)).unwrap_or_default();
+        let origin = match &self.parts.ends {
+            HostEnds::Connectors(ends) => ends.origin_of(&remark),
+            HostEnds::Files(origin) => origin.clone(),
+        };
+        let connector = origin.connector.map(|connector| format!(" from {connector}")).unwrap_or_default();
+        let topic = origin.topic.map(|topic| format!(", {topic}")).unwrap_or_default();
         let byte = remark.position.map(|byte| format!(", byte {byte}")).unwrap_or_default();
-        self.parts.reporter.log("warn", &format!("a record{connector}{topic}{byte}: {}", remark.text));
+        self.parts.context.reporter.log("warn", &format!("a record{connector}{topic}{byte}: {}", remark.text));
     }
 
     fn enrich(&self, request: EnrichRequest) {
@@ -367,10 +260,10 @@ impl Host for LiveHost {
     }
 
     fn print(&self, line: String) {
-        self.parts.reporter.report(&on_one_line(&line));
+        self.parts.context.reporter.report(&on_one_line(&line));
     }
 
     fn log(&self, level: &str, line: String) {
-        self.parts.reporter.log(level, &on_one_line(&line));
+        self.parts.context.reporter.log(level, &on_one_line(&line));
     }
 }

@@ -2,9 +2,12 @@
 
 pub mod host;
 mod members;
+pub mod on_files;
 pub mod options;
+mod record;
 pub mod restore;
 pub mod resume;
+mod sending;
 pub(crate) mod sinks;
 pub mod status;
 pub mod watch;
@@ -18,13 +21,15 @@ use crate::delivery::progress::DeliveryProgress;
 use crate::distributed::Member;
 use crate::enrichment::Enrichment;
 use crate::error::PipelineError;
-use crate::intake::{self, IntakeObservers, LiveIntake, Wakers};
+use crate::intake::{self, IntakeObservers, LiveIntake, ObservedIntake, Wakers};
 use crate::order::SourceGraph;
-use crate::pipeline::host::{LiveCheckpointing, LiveHost, OutputObserver};
+use crate::pipeline::host::{HostCheckpointing, HostEnds, HostParts, OutputObserver, PipelineHost};
 use crate::pipeline::options::{ChangeHook, PipelineOptions};
 use crate::pipeline::resume::LiveStart;
+use crate::pipeline::sending::{ConnectorEnds, OutputSender};
 use crate::pipeline::status::EndpointStatus;
 use crate::pipeline::watch::{ConnectionWatch, PipelineFailure};
+use crate::recording::RecordingHeader;
 use crate::reporter::Reporter;
 use crate::run_report::{RunContext, RunReport};
 use crate::secrets::Secrets;
@@ -61,7 +66,9 @@ pub struct LivePipeline {
     /// The stop signal of this pipeline.
     pub stop: Arc<Stop>,
     intake: Arc<LiveIntake>,
-    pub(crate) host: Arc<LiveHost>,
+    pub(crate) host: Arc<PipelineHost>,
+    pub(crate) recorders: Arc<IntakeObservers>,
+    recording_header: RecordingHeader,
     report: Arc<RunReport>,
     pub(crate) counters: Arc<Counters>,
     sinks: Arc<Vec<OpenSink>>,
@@ -107,6 +114,7 @@ impl LivePipeline {
         let places = position.sources.clone();
         let records = position.sources.iter().map(|source| source.records).collect();
         prepare_files(name, &mut wiring, (start.chunk, checkpoints.as_deref()), options)?;
+        let recording_header = RecordingHeader::new(&wiring, options.partition.clone());
         let storing = storing(&wiring, checkpoints.clone(), standard);
         let graph = Arc::new(SourceGraph::new(&wiring));
         let Wiring { plan, sources, sinks, requests, sending, idle, warnings } = wiring;
@@ -144,7 +152,7 @@ impl LivePipeline {
         let budget = options.retention.as_ref().filter(|_| member.is_none());
         let retention = budget.map(|budget| budget.retention(clock_mode, start.state_bytes()));
         let counters = Arc::new(Counters { retention: retention.clone(), ..Counters::new(&plan) });
-        let observers = Arc::new(IntakeObservers::new(&plan, &counters.tables));
+        let observers = Arc::new(IntakeObservers::default());
         let parts = intake::IntakeParts {
             observers: observers.clone(),
             loading,
@@ -171,29 +179,35 @@ impl LivePipeline {
         let intake = Arc::new(LiveIntake::new(parts, &plan, &idle, start.chunk, position));
         stop_with(&context.stop, &stop, Arc::downgrade(&intake));
         let on_failure = trouble.clone();
-        let parts = host::HostParts {
+        let ends = ConnectorEnds {
+            plan: plan.clone(),
+            senders: OutputSender::of_nodes(&plan, sending),
             sinks: sinks.clone(),
             progress: progress.clone(),
             sink_reports: reports,
-            report: report.clone(),
-            reporter: context.reporter.clone(),
-            dead_file: context.dead.clone(),
             identity,
             source_names: source_names.clone(),
-            on_failure: Box::new(move |message| on_failure.fail(PipelineError::Unusable(message))),
-            storing: storing.map(Arc::new),
-            enrichment: Enrichment::open(&plan, requests, context, &observers)?,
-            recorders: observers,
             retention,
-            member: member.clone(),
+            is_distributed: member.is_some(),
             outputs_changed: sinks::on_change(checkpoints.as_ref(), options),
+            positions: Mutex::new(records),
+            sent: 0.into(),
         };
-        let host = Arc::new(LiveHost::new(parts, &plan, sending, records));
+        let host = Arc::new(PipelineHost::new(HostParts {
+            ends: HostEnds::Connectors(Box::new(ends)),
+            report: report.clone(),
+            context: context.clone(),
+            on_failure: Box::new(move |message| on_failure.fail(PipelineError::Unusable(message))),
+            storing,
+            enrichment: Enrichment::open(&plan, requests, context, &observers)?,
+            recorders: observers.clone(),
+            member: member.clone(),
+        }));
         let job = PipelineJob {
             plan: plan.clone(),
             host: host.clone(),
             counters: counters.clone(),
-            intake: intake.clone(),
+            intake: Arc::new(ObservedIntake { intake: intake.clone(), observers: observers.clone() }),
             clock_mode,
             start,
         };
@@ -203,6 +217,8 @@ impl LivePipeline {
             stop,
             intake,
             host,
+            recorders: observers,
+            recording_header,
             report,
             counters,
             sinks,
@@ -737,8 +753,8 @@ fn storing(
     wiring: &Wiring,
     checkpoints: Option<Arc<Checkpoints>>,
     output: Option<Arc<StandardOutput>>,
-) -> Option<LiveCheckpointing> {
-    Some(LiveCheckpointing {
+) -> Option<HostCheckpointing> {
+    Some(HostCheckpointing {
         checkpoints: checkpoints?,
         output,
         files: wiring.sinks.iter().filter_map(|end| end.setup.file().map(Path::to_path_buf)).collect(),

@@ -1,24 +1,26 @@
-//! Resumes a live pipeline from a checkpoint: restores the positions of its sources by name, and their resume states.
+//! Resumes a pipeline from a checkpoint: restores the position in its `--input` files, or those of its sources by name.
 
 use crate::checkpoint::{
     self, Checkpoint, CheckpointError, CheckpointFormatError, CheckpointSettings, CheckpointStorage, Checkpoints,
-    InitialState, InputPosition, LivePosition, NewReplica, PreparedState, RedistributedState, ResumePoint,
-    SeenMessages, SharedContent, SinkOutputs, SourcePosition, StandardOutput, cut_back,
+    FilePosition, InitialState, InputPosition, LivePosition, NewReplica, OutputPosition, PreparedState,
+    RedistributedState, ResumePoint, SeenMessages, SharedContent, SinkOutputs, SourcePosition, StandardOutput,
+    cut_back,
 };
 use crate::intake::LiveIntake;
 use crate::intake::loading::LoadingSource;
+use crate::replay::MergedInputs;
 use crate::reporter::Reporter;
 use crate::wiring::{SourceEndpoint, SourceRoute, Wiring};
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::StartPoint;
-use rarog_lang::plan::ReplicaDivision;
+use rarog_lang::plan::{Plan, ReplicaDivision};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A live pipeline cannot start from, or with, its checkpoints. Retrying does not help.
+/// A pipeline cannot start from, or with, its checkpoints. Retrying does not help.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ResumeError {
@@ -34,6 +36,8 @@ pub enum ResumeError {
     NotRepeatable,
     #[error("the checkpoints of {pipeline} belong to a run with --input; use a different --name or --checkpoint-dir")]
     FileRun { pipeline: String },
+    #[error("the checkpoints of {pipeline} belong to a live run; use a different --name or --checkpoint-dir")]
+    LiveRun { pipeline: String },
     #[error("all inputs were already read to the end; use --forget to start over")]
     InputsEnded,
     /// The state to restore was saved after all inputs had ended.
@@ -41,7 +45,7 @@ pub enum ResumeError {
     SavedAfterEnd,
 }
 
-/// The initial state of a live pipeline.
+/// The initial state of a pipeline.
 #[derive(Default)]
 pub struct LiveStart {
     pub checkpoints: Option<Arc<Checkpoints>>,
@@ -49,6 +53,10 @@ pub struct LiveStart {
     pub start: StartPoint,
     /// The positions of the plan's sources, in order.
     pub position: LivePosition,
+    /// The position of a run with `--input`.
+    pub file_position: FilePosition,
+    /// The lengths of the output files at the checkpoint.
+    pub output_lengths: Vec<OutputPosition>,
     /// Standard output, if checkpoints record its length.
     pub standard: Option<Arc<StandardOutput>>,
     /// A summary of what happened to the restored states, if the program has changed.
@@ -65,7 +73,18 @@ pub struct LiveStart {
     pub checkpointed_at: Option<i64>,
 }
 
+/// What a pipeline reads.
+pub enum RunInput<'r> {
+    Connectors(&'r mut Wiring),
+    Files(&'r Plan, &'r MergedInputs),
+}
+
 impl LiveStart {
+    /// Returns the length of an output file at the checkpoint. The empty path is standard output.
+    pub fn output_length(&self, path: &Path) -> Option<&OutputPosition> {
+        self.output_lengths.iter().find(|output| Path::new(&output.path) == path)
+    }
+
     /// Starts from the beginning, without checkpoints.
     pub fn fresh(wiring: &Wiring) -> LiveStart {
         let fresh = |name: String| SourcePosition { name, ..SourcePosition::default() };
@@ -109,27 +128,28 @@ impl LiveStart {
 pub fn begin(
     settings: Option<&CheckpointSettings>,
     name: &str,
-    wiring: &mut Wiring,
+    input: RunInput<'_>,
     several: bool,
     reporter: &Reporter,
 ) -> Result<LiveStart, ResumeError> {
-    let fresh = LiveStart::fresh(wiring);
-    let Some(settings) = settings else {
-        let once = wiring.sinks.iter().find(|end| end.setup.delivers_once());
-        return once
-            .map_or(Ok(fresh), |end| Err(ResumeError::NeedsCheckpoints { connector: end.name.connector.clone() }));
+    let (plan, fresh) = match &input {
+        RunInput::Files(plan, _) => (*plan, LiveStart::default()),
+        RunInput::Connectors(wiring) => {
+            if let Some(end) = wiring.sinks.iter().find(|end| settings.is_none() && end.setup.delivers_once()) {
+                return Err(ResumeError::NeedsCheckpoints { connector: end.name.connector.clone() });
+            }
+            if settings.is_some() && wiring.sources.iter().any(|end| !end.setup.is_repeatable()) {
+                return Err(ResumeError::NotRepeatable);
+            }
+            (&*wiring.plan, LiveStart::fresh(wiring))
+        }
     };
-    let position = fresh.position;
-    if wiring.sources.iter().any(|end| !end.setup.is_repeatable()) {
-        return Err(ResumeError::NotRepeatable);
-    }
+    let Some(settings) = settings else { return Ok(fresh) };
     let standard = StandardOutput::of_process();
-    let (checkpoints, resumed) = Checkpoints::open(settings, name, &wiring.plan, standard.clone(), reporter)?;
-    let (checkpoints, standard) = (Some(checkpoints), (!several).then_some(standard));
-    let Some(resumed) = resumed else {
-        return Ok(LiveStart { checkpoints, position, standard, ..LiveStart::default() });
-    };
-    take_over(resumed, name, wiring, LiveStart { checkpoints, position, standard, ..LiveStart::default() }, reporter)
+    let (checkpoints, resumed) = Checkpoints::open(settings, name, plan, standard.clone(), reporter)?;
+    let fresh = LiveStart { checkpoints: Some(checkpoints), standard: (!several).then_some(standard), ..fresh };
+    let Some(resumed) = resumed else { return Ok(fresh) };
+    resume(resumed, name, input, fresh, reporter)
 }
 
 /// Resumes from the state of an earlier placement, or starts empty. With `shared`, checkpoints are stored there at the
@@ -145,7 +165,7 @@ pub fn go_on(
     let fresh = LiveStart { checkpoints: Some(checkpoints), ..LiveStart::fresh(wiring) };
     let mut start = match resumed {
         None => fresh,
-        Some(resumed) => take_over(resumed, name, wiring, fresh, reporter)?,
+        Some(resumed) => resume(resumed, name, RunInput::Connectors(wiring), fresh, reporter)?,
     };
     start.start.hands_over = wiring.sources.iter().any(|end| end.markers.ends_at.is_some());
     Ok(start)
@@ -211,20 +231,44 @@ pub(crate) fn resume_sources(wiring: &mut Wiring, saved: &LivePosition, seen: &[
     wiring.sources.iter_mut().map(resume).collect()
 }
 
-/// Where a program begins that goes on: its sources find their places by their names.
-fn take_over(
-    resumed: ResumePoint,
+fn resume(
+    point: ResumePoint,
     name: &str,
-    wiring: &mut Wiring,
+    input: RunInput<'_>,
     fresh: LiveStart,
     reporter: &Reporter,
 ) -> Result<LiveStart, ResumeError> {
-    let (names, LiveStart { checkpoints, position, standard, .. }) = (wiring.position_names(), fresh);
-    let ResumePoint { mut start, input, outputs, seen, sinks, changes, written } = resumed;
-    let InputPosition::Live(saved) = input else {
-        return Err(ResumeError::FileRun { pipeline: name.into() });
-    };
-    let left: usize = sinks.iter().map(|sink| sink.outputs.len()).sum();
+    let ResumePoint { start, input: position, outputs: output_lengths, seen, sinks: outputs, changes, written } = point;
+    let resumed = LiveStart { start, output_lengths, seen, outputs, changes, checkpointed_at: Some(written), ..fresh };
+    match (input, position) {
+        (RunInput::Connectors(wiring), InputPosition::Live(saved)) => take_over(resumed, saved, wiring, reporter),
+        (RunInput::Files(_, inputs), InputPosition::File(file_position)) => {
+            file_position.check_all(&inputs.files[0].0, inputs.checksum)?;
+            if file_position.ended {
+                return Err(ResumeError::InputsEnded);
+            }
+            if let Some((standard, length)) = resumed.standard.as_ref().zip(resumed.output_length(Path::new("")))
+                && let Err(note) = standard.cut_back(length)
+            {
+                reporter.report(&format!("{name}: {note}"));
+            }
+            Ok(LiveStart { file_position, ..resumed })
+        }
+        (RunInput::Connectors(_), InputPosition::File(_)) => Err(ResumeError::FileRun { pipeline: name.into() }),
+        (RunInput::Files(..), InputPosition::Live(_)) => Err(ResumeError::LiveRun { pipeline: name.into() }),
+    }
+}
+
+/// Gives each source the position that is stored under its name.
+fn take_over(
+    mut resumed: LiveStart,
+    saved: LivePosition,
+    wiring: &mut Wiring,
+    reporter: &Reporter,
+) -> Result<LiveStart, ResumeError> {
+    let names = wiring.position_names();
+    let position = std::mem::take(&mut resumed.position);
+    let left: usize = resumed.outputs.iter().map(|sink| sink.outputs.len()).sum();
     if saved.ended && left == 0 {
         return Err(ResumeError::InputsEnded);
     }
@@ -241,31 +285,26 @@ fn take_over(
     for source in saved.sources.iter().filter(|source| !names.contains(&source.name)) {
         reporter.report(&format!("  source no longer read: {}", source.name));
     }
-    start.sources = Some(Arc::new(numbers(&places)));
+    resumed.start.sources = Some(Arc::new(numbers(&places)));
     let sources = places.iter().zip(position.sources);
     let sources = sources.map(|(place, fresh)| place.map_or(fresh, |place| saved.sources[place].clone())).collect();
     let names: Vec<&str> = wiring.sources.iter().filter_map(|end| end.setup.partitions_name()).collect();
     let partitions = saved.partitions.iter().filter(|(name, _)| names.contains(&name.as_str()));
     let partitions = partitions.map(|(name, positions)| (name.clone(), positions.clone())).collect();
-    let recognised = resume_sources(wiring, &saved, &seen);
+    let recognised = resume_sources(wiring, &saved, &resumed.seen);
     for end in &wiring.sinks {
         let Some(path) = end.setup.file() else { continue };
-        let to = outputs.iter().find(|output| Path::new(&output.path) == path);
+        let to = resumed.output_length(path);
         let Some(Ok(file)) = to.map(|_| File::options().write(true).open(path)) else { continue };
         if let Some(Err(note)) = to.map(|to| cut_back(&file, &path.display().to_string(), to)) {
             reporter.report(&note.to_string());
         }
     }
     Ok(LiveStart {
-        checkpoints,
-        start,
         resumed_clients: saved.clients.clone(),
         only_delivers: saved.ended,
-        checkpointed_at: Some(written),
         position: LivePosition { sources, clients: position.clients, partitions, ..saved },
-        standard,
-        changes,
-        outputs: sinks,
         seen: recognised,
+        ..resumed
     })
 }

@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The `--input` files of a run.
+#[derive(Clone, Default)]
 pub struct MergedInputs {
     /// Each with its declared format.
     pub files: Vec<(PathBuf, Option<TextFormat>)>,
@@ -23,6 +24,11 @@ pub struct MergedInputs {
 }
 
 impl MergedInputs {
+    /// Returns the only file if it is read as it is.
+    pub fn single(&self) -> Option<&(PathBuf, Option<TextFormat>)> {
+        self.files.first().filter(|_| self.files.len() == 1 && !self.sorts)
+    }
+
     pub fn name(&self) -> String {
         self.files.iter().map(|(path, _)| path.display().to_string()).collect::<Vec<_>>().join(", ")
     }

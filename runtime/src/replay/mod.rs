@@ -10,7 +10,7 @@
 //! line; memory does not grow with the input.
 
 mod batch_order;
-pub mod host;
+mod inputs;
 mod merged;
 mod parts;
 mod pipe;
@@ -23,8 +23,10 @@ use crate::chunks::ChunkCutter;
 use crate::error::{InputError, TextError};
 use crate::files;
 use crate::intake::in_turn;
+use crate::recording::{RecordingReader, starts_recording};
 use crate::reporter::Reporter;
 use batch_order::{BatchOrder, OrderedFile};
+pub use inputs::{FileInputs, OpenInputs};
 pub use merged::MergedInputs;
 use merged::MergedReplay;
 use parking_lot::Mutex;
@@ -42,6 +44,9 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The longest byte order mark.
+const BOM_BYTES: u64 = 4;
 
 /// An intake that reads a file or standard input.
 pub struct Replay {
@@ -114,6 +119,7 @@ enum ReplayInput {
     Ordered(OrderedFile),
     Pipe(Pipe),
     Merged(Box<MergedReplay>),
+    Recorded(Box<RecordingReader>),
 }
 
 /// The file, and its size if it has one.
@@ -188,6 +194,12 @@ impl Replay {
         ))
     }
 
+    fn recorded(inputs: &MergedInputs, reader: RecordingReader, from: ReplayStart) -> Replay {
+        let plan = reader.plan().clone();
+        let source = ReplayInput::Recorded(Box::new(reader));
+        Replay::new((inputs.name(), source, inputs.bytes()), ChunkCutter::new(None, None, 0, None), None, &plan, from)
+    }
+
     fn new(
         (name, source, total): (String, ReplayInput, Option<u64>),
         cutter: ChunkCutter,
@@ -199,6 +211,7 @@ impl Replay {
         let decoder = Decoder::new(plan);
         decoder.readings().restore(&position.codecs);
         let state = ReplayState {
+            parts: ChunkParts::new(pace.clone()).filter(|_| !matches!(source, ReplayInput::Recorded(_))),
             tables,
             source,
             cutter: cutter.for_reading(&decoder, &decoder.readings().of_lines(None)),
@@ -206,7 +219,6 @@ impl Replay {
             ended: false,
             carry_chain: TimeCarryChain::starting_at(position.time),
             batch: position.batch,
-            parts: ChunkParts::new(pace.clone()),
             given: false,
             read: false,
         };
@@ -259,13 +271,15 @@ impl ReplayShared {
                     let part = merged.next(self.pace.records(), &self.read);
                     return part.map_or_else(ReadResult::Failed, |(part, is_last)| ReadResult::Chunk(part, is_last));
                 }
+                // All its chunks have been returned.
+                ReplayInput::Recorded(_) => return ReadResult::Chunk(nothing(state), true),
                 ReplayInput::File(_) | ReplayInput::Ordered(_) => false,
                 ReplayInput::Pipe(pipe) => pipe.is_quiet(),
             };
             state.cutter.limit(self.pace.records());
             match state.cutter.cut(quiet, || self.spare.lock().pop()) {
                 Ok(Some(chunk)) => {
-                    self.tell(&mut state.cutter);
+                    self.tell(&mut state.cutter, &chunk);
                     return ReadResult::Chunk(chunk, state.cutter.is_empty());
                 }
                 Ok(None) => {}
@@ -274,7 +288,7 @@ impl ReplayShared {
             let read = match &mut state.source {
                 ReplayInput::File(file) => state.cutter.read_from(file),
                 ReplayInput::Ordered(file) => state.cutter.read_from(file),
-                ReplayInput::Merged(_) => unreachable!("it has no cutter"),
+                ReplayInput::Merged(_) | ReplayInput::Recorded(_) => unreachable!("it has no cutter"),
                 ReplayInput::Pipe(pipe) => match pipe.take() {
                     PipeRead::Bytes(bytes) => {
                         state.cutter.push(&bytes);
@@ -298,8 +312,11 @@ impl ReplayShared {
     }
 
     /// Says what the input was taken for, once that is known.
-    fn tell(&self, cutter: &mut ChunkCutter) {
-        let notes = cutter.notes(&self.name, &self.decoder, None);
+    fn tell(&self, cutter: &mut ChunkCutter, chunk: &TextChunk) {
+        let mut notes = cutter.notes(&self.name, &self.decoder, None);
+        if chunk.offset <= BOM_BYTES && starts_recording(&chunk.text) {
+            notes.push(inputs::plain_recording_warning(&self.name));
+        }
         self.reporter.iter().for_each(|reporter| notes.iter().for_each(|note| reporter.report(note)));
     }
 
@@ -307,23 +324,57 @@ impl ReplayShared {
     fn cut(self: &Arc<Self>, state: &mut ReplayState, part: TextChunk, end: bool) -> PullResult {
         let checkpoints = self.checkpoints.clone().filter(|of| end || part.text.is_empty() || of.is_due());
         let barrier = if checkpoints.is_some() { Barrier::Whole } else { Barrier::None };
-        let chunk = Chunk { seq: state.seq, end: end && !self.keeps_time, barrier, ..Chunk::default() };
+        let end = end && !self.keeps_time;
+        // A chunk that the live run did not have must not move a watermark, which no chunk does while tables load.
+        let loading = !end && matches!(state.source, ReplayInput::Recorded(_));
+        let chunk = Chunk { seq: state.seq, end, loading, barrier, ..Chunk::default() };
         state.seq += 1;
         PullResult::Chunk(Box::new(self.decoded(state, chunk, part, checkpoints)))
     }
 
     /// The next rows of a table, until all are read.
     fn next_rows(&self, state: &mut ReplayState) -> Option<PullResult> {
-        Some(match state.tables.next_chunk(state.seq, self.reporter.as_ref()).transpose()? {
+        let next = state.tables.next_chunk(state.seq, self.reporter.as_ref()).transpose()?;
+        Some(self.yield_decoded(state, next))
+    }
+
+    /// The next chunk of a recording, until all are read.
+    fn next_recorded(&self, state: &mut ReplayState) -> Option<PullResult> {
+        let ReplayInput::Recorded(reader) = &mut state.source else { return None };
+        let next = reader.next_chunk(&self.decoder, state.seq, self.shown_to.as_ref()).transpose()?;
+        self.read.store(reader.position(), Ordering::Relaxed);
+        let next = next.map(|mut decoded| {
+            let chunk = &mut decoded.chunk;
+            state.ended = chunk.end;
+            let is_due = |of: &&Arc<Checkpoints>| chunk.end || reader.is_resumable() && of.is_due();
+            if let Some(checkpoints) = self.checkpoints.as_ref().filter(is_due) {
+                chunk.barrier = checkpoints.begin(chunk.seq, false);
+                let position = FilePosition {
+                    path: self.name.clone(),
+                    offset: reader.position(),
+                    ended: chunk.end,
+                    codecs: self.decoder.readings().save(),
+                    ..FilePosition::default()
+                };
+                checkpoints.set_input_position(chunk.seq, InputPosition::File(position));
+            }
+            decoded
+        });
+        Some(self.yield_decoded(state, next))
+    }
+
+    fn yield_decoded(&self, state: &mut ReplayState, decoded: Result<DecodedChunk, InputError>) -> PullResult {
+        match decoded {
             Ok(decoded) => {
                 state.seq += 1;
                 PullResult::Chunk(Box::new(|| decoded))
             }
             Err(failure) => {
-                (state.ended, *self.failure.lock()) = (true, Some(failure.to_string()));
+                state.ended = true;
+                *self.failure.lock() = Some(failure.to_string());
                 PullResult::End
             }
-        })
+        }
     }
 
     /// The next part of what has been read, or what stands behind the last one.
@@ -404,7 +455,11 @@ fn nothing(state: &ReplayState) -> TextChunk {
 
 impl ReplayState {
     fn position(&self) -> u64 {
-        if let ReplayInput::Merged(merged) = &self.source { merged.position } else { self.cutter.position() }
+        match &self.source {
+            ReplayInput::Merged(merged) => merged.position,
+            ReplayInput::Recorded(reader) => reader.position(),
+            _ => self.cutter.position(),
+        }
     }
 }
 
@@ -417,6 +472,11 @@ impl Replay {
         if let Some(part) = self.inner.next_part(&mut state) {
             return Some(part);
         }
+        if matches!(&state.source, ReplayInput::Recorded(reader) if !reader.is_resumable())
+            && let Some(chunk) = self.inner.next_recorded(&mut state)
+        {
+            return Some(chunk);
+        }
         state.ended = true;
         let nothing = nothing(&state);
         Some(self.inner.cut(&mut state, nothing, false))
@@ -427,7 +487,12 @@ impl Replay {
         if state.ended {
             return PullResult::End;
         }
-        if let Some(part) = self.inner.next_rows(&mut state).or_else(|| self.inner.next_part(&mut state)) {
+        if let Some(part) = self
+            .inner
+            .next_rows(&mut state)
+            .or_else(|| self.inner.next_recorded(&mut state))
+            .or_else(|| self.inner.next_part(&mut state))
+        {
             return part;
         }
         let (part, end) = match self.inner.next(&mut state) {

@@ -37,6 +37,7 @@ impl MessageEnvelope<'_> {
             offset: self.0.place.map(|place| place.offset),
             time_ns: self.time(),
             tombstone: self.is_tombstone(),
+            rejection: self.rejection().map(str::to_owned),
         })
     }
 }

@@ -76,7 +76,7 @@ pub struct TapArgs {
 /// Arguments of `record`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog record hot --limit 1000 -o tests/morning\n  rarog record sensors/hot --for 5m -o tests/rush\n  rarog test tests                          check for regressions\n  rarog replay tests/rush --against new.vpl compare with a new version\n\nRecords are saved as received, including fields that the program does not read. Earlier window state is not included.\nRecording never blocks the pipeline: if records arrive too fast, the input file marks the gaps and the exit code is 1."
+    after_help = "Examples:\n  rarog record hot --limit 1000 -o tests/morning\n  rarog record sensors/hot --for 5m -o tests/rush\n  rarog test tests                          check for regressions\n  rarog replay tests/rush --against new.vpl compare with a new version\n\nRecords are saved as received, including fields that the program does not read.\nThe case starts with the state of the pipeline, which needs the operator role, and expects the results of the live run.\nRecording never blocks the pipeline: if records arrive too fast, the input file marks the gaps and the exit code is 1."
 )]
 pub struct RecordArgs {
     /// Pipeline, as NAME or GROUP/NAME; NAME#1 selects one replica

@@ -17,6 +17,7 @@ mod once;
 mod parallel;
 mod partition_keys;
 mod raft;
+mod recordings;
 mod replicas;
 mod s3_server;
 mod scaling;

@@ -120,6 +120,20 @@ pub struct RecordFilter {
     /// Send all input records as lines that can be replayed. The other parameters are ignored.
     #[serde(default)]
     pub raw: bool,
+    /// Send a recording of up to this many input records, without the state. The other parameters are ignored.
+    pub recording: Option<u64>,
+    /// Set only by the route that may read the state.
+    #[serde(skip)]
+    pub max_state_bytes: Option<u64>,
+}
+
+/// Query parameters of a recording.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+pub struct RecordingQuery {
+    /// End after this many input records.
+    pub limit: Option<u64>,
+    /// Leave out a state that is larger. The default and the maximum are 64 MiB.
+    pub max_state_bytes: Option<u64>,
 }
 
 /// The most recent outputs of a pipeline in its current placement.

@@ -31,6 +31,14 @@ pub(super) async fn tap(
     follow(&rest, names, &format!("tap?{}", uri.query().unwrap_or_default())).await
 }
 
+pub(super) async fn recording(
+    State(rest): RestState,
+    PathParams(names): PathParams<(String, String)>,
+    uri: Uri,
+) -> Result<Response, ApiError> {
+    follow(&rest, names, &format!("recording?{}", uri.query().unwrap_or_default())).await
+}
+
 async fn follow(rest: &RestContext, (group, name): (String, String), what: &str) -> Result<Response, ApiError> {
     let state = rest.read().await.state;
     let placement = place(rest, &state, &group, &name)?;

@@ -190,6 +190,11 @@ fn of_pipelines() -> Routes {
             .asks::<types::RecordFilter>()
             .answers(200, ResponseBody::Events)
             .fails(&[404, 502]),
+        get("/pipelines/{group}/{pipeline}/recording", Operator, logs::recording)
+            .says("Stream a recording of a pipeline: its state, input and results")
+            .asks::<types::RecordingQuery>()
+            .answers(200, ResponseBody::Events)
+            .fails(&[404, 502]),
         get("/pipelines/{group}/{pipeline}/why", Viewer, flows::why)
             .says("Explain a result, or what has become of the events of a key")
             .asks::<types::WhyQuery>()

@@ -34,9 +34,9 @@ fn workers_share_the_work_and_show_as_one_pipeline() {
         let listed: Value = scene.rarog("dlq ls p --json").parse().expect("it is JSON");
         (listed["total"] == UNITS).then_some(())
     });
-    let (code, _, said) =
-        ended(&scene.cluster, &["record", "p", "--output", &scene.cluster.directory().join("case").to_string_lossy()]);
-    assert!(code != 0 && said.contains("rescale it to one worker"), "{said}");
+    let case = scene.cluster.directory().join("case").display().to_string();
+    let (code, printed, said) = ended(&scene.cluster, &["record", "p", "--limit", "300", "--output", &case]);
+    assert!(code == 0 && printed.starts_with("300 records") && !said.contains("warning"), "{printed}{said}");
     assert_eq!(scene.judge(), 0);
 }
 

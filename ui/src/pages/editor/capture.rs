@@ -12,7 +12,8 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 const DURATION: Duration = Duration::from_secs(5);
-const BYTES: usize = 64 << 10;
+const BYTES: usize = 256 << 10;
+const STATE_BYTES: usize = 32 << 10;
 
 pub fn section(
     form: &EditorForm,
@@ -45,7 +46,12 @@ pub fn section(
 pub async fn capture(rest: &RestClient, form: &mut EditorForm) -> RegionContent {
     let PipelineDetail { pipeline, .. } =
         rest.overview(&format!("/pipelines/{}", form.pipeline.unwrap_or_default())).await?;
-    let (mut body, mut bytes) = (rest.follow(&format!("{}/tap?raw=true", pipeline.path)).await?, Vec::new());
+    let mut body = match rest.follow(&format!("{}/recording?max_state_bytes={STATE_BYTES}", pipeline.path)).await {
+        Ok(body) => body,
+        // Workers before 0.4.0 have only this route.
+        Err(_) => rest.follow(&format!("{}/tap?raw=true", pipeline.path)).await?,
+    };
+    let mut bytes = Vec::new();
     let deadline = Instant::now() + DURATION;
     while bytes.len() < BYTES {
         let Ok(Some(Ok(frame))) = timeout_at(deadline, body.frame()).await else { break };
@@ -54,6 +60,7 @@ pub async fn capture(rest: &RestClient, form: &mut EditorForm) -> RegionContent 
     let text = String::from_utf8_lossy(&bytes);
     let complete = text.rsplit_once("\n\n").map_or("", |(complete, _)| complete);
     let line = |event: &str| match event.strip_prefix("data:") {
+        Some(line) if [" #result ", " #dead ", " #end"].iter().any(|tag| line.starts_with(tag)) => None,
         Some(line) => Some(format!("{}\n", line.trim_start())),
         None => event.contains("missed").then(|| "# records are missing here: they arrived too fast\n".into()),
     };
@@ -62,5 +69,9 @@ pub async fn capture(rest: &RestClient, form: &mut EditorForm) -> RegionContent 
     if count > 0 {
         form.events = lines.concat();
     }
-    Ok(html! { p { "Captured " (counted(count, "event")) " from " (pipeline.name) "." } })
+    let warning = lines.iter().find_map(|line| line.strip_prefix("#warning "));
+    Ok(html! {
+        p { "Captured " (counted(count, "event")) " from " (pipeline.name) "." }
+        @if let Some(warning) = warning { p { "Note: " (warning.trim_end()) "." } }
+    })
 }

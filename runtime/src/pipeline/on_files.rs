@@ -1,0 +1,58 @@
+//! A pipeline whose sources are replaced by `--input` files. It has the host and the checkpoints of a live one.
+
+use super::host::{HostCheckpointing, HostEnds, HostParts, PipelineHost};
+use super::resume::LiveStart;
+use crate::dead_letters::RecordOrigin;
+use crate::error::PipelineError;
+use crate::replay::stoppable::StoppableIntake;
+use crate::replay::{FileInputs, Replay, ReplayStart};
+use crate::run_report::{RunContext, RunReport};
+use rarog_dataflow::rt::{Counters, PipelineJob};
+use rarog_lang::plan::Plan;
+use std::sync::Arc;
+
+pub struct FilePipeline {
+    pub replay: Arc<Replay>,
+    pub report: Arc<RunReport>,
+    pub counters: Arc<Counters>,
+    pub is_resumed: bool,
+}
+
+impl FilePipeline {
+    /// `label` is the pipeline's name if the run has several. Only the reporters of `from` are used.
+    pub fn open(
+        plan: &Plan,
+        label: Option<String>,
+        inputs: &FileInputs,
+        beginning: LiveStart,
+        from: ReplayStart,
+        context: &RunContext,
+    ) -> Result<(FilePipeline, PipelineJob), PipelineError> {
+        let LiveStart { checkpoints, start, file_position, standard, changes, .. } = beginning;
+        let is_resumed = start.chunk > 0;
+        let from = ReplayStart { position: file_position, checkpoints: checkpoints.clone(), ..from };
+        let mut open = inputs.open(plan, context, start, from)?;
+        context.output.begin(is_resumed && changes.is_none());
+        // The end of the run says why it has stopped.
+        let stop = context.stop.clone();
+        if let Some(checkpoints) = &checkpoints {
+            let stop = stop.clone();
+            checkpoints.on_output_lost(Box::new(move |_| stop.request()));
+        }
+        let report = Arc::new(RunReport::new(open.plan.clone(), label, context.clone(), checkpoints.clone()));
+        let host = PipelineHost::new(HostParts {
+            ends: HostEnds::Files(RecordOrigin { connector: Some(inputs.events.name().into()), ..Default::default() }),
+            report: report.clone(),
+            context: context.clone(),
+            on_failure: Box::new(move |_| stop.request()),
+            storing: checkpoints.map(|checkpoints| HostCheckpointing { checkpoints, output: standard, files: vec![] }),
+            enrichment: std::mem::take(&mut open.enrichment),
+            recorders: Arc::default(),
+            member: None,
+        });
+        let replay = open.replay.clone();
+        let intake = Arc::new(StoppableIntake { replay: replay.clone(), stop: context.stop.clone() });
+        let job = PipelineJob { intake, ..open.into_job(Arc::new(host)) };
+        Ok((FilePipeline { replay, report, counters: job.counters.clone(), is_resumed }, job))
+    }
+}

@@ -1,0 +1,193 @@
+//! Assigns ids and tags to the outputs of a live run, and passes them to its sinks.
+
+use crate::checkpoint::SinkOutputs;
+use crate::dead_letters::RecordOrigin;
+use crate::delivery::causes::{FiringKind, OutputIds};
+use crate::delivery::outbox::OutputsChanged;
+use crate::delivery::output_id::ProducerIdentity;
+use crate::delivery::progress::{ChunkOrigin, DeliveryProgress};
+use crate::sink::content::OutputContent;
+use crate::sink::{OpenSink, SinkReports};
+use crate::wiring::{EndpointName, NodeOutput};
+use parking_lot::Mutex;
+use rarog_connectors::message::{Outcome, Output};
+use rarog_dataflow::batch::{Chunk, RecordCause, phase};
+use rarog_dataflow::rt::{CompletedChunk, DeadRecord, OutputRows, RecordRemark, outputs_in_order};
+use rarog_dataflow::trace::Retention;
+use rarog_lang::plan::{NodeId, Plan};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// A node that sends.
+pub struct OutputSender {
+    content: OutputContent,
+    firing: FiringKind,
+}
+
+impl OutputSender {
+    /// `sending` has the output of each node, if it has one.
+    pub fn of_nodes(plan: &Arc<Plan>, sending: Vec<Option<NodeOutput>>) -> Vec<Option<OutputSender>> {
+        let sender = |(node, sending): (NodeId, Option<NodeOutput>)| {
+            Some(OutputSender { content: OutputContent::new(plan, node, sending?), firing: FiringKind::of(plan, node) })
+        };
+        (0..).zip(sending).map(sender).collect()
+    }
+}
+
+/// What a host knows of the sources and sinks.
+pub struct ConnectorEnds {
+    pub plan: Arc<Plan>,
+    /// By node.
+    pub senders: Vec<Option<OutputSender>>,
+    pub sinks: Arc<Vec<OpenSink>>,
+    pub progress: Arc<DeliveryProgress>,
+    /// Receives the outputs that are refused before they reach a sink.
+    pub sink_reports: SinkReports,
+    /// The producer part of output ids.
+    pub identity: ProducerIdentity,
+    pub source_names: Vec<EndpointName>,
+    /// Keeps the ids of outputs with their input.
+    pub retention: Option<Arc<Retention>>,
+    /// Whether the pipeline runs on several workers.
+    pub is_distributed: bool,
+    /// `None` without checkpoints.
+    pub outputs_changed: Option<OutputsChanged>,
+    /// Records of each source in the chunks before, for sources with positions.
+    pub positions: Mutex<Vec<u64>>,
+    /// The number of outputs passed to sinks.
+    pub sent: AtomicU64,
+}
+
+impl ConnectorEnds {
+    /// Returns where a dead letter came from, and sets its position to the offset in its partition.
+    pub fn locate(&self, record: &mut DeadRecord) -> RecordOrigin {
+        let (inlet, message) = self.progress.place(record).unzip();
+        let (topic, place) = message.flatten().map(|message| (message.topic, message.place)).unzip();
+        record.position = place.flatten().map(|place| place.offset).or(record.position);
+        RecordOrigin {
+            connector: self.connector(inlet),
+            topic,
+            partition: place.flatten().map(|place| place.partition),
+        }
+    }
+
+    pub fn origin_of(&self, remark: &RecordRemark) -> RecordOrigin {
+        let (inlet, message) = self.progress.place_of_message(remark.chunk, remark.index).unzip();
+        RecordOrigin { connector: self.connector(inlet), topic: message.flatten().map(|of| of.topic), partition: None }
+    }
+
+    fn connector(&self, inlet: Option<usize>) -> Option<Arc<str>> {
+        Some(self.source_names.get(inlet?)?.connector.clone())
+    }
+
+    /// Returns the outputs that the checkpoint after a chunk has to hold.
+    pub fn undelivered(&self, seq: u64) -> Vec<SinkOutputs> {
+        self.sinks.iter().filter_map(|open| open.outbox.as_ref()?.checkpoint(seq)).collect()
+    }
+
+    /// Asks for a checkpoint if the outputs of a chunk without a barrier need one. `holds`: some wait for it.
+    pub fn request_checkpoint(&self, completed: &CompletedChunk, holds: bool) {
+        // Without a checkpoint, a restart would fire again what time alone has fired.
+        let is_fired_by_time = completed.chunk.clocks.is_empty() && !completed.outputs.is_empty();
+        if let Some(changed) = self.outputs_changed.as_ref().filter(|_| holds || is_fired_by_time) {
+            changed(holds);
+        }
+        if holds {
+            self.sink_reports.wakers.wake();
+        }
+    }
+
+    /// Position of a chunk's first record in its source.
+    fn position(&self, source: u32, records: usize) -> u64 {
+        let mut positions = self.positions.lock();
+        let Some(position) = positions.get_mut(source as usize) else { return 0 };
+        let first = *position;
+        *position += records as u64;
+        first
+    }
+
+    /// Gives outputs to their sinks; do some wait for a checkpoint?
+    pub fn send(&self, completed: &CompletedChunk) -> io::Result<bool> {
+        let mut holds = false;
+        let chunk = &completed.chunk;
+        let origin = self.progress.origin(chunk.seq);
+        // The chunks of other workers are counted too.
+        let origin = if chunk.sender.has_positions { ChunkOrigin::Positions } else { origin };
+        let first = match origin {
+            ChunkOrigin::Positions => self.position(chunk.source, chunk.clocks.len()),
+            ChunkOrigin::Messages(_) | ChunkOrigin::Time => 0,
+        };
+        let mut by_sink: Vec<Vec<(&OutputRows, &OutputSender)>> = vec![Vec::new(); self.sinks.len()];
+        for of_node in &completed.outputs {
+            let Some(sender) = &self.senders[of_node.node as usize] else { continue };
+            by_sink[sender.content.sending.sink].push((of_node, sender));
+        }
+        for (open, nodes) in self.sinks.iter().zip(by_sink).filter(|(_, nodes)| !nodes.is_empty()) {
+            let of_node = |node: &(_, _)| self.outputs(open, *node, (chunk, &origin, first));
+            let mut outputs: Vec<Vec<Option<Output>>> = nodes.iter().map(of_node).collect();
+            let outputs: Vec<Output> = match &mut outputs[..] {
+                [only] => std::mem::take(only).into_iter().flatten().collect(),
+                // An all-clear from one stream must not overtake the alarm from another.
+                several => {
+                    let rows: Vec<&OutputRows> = nodes.iter().map(|(rows, _)| *rows).collect();
+                    let order = outputs_in_order(&self.plan, &rows);
+                    order.into_iter().filter_map(|(node, row)| several[node][row].take()).collect()
+                }
+            };
+            self.sent.fetch_add(outputs.len() as u64, Ordering::Relaxed);
+            match open.holding() {
+                Some(outbox) => {
+                    holds |= !outputs.is_empty();
+                    outbox.hold(chunk.seq, outputs);
+                }
+                None => open.sink.send(&outputs)?,
+            }
+        }
+        Ok(holds)
+    }
+
+    /// Returns the output of each row, or `None` where it has become a dead letter. `first` is the position of the
+    /// chunk's first record.
+    fn outputs(
+        &self,
+        open: &OpenSink,
+        (OutputRows { node, rows }, sender): (&OutputRows, &OutputSender),
+        (chunk, origin, first): (&Chunk, &ChunkOrigin, u64),
+    ) -> Vec<Option<Output>> {
+        let mut causes: Vec<u64> = rows.pos.iter().map(|pos| pos >> phase::BITS).collect();
+        match origin {
+            ChunkOrigin::Messages(_) => self.progress.messages(chunk.seq, &mut causes),
+            ChunkOrigin::Positions => causes.iter_mut().for_each(|cause| *cause += first),
+            ChunkOrigin::Time => {}
+        }
+        let tags = match open.holding() {
+            // The outbox gives them numbers. No message waits for them.
+            Some(_) => vec![0; causes.len()],
+            None => self.progress.caused(chunk.seq, causes.iter().copied()),
+        };
+        let mut ids = OutputIds::new(self.identity, (*node, sender.firing), (origin, chunk.source), &causes);
+        if self.is_distributed {
+            ids = ids.divided(chunk.sender.causes.as_deref().map(Vec::as_slice));
+        }
+        let mut retained = vec![0; if self.retention.is_some() { rows.len() } else { 0 }];
+        let outputs = sender.content.outputs(rows, tags, |row, json| {
+            let id = ids.next(rows, row, json);
+            retained.get_mut(row).into_iter().for_each(|retained| *retained = RecordCause::from(id).0);
+            id.text().into()
+        });
+        if let Some(retention) = &self.retention {
+            retention.add_ids(chunk.seq, *node, retained);
+        }
+        let mut refused = Vec::new();
+        let outputs = outputs.into_iter().map(|output| output.map_err(|refusal| refused.push(refusal)).ok()).collect();
+        if open.holding().is_some() {
+            // Nobody waits for them.
+            let undeliverable = &self.sink_reports.undeliverable;
+            refused.iter().for_each(|refused| _ = undeliverable(&refused.output, &refused.reason));
+        } else if !refused.is_empty() {
+            self.sink_reports.outcomes(&refused.into_iter().map(Outcome::Failed).collect::<Vec<_>>());
+        }
+        outputs
+    }
+}

@@ -1,0 +1,211 @@
+//! Records of a running pipeline as they came in, in a form that brings them in again: lines of `.evt` that hold their JSON.
+//!
+//! ```text
+//!  sensors/oven  {"celsius":60}       ──>  @1767225600000 {"@topic":"sensors/oven","celsius":60}
+//!  sensors/oven/state  on             ──>  @1767225600000 {"@topic":"sensors/oven/state","@payload":"on"}
+//!  lines of a file, of a generator    ──>  as they are
+//! ```
+//! Invariant: a line gives the type, the fields and the event time that the record had; of times that only the arrival tells, the
+//! milliseconds.
+
+use super::format::{FOREIGN, REJECTED, RejectedRecord, TextTime, tagged};
+use crate::intake::{ObservedChunk, ObservedRecords};
+use crate::source::MessageEnvelope;
+use crate::wiring::tables::TableRoute;
+use rarog_connectors::message::Message;
+use rarog_dataflow::decode::{Decoder, MESSAGE_BYTES, RecordedBytes, TranslatedRecord};
+use rarog_dataflow::text::{TextChunk, TextSyntax};
+use rarog_lang::eval::text::write_json_string;
+use rarog_lang::plan::{MessageFormat, Plan, TABLE_MEMBER};
+use rarog_lang::topic::MARKER_TOPICS;
+use serde_json::Value;
+
+/// Fields that tell a time if no field is declared to.
+const TIMES: [&str; 3] = ["@timestamp", "timestamp", "ts"];
+/// Characters that are shown of what is no record.
+const SHOWN_CHARS: usize = 200;
+
+/// Members of a payload that would be mistaken for those of its line.
+const RESERVED: [&str; 5] = ["@topic", "@retained", "@payload", "@payload_hex", "@envelope"];
+
+/// Turns the records of a chunk into lines, and notes in its header how to decode them. Plain lines need no header.
+pub fn render(chunk: &mut ObservedChunk, plan: &Plan, decoder: &Decoder, is_plain: bool) {
+    let (Some((records, now)), Some(header)) = (chunk.records.take(), &mut chunk.header) else { return };
+    let is_evt = |part: &TextChunk| part.syntax == TextSyntax::Evt;
+    chunk.lines = match records {
+        ObservedRecords::Messages(messages) => {
+            header.routed = chunk.own_messages.is_some();
+            let not_json: Vec<_> =
+                plan.subscriptions.iter().filter(|of| of.form.format != MessageFormat::Json).collect();
+            let of_message = |(index, message): (usize, &Message)| {
+                let mut patterns = not_json.iter().map(|of| of.topic.as_ref());
+                let is_verbatim = !is_plain && patterns.any(|of| of.is_none_or(|of| of.matches(&message.topic)));
+                let line = || line(message, now, decoder, is_verbatim);
+                match &chunk.own_messages {
+                    _ if message.topic.starts_with(MARKER_TOPICS) => None,
+                    Some(own) if own.binary_search(&index).is_err() => {
+                        (!is_plain).then(|| FOREIGN.to_owned() + &line())
+                    }
+                    _ => Some(line()),
+                }
+            };
+            messages.iter().enumerate().filter_map(of_message).collect()
+        }
+        ObservedRecords::Text { part, .. } if is_plain && is_evt(&part) => plain_lines(&part.text, str::to_owned),
+        ObservedRecords::Text { part, .. } if is_plain => {
+            let line = |line: &str| if line.trim_start().starts_with('{') { line.to_owned() } else { comment(line) };
+            plain_lines(&decoder.json_lines(&part), line)
+        }
+        ObservedRecords::Rows(table, part) if is_plain => {
+            plain_lines(&decoder.json_lines(&part), |row| row_line(row, &table, now, decoder))
+        }
+        ObservedRecords::Text { part, batch, previous } => {
+            header.text = Some(match previous {
+                None => TextTime::At(now),
+                Some(_) if is_evt(&part) => TextTime::At(0),
+                Some(previous) => TextTime::After(previous.time()),
+            });
+            decoder.translate(&part, batch).into_iter().filter_map(text_line).collect()
+        }
+        ObservedRecords::Rows(table, part) => {
+            header.text = Some(TextTime::At(if is_evt(&part) { 0 } else { now }));
+            header.table = Some(table.name);
+            decoder.translate(&part, 0).into_iter().filter_map(text_line).collect()
+        }
+        ObservedRecords::Command(table, line) => {
+            header.text = Some(TextTime::At(now));
+            header.table = Some(table.name);
+            vec![line.trim_end().into()]
+        }
+    };
+}
+
+fn plain_lines(bytes: &[u8], line: impl Fn(&str) -> String) -> Vec<String> {
+    String::from_utf8_lossy(bytes).lines().filter(|line| !line.trim().is_empty()).map(line).collect()
+}
+
+/// Returns the line for a record of a text. What is not a JSON object is quoted.
+fn text_line(record: TranslatedRecord) -> Option<String> {
+    let (bytes, offset) = match record {
+        TranslatedRecord::Line { bytes, offset } => (bytes, offset),
+        TranslatedRecord::Rejected(dead) => {
+            let raw = RecordedBytes::new(&dead.raw);
+            return Some(tagged(REJECTED, &RejectedRecord { reason: dead.reason.into(), detail: dead.detail, raw }));
+        }
+    };
+    match (str::from_utf8(bytes.strip_suffix(b"\r").unwrap_or(&bytes)), offset) {
+        (Ok(""), _) => None,
+        (Ok(json), Some(offset)) => Some(format!("@{} {}", offset / 1_000_000, json.replace('\r', " "))),
+        (Ok(json), None) if json.starts_with('{') && json.ends_with('}') && !json.contains('\r') => Some(json.into()),
+        _ => Some(tagged("", &RecordedBytes::new(&bytes))),
+    }
+}
+
+/// What stands in front of an object that came then: its time, unless it tells one.
+fn arrival(object: Option<&serde_json::Map<String, Value>>, now: i64, decoder: &Decoder) -> String {
+    let fields = object.and_then(|object| object.get("data")).and_then(Value::as_object);
+    let is_time = |value: &Value| decoder.heeds_time(&value.to_string());
+    let tells_time = |of: &serde_json::Map<String, Value>| TIMES.iter().any(|name| of.get(*name).is_some_and(is_time));
+    match object.into_iter().chain(fields).any(tells_time) {
+        true => String::new(),
+        false => format!("@{} ", now / 1_000_000),
+    }
+}
+
+/// The line of a row that was fetched for a table.
+fn row_line(row: &str, TableRoute { name, event, .. }: &TableRoute, now: i64, decoder: &Decoder) -> String {
+    let Ok(Value::Object(object)) = serde_json::from_str(row) else { return comment(row) };
+    let timed = Some(&object).filter(|_| !decoder.is_by_arrival(event));
+    let (arrival, separator) = (arrival(timed, now, decoder), if object.is_empty() { "" } else { "," });
+    format!("{arrival}{{\"event_type\":\"{event}\",\"{TABLE_MEMBER}\":\"{name}\"{separator}{}", &row.trim()[1..])
+}
+
+/// The line of a message. `is_verbatim` preserves the white space of a JSON object.
+fn line(message: &Message, now: i64, decoder: &Decoder, is_verbatim: bool) -> String {
+    let Message { topic, payload, is_snapshot, .. } = message;
+    let object = match serde_json::from_slice(payload) {
+        Ok(Value::Object(object)) => Some(object),
+        _ => None,
+    };
+    let envelope = MessageEnvelope(message).recorded();
+    let now = envelope.as_ref().and_then(|envelope| envelope.time_ns).unwrap_or(now);
+    let mut line = arrival(object.as_ref().filter(|_| !decoder.readings().is_by_arrival(topic)), now, decoder);
+    line += "{\"@topic\":";
+    write_json_string(&mut line, topic);
+    line += if *is_snapshot { ",\"@retained\":true" } else { "" };
+    if let Some(envelope) = envelope {
+        line += &format!(",\"@envelope\":{}", serde_json::json!(envelope));
+    }
+    let is_verbatim = is_verbatim || payload.len() > MESSAGE_BYTES;
+    let object = object.filter(|object| !is_verbatim && !RESERVED.iter().any(|name| object.contains_key(*name)));
+    match (object, std::str::from_utf8(payload)) {
+        (Some(object), Ok(text)) => {
+            // Line breaks between members mean nothing, and there are none elsewhere in JSON.
+            let text = text.trim().replace(['\n', '\r'], " ");
+            line += if object.is_empty() { "" } else { "," };
+            line += text[1..].trim_start();
+        }
+        (_, Ok(text)) => {
+            line += ",\"@payload\":";
+            write_json_string(&mut line, text);
+            line.push('}');
+        }
+        (_, Err(_)) => {
+            let digits: String = payload.iter().map(|byte| format!("{byte:02x}")).collect();
+            line += &format!(",\"@payload_hex\":\"{digits}\"}}");
+        }
+    }
+    line
+}
+
+/// What is no record is left out, and can be seen.
+fn comment(text: &str) -> String {
+    let text: String = text.chars().take(SHOWN_CHARS).collect();
+    format!("# no record: {}", text.escape_debug())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rarog_lang::compile::{CompileOptions, compile};
+
+    fn message(payload: &'static [u8]) -> Message {
+        Message::new("x/oven".into(), payload.into())
+    }
+
+    #[test]
+    fn messages_with_a_null_timestamp_keep_their_arrival_time() {
+        let program = "connector M = mqtt(host: \"h\")\ntable T = R .from(M, topic: \"x/+\", timestamp: null) .key(k)\n\
+                       stream S = A .from(M, topic: \"a\") .emit(x)\n";
+        let decoder = Decoder::new(&compile(program, &CompileOptions::default()).plan.expect("it is right"));
+        assert_eq!(line(&message(br#"{"ts":5}"#), 7_000_000, &decoder, false), r#"@7 {"@topic":"x/oven","ts":5}"#);
+    }
+
+    #[test]
+    fn lines_bring_in_what_came() {
+        let now = 1_767_225_600_123_456_789;
+        let program =
+            "connector M = mqtt(host: \"h\")\nstream S = A .from(M, topic: \"a\", time_zone: \"UTC\") .emit(x)\n";
+        let decoder = Decoder::new(&compile(program, &CompileOptions::default()).plan.expect("it is right"));
+        for (payload, expected) in [
+            (&br#"{"celsius":60}"#[..], r#"@1767225600123 {"@topic":"x/oven","celsius":60}"#),
+            (b"{}", r#"@1767225600123 {"@topic":"x/oven"}"#),
+            (br#"{"type":"A","ts":5}"#, r#"{"@topic":"x/oven","type":"A","ts":5}"#),
+            (br#"{"type":"A","ts":"soon"}"#, r#"@1767225600123 {"@topic":"x/oven","type":"A","ts":"soon"}"#),
+            (br#"{"ts":"2026-01-01 00:00"}"#, r#"{"@topic":"x/oven","ts":"2026-01-01 00:00"}"#),
+            (br#"{"ts":null}"#, r#"@1767225600123 {"@topic":"x/oven","ts":null}"#),
+            (
+                br#"{"type":"A","data":{"timestamp":"2026-01-01T00:00:00Z"}}"#,
+                r#"{"@topic":"x/oven","type":"A","data":{"timestamp":"2026-01-01T00:00:00Z"}}"#,
+            ),
+            (b"{\n  \"x\": 1\n}\n", r#"@1767225600123 {"@topic":"x/oven","x": 1 }"#),
+            (b"hello\n", r#"@1767225600123 {"@topic":"x/oven","@payload":"hello\n"}"#),
+            (br#"{"@topic":1}"#, r#"@1767225600123 {"@topic":"x/oven","@payload":"{\"@topic\":1}"}"#),
+            (b"[1]", r#"@1767225600123 {"@topic":"x/oven","@payload":"[1]"}"#),
+            (b"\xff\x00", r#"@1767225600123 {"@topic":"x/oven","@payload_hex":"ff00"}"#),
+        ] {
+            let message = message(payload);
+            assert_eq!(line(&message, now, &decoder, false), expected);
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! Recordings: a snapshot of a live pipeline and the chunks that follow it, as `.evt` text (docs/program-tests.md).
+//!
+//! ```text
+//!  intake, host ──> IntakeObservers ──> Recorder ──> text ──> RecordingReader ──> Replay
+//!  secondaries ───────────┘
+//! ```
+//! Invariant: with the recorded program, a replay gives the dataflow the same chunks as the live run. It decides
+//! nothing about order or idleness.
+
+mod decoder;
+mod format;
+mod lines;
+mod notes;
+mod reader;
+mod recorder;
+mod snapshot;
+mod sources;
+
+pub(crate) use format::{ChunkHeader, RecordingHeader};
+pub use format::{RecordingItem, is_header, is_preamble};
+pub(crate) use lines::render;
+pub use notes::RecordedAnswers;
+pub(crate) use notes::{RecordedNotes, answer_line, enrich_name, has_notes};
+pub(crate) use reader::{RecordingReader, is_recording, starts_recording};
+pub use recorder::{MAX_STATE_BYTES, Recorder, RecordingOptions};

@@ -1,0 +1,74 @@
+//! Replays of a recording that is resumed, edited or damaged.
+
+use crate::cli::process::Finished;
+use crate::cli::scratch::Scratch;
+use crate::cli::{checkout, rarog, rarog_with};
+
+const PROGRAM: &str = "tests/stored/0.4.0/recording/program.vpl";
+
+fn stored(name: &str) -> String {
+    std::fs::read_to_string(checkout().join(PROGRAM).with_file_name(name)).unwrap()
+}
+
+fn replay(scratch: &Scratch, input: &str, options: &[&str]) -> Finished {
+    rarog(&[&["run", PROGRAM, "--input", &scratch.file("input.evt", input)], options].concat())
+}
+
+#[test]
+fn recording_resumes_after_every_chunk() {
+    let scratch = Scratch::new("recording-resumed");
+    let input = stored("input.evt");
+    let options = ["--checkpoint-dir", &scratch.path("state"), "--checkpoint-cut"];
+    let mut results: Vec<String> = Vec::new();
+    for _ in input.matches("#chunk") {
+        // A pipe cannot be cut back to the checkpoint.
+        for line in replay(&scratch, &input, &options).stdout.lines() {
+            if !results.iter().any(|known| known == line) {
+                results.push(line.into());
+            }
+        }
+    }
+    assert_eq!(results, stored("expected.jsonl").lines().collect::<Vec<_>>());
+    assert_eq!(replay(&scratch, &input, &options[..2]).exits(0).says(&["resuming"]).stdout, "");
+}
+
+#[test]
+fn recording_survives_an_editor() {
+    let scratch = Scratch::new("recording-edited");
+    let input = format!("\u{feff}// a note\n\n{}", stored("input.evt")).replace('\n', " \r\n");
+    assert_eq!(replay(&scratch, &input, &[]).exits(0).stdout, stored("expected.jsonl"));
+}
+
+#[test]
+fn damaged_recording_names_the_line() {
+    let scratch = Scratch::new("recording-damaged");
+    let input = stored("input.evt");
+    for (from, to, message) in [
+        ("\"version\":1", "\"version\":9", "line 2: invalid recording: it has version 9"),
+        ("\"sources\":", "\"sources\":99999", "does not fit the subscriptions"),
+        ("#state cm", "#state xx", "delete the #state lines"),
+        ("#chunk {\"source\":", "#chunk {\"source\":7", "has no source 7"),
+        ("\"now\"", "\"then\"", "unknown field `then`"),
+        ("#chunk", "{}\n#chunk", "move it below a #chunk line"),
+        ("", &input, "a second recording"),
+    ] {
+        replay(&scratch, &input.replacen(from, to, 1), &[]).exits(2).says(&[message]);
+    }
+}
+
+#[test]
+fn recording_read_as_plain_events_warns() {
+    let warning = ["is a recording, but is read as plain events"];
+    let input = stored("input.evt");
+    replay(&Scratch::new("recording-sorted"), &input, &["--sort"]).exits(0).says(&warning);
+    rarog_with(&["run", PROGRAM, "--input", "-", "--input-format", "evt"], &input).exits(0).says(&warning);
+}
+
+#[test]
+fn table_file_does_not_start_timers() {
+    let scratch = Scratch::new("timer-table");
+    let program = scratch.file("p.vpl", "table T = R.key(k)\nstream S = timer(1000d).emit(tick)\nstream U = E.emit(k)");
+    let table = format!("T={}", scratch.file("rows.csv", "k,v\n1,2\n"));
+    let run = ["run", &program, "--input", &scratch.file("input.evt", "@5s E { k: 1 }\n"), "--table", &table];
+    assert_eq!(rarog(&run).exits(0).stdout, rarog(&run[..4]).exits(0).stdout);
+}
