@@ -7,7 +7,7 @@
 use crate::arrival_order::ArrivalOrder;
 use crate::batch::{Rows, phase};
 use crate::result_rank::ResultRank;
-use rarog_lang::plan::{Distribution, Node, NodeId, Op, Plan, ResultOrder, TimeDependence};
+use rarog_lang::plan::{Distribution, LookupWait, Node, NodeId, Op, Plan, ResultOrder, TimeDependence};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
 
@@ -69,7 +69,7 @@ pub type ArrivalPlace = (u64, i64, u32, ResultRank);
 pub struct NumberedRows(Vec<bool>);
 
 impl NumberedRows {
-    /// Those that keep apart by key what one record may cause in several.
+    /// Those that keep apart, by key or by process, what one record may cause in several.
     pub fn of(plan: &Plan, has_ties: impl Fn(&Node) -> bool) -> NumberedRows {
         let mut several: Vec<bool> = Vec::with_capacity(plan.nodes.len());
         let mut numbered = Vec::with_capacity(plan.nodes.len());
@@ -78,7 +78,10 @@ impl NumberedRows {
             let comes = node.inputs.iter().any(of) || has_ties(node);
             let properties = node.op.properties();
             let is_keyed = matches!(properties.distribution, Distribution::ByKey(_));
-            numbered.push(comes && is_keyed && remembers_arrival(&node.op));
+            numbered.push(match &node.op {
+                Op::Lookup(lookup) => lookup.wait != LookupWait::Nothing && of(&node.inputs[0]),
+                op => comes && is_keyed && remembers_arrival(op),
+            });
             let fires = matches!(properties.time, TimeDependence::Fires | TimeDependence::Ticks);
             several.push(comes || fires || properties.order != ResultOrder::Direct);
         }
@@ -119,7 +122,7 @@ pub fn number(order: &ArrivalOrder, ports: &mut [Option<Rows>], all: Option<Vec<
         let (mut before, mut first) = (None, 0);
         let number = |place: ArrivalPlace| {
             let record = place.0 >> phase::BITS;
-            if before != Some(record) {
+            if before != Some(record) && !order.numbers_whole_chunk {
                 (before, first) = (Some(record), all.partition_point(|other| other.0 >> phase::BITS < record));
             }
             (all[first..].partition_point(|other| *other < place)) as u32

@@ -74,6 +74,7 @@ impl ResultPath {
 type ResultPaths = Vec<(ResultPath, PartRanks)>;
 
 /// The order in which rows of several ports arrive.
+#[derive(Default)]
 pub struct ArrivalOrder {
     /// By port.
     ports: Vec<PortOrder>,
@@ -81,6 +82,8 @@ pub struct ArrivalOrder {
     ties: bool,
     /// Does it take more than the port to tell which of two rows comes first?
     mixed: bool,
+    /// Whether rows are numbered within their chunk, instead of among those that one record caused.
+    pub numbers_whole_chunk: bool,
 }
 
 #[derive(Default)]
@@ -126,7 +129,7 @@ impl ArrivalOrders {
 
     /// At a node.
     pub fn at(&self, node: NodeId) -> Arc<ArrivalOrder> {
-        let nothing = || Arc::new(ArrivalOrder { ports: vec![PortOrder::default()], ties: false, mixed: false });
+        let nothing = || Arc::new(ArrivalOrder { ports: vec![PortOrder::default()], ..ArrivalOrder::default() });
         self.orders.get(&node).cloned().unwrap_or_else(nothing)
     }
 }
@@ -141,7 +144,7 @@ impl ArrivalOrder {
         for (&port, place) in order.iter().zip(1..) {
             (ports[port].fired, ports[port].direct) = (place, place);
         }
-        ArrivalOrder { ports, ties, mixed: false }
+        ArrivalOrder { ports, ties, mixed: false, numbers_whole_chunk: matches!(node.op, Op::Lookup(_)) }
     }
 
     /// Gives the ways to each port their places.
@@ -229,14 +232,9 @@ impl ArrivalOrder {
         }
     }
 
-    /// Places for records that stand in order already, and that came before all others.
-    pub fn taken_over(&self, port: usize, count: usize, before: &mut u32) -> Vec<u32> {
-        if !self.mixed {
-            return vec![self.ports[port].direct; count];
-        }
-        let first = *before;
-        *before += count as u32;
-        (first..*before).collect()
+    /// Returns the place of a port's records in a checkpoint that has no places.
+    pub fn assumed_place(&self, port: usize) -> u32 {
+        if self.mixed { port as u32 } else { self.ports[port].direct }
     }
 
     /// Ports as their streams stand in the text.

@@ -346,7 +346,7 @@ impl Progress<'_> {
             Err(_) if time < 0 => 0,
             Err(_) => self.clocks.len(),
         };
-        self.records.get(moved).map_or(moved, |record| *record as usize)
+        self.records.get(moved).map_or(moved, |record| if time <= self.floor.into() { 0 } else { *record as usize })
     }
 
     /// Like [`Progress::reaches`], and faster if that is the record before `next`.

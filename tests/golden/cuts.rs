@@ -17,12 +17,12 @@ const PROCESSES: usize = 400;
 const WORKERS: [usize; 3] = [1, 2, 4];
 
 /// The answers of the case do not change by cuts at every k-th record; k comes out of the case's name, so that the cases
-/// together have all of them.
+/// together have all of them. Cases named `restart-…` are cut after every record.
 pub fn check(case: &Case) -> Result<(), String> {
     let seed = case.name.bytes().fold(7_u64, |seed, byte| seed.wrapping_mul(31).wrapping_add(byte.into()));
     let records = case.records()? as u64;
     // Long cases are not cut into more pieces than there may be processes for.
-    let rows = (1 + seed % ROWS).max(records / 60);
+    let rows = if case.name.starts_with("restart-") { 1 } else { (1 + seed % ROWS).max(records / 60) };
     case.compare_by(|args| in_pieces(case.folder(), args, rows, seed as usize))
         .map_err(|message| format!("cut every {rows} records: {message}"))
 }

@@ -81,8 +81,16 @@ impl<T: Default> ExpiringKeys<T> {
         }
     }
 
-    /// Returns the watermark at which a key may expire next, which is beyond all times if none ever does.
-    pub fn due(&self) -> Option<i128> {
+    /// Returns the watermark at which a key expires next, which is beyond all times if none ever does.
+    pub fn due(&mut self) -> Option<i128> {
+        while let Some((ttl, mut first)) = self.ttl.zip(self.ends.peek_mut()) {
+            let Reverse((bound, slot)) = *first;
+            let end = self.entries[slot].0.saturating_add(ttl);
+            if end == bound {
+                break;
+            }
+            *first = Reverse((end, slot));
+        }
         (self.len() > 0).then(|| self.ends.peek().map_or(i128::MAX, |Reverse((end, _))| (*end).into()))
     }
 

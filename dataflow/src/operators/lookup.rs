@@ -64,11 +64,9 @@ impl Lookup {
                 };
                 let (waiting, late): (Vec<u32>, Vec<u32>) = (0..rows.len() as u32).partition(waits);
                 let keys = KeyColumns::new(self.key.iter_mut().map(|part| part.eval(&rows)).collect(), rows.len());
-                let layout = context.shared.layout;
+                let numbers = (context.shared.layout.processes > 1).then(|| arrival_numbers(chunk, &rows, context));
                 for row in waiting {
-                    // Numbers identify entries of the state, so those of different processes must not collide.
-                    let number = chunk.seq << 30 | u64::from(row) << 6 | layout.process as u64;
-                    let number = (layout.processes > 1).then_some(number);
+                    let number = numbers.as_ref().map(|numbers| numbers[row as usize]);
                     self.waiting.hold(&rows, row as usize, keys.hashes[row as usize], (number, ()));
                 }
                 rows.select(&late)
@@ -149,6 +147,22 @@ impl Lookup {
         );
         context.shared.host.log("warn", text);
     }
+}
+
+/// Numbers rows in their order among those of all processes. The numbers identify entries of the state, so they are unique.
+fn arrival_numbers(chunk: &Chunk, rows: &Rows, context: &OperatorContext) -> Vec<u64> {
+    let is_numbered = context.numbering().is_some();
+    let mut numbers = Vec::with_capacity(rows.len());
+    let mut next = 0;
+    for row in 0..rows.len() {
+        let index = next.max(match &rows.numbers {
+            _ if !is_numbered => rows.pos[row] >> phase::BITS,
+            given => given.as_ref().map_or(0, |given| given[row].into()),
+        });
+        numbers.push(chunk.seq << 30 | index << 6 | context.shared.layout.process as u64);
+        next = index + 1;
+    }
+    numbers
 }
 
 /// Returns for each row the record after which it reads the table, and its event time.

@@ -177,7 +177,8 @@ impl OperatorContext {
 
     /// Returns the arrival order of the inputs, if the operator needs row numbers.
     pub fn numbering(&self) -> Option<Arc<ArrivalOrder>> {
-        self.arrivals().numbers(self.node).then(|| self.arrival_order())
+        let has_all_rows = matches!(self.node().op, Op::Lookup(_)) && self.shared.layout.processes == 1;
+        (self.arrivals().numbers(self.node) && !has_all_rows).then(|| self.arrival_order())
     }
 
     /// Layout of input `port`.
@@ -343,7 +344,8 @@ pub trait Operator {
     /// Called after the last chunk.
     fn end(&self, _context: &OperatorContext) {}
 
-    /// Returns the next watermark, in ns, at which something fires or expires.
+    /// Returns the next watermark, in ns, at which something fires or expires. It must be exact: the watermark of a
+    /// silent key advances to it, so a lower bound would make results depend on batches and restarts.
     fn due(&mut self) -> Option<i128> {
         None
     }

@@ -12,6 +12,7 @@ use crate::batch::{Chunk, Released, Rows, phase};
 use crate::clock::{Progress, Watermark, WatermarkSpan};
 use crate::column::Column;
 use crate::kernel::Kernel;
+use crate::result_rank::number_ties;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_lang::eval::order::same_key;
 use rarog_lang::plan::{Aggregate, Expr, Key};
@@ -288,7 +289,12 @@ impl Operator for SegmentWindow {
             Some(((calls, _), results)) => results.rows(calls, chunk, context),
             None => turn.releases.rows(),
         };
-        fired.map(Rows::sorted)
+        let mut fired = fired?.sorted();
+        // Without a key, windows that begin with results of one record have the same rank.
+        if let Some(rank) = &mut fired.rank {
+            number_ties(&fired.pos, &fired.time, Arc::make_mut(rank).as_mut_slice());
+        }
+        Some(fired)
     }
 
     fn open(&self) -> u64 {

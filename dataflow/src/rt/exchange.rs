@@ -71,6 +71,7 @@ pub fn address<'scope>(
     context: &OperatorContext,
 ) -> EnvelopeStream<'scope> {
     let layout = context.shared.layout;
+    let numbering = context.numbering();
     match take {
         _ if spread == Spread::Replicated || layout.peers() == 1 => {
             enclose(edge, (port, layout.first_peer()), true, layout)
@@ -78,8 +79,13 @@ pub fn address<'scope>(
         InputRouting::InPlace => enclose(edge, (port, layout.first_peer()), true, layout),
         InputRouting::Single => enclose(edge, (port, 0), true, layout),
         InputRouting::PerProcess | InputRouting::Replicated => flat_map(edge, "address", move |batch: Batch, give| {
-            let own = SentRows::of(batch.rows);
-            let of_others = if take == InputRouting::Replicated { wire::pack_rows(&own) } else { Default::default() };
+            let numbered = numbering.as_ref().zip(batch.rows.as_ref());
+            let places = numbered.map(|(order, rows)| Arc::new(arrival::places(order, port as usize, rows)));
+            let own = SentRows { places: places.clone(), ..SentRows::of(batch.rows) };
+            let of_others = match take {
+                InputRouting::Replicated => wire::pack_rows(&own),
+                _ => wire::pack_rows(&SentRows { places, ..SentRows::default() }),
+            };
             give(Envelope::local(port, layout.first_peer(), batch.chunk.clone(), own));
             for to in take.peers(layout).filter(|to| !layout.is_local(*to)) {
                 give(Envelope::packed(port, to, &batch.chunk, of_others.clone()));

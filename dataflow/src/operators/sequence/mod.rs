@@ -210,8 +210,8 @@ impl Operator for Sequence {
     }
 
     fn due(&mut self) -> Option<i128> {
-        let absences = self.engine.absences.as_ref().and_then(|absences| absences.due());
-        let trends = self.engine.trends.as_ref().and_then(|trends| trends.due());
+        let absences = self.engine.absences.as_mut().and_then(|absences| absences.due());
+        let trends = self.engine.trends.as_mut().and_then(|trends| trends.due());
         self.queue.first().into_iter().chain(self.engine.due()).map(i128::from).chain(absences).chain(trends).min()
     }
 

@@ -74,8 +74,6 @@ struct SequencePort {
 pub struct RecordQueue {
     ports: Vec<SequencePort>,
     arrival_order: Arc<ArrivalOrder>,
-    /// Number of records that a state was taken over with.
-    taken_over: u32,
     /// Do rows matter that nothing takes?
     strict: bool,
     waiting: VecDeque<DeferredRecord>,
@@ -111,7 +109,7 @@ impl RecordQueue {
         }
         let (arrival_order, strict) = (context.arrival_order(), automaton.is_strict || sequence.forecast().is_some());
         let (waiting, kept, free) = Default::default();
-        RecordQueue { ports, arrival_order, taken_over: 0, strict, waiting, kept, free }
+        RecordQueue { ports, arrival_order, strict, waiting, kept, free }
     }
 
     /// Evaluates the rows of a port; late ones are given away.
@@ -184,9 +182,8 @@ impl RecordQueue {
     }
 
     /// Lets records wait that did so when a state was written down; `written`: the snapshot of changes that did, or one before.
-    pub fn restore(&mut self, port: usize, seq: u64, rows: Rows, written: Option<u64>) {
-        let mut batch = self.evaluate(port, seq, rows);
-        batch.places = self.arrival_order.taken_over(port, batch.rows.len(), &mut self.taken_over);
+    pub fn restore(&mut self, port: usize, seq: u64, rows: Rows, places: Vec<u32>, written: Option<u64>) {
+        let batch = EventBatch { places, ..self.evaluate(port, seq, rows) };
         // What ran into a limit was reported then.
         self.ports[port].filters.iter_mut().flatten().for_each(|kernel| _ = kernel.limit_hits());
         let batches = [batch];

@@ -31,6 +31,8 @@ use std::sync::Arc;
 
 /// The bit of [`SavedRecord::pos`] that marks one of the [`WaitedRecords`]. Version 0.2.0 ignores it.
 const HAS_WAITED: u128 = 1 << 96;
+/// From this bit on, [`SavedRecord::pos`] has the record's [place](EventBatch::places) plus one. Before 0.4.0 it is 0.
+const PLACE_SHIFT: u32 = 97;
 
 const MODEL_ENTRY: EntryId = EntryId { hash: 0, check: u64::MAX };
 
@@ -263,7 +265,8 @@ fn saved_record(batch: &EventBatch, row: usize, waited: &WaitedRecords) -> Saved
         seq: batch.seq,
         pos: u128::from(rows.pos[row])
             | rows.numbers.as_ref().map_or(0, |numbers| u128::from(numbers[row]) << 64)
-            | mark,
+            | mark
+            | (u128::from(batch.places[row]) + 1) << PLACE_SHIFT,
         time: rows.time[row],
         event: rows.event.get(row).clone(),
         values: rows.columns.iter().map(|column| column.get(row)).collect(),
@@ -321,6 +324,7 @@ pub fn read(
         let partition = engine.store.runs.add_partition(hash_values(&key), key);
         for reported in &reported {
             engine.moment = engine.moment.max(reported.moment);
+            engine.event = engine.event.max(reported.events.last().copied().unwrap_or_default());
         }
         engine.store.runs.partition_mut(partition).reported = reported;
         for (run, followers) in runs {
@@ -341,9 +345,12 @@ pub fn read(
     engine.forecaster.iter_mut().for_each(|of| of.contexts.go_on_since(from.goes_on_since()));
     engine.sort_deadlines();
     for ((port, seq), records) in waiting {
-        let places = ports.get(port).ok_or(SnapshotError::Damaged)?;
+        let columns = ports.get(port).ok_or(SnapshotError::Damaged)?;
+        let assumed = context.arrival_order().assumed_place(port);
+        let place = |record: &SavedRecord| ((record.pos >> PLACE_SHIFT) as u32).checked_sub(1).unwrap_or(assumed);
+        let places = records.iter().map(place).collect();
         records.iter().filter(|of| of.pos & HAS_WAITED != 0).for_each(|record| engine.waited.mark(record.time));
-        queue.restore(port, seq, rows(records, places), from.goes_on_since());
+        queue.restore(port, seq, rows(records, columns), places, from.goes_on_since());
     }
     queue.kept_batches().for_each(|batch| engine.waited.add(batch, &engine.automaton));
     Ok(())

@@ -112,7 +112,7 @@ impl TrendEngine {
         self.due.values().map(|keys| keys.len() as u64).sum()
     }
 
-    pub fn due(&self) -> Option<i128> {
+    pub fn due(&mut self) -> Option<i128> {
         self.due.keys().next().map(|end| i128::from(*end)).into_iter().chain(self.keys.due()).min()
     }
 
