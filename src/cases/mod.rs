@@ -14,6 +14,7 @@ use crate::failure::Failure;
 use case::{Case, CaseOutcome, CaseVerdict};
 use parking_lot::Mutex;
 use process::{ProcessOutput, run_on};
+use rarog_runtime::recording::NO_RECORDED_STATE;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -125,6 +126,9 @@ pub fn replay(args: &ReplayArgs) -> Result<bool, Failure> {
     })?;
     let run = |program| run_on(program, &input, &args.connectors).map_err(Failure::failed);
     let (before, after) = (run(&case.program())?, run(&args.against)?);
+    for note in after.stderr.lines().filter(|line| line.contains(NO_RECORDED_STATE)) {
+        say_line!("rarog replay: {note}");
+    }
     let same = after.outputs.compare(&before.outputs).is_ok() && after.dead == before.dead;
     let difference = if same { String::new() } else { unified(&before.text(), &after.text()) };
     let count = |recorded: &ProcessOutput| recorded.outputs.text().lines().count();

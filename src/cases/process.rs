@@ -21,6 +21,7 @@ pub struct ProcessOutput {
     pub outputs: ExpectedOutputs,
     /// Records that could not be used, by reason.
     pub dead: BTreeMap<String, i128>,
+    pub stderr: String,
 }
 
 impl ProcessOutput {
@@ -51,7 +52,12 @@ pub fn run_on(program: &Path, input: &Path, connectors: &ConnectorArgs) -> Resul
     }
     let printed = String::from_utf8_lossy(&stdout).into_owned();
     let letters = fs::read_to_string(&dead.0).unwrap_or_default();
-    Ok(ProcessOutput { outputs: ExpectedOutputs::parse(&printed)?, printed, dead: compare::dead(&letters, false)? })
+    Ok(ProcessOutput {
+        outputs: ExpectedOutputs::parse(&printed)?,
+        printed,
+        dead: compare::dead(&letters, false)?,
+        stderr: String::from_utf8_lossy(&stderr).into_owned(),
+    })
 }
 
 /// The errors of a program as `rarog check` gives them: code and line.

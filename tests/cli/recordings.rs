@@ -40,6 +40,14 @@ fn recording_survives_an_editor() {
 }
 
 #[test]
+fn replay_names_operators_without_recorded_state() {
+    let scratch = Scratch::new("recording-against");
+    let edited = scratch.file("edited.vpl", stored("program.vpl").replace("10s", "5s"));
+    let case = PROGRAM.trim_end_matches("program.vpl");
+    rarog(&["replay", case, "--against", &edited]).exits(1).says(&["starts without state: stream Sums"]);
+}
+
+#[test]
 fn damaged_recording_names_the_line() {
     let scratch = Scratch::new("recording-damaged");
     let input = stored("input.evt");
@@ -49,7 +57,8 @@ fn damaged_recording_names_the_line() {
         ("#state cm", "#state xx", "delete the #state lines"),
         ("#chunk {\"source\":", "#chunk {\"source\":7", "has no source 7"),
         ("\"now\"", "\"then\"", "unknown field `then`"),
-        ("#chunk", "{}\n#chunk", "move it below a #chunk line"),
+        ("\n", "\r", "its lines end with CR"),
+        ("", "{}\n", "move it below a #chunk line"),
         ("", &input, "a second recording"),
     ] {
         replay(&scratch, &input.replacen(from, to, 1), &[]).exits(2).says(&[message]);

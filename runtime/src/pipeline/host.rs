@@ -250,7 +250,8 @@ impl Host for PipelineHost {
             HostEnds::Files(origin) => origin.clone(),
         };
         let connector = origin.connector.map(|connector| format!(" from {connector}")).unwrap_or_default();
-        let topic = origin.topic.map(|topic| format!(", {topic}")).unwrap_or_default();
+        let topic =
+            origin.topic.filter(|topic| !topic.is_empty()).map(|topic| format!(", {topic}")).unwrap_or_default();
         let byte = remark.position.map(|byte| format!(", byte {byte}")).unwrap_or_default();
         self.parts.context.reporter.log("warn", &format!("a record{connector}{topic}{byte}: {}", remark.text));
     }

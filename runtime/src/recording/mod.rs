@@ -21,5 +21,6 @@ pub use format::{RecordingItem, is_header, is_preamble};
 pub(crate) use lines::render;
 pub use notes::RecordedAnswers;
 pub(crate) use notes::{RecordedNotes, answer_line, enrich_name, has_notes};
+pub use reader::NO_RECORDED_STATE;
 pub(crate) use reader::{RecordingReader, is_recording, starts_recording};
 pub use recorder::{MAX_STATE_BYTES, Recorder, RecordingOptions};

@@ -21,6 +21,8 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// Part of the note on an operator that the snapshot does not cover.
+pub const NO_RECORDED_STATE: &str = "not recorded, starts without state";
 /// How far the header is looked for.
 const HEAD_BYTES: usize = 16 << 10;
 const MAX_CHUNK_BYTES: usize = CHUNK_BYTES / 8;
@@ -33,10 +35,10 @@ fn is_comment(line: &str) -> bool {
     matches!(content(line), Some(LineContent::Nothing))
 }
 
-/// Returns whether a text has the header of a recording before its first event.
+/// Returns whether a text has the header of a recording near its start.
 pub fn starts_recording(text: &[u8]) -> bool {
     let head = String::from_utf8_lossy(&text[..text.len().min(HEAD_BYTES)]);
-    head.lines().map(trimmed).take_while(|line| is_comment(line)).any(is_header)
+    head.split(['\n', '\r']).map(trimmed).any(is_header)
 }
 
 /// Returns `false` also for pipes and for files that cannot be read.
@@ -67,6 +69,9 @@ impl LineCursor {
         self.start = self.end;
         self.end += read.map_err(|error| InputError::file(&self.path, error))? as u64;
         let text = str::from_utf8(&bytes).map_err(|_| self.invalid("it is not UTF-8; save the file as UTF-8"))?;
+        if trimmed(text).contains("\r#") {
+            return Err(self.invalid("its lines end with CR; save the file with LF or CRLF"));
+        }
         self.line = (!text.is_empty()).then(|| trimmed(text).into());
         Ok(())
     }
@@ -162,7 +167,7 @@ impl RecordingReader {
             reason: format!("its state cannot be used ({error}); delete the #state lines to start without state"),
         })?;
         for operator in new {
-            reporter.report(&format!("{}: not recorded, starts without state: {operator}", self.cursor.path.display()));
+            reporter.report(&format!("{}: {NO_RECORDED_STATE}: {operator}", self.cursor.path.display()));
         }
         Ok(snapshot)
     }
