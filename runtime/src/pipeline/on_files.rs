@@ -51,7 +51,9 @@ impl FilePipeline {
             member: None,
         });
         let replay = open.replay.clone();
-        let intake = Arc::new(StoppableIntake { replay: replay.clone(), stop: context.stop.clone() });
+        let stopped = replay.clone();
+        let intake =
+            Arc::new(StoppableIntake::new(replay.clone(), context.stop.clone(), Box::new(move || stopped.last())));
         let job = PipelineJob { intake, ..open.into_job(Arc::new(host)) };
         Ok((FilePipeline { replay, report, counters: job.counters.clone(), is_resumed }, job))
     }

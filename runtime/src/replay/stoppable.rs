@@ -2,25 +2,38 @@
 //!
 //! Ending this way is not the end of the input: no chunk says so, and windows that are open stay undecided.
 
-use super::Replay;
 use crate::stop::Stop;
 use rarog_dataflow::rt::{Intake, PullResult};
 use std::sync::Arc;
 
 pub struct StoppableIntake {
-    pub replay: Arc<Replay>,
-    pub stop: Arc<Stop>,
+    intake: Arc<dyn Intake>,
+    stop: Arc<Stop>,
+    last: FinalPull,
+}
+
+/// Yields the remaining input and a final chunk after a stop request.
+pub type FinalPull = Box<dyn Fn() -> Option<PullResult> + Send + Sync>;
+
+impl StoppableIntake {
+    /// Wraps an intake, which is read until `stop` is requested; after that `last` is read.
+    pub fn new(intake: Arc<dyn Intake>, stop: Arc<Stop>, last: FinalPull) -> StoppableIntake {
+        StoppableIntake { intake, stop, last }
+    }
 }
 
 impl Intake for StoppableIntake {
     fn pull(&self) -> PullResult {
-        if self.stop.is_requested() { self.replay.last().unwrap_or(PullResult::End) } else { self.replay.pull() }
+        match self.stop.is_requested() {
+            true => (self.last)().unwrap_or(PullResult::End),
+            false => self.intake.pull(),
+        }
     }
 
     fn on_data(&self, wake: Box<dyn Fn() + Send + Sync>) {
         let wake = Arc::new(wake);
         let of_stop = wake.clone();
         self.stop.on_request(move || of_stop());
-        self.replay.on_data(Box::new(move || wake()));
+        self.intake.on_data(Box::new(move || wake()));
     }
 }
