@@ -17,6 +17,7 @@ faults-2        seeds 2,501 to 5,000
 faults-3        seeds 5,001 to 7,500
 faults-4        seeds 7,501 to 10,000
 defects         defects planted in the simulation, and 1,000 seeds each with an object store and on several workers
+equivalence-live 100 generated cases on real processes and brokers, from a fresh seed
 kills           60 faults in a row on a cluster of real processes
 workers         100 faults in a row on a pipeline with 3 workers, and 6 each with 8 and 16
 upgrade         a rolling upgrade from 0.2.0, which it builds from the git history
@@ -74,6 +75,9 @@ run_part() {
         clusters) RAROG_SEEDS=20 RAFT_SEEDS=3..15 optimized simulation:: ;;
         faults-*) RAROG_FIRST_SEED=$(((${1#*-} - 1) * 2500 + 1)) RAROG_FAULT_SEEDS=2500 optimized whatever_fails ;;
         defects) RAROG_DEFECTS=100 RAROG_FAULT_SEEDS=1000 optimized simulation::planted with_an_object_store on_several_workers ;;
+        equivalence-live)
+            RAROG_FIRST_SEED=${RAROG_FIRST_SEED:-$((RANDOM * 32768 + RANDOM))} run_tests --test integration -- --ignored --nocapture live::equivalence
+            ;;
         kills) RAROG_KILLS=60 optimized live::cluster::kinds:: ;;
         workers)
             RAROG_KILLS=100 optimized parallel::faults::results &&

@@ -7,6 +7,8 @@ mod connectors;
 mod devices;
 pub mod directory;
 mod engine;
+#[cfg(feature = "kafka")]
+mod equivalence;
 mod exactly_once;
 mod faults;
 mod formats;

@@ -2,6 +2,7 @@
 
 import json
 from contextlib import closing
+from functools import cache
 
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.partitioner.default import murmur2
@@ -61,6 +62,16 @@ def produce(topic, records, transaction):
         getattr(producer, f"{transaction}_transaction")()
     if transaction != "open":
         producer.close()
+
+
+@cache
+def shared_producer() -> KafkaProducer:
+    return KafkaProducer(bootstrap_servers=ADDRESS, acks="all")
+
+
+def append(topic: str, partition: int, value: object) -> None:
+    """Produces one record on a connection that stays open."""
+    shared_producer().send(topic, to_bytes(value), partition=partition).get()
 
 
 def commit_open_transaction():

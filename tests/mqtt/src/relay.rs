@@ -28,8 +28,13 @@ struct Link {
 impl Relay {
     /// Listens for the client of this broker, `tcp://host:port`.
     pub fn to(uri: &str) -> Relay {
+        Relay::on_port(0, uri)
+    }
+
+    /// Like [`Relay::to`], on a given port.
+    pub fn on_port(port: u16, uri: &str) -> Relay {
         let broker: Arc<str> = uri.rsplit('/').next().unwrap_or(uri).into();
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback has free ports");
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).expect("loopback has free ports");
         let address = listener.local_addr().expect("it is bound");
         let closing = Arc::new(AtomicBool::new(false));
         let (is_closing, link) = (closing.clone(), Arc::<Link>::default());
