@@ -1,6 +1,8 @@
 //! Kafka and NATS, judged by clients that share no code with the product's.
 
 #[cfg(feature = "kafka")]
+mod backlogs;
+#[cfg(feature = "kafka")]
 mod kafka;
 #[cfg(feature = "kafka")]
 mod kafka_faults;
