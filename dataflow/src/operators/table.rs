@@ -35,6 +35,8 @@ pub struct Table {
     undeclared: Vec<(usize, Arc<str>)>,
     /// Whether its records can be ahead of the wall clock.
     has_future_rows: bool,
+    /// The `out_of_order` of its watermark.
+    tolerance: Option<i64>,
     warnings: TableWarnings,
     refresh: Option<OpenRefresh>,
     /// By which rows expire.
@@ -95,6 +97,7 @@ impl Table {
             clears: table.clears.as_ref().map(kernel),
             undeclared: undeclared.map(|(index, field)| (index, field.name.clone())).collect(),
             has_future_rows: inputs.any(|input| plan.is_time_only_a_version(input)),
+            tolerance: plan.streams[context.node().stream as usize].clock.iter().map(|term| term.delay).max(),
             warnings: TableWarnings::default(),
             refresh: None,
             watermark: context.watermark(),
@@ -290,6 +293,7 @@ impl Operator for Table {
                 writer.note_loading();
             }
             writer.note_backlog(waited);
+            writer.note_tolerance(self.tolerance.filter(|_| chunk.now.is_some() && !chunk.loading));
             writer.note_wall_clock(chunk.now.filter(|_| self.has_future_rows));
             if let Some(updates) = &updates {
                 updates.write(writer, (&mut self.refresh, &mut self.warnings), &mut clocks, context);

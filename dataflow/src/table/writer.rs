@@ -27,6 +27,8 @@ pub struct TableWriter<'t> {
     backlog: Option<WaitedRows>,
     /// The wall clock, if rows can be ahead of it.
     now: Option<i64>,
+    /// See [`TableWriter::note_tolerance`].
+    tolerance: Option<i64>,
 }
 
 /// The rows and deletions without a timestamp in a chunk that waited at a broker.
@@ -62,6 +64,7 @@ impl TableRows {
             has_written: false,
             backlog: None,
             now: None,
+            tolerance: None,
         };
         write(&mut writer);
         let (changes, has_written): (Arc<Vec<RowChange>>, _) = (writer.changes.into(), writer.has_written);
@@ -162,7 +165,19 @@ impl TableWriter<'_> {
         self.now = now;
     }
 
-    /// The same in the place of all later versions.
+    /// From now on, a row expires before a successor that is at least `tolerance` past its end, even if another input unit
+    /// holds back the watermark.
+    pub fn note_tolerance(&mut self, tolerance: Option<i64>) {
+        self.tolerance = tolerance;
+    }
+
+    /// Returns when a version has expired, if its successor at `time` shows that it has.
+    fn expired_before(&self, version: Version, time: i64) -> Option<i64> {
+        let end = self.rows.versions.expiry.end(version.time)?;
+        (end <= time.saturating_sub(self.tolerance?) && not_ahead(time, self.now) == time).then_some(end)
+    }
+
+    /// Like [`TableWriter::put`], in the place of all later versions.
     pub fn replace(&mut self, pos: u64, key: &[u8], time: i64, row: Option<&[u8]>) {
         self.add_version(pos, key, (time, row), |_| true);
     }
@@ -176,7 +191,14 @@ impl TableWriter<'_> {
         gives_way: impl Fn(Version) -> bool,
     ) {
         let slot = self.store.keys.acquire(key);
-        let (newest, before) = (self.rows.versions.newest(slot), self.current(slot));
+        let newest = self.rows.versions.newest(slot);
+        let mut before = self.current(slot);
+        if before.is_some()
+            && let Some(end) = newest.and_then(|newest| self.expired_before(newest, time))
+        {
+            let key = self.store.keys.get(slot).clone();
+            self.changed(RowChange { pos, time: end, key, before: before.take(), after: None, is_first: false });
+        }
         if newest.is_none() {
             self.rows.key_kinds.note(key);
         }

@@ -1,9 +1,9 @@
 //! Decides whether one of the exceptions in docs/guarantees.md applies to a case. It never looks at results.
 
-use super::Case;
 use super::features::Property;
 use super::input::{Record, RecordKind};
 use super::schedule::{Disturbance, DisturbanceKind, NetworkFault, Shutdown};
+use super::{Case, KEYS};
 
 impl Case {
     /// Returns why the results may differ from those of the reference run.
@@ -13,6 +13,7 @@ impl Case {
             (self.fired_results_meet_records(), "fired results meet other records by arrival"),
             (self.disturbances.iter().any(|of| self.is_overdue(of)), "another connector is down for longer than idle"),
             (self.is_untimed && self.disturbances.iter().any(delays_input), "events without timestamps wait"),
+            (self.has_future_rows_in_view(), "a view dates future rows by their arrival"),
             (self.exceeds_tolerance(&events), "records beyond out_of_order in several units"),
             (self.has_split_ties(&events), "equal times in units that out_of_order has split"),
         ];
@@ -23,16 +24,35 @@ impl Case {
         let mut has_fired = false;
         let mut has_met = false;
         for feature in self.stages.iter().map(|stage| stage.feature) {
+            let sorts = feature.is(Property::Sorts) && self.out_of_order > 0;
+            let expires = feature.is(Property::Expires);
+            has_met |= if feature.text.contains(".lookup(") {
+                (has_fired || sorts) && !(feature.reads_rows() && self.rows_are_settled(sorts))
+            } else {
+                has_fired && (feature.reads_other() || feature.reads_rows() || expires)
+            };
             // A view learns of an expiry when the watermark passes it.
-            let reads_expiries =
-                self.table_options.contains("ttl") && feature.reads_rows() && feature.text.contains("view");
-            has_met |= reads_expiries || has_fired && (feature.reads_other() || feature.reads_rows());
+            has_met |= feature.has_view_of_rows() && self.table_options.contains("ttl");
             if has_met && feature.is(Property::Ordered) {
                 return true;
             }
-            has_fired |= feature.is(Property::Fires) || feature.is(Property::Sorts) && self.out_of_order > 0;
+            has_met |= expires;
+            has_fired |= feature.is(Property::Fires) || sorts;
         }
         false
+    }
+
+    /// Returns whether a lookup finds the same rows however long its record is delayed. The first row of a key also applies to
+    /// earlier events, so it has to be there.
+    fn rows_are_settled(&self, waits_for_ties: bool) -> bool {
+        let is_tied = |row: &Record| self.records.iter().any(|of| of.time == row.time && of.id != row.id);
+        self.records.iter().filter(|of| of.kind == RecordKind::InitialRow).count() == KEYS as usize
+            && (waits_for_ties || !self.records.iter().any(|of| self.topics[of.topic].is_table && is_tied(of)))
+    }
+
+    fn has_future_rows_in_view(&self) -> bool {
+        self.records.iter().any(|record| record.kind == RecordKind::FutureRow)
+            && self.stages.iter().any(|stage| stage.feature.has_view_of_rows())
     }
 
     pub(super) fn is_overdue(&self, disturbance: &Disturbance) -> bool {

@@ -16,6 +16,8 @@ pub enum Property {
     Sorts,
     /// Its results depend on the order of its input, or at least on that of equal times.
     Ordered,
+    /// Its results are partly fired and partly direct.
+    Expires,
     /// Each input record is late, or is counted once in the field `n`.
     Counts,
     /// The next feature reads the previous one instead.
@@ -38,6 +40,10 @@ impl Feature {
 
     pub fn reads_other(&self) -> bool {
         self.text.contains("$OTHER")
+    }
+
+    pub fn has_view_of_rows(&self) -> bool {
+        self.reads_rows() && self.text.contains("view")
     }
 
     pub fn reads_rows(&self) -> bool {
@@ -149,7 +155,7 @@ pub static FEATURES: &[Feature] = &[
          stream $S = $STable.changes() .emit(k: key, v: after.v ?? 0, id: after.id ?? 0, p: before.id)",
     ),
     feature(
-        &[Fires, Ordered],
+        &[Fires, Expires, Ordered],
         "table $STable = $IN .key(k) .ttl($D)
          stream $S = $STable.changes() .emit(k: key, v: after.v ?? 0, id: after.id ?? 0, p: before.id)",
     ),

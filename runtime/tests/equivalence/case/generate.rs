@@ -5,10 +5,9 @@ use super::input::{Record, RecordKind};
 use super::program::Stage;
 use super::random::Random;
 use super::schedule::{Disturbance, DisturbanceKind, Layout, NetworkFault, Shutdown};
-use super::{Case, Connector, FIRST_EVENT, Topic};
+use super::{Case, Connector, FIRST_EVENT, KEYS, Topic};
 
 const MAX_UNITS: usize = 6;
-const KEYS: i64 = 3;
 
 impl Case {
     pub fn generate(seed: u64) -> Case {
@@ -16,8 +15,9 @@ impl Case {
         let mut case = Case { seed, is_untimed: random.percent(10), ..Case::default() };
         let is_history = !case.is_untimed && random.percent(12);
         case.draw_topics(random, is_history);
-        case.draw_program(random);
+        case.out_of_order = if random.percent(25) { random.pick(&[500, 2_000]) } else { 0 };
         case.draw_records(random);
+        case.draw_program(random);
         let end = case.records.iter().map(|record| record.time).fold(FIRST_EVENT, i64::max);
         case.start = if is_history { end + 1_000 } else { FIRST_EVENT - 1_000 };
         case.layout = draw_layout(random);
@@ -56,14 +56,14 @@ impl Case {
         let first = random.pick(&streams);
         self.head = streams.iter().copied().filter(|topic| *topic == first || random.percent(60)).collect();
         let others: Vec<usize> = streams.iter().copied().filter(|of| *of != first || streams.len() == 1).collect();
-        self.out_of_order = if random.percent(25) { random.pick(&[500, 2_000]) } else { 0 };
         self.idle = random.percent(10).then(|| random.pick(&[2_000, 30_000]));
         self.table_options = random.pick(&["", "", "", " .delete_when(v == 0)", " .ttl(8s)"]);
         let allows_exception = random.percent(10);
         // Few chains could be read in parallel by chance.
         let is_parallel = !has_table && random.percent(25);
         let length = random.pick(&[2, 2, 2, 3, 3, 4, 5]);
-        loop {
+        // Some inputs and options leave no chain without an exception.
+        for _ in 0..200 {
             self.stages.clear();
             while self.stages.len() < length {
                 let feature: &Feature = &FEATURES[random.below(FEATURES.len())];
@@ -93,13 +93,13 @@ impl Case {
             for partition in 0..of.partitions {
                 units.extend(vec![(topic, partition); random.pick(&[0, 1, 4, 4, 4, 4, 12])]);
             }
-            for key in (0..KEYS).filter(|_| of.is_table && !self.is_untimed && random.percent(70)) {
+            for key in (0..KEYS).filter(|_| of.is_table && !self.is_untimed && random.percent(85)) {
                 let partition = key as usize % of.partitions;
                 let kind = RecordKind::InitialRow;
                 self.records.push(Record { topic, partition, time: key, key, value: 5, id: self.records.len(), kind });
             }
         }
-        units.push((self.head[0], 0));
+        units.push((usize::from(self.topics[0].is_table), 0));
         let has_ties = random.percent(if self.out_of_order > 0 { 35 } else { 80 });
         let has_one_unit = self.topics.len() == 1 && self.topics[0].partitions == 1;
         let disorder = if random.percent(if has_one_unit { 40 } else { 3 }) { 5_000 } else { self.out_of_order };

@@ -16,6 +16,7 @@ use schedule::{Disturbance, Layout};
 
 /// Tables have had a second to load by this time. Earlier rows exist before the first start.
 pub const FIRST_EVENT: i64 = 10_000;
+const KEYS: i64 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Connector {
