@@ -147,9 +147,10 @@ impl SourceTime {
         *clock
     }
 
-    /// A key is heard at another source.
-    fn introduce(&mut self, key: u64, time: i64) {
-        let spoke = self.now();
+    /// A key is heard at another source, where the present is at `present`.
+    fn introduce(&mut self, key: u64, time: i64, present: i64) {
+        // The time for which this source has been quiet is no silence of the key.
+        let spoke = if present.saturating_sub(self.now()) <= SET { present.max(self.now()) } else { self.now() };
         if let Entry::Vacant(entry) = self.keys.entry(key) {
             self.changed.touch(entry.index());
             entry.insert(KeyClock { time, spoke, ahead: 0, heard: false });
@@ -256,7 +257,7 @@ impl KeyClocks {
             let was = self.sources[source].keys.get(&key).copied().filter(|clock| clock.heard);
             let clock = self.sources[source].hear(key, time, chunk.now);
             if was.is_none() {
-                self.introduce(source, key, time);
+                self.introduce(source, key, time, clock.spoke);
             }
             let passed = self.sources[source].passed;
             if passed > before {
@@ -277,10 +278,10 @@ impl KeyClocks {
     }
 
     /// Other sources may have records of the key, too: for a while they are waited for.
-    fn introduce(&mut self, at: usize, key: u64, time: i64) {
+    fn introduce(&mut self, at: usize, key: u64, time: i64, present: i64) {
         for (index, source) in self.sources.iter_mut().enumerate().filter(|(index, _)| *index != at) {
             if self.read[index] {
-                source.introduce(key, time);
+                source.introduce(key, time, present);
             }
         }
     }
@@ -351,7 +352,7 @@ impl KeyClocks {
     fn at<'k>(&'k self, key: u64, here: &'k KeyAt) -> impl Iterator<Item = (usize, Option<KeyClock>, i64)> + 'k {
         let counting = (0..self.sources.len()).filter(|source| self.counts[*source]);
         counting.map(move |source| match source == here.source {
-            true => (source, here.clock, here.passed),
+            true => (source, here.clock.or_else(|| self.clock(source, key).filter(|clock| !clock.heard)), here.passed),
             false => (source, self.clock(source, key), self.passed(source)),
         })
     }
