@@ -419,7 +419,7 @@ impl LiveIntake {
         let due = self.checkpoint_due(state).is_some_and(|due| due.is_zero()) && state.clock_chunks.is_empty();
         let checkpoints = self.parts.checkpoints.clone().filter(|of| due || last && of.is_wanted_at_end())?;
         chunk.barrier = checkpoints.begin(chunk.seq, last);
-        state.dirty = false;
+        state.dirty = !state.ready.is_empty();
         partitions::save(state);
         Some(self.positions(state, chunk.end))
     }
