@@ -7,6 +7,7 @@ export NEXTEST_PROFILE=long
 
 PARTS=$(cat << 'END'
 programs        1,500 random programs per area against the reference implementation
+equivalence     20,000 simulated ways to run a pipeline against one undisturbed thread, from a fresh seed
 nexmark         the 23 Nexmark queries against DuckDB, on 50,000 events and on 200,000 with two threads
 instructions    the instructions per event of seven jobs, which may exceed the stored counts by 5 %
 states          30 random inputs per stateful operator, interrupted by checkpoints
@@ -61,6 +62,11 @@ run_part() {
     local targets
     case "$1" in
         programs) RAROG_PROGRAMS=1500 optimized definitions:: ;;
+        equivalence)
+            local seed=${RAROG_FIRST_SEED:-$SRANDOM}
+            echo "RAROG_FIRST_SEED=$seed"
+            RAROG_FIRST_SEED=$seed RAROG_CASES=${RAROG_CASES:-20000} run_tests --release --locked --test equivalence -- --nocapture
+            ;;
         nexmark)
             install_duckdb && cargo build --release --locked --workspace --bin rarog &&
                 "$DUCKDB/bin/python" tests/nexmark/check.py "$CARGO_TARGET_DIR/release/rarog" 50000 &&

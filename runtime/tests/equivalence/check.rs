@@ -94,11 +94,15 @@ fn run_and_judge(case: &Case) -> Result<(), String> {
     if case.exception().is_some() {
         return account_for_events(case, &actual);
     }
-    let stays_open = case.connectors.iter().any(|connector| *connector != Connector::Files);
-    let expected = reference::run(case, &plan, stays_open)?;
-    // The time of a tick is that of the wall clock.
+    let expected = reference::run(case, &plan)?;
+    // Timers follow the wall clock, for as long as the run lasts.
     let comparable = |lines: Vec<String>| -> Vec<String> {
-        lines.into_iter().map(|line| field(&line, "tick").map_or(line, |tick| format!("tick {tick}"))).collect()
+        lines
+            .into_iter()
+            .filter_map(|line| {
+                field(&line, "tick").map_or(Some(line), |tick| (!case.has_end()).then(|| format!("tick {tick}")))
+            })
+            .collect()
     };
     compare("results differ from the reference", &comparable(expected), &comparable(actual))
 }

@@ -10,6 +10,7 @@ mod connection;
 mod operators;
 mod outcome;
 mod placement;
+mod recording;
 mod reduce;
 mod reference;
 mod simulation;
@@ -20,7 +21,7 @@ use parking_lot::Mutex;
 use reduce::Failure;
 use std::thread;
 
-const DEFAULT_CASES: u64 = 500;
+const DEFAULT_CASES: u64 = 300;
 
 fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name} must be a number")))

@@ -24,7 +24,7 @@ use rarog_runtime::threads::{OpenedPipeline, PipelineRun};
 use rarog_runtime::wiring::{Wiring, wire};
 use std::sync::Arc;
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 const NAME: &str = "case";
 
@@ -107,7 +107,7 @@ impl Placement {
         let files = wirings[0].sources.iter().filter(|end| end.name.kind == "file" && !is_paused);
         let file_sources = files.map(|end| end.routes[0].source as usize).collect();
         let state = simulation.checkpoint.clone().map(|content| InitialState { content, prepared: None });
-        let target = (storage.clone() as _, std::time::Duration::from_secs(layout.checkpoint_seconds));
+        let target = (storage.clone() as _, Duration::from_secs(layout.checkpoint_seconds));
         let start = match resume::go_on(state, (NAME, 0), &mut wirings[0], Some(target), &Reporter::new(|_| {})) {
             Err(ResumeError::InputsEnded) => return Ok(None),
             other => other.map_err(|error| format!("the pipeline cannot resume: {error}"))?,
@@ -188,8 +188,12 @@ impl Placement {
         }
     }
 
+    pub fn reads_files(&self) -> bool {
+        !self.file_sources.is_empty()
+    }
+
     /// Waits for the threads that read files. No other unit may be behind.
-    pub fn read_files(&self) -> Result<(), String> {
+    pub fn wait_for_files(&self) -> Result<(), String> {
         let has_read = |worker: &Worker| {
             let intake = worker.pipeline.intake();
             self.file_sources.iter().all(|source| intake.clock_statuses()[*source].state == UnitState::Ended)

@@ -26,8 +26,7 @@ impl Intake for Chunks {
     fn on_data(&self, _wake: Box<dyn Fn() + Send + Sync>) {}
 }
 
-/// With `lets_time_pass`, event time goes on after the last record, as it does for sources that stay open.
-pub fn run(case: &Case, plan: &Arc<Plan>, lets_time_pass: bool) -> Result<Vec<String>, String> {
+pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
     let decoder = Decoder::new(plan);
     let mut times = TimeCarryChain::default();
     let mut chunks = VecDeque::new();
@@ -42,7 +41,7 @@ pub fn run(case: &Case, plan: &Arc<Plan>, lets_time_pass: bool) -> Result<Vec<St
         now = records.iter().filter_map(|record| record.usable_time()).fold(now, i64::max);
         push(now, records.iter().map(|record| record.payload(Some(ORIGIN_MS)) + "\n").collect(), false);
     }
-    if lets_time_pass {
+    if !case.has_end() {
         now = END;
         push(now, format!("{{\"event_type\":\"Unread\",\"ts\":{}}}\n", ORIGIN_MS + END), false);
     }

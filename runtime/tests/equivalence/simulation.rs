@@ -6,12 +6,15 @@ use crate::brokers::Brokers;
 use crate::case::Case;
 use crate::case::random::Random;
 use crate::case::schedule::{Layout, Shutdown, Step};
+use crate::check::folder;
 use crate::outcome::Collector;
 use crate::placement::Placement;
+use crate::recording::Recording;
 use parking_lot::Mutex;
 use rarog_lang::plan::Plan;
 use rarog_runtime::checkpoint::SharedContent;
 use rarog_runtime::clock::{Clock, VirtualClock};
+use rarog_runtime::recording::RecordingOptions;
 use rarog_runtime::threads::WorkerPool;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +39,7 @@ pub struct Simulation<'c> {
     placement: Option<Placement>,
     /// It waits for its pipelines, so it is dropped after the placement.
     pub pool: WorkerPool,
+    recording: Option<Recording>,
     layout: Layout,
     now: i64,
     random: Random,
@@ -57,6 +61,7 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
         checkpoint: None,
         placement: None,
         pool: WorkerPool::new(),
+        recording: None,
         layout: case.layout,
         now: 0,
         random: Random(case.seed),
@@ -80,7 +85,7 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
 impl Simulation<'_> {
     fn take(&mut self, step: Step) -> Result<(), String> {
         match step {
-            Step::Advance(time) => self.advance(time)?,
+            Step::Advance(time) => self.advance(time.max(self.now))?,
             Step::Publish(records) => {
                 self.settle()?;
                 self.speed = self.random.pick(&[50, 100, 100, 100]);
@@ -97,7 +102,7 @@ impl Simulation<'_> {
                 self.speed = 50;
                 self.change_network(|brokers| brokers.fault = fault);
             }
-            Step::Record => {}
+            Step::Record => self.record()?,
         }
         Ok(())
     }
@@ -133,7 +138,7 @@ impl Simulation<'_> {
     fn settle(&mut self) -> Result<(), String> {
         while self.round()? {}
         if let Some(placement) = self.placement.as_ref().filter(|_| self.brokers.lock().fault.is_none()) {
-            placement.read_files()?;
+            placement.wait_for_files()?;
             placement.catch_up()?;
         }
         Ok(())
@@ -144,11 +149,24 @@ impl Simulation<'_> {
         self.layout = layout;
         self.speed = self.random.pick(&[30, 50, 100]);
         self.placement = Placement::start(self, layout, false)?;
+        self.record()?;
         // Without a checkpoint, a restart would load the table again.
         if self.checkpoint.is_none() && self.case.topics.iter().any(|topic| topic.is_table) {
             self.advance(self.now + 500)?;
             self.settle()?;
             self.placement.as_ref().unwrap().primary().store_state();
+        }
+        Ok(())
+    }
+
+    fn record(&mut self) -> Result<(), String> {
+        let is_due = self.recording.is_none() && self.case.recorded_from.is_some_and(|from| from <= self.now);
+        // Files are read at any time, so the results before the recording could not be told from those in it.
+        if let Some(placement) = self.placement.as_ref().filter(|placement| is_due && !placement.reads_files()) {
+            placement.catch_up()?;
+            let earlier_lines = self.collector.lines().len();
+            let recorder = placement.primary().record(RecordingOptions::default());
+            self.recording = Some(Recording { recorder, earlier_lines });
         }
         Ok(())
     }
@@ -162,6 +180,10 @@ impl Simulation<'_> {
             }
         }
         let Some(placement) = self.placement.take() else { return Ok(()) };
+        if let Some(recording) = self.recording.take() {
+            placement.catch_up()?;
+            recording.check(&self.plan, &self.collector, &folder(self.case))?;
+        }
         if shutdown != Shutdown::Crash {
             placement.stop()?;
         }

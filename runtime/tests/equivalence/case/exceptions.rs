@@ -14,7 +14,7 @@ impl Case {
             (self.disturbances.iter().any(|of| self.is_overdue(of)), "another connector is down for longer than idle"),
             (self.is_untimed && self.disturbances.iter().any(delays_input), "events without timestamps wait"),
             (self.has_future_rows_in_view(), "a view dates future rows by their arrival"),
-            (self.exceeds_tolerance(&events), "records beyond out_of_order in several units"),
+            (self.exceeds_tolerance(&events), "records beyond out_of_order while the watermark is held"),
             (self.has_split_ties(&events), "equal times in units that out_of_order has split"),
         ];
         exceptions.into_iter().find_map(|(applies, name)| applies.then_some(name))
@@ -25,7 +25,7 @@ impl Case {
         let mut has_met = false;
         for feature in self.stages.iter().map(|stage| stage.feature) {
             let sorts = feature.is(Property::Sorts) && self.out_of_order > 0;
-            let expires = feature.is(Property::Expires);
+            let expires = feature.text.contains(".key(k) .ttl");
             has_met |= if feature.text.contains(".lookup(") {
                 (has_fired || sorts) && !(feature.reads_rows() && self.rows_are_settled(sorts))
             } else {
@@ -36,7 +36,7 @@ impl Case {
             if has_met && feature.is(Property::Ordered) {
                 return true;
             }
-            has_met |= expires;
+            has_met |= feature.is(Property::Races);
             has_fired |= feature.is(Property::Fires) || sorts;
         }
         false
@@ -71,7 +71,9 @@ impl Case {
             clock = event.time.max(clock);
             event.time < clock - self.out_of_order
         };
-        (self.topics.len() > 1 || self.topics[0].partitions > 1) && events.iter().any(is_beyond)
+        // A backlog holds the watermark of an absence, as another unit would.
+        let has_absence = self.stages.iter().any(|stage| stage.feature.text.contains("-> not"));
+        (has_absence || self.topics.len() > 1 || self.topics[0].partitions > 1) && events.iter().any(is_beyond)
     }
 
     fn has_split_ties(&self, events: &[Record]) -> bool {

@@ -16,8 +16,8 @@ pub enum Property {
     Sorts,
     /// Its results depend on the order of its input, or at least on that of equal times.
     Ordered,
-    /// Its results are partly fired and partly direct.
-    Expires,
+    /// A result is due to the watermark or to the next record of its key, whichever comes first.
+    Races,
     /// Each input record is late, or is counted once in the field `n`.
     Counts,
     /// The next feature reads the previous one instead.
@@ -71,9 +71,9 @@ pub static FEATURES: &[Feature] = &[
     ),
     feature(&[Fires, Counts], "stream $S = $IN $BY .window(session: $D) $SUMS"),
     feature(&[Fires, Counts, Ordered], "stream $S = $IN $BY .window(session: 1s) $LASTS"),
-    feature(&[Fires, Counts, Ordered], "stream $S = $IN $BY .window(session: 1s, max: $D) $SUMS"),
+    feature(&[Fires, Races, Counts, Ordered], "stream $S = $IN $BY .window(session: 1s, max: $D) $SUMS"),
     feature(&[Sorts, Ordered], "stream $S = $IN $BY .window(while_same: v > 4) $LASTS"),
-    feature(&[Fires, Counts, Ordered], "stream $S = $IN $BY .window(while_same: v > 2, max: $D) $LASTS"),
+    feature(&[Fires, Races, Counts, Ordered], "stream $S = $IN $BY .window(while_same: v > 2, max: $D) $LASTS"),
     feature(&[Ordered], "stream $S = $IN $BY .window(2) $LASTS"),
     feature(&[Ordered], "stream $S = $IN $BY .window(3, sliding: 1) $SUMS"),
     feature(&[Fires], "stream $S = $IN $BY .window($D) .pattern(busy: events => len(events) > 1) .emit(k, v, id)"),
@@ -155,7 +155,7 @@ pub static FEATURES: &[Feature] = &[
          stream $S = $STable.changes() .emit(k: key, v: after.v ?? 0, id: after.id ?? 0, p: before.id)",
     ),
     feature(
-        &[Fires, Expires, Ordered],
+        &[Fires, Races, Ordered],
         "table $STable = $IN .key(k) .ttl($D)
          stream $S = $STable.changes() .emit(k: key, v: after.v ?? 0, id: after.id ?? 0, p: before.id)",
     ),

@@ -19,9 +19,24 @@ impl Case {
         case.draw_records(random);
         case.draw_program(random);
         let end = case.records.iter().map(|record| record.time).fold(FIRST_EVENT, i64::max);
+        if case.has_end() {
+            // Empty windows and expiries stop at the latest event of their own sources, and the reference has only one.
+            let last = Record {
+                topic: case.head[0],
+                partition: 0,
+                time: end + 1,
+                key: 0,
+                value: 1,
+                id: case.records.len(),
+                kind: RecordKind::Valid,
+            };
+            case.records.push(last);
+        }
         case.start = if is_history { end + 1_000 } else { FIRST_EVENT - 1_000 };
         case.layout = draw_layout(random);
-        case.burst = if case.is_untimed { 0 } else { random.pick(&[0, 400, 400]) };
+        // The clock of an idle key keeps up with the wall clock, so any delay can make its next record late.
+        let has_key_clocks = case.stages.iter().any(|stage| stage.feature.text.contains("per: k"));
+        case.burst = if case.is_untimed || has_key_clocks { 0 } else { random.pick(&[0, 400, 400]) };
         case.draw_restarts(random, end);
         case.draw_network_faults(random, end);
         case.recorded_from = random.percent(25).then(|| random.within(0..=end));

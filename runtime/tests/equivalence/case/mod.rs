@@ -62,6 +62,10 @@ pub struct Case {
 }
 
 impl Case {
+    pub fn has_end(&self) -> bool {
+        self.connectors.iter().all(|connector| *connector == Connector::Files)
+    }
+
     pub fn idle_of(&self, topic: usize) -> i64 {
         if self.topics[topic].is_table { 1_000 } else { self.idle.unwrap_or(10_000) }
     }
