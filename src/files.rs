@@ -29,6 +29,15 @@ pub fn read_program(path: &Path) -> Result<String, String> {
 
 /// Where the settings of this user are, if there is a place for them.
 pub fn settings_folder() -> Option<PathBuf> {
+    user_folder("XDG_CONFIG_HOME", ".config")
+}
+
+/// Where runs without a checkpoint directory keep what the next run needs.
+pub fn state_folder() -> Option<PathBuf> {
+    user_folder("XDG_STATE_HOME", ".local/state")
+}
+
+fn user_folder(variable: &str, in_home: &str) -> Option<PathBuf> {
     let folder = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    Some(folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")))?.join("rarog"))
+    Some(folder(variable).or_else(|| Some(folder("HOME")?.join(in_home)))?.join("rarog"))
 }

@@ -6,8 +6,9 @@
 use crate::client_id::{self, ConnectionEnd};
 use crate::mqtt::Permit;
 use crate::random::SplitMix64;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -98,6 +99,10 @@ pub struct ClientIdentity {
     pub successor: Option<SuccessorCheck>,
     /// The topic filters that earlier runs subscribed to, by client id.
     pub subscribed: BTreeMap<String, Vec<String>>,
+    /// The client ids whose sessions earlier runs have planned, but may not have created.
+    pub unconfirmed: BTreeSet<String>,
+    /// Where sources record their topic filters themselves, if nothing provides `subscribed`.
+    pub filter_folder: Option<PathBuf>,
     /// This replica's share of the input, if there are several replicas.
     pub share: Option<ReplicaShare>,
     pub markers: MarkerTopics,
@@ -119,6 +124,8 @@ impl ClientIdentity {
             permit: None,
             successor: None,
             subscribed: BTreeMap::new(),
+            unconfirmed: BTreeSet::new(),
+            filter_folder: None,
             share: None,
             markers: MarkerTopics::default(),
             splits_input: false,

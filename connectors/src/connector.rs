@@ -192,6 +192,17 @@ pub trait SourceSetup: Debug + Send {
         None
     }
 
+    /// Returns whether the session is to be removed once it is [drained](MessageSource::is_drained), because others take
+    /// over its topics.
+    fn is_retiring(&self) -> bool {
+        false
+    }
+
+    /// Returns whether a stored position is that of a route's filter in another session of the same connector.
+    fn inherits(&self, _filter: &str, _position_name: &str) -> bool {
+        false
+    }
+
     /// Removes the session that an earlier run left at the server.
     fn forget(&self, _timeout: Duration) -> Result<(), ConnectionError> {
         Ok(())
@@ -330,6 +341,12 @@ pub trait MessageSource: Send + Sync {
     /// Returns whether a source without marker messages has reached the point at which other replicas continue. Only
     /// asked during a rescale.
     fn is_handed_over(&self) -> bool {
+        false
+    }
+
+    /// Returns whether all [retiring](SourceSetup::is_retiring) sessions have been processed. Their successors deliver
+    /// nothing more until the pipeline restarts without them.
+    fn is_drained(&self) -> bool {
         false
     }
 

@@ -502,6 +502,11 @@ pub struct ReplicaCheckpoint {
 }
 
 impl InstallOrder {
+    /// Returns whether it was deployed on a worker directly, so that no coordinator records its clients.
+    pub fn is_standalone(&self) -> bool {
+        self.id == self.pipeline.group
+    }
+
     /// Does it only make its sessions, and wait for the replicas before it?
     pub fn stands_by(&self) -> bool {
         self.checkpoint.is_none() && self.takes_over.as_ref().is_some_and(|takeover| takeover.states.is_none())

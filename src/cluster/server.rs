@@ -89,6 +89,7 @@ async fn serve_until_stopped(args: &ServerArgs) -> Result<(), Failure> {
     let engine = EngineSettings {
         dead_letters,
         secrets_dir,
+        filter_folder: Some(folder.join("sessions")),
         max_memory,
         why_memory: args.why_memory.map(|mib| mib << 20),
         policy,

@@ -74,6 +74,7 @@ pub fn run(
         partition: None,
         stands_by: false,
         is_paused: false,
+        filter_folder: args.checkpoint_dir.clone().or_else(crate::files::state_folder),
         several: pipelines.len() > 1,
         forget: args.forget,
         connect_timeout: args.connect_timeout,
@@ -169,7 +170,7 @@ fn start(
     (width, views): (u16, &RunViews),
     NamedPlan { name, plan, source }: NamedPlan,
 ) -> Result<StartedPipeline, String> {
-    let client = ClientIdentity { successor: options.successor.clone(), ..ClientIdentity::of_run(&name) };
+    let client = ClientIdentity { successor: options.successor.clone(), filter_folder: options.filter_folder.clone(), ..ClientIdentity::of_run(&name) };
     let mut wiring = wire(&client, &context.secrets, &plan).map_err(|error| error.to_string())?;
     if wiring.sources.is_empty() && !causes::has_timer(&wiring.plan) {
         return Err("no input: no stream has a .from; supply events with --input FILE".into());

@@ -7,7 +7,7 @@ use super::encoding::{PublishOptions, Qos};
 use super::events::{Accepted, LinkEvent, SentPacket};
 use super::loss::ConnectionLoss;
 use super::options::ClientOptions;
-use super::packets::{PING, PacketCodec, Request, Retained};
+use super::packets::{PING, PacketCodec, Request, SubscribeRequest};
 use crate::message::Output;
 use bytes::{BufMut, BytesMut};
 use rumqttc::{valid_filter, valid_topic};
@@ -263,13 +263,13 @@ pub(crate) struct ConnectionClosed;
 pub(crate) struct Requests(mpsc::Sender<Request>);
 
 impl Requests {
-    /// Subscribes to all of these filters at once. Retained messages come, if they are `wanted`, with a new subscription only, not
+    /// Subscribes to all of these filters at once. Retained messages come, if they are wanted, with a new subscription only, not
     /// with each one that is repeated; with 3.1.1 they come each time.
-    pub(crate) async fn subscribe(&self, filters: &[(String, Qos)], wanted: Retained) -> Result<(), ConnectionClosed> {
-        if filters.is_empty() || !filters.iter().all(|(filter, _)| valid_filter(filter)) {
+    pub(super) async fn subscribe(&self, request: SubscribeRequest) -> Result<(), ConnectionClosed> {
+        if request.filters.is_empty() || !request.filters.iter().all(|(filter, _)| valid_filter(filter)) {
             return Err(ConnectionClosed);
         }
-        self.send(Request::Subscribe(filters.to_vec(), wanted)).await
+        self.send(Request::Subscribe(request)).await
     }
 
     pub(crate) async fn unsubscribe(&self, filter: &str) -> Result<(), ConnectionClosed> {

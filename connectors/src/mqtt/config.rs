@@ -3,6 +3,8 @@
 //! Plain data with the documented defaults; nothing here opens a connection.
 
 use super::encoding::Qos;
+use super::filter_edit::FilterEdit;
+use super::handover::{Handover, HandoverMarker};
 use super::marking::Marking;
 use super::permit::Permit;
 use crate::access::{AddressLimit, Resource};
@@ -14,6 +16,7 @@ use crate::tls::TlsFiles;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -219,6 +222,14 @@ pub struct SourceConfig {
     pub begins_behind: Option<String>,
     /// The marker to publish after subscribing, while waiting for other replicas or for a marker.
     pub marks: Option<Marking>,
+    pub edit: FilterEdit,
+    /// Where the session's filters are recorded, unless the caller does that.
+    pub filter_folder: Option<PathBuf>,
+    /// Whether earlier runs may have ended before they created the session.
+    pub is_unconfirmed: bool,
+    pub handover: Option<Handover>,
+    /// The client ids that sessions of the same connector can have.
+    pub siblings: Arc<[String]>,
 }
 
 impl SourceConfig {
@@ -239,7 +250,21 @@ impl SourceConfig {
             are_markers_optional: true,
             begins_behind: None,
             marks: None,
+            edit: FilterEdit::default(),
+            filter_folder: None,
+            is_unconfirmed: false,
+            handover: None,
+            siblings: Arc::default(),
         }
+    }
+
+    pub(super) fn handover_marker(&self) -> Option<&HandoverMarker> {
+        self.handover.as_ref()?.marker.as_ref()
+    }
+
+    /// Returns whether this run drains the session, so that it can be removed.
+    pub(super) fn is_retiring(&self) -> bool {
+        self.handover.as_ref().is_some_and(|handover| handover.is_retiring && handover.marker.is_some())
     }
 }
 

@@ -242,7 +242,7 @@ impl EchoConnection {
                 Ok(LinkEvent::Subscribed(Err(refusal))) => Some(refusal.to_string()),
                 Ok(LinkEvent::Answered { refusal: Some(refusal), .. }) => Some(refusal),
                 Ok(LinkEvent::Unsubscribed) => {
-                    self.subscriptions.answered();
+                    self.subscriptions.removed();
                     None
                 }
                 Ok(LinkEvent::Written(SentPacket::Disconnect)) => {

@@ -22,6 +22,7 @@ pub(crate) struct Accepted {
     pub(crate) receive_maximum: Option<u16>,
     /// Whether it supports shared subscriptions. MQTT 3.1.1 does not say.
     pub(crate) shared_subscriptions: Option<bool>,
+    pub(crate) has_subscription_ids: bool,
 }
 
 /// What a broker says that it does not take.
@@ -44,6 +45,8 @@ pub(crate) struct ReceivedMessage {
     pub(crate) dup: bool,
     pub(crate) retain: bool,
     pub(crate) qos: Qos,
+    /// Whether it has a subscription identifier.
+    pub(crate) is_tagged: bool,
     pub(crate) user_properties: Vec<(String, String)>,
 }
 
@@ -88,6 +91,7 @@ pub(crate) fn event5(packet: wire5::Packet, established: bool) -> Result<LinkEve
             dup: publish.dup,
             retain: publish.retain,
             qos: of_5(publish.qos),
+            is_tagged: publish.properties.as_ref().is_some_and(|said| !said.subscription_identifiers.is_empty()),
             user_properties: publish.properties.map(|said| said.user_properties).unwrap_or_default(),
         }),
         Packet::PubAck(answer) => LinkEvent::Answered {
@@ -123,6 +127,7 @@ pub(crate) fn event311(packet: rumqttc::Packet) -> Result<LinkEvent, ConnectionL
             dup: publish.dup,
             retain: publish.retain,
             qos: of_311(publish.qos),
+            is_tagged: false,
             user_properties: Vec::new(),
         }),
         Packet::PubAck(answer) => LinkEvent::Answered { packet_id: answer.pkid, refusal: None },
@@ -144,7 +149,7 @@ pub(crate) fn event311(packet: rumqttc::Packet) -> Result<LinkEvent, ConnectionL
             keep_alive: None,
             limits: PublishLimits::default(),
             receive_maximum: None,
-            shared_subscriptions: None,
+            shared_subscriptions: None, has_subscription_ids: false,
         }),
         _ => return Err(ConnectionLoss::other(UNEXPECTED)),
     })
@@ -159,7 +164,7 @@ fn accepted5(answer: wire5::ConnAck) -> Accepted {
             keep_alive: None,
             limits: PublishLimits::default(),
             receive_maximum: None,
-            shared_subscriptions: Some(true),
+            shared_subscriptions: Some(true), has_subscription_ids: true,
         };
     };
     Accepted {
@@ -172,7 +177,7 @@ fn accepted5(answer: wire5::ConnAck) -> Accepted {
             no_retain: said.retain_available == Some(0),
         },
         receive_maximum: said.receive_max,
-        shared_subscriptions: Some(said.shared_subscription_available != Some(0)),
+        shared_subscriptions: Some(said.shared_subscription_available != Some(0)), has_subscription_ids: said.subscription_identifiers_available != Some(0),
     }
 }
 

@@ -12,7 +12,8 @@ use super::encoding::{PublishOptions, Qos};
 use super::filter_tree::FilterTree;
 use super::marking::Marking;
 use super::session::{MqttSinkEnd, MqttSourceEnd};
-use super::split::{self, SessionUse};
+use super::split::{self, SessionPlan, SessionUse};
+use super::{filter_edit, handover};
 use super::{Address, EchoConfig, MqttConfig, Protocol, SinkConfig, SourceConfig, is_filter, tables, topic};
 use crate::client_id::ConnectionEnd;
 use crate::client_identity::{ClientIdentity, MarkerTopics, ReplicaShare};
@@ -24,7 +25,7 @@ use crate::error::{ConfigError, ConnectorUrlError, SessionError};
 use crate::probe::{ConnectProbe, Probe, ProbeStep};
 use crate::settings::{ConnectorSettings, FOR_TABLE, NamedSettings, SettingValue};
 use crate::tls::TlsFiles;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 /// The `mqtt` kind.
@@ -273,11 +274,11 @@ struct PublishingConnection {
 
 /// One connection to a broker with its subscriptions.
 #[derive(Debug)]
-struct SubscribedConnection<'s> {
+pub(super) struct SubscribedConnection<'s> {
     /// Of the first `.from` that needs it.
-    settings: &'s ConnectorSettings,
-    config: SourceConfig,
-    routes: Vec<Route>,
+    pub settings: &'s ConnectorSettings,
+    pub config: SourceConfig,
+    pub routes: Vec<Route>,
 }
 
 /// `.from` of one connector share a connection, and those of one filter a route, because they see the same records.
@@ -292,8 +293,11 @@ fn subscribed_connections<'s>(
     let session_use =
         |settings| Ok(SessionUse { settings, filter: filter(client, settings)?, prefix: prefix(settings)? });
     let uses = subscriptions.iter().map(session_use).collect::<Result<Vec<_>, ConfigError>>()?;
-    let client_ids = split::client_ids(&uses, client, warnings);
-    for (number, (SessionUse { settings, filter, .. }, client_id)) in uses.into_iter().zip(client_ids).enumerate() {
+    let plans = split::plan_sessions(&uses, client);
+    let plan_of: BTreeMap<usize, &SessionPlan> =
+        plans.iter().flat_map(|plan| plan.targets.keys().map(move |number| (*number, plan))).collect();
+    for (number, SessionUse { settings, filter, .. }) in uses.into_iter().enumerate() {
+        let client_id = plan_of[&number].targets[&number].clone();
         let cost = "in-flight messages are lost when a connection breaks";
         let qos = qos(settings, warnings, cost)?;
         let mqtt = MqttConfig { client_id, ..connection(client, settings, ConnectionEnd::Source)? };
@@ -304,7 +308,7 @@ fn subscribed_connections<'s>(
             warnings.add(settings.warning(text));
         }
         let route = Route {
-            position_name: Some(format!("{} {filter}", mqtt.client_id)),
+            position_name: position_name(&mqtt.client_id, &filter),
             filter: filter.clone(),
             subscriptions: vec![number],
         };
@@ -315,6 +319,8 @@ fn subscribed_connections<'s>(
             config.topics.push((filter, qos));
             config.session_expiry = expiry.unwrap_or(client.session_expiry);
             config.clean_start = client.is_observer;
+            config.filter_folder.clone_from(&client.filter_folder);
+            config.siblings = plan_of[&number].client_ids.clone();
             connections.push(SubscribedConnection { settings, config, routes: vec![route] });
             continue;
         };
@@ -330,19 +336,42 @@ fn subscribed_connections<'s>(
         config.topics.push((filter, qos));
         routes.push(route);
     }
-    let MarkerTopics { begins_behind, ends_at, stands_by, marks } = &client.markers;
-    let marked = begins_behind.as_ref().filter(|_| *stands_by);
-    let mut marking = marked.map(|topic| Marking::of_connections(topic, connections.len(), *marks));
     for SubscribedConnection { config, routes, .. } in &mut connections {
         leave_out_covered(config, routes, warnings);
         mark_tables(config, routes, subscriptions, warnings);
-        config.markers = begins_behind.iter().chain(ends_at).cloned().collect();
+    }
+    continue_sessions(&mut connections, &plans, client);
+    Ok(connections)
+}
+
+pub(super) fn position_name(client_id: &str, filter: &str) -> Option<String> {
+    Some(format!("{client_id} {filter}"))
+}
+
+/// Adds what is needed to take over from earlier runs and from other replicas.
+fn continue_sessions(connections: &mut Vec<SubscribedConnection<'_>>, plans: &[SessionPlan], client: &ClientIdentity) {
+    let MarkerTopics { begins_behind, ends_at, stands_by, marks } = &client.markers;
+    // A run stops at only one marker. Otherwise, sessions that have stopped could hold back those that have not.
+    let mut has_marker = *stands_by || ends_at.is_some();
+    for plan in plans {
+        let members = handover::add_retiring(connections, plan);
+        if !members.is_empty() && !has_marker {
+            handover::set_marker(connections, &members, plan);
+            has_marker = true;
+        }
+    }
+    let marked = begins_behind.as_ref().filter(|_| *stands_by);
+    let mut marking = marked.map(|topic| Marking::of_connections(topic, connections.len(), *marks));
+    for SubscribedConnection { config, .. } in connections {
+        config.markers.extend(begins_behind.iter().chain(ends_at).cloned());
         // The old replicas end at a marker that this one would not get.
         config.are_markers_optional = !stands_by;
         config.marks = marking.as_mut().and_then(Iterator::next);
-        unsubscribe_former(config, client);
+        config.is_unconfirmed = client.unconfirmed.contains(&config.mqtt.client_id);
+        if let Some(former) = client.subscribed.get(&config.mqtt.client_id) {
+            filter_edit::remove_former(config, former);
+        }
     }
-    Ok(connections)
 }
 
 fn is_for_table(settings: &ConnectorSettings) -> bool {
@@ -424,12 +453,12 @@ fn echo(
 }
 
 /// Those that no other one covers.
-fn uncovered(mut filters: Vec<String>) -> Vec<String> {
+pub(super) fn uncovered(mut filters: Vec<String>) -> Vec<String> {
     filters.sort();
     filters.dedup();
     let mut tree = FilterTree::default();
     filters.iter().enumerate().for_each(|(number, filter)| tree.insert(number, filter));
-    filters.iter().filter(|filter| tree.covering(filter).len() == 1).cloned().collect()
+    filters.iter().filter(|filter| tree.covering(filter).len() <= 1).cloned().collect()
 }
 
 /// Leaves out filters that another one covers: a broker may send two copies of what both match.
@@ -464,19 +493,6 @@ fn warn_of_overlaps(topics: &[(String, Qos)], warnings: &mut Warnings) {
             said += 1;
         }
         earlier.insert(number, filter);
-    }
-}
-
-/// Unsubscribes what earlier runs of the program have subscribed and this one does not: a session goes on with it.
-fn unsubscribe_former(config: &mut SourceConfig, client: &ClientIdentity) {
-    let before = client.subscribed.get(&config.mqtt.client_id).map_or(&[][..], Vec::as_slice);
-    let topics = config.topics.iter().map(|(wanted, _)| wanted).chain(&config.markers);
-    let mut known: HashSet<String> = topics.chain(&config.unwanted).cloned().collect();
-    // A broker that is asked to forget what it never took disconnects.
-    for filter in before.iter().filter(|filter| is_filter(filter)) {
-        if known.insert(filter.clone()) {
-            config.unwanted.push(filter.clone());
-        }
     }
 }
 
@@ -613,7 +629,7 @@ mod tests {
         let client = ClientIdentity { share, subscribed, ..ClientIdentity::of_run("run") };
         let uses = [settings(BROKER, &[("topic", "events")]), table("rows/+")];
         let planned = subscribed_connections(&uses, &client, &mut Warnings::default()).expect("they can be planned");
-        assert_eq!(planned[0].config.unwanted, ["$share/g/rows/+"]);
+        assert_eq!(planned[0].config.edit.old, ["$share/g/rows/+".into()].into());
         let sources = MqttKind.sources(&uses, &client, &mut Warnings::default()).expect("they can be planned");
         assert_eq!(sources[0].setup.session().expect("it has one").filters, ["$share/g/events", "rows/+"]);
         assert!(filter(&client, &table("$share/g/rows")).is_err());

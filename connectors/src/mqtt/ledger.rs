@@ -177,6 +177,11 @@ impl Ledger {
         }
     }
 
+    /// Returns whether the acknowledgements of all messages have been taken.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.open.is_empty() && self.order.is_empty()
+    }
+
     /// True if an acknowledgement is due.
     pub(crate) fn is_due(&self) -> bool {
         self.order.front().is_some_and(|entry| entry.done)

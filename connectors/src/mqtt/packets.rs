@@ -29,9 +29,17 @@ pub(crate) enum Retained {
     Unwanted,
 }
 
+#[derive(Clone)]
+pub(super) struct SubscribeRequest {
+    pub filters: Vec<(String, Qos)>,
+    pub retained: Retained,
+    /// Whether its messages are to carry a subscription identifier.
+    pub is_tagged: bool,
+}
+
 /// A packet that is to be sent, without its packet id.
 pub(super) enum Request {
-    Subscribe(Vec<(String, Qos)>, Retained),
+    Subscribe(SubscribeRequest),
     Unsubscribe(String),
     Acknowledge(u16),
     /// An output, and the mark of its echo.
@@ -108,11 +116,12 @@ impl PacketCodec {
             (Request::Publish(message, mark), _) => return self.publish(message, mark.as_deref(), pkid, output),
             (Request::Acknowledge(packet_id), _) => output.put_u32(0x4002_0000 | u32::from(*packet_id)),
             (Request::Disconnect, _) => output.put_u16(0xE000),
-            (Request::Subscribe(filters, retained), Protocol::V5) => {
+            (Request::Subscribe(SubscribeRequest { filters, retained, is_tagged }), Protocol::V5) => {
+let properties = is_tagged.then(|| wire5::SubscribeProperties { id: Some(1), user_properties: Vec::new() });
                 let filters = filters.iter().map(|(topic, qos)| filter5(topic, *qos, *retained)).collect();
-                self.write5(&wire5::Packet::Subscribe(wire5::Subscribe { pkid, filters, properties: None }), output)?;
+                self.write5(&wire5::Packet::Subscribe(wire5::Subscribe { pkid, filters, properties }), output)?;
             }
-            (Request::Subscribe(filters, _), Protocol::V311) => {
+            (Request::Subscribe(SubscribeRequest { filters, .. }), Protocol::V311) => {
                 let filters = filters.iter().map(|(topic, qos)| filter311(topic, *qos)).collect();
                 self.write311(&rumqttc::Packet::Subscribe(rumqttc::Subscribe { pkid, filters }), output)?;
             }

@@ -1,6 +1,7 @@
 //! The two ends of a broker as pipelines open them, and the removal of sessions that are left.
 
 use super::encoding::{deserialize_seen, serialize_seen};
+use super::handover::GENERATION_TOPICS;
 use super::marking::Marking;
 use super::{
     EchoConfig, LinkState, MqttConfig, MqttError, MqttSink, MqttSource, SendError, SinkConfig, SourceConfig, forget,
@@ -93,7 +94,17 @@ impl SourceSetup for MqttSourceEnd {
 
     fn session(&self) -> Option<BrokerSession> {
         let topics = self.0.topics.iter().map(|(filter, _)| filter);
-        Some(session(&self.0.mqtt, topics.chain(&self.0.markers).cloned().collect()))
+        let generation = self.0.handover.as_ref().map(|handover| format!("{GENERATION_TOPICS}{}", handover.generation));
+        Some(session(&self.0.mqtt, topics.chain(&self.0.markers).cloned().chain(generation).collect()))
+    }
+
+    fn is_retiring(&self) -> bool {
+        self.0.is_retiring()
+    }
+
+    fn inherits(&self, filter: &str, position_name: &str) -> bool {
+        let stored = position_name.split_once(' ');
+        stored.is_some_and(|(client_id, stored)| stored == filter && self.0.siblings.iter().any(|id| id == client_id))
     }
 
     fn forget(&self, timeout: Duration) -> Result<(), ConnectionError> {
@@ -102,7 +113,7 @@ impl SourceSetup for MqttSourceEnd {
 
     fn resume(&mut self, state: &ResumeState) {
         self.0.seen = deserialize_seen(state);
-        self.0.expects_session = true;
+        self.0.expects_session = !self.0.is_unconfirmed;
     }
 
     fn overlaps(&self, filter: &str, other: &str) -> bool {
@@ -127,7 +138,8 @@ impl SourceSetup for MqttSourceEnd {
     }
 
     fn units(&self) -> SourceUnits<'_> {
-        SourceUnits::Whole
+        // The sessions of a handover coordinate in memory.
+        if self.0.handover_marker().is_some() { SourceUnits::Fixed } else { SourceUnits::Whole }
     }
 
     fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
@@ -173,6 +185,10 @@ impl MessageSource for MqttSource {
             "a row on {topic:?} arrived with QoS 0: while the pipeline is disconnected, its table misses deletions \
              and rows that are not retained; publish rows with QoS 1"
         ))
+    }
+
+    fn is_drained(&self) -> bool {
+        MqttSource::is_drained(self)
     }
 
     fn stop(&self) {

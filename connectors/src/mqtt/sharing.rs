@@ -10,7 +10,7 @@ use super::encoding::{PublishOptions, Qos};
 use super::events::{LinkEvent, SentPacket};
 use super::link::SessionTerms;
 use super::options::ClientOptions;
-use super::packets::Retained;
+use super::packets::{Retained, SubscribeRequest};
 use super::topic::SHARED;
 use crate::message::Output;
 use bytes::Bytes;
@@ -50,7 +50,8 @@ impl SharingProbe {
     async fn ask(self) -> Option<bool> {
         let filter = format!("{SHARED}probe/{}", self.topic);
         let (client, mut connection, _) = connect(self.options, REQUEST_QUEUE).await.ok()?;
-        client.subscribe(&[(filter.clone(), Qos::AtMostOnce)], Retained::Unwanted).await.ok()?;
+        let filters = vec![(filter.clone(), Qos::AtMostOnce)];
+client.subscribe(SubscribeRequest { filters, retained: Retained::Unwanted, is_tagged: false }).await.ok()?;
         let answer = |event: &LinkEvent| match event {
             LinkEvent::Arrived(arrival) => Some(arrival.topic == self.topic.as_bytes()),
             _ => None,

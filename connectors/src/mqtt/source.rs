@@ -27,6 +27,9 @@ use super::config::{Protocol, SourceConfig};
 use super::connect::connect;
 use super::encoding::{PacketPosition, PublishOptions, Qos};
 use super::events::{LinkEvent, ReceivedMessage, SentPacket};
+use super::filter_edit::{self, DeliveryPairs, FilterFile};
+use super::handover::{HandoverMarker, HandoverStage};
+use super::marking::Marking;
 use super::ledger::{Ledger, fingerprint};
 use super::link::{Link, Session, SessionEnd, SessionTerms, broker_text, hold_with};
 use super::loss::ConnectionLoss;
@@ -38,7 +41,7 @@ use super::sharing::{SharingProbe, UNKNOWN_SUPPORT};
 use super::status::{LinkState, LinkWatch, MqttError, SourceCounters, StatusHook};
 use super::subscriptions::Subscriptions;
 use super::tables::{self, QUEUE_ADVICE};
-use super::topic::SHARED;
+use super::topic::{self, SHARED};
 use crate::io_threads::{latest, may_block};
 
 /// Requests on their way to the connection (acknowledgements, mostly).
@@ -85,6 +88,12 @@ impl MqttSource {
             return Err(MqttError::Config(format!("`{bad}` is not a topic filter")));
         }
         let status = Arc::new(LinkWatch::new(on_state, config.mqtt.notice.clone()));
+        let mut filter_file = FilterFile::read(&config);
+        if let Some(file) = &mut filter_file {
+            let former = file.filters.clone();
+            filter_edit::remove_former(&mut config, &former);
+            file.store(&config, &former).unwrap_or_else(|warning| status.note(warning));
+        }
         let ledger = Ledger::recognising(std::mem::take(&mut config.seen));
         let shared = Arc::new(SharedInbox {
             inner: Mutex::new(Inbox { intake: true, ledger, ..Inbox::default() }),
@@ -95,6 +104,7 @@ impl MqttSource {
             backlog_begun: Notify::new(),
             wake: Box::new(wake),
             on_loss: OnceLock::new(),
+            handover: config.handover_marker().cloned(),
             inbox_limit_bytes: config.inbox_limit_bytes.max(1),
             receive_maximum: config.receive_maximum.into(),
         });
@@ -105,6 +115,7 @@ impl MqttSource {
             status: status.clone(),
             receive_maximum: config.receive_maximum,
             config,
+            filter_file,
             last_topic: "".into(),
             ping_due: Instant::now(),
             stalled: false,
@@ -189,6 +200,7 @@ impl MqttSource {
         let inner = self.shared.inner.lock();
         let open = inner.ledger.open();
         match inner.window {
+            _ if inner.stage != HandoverStage::Reading => open > 0,
             Some(window) => open >= window,
             None => open >= self.shared.receive_maximum / 2 || inner.is_still(),
         }
@@ -198,7 +210,16 @@ impl MqttSource {
     pub fn is_backlog_read(&self) -> bool {
         let mut inner = self.shared.inner.lock();
         self.shared.detect_stall(&mut inner);
+        if inner.stage != HandoverStage::Reading {
+            // What follows the marker must not hold back the other sessions, but time must not pass it either.
+            return inner.inbox.is_empty() && !self.is_drained();
+        }
         inner.backlog.end.is_some_and(|end| inner.counters.received >= end + inner.inbox.len() as u64)
+    }
+
+    /// Returns whether all sessions of its handover are acknowledged up to the marker.
+    pub fn is_drained(&self) -> bool {
+        self.shared.handover.as_ref().is_some_and(HandoverMarker::are_all_drained)
     }
 
     /// Returns the packet id and fingerprint of each message up to `until` that the broker may redeliver.
@@ -259,6 +280,7 @@ struct SharedInbox {
     backlog_begun: Notify,
     wake: Box<dyn Fn() + Send + Sync>,
     on_loss: OnceLock<Box<dyn Fn(u64) + Send + Sync>>,
+    handover: Option<HandoverMarker>,
     inbox_limit_bytes: usize,
     /// So many messages are sent at the most before one is acknowledged.
     receive_maximum: usize,
@@ -270,6 +292,8 @@ struct Inbox {
     inbox_bytes: usize,
     is_unannounced: bool,
     ledger: Ledger,
+    pairs: DeliveryPairs,
+    stage: HandoverStage,
     intake: bool,
     closing: bool,
     /// A message was left with the broker for lack of room: so are all that follow over this connection.
@@ -332,12 +356,16 @@ impl SharedInbox {
     }
 
     /// Takes a message in; true if the connection may be read on.
-    fn take_in(&self, arrival: ReceivedMessage, topic: Arc<str>) -> bool {
+    fn take_in(&self, arrival: ReceivedMessage, topic: Arc<str>, config: &SourceConfig) -> bool {
         let mut inner = self.inner.lock();
-        let ReceivedMessage { packet_id, dup, retain, qos, payload, topic: _, user_properties: _ } = arrival;
+        let ReceivedMessage { packet_id, dup, retain, qos, payload, is_tagged, topic: _, user_properties: _ } = arrival;
         let acknowledged = qos != Qos::AtMostOnce;
         inner.backlog.arrived(acknowledged);
-        let fingerprint = if acknowledged { fingerprint(&arrival.topic, &payload) } else { 0 };
+        let is_compared = acknowledged || !config.edit.old.is_empty();
+        let content = if is_compared { fingerprint(&arrival.topic, &payload) } else { 0 };
+        let is_second = is_compared && !retain && inner.pairs.is_second(content, is_tagged);
+        // The ledger must not take one delivery of a pair for a redelivery of the other.
+        let fingerprint = content ^ u64::from(is_tagged);
         if acknowledged && inner.ledger.recognise(packet_id, DeliveryFlags { dup, retain }, fingerprint) {
             inner.counters.recognised += 1;
             if inner.ledger.is_due() {
@@ -345,7 +373,7 @@ impl SharedInbox {
             }
             return true;
         }
-        if !inner.intake {
+        if !inner.intake || inner.stage != HandoverStage::Reading {
             return true;
         }
         if acknowledged && inner.passed_over {
@@ -356,11 +384,23 @@ impl SharedInbox {
             self.leave(inner, acknowledged);
             return false;
         }
+        if self.handover.as_ref().is_some_and(|marker| *marker.marking.topic == *topic) {
+            inner.stage = HandoverStage::AtMarker;
+            inner.is_unannounced = true;
+            return true;
+        }
         let receipt = match acknowledged {
             true => inner.ledger.admit(packet_id, fingerprint),
             false => Receipt::NONE,
         };
         inner.arrived();
+        let was_retained_before = is_tagged && retain && config.edit.old.iter().any(|old| topic::matches(old, &topic));
+        if is_second || was_retained_before || config.handover.as_ref().is_some_and(|of| of.excludes(&topic)) {
+            if inner.ledger.acknowledge(receipt) {
+                self.acks.notify_one();
+            }
+            return true;
+        }
         let generation = inner.ledger.generation();
         let position = acknowledged.then(|| PacketPosition { packet_id, generation }.into());
         let message =
@@ -420,6 +460,7 @@ struct SourceSession {
     shared: Arc<SharedInbox>,
     status: Arc<LinkWatch>,
     config: SourceConfig,
+    filter_file: Option<FilterFile>,
     /// What the next connection announces: less than configured once messages were passed over for lack of room.
     receive_maximum: u16,
     /// Most messages have the topic of their predecessor.
@@ -456,6 +497,10 @@ impl Session for SourceSession {
         {
             let mut inner = self.shared.inner.lock();
             inner.ledger.begin(session_present);
+            inner.pairs = DeliveryPairs::default();
+            if inner.stage == HandoverStage::Confirming {
+                inner.stage = HandoverStage::AtMarker;
+            }
             // RabbitMQ says this. Identical payloads would never prove that it renumbers, nor would a run without checkpoints.
             if accepted.shared_subscriptions == Some(false) {
                 inner.ledger.expect_renumbering();
@@ -487,34 +532,21 @@ impl Session for SourceSession {
             ));
         }
         let unwanted = if session_present { self.config.unwanted.clone() } else { Vec::new() };
-        let wanted = match is_subscribed {
+        let mut wanted = match is_subscribed {
             true => Subscriptions::new(&[], Retained::Wanted),
             false => tables::subscriptions(&self.config, self.subscribed),
         };
-        let (shared, asking) = (self.shared.clone(), wanted.ask(client.clone(), unwanted));
-        let marking = self.config.marks.clone();
+        if session_present && !self.subscribed && !self.config.edit.old.is_empty() {
+            wanted.replace(&self.config, accepted.has_subscription_ids);
+        }
+        let asking = wanted.ask(client.clone(), unwanted);
+        let sending = self.send_requests(client);
         let backlog = watch_backlog(self.shared.clone(), self.status.clone(), session_present);
         let requests = async move {
             if !is_subscribed {
                 asking.await;
             }
-            let mark = async {
-                if let Some(marking) = marking {
-                    let mut before = false;
-                    loop {
-                        marking.is_due(before).await;
-                        // Fails only if the connection is gone, which ends it as well.
-                        drop(client.publish(marker(marking.topic.clone()), None).await);
-                        before = true;
-                    }
-                }
-                std::future::pending::<()>().await;
-            };
-            tokio::select! {
-                () = send_acks(&shared, &client) => {}
-                () = mark => {}
-                () = send_replies(&shared, &client) => {}
-            }
+            sending.await;
         };
         let tasks = async {
             tokio::join!(backlog, requests);
@@ -522,6 +554,13 @@ impl Session for SourceSession {
         let end = hold_with(self.hold(&mut connection, session_present, wanted), tasks).await;
         self.shared.inner.lock().backlog = BacklogWatch::default();
         (self.shared.wake)();
+        if self.config.is_retiring() && self.shared.inner.lock().stage == HandoverStage::Drained {
+            // The session may have been removed, and a new connection would create it again.
+            while !self.shared.inner.lock().closing {
+                self.shared.acks.notified().await;
+            }
+            return SessionEnd::Closed;
+        }
         end
     }
 
@@ -534,6 +573,28 @@ impl Session for SourceSession {
 }
 
 impl SourceSession {
+    /// Sends acknowledgements, markers and replies until the connection is to end.
+    fn send_requests(&self, client: Requests) -> impl Future<Output = ()> + use<> {
+        let shared = self.shared.clone();
+        let status = self.status.clone();
+        let of_rescale = self.config.marks.clone();
+        let of_handover = self.handover_marking().cloned();
+        async move {
+            tokio::select! {
+                () = send_acks(&shared, &client) => {}
+                () = send_markers(of_rescale, &client) => {}
+                () = send_markers(of_handover, &client) => {}
+                () = confirm_drained(&shared, &status, &client) => {}
+                () = send_replies(&shared, &client) => {}
+            }
+        }
+    }
+
+    /// Returns `None` also if the broker refuses markers.
+    fn handover_marking(&self) -> Option<&Marking> {
+        self.config.handover_marker().filter(|_| !self.config.markers.is_empty()).map(|marker| &marker.marking)
+    }
+
     /// Fails if a filter is a shared subscription and the broker has none: it would grant the filter and send nothing.
     async fn check_sharing(&mut self, announced: Option<bool>, probe: SharingProbe) -> Result<(), MqttError> {
         let Some((filter, _)) = self.config.topics.iter().find(|(filter, _)| filter.starts_with(SHARED)) else {
@@ -554,7 +615,7 @@ impl SourceSession {
 
     /// The session is new. If this pipeline was to begin behind a marker in the session before, that never comes.
     fn begin_behind_marker(&mut self) {
-        if let Some(marking) = &self.config.marks {
+        for marking in self.config.marks.iter().chain(self.handover_marking()) {
             marking.has_new_session();
         }
         if let Some(topic) = self.config.begins_behind.clone() {
@@ -562,7 +623,7 @@ impl SourceSession {
             let PublishOptions { retain, .. } = options.into();
             let (topic, qos) = (Bytes::from(topic), Qos::AtMostOnce);
             let (packet_id, dup, user_properties) = (0, false, Vec::new());
-            self.take_in(ReceivedMessage { topic, payload, packet_id, dup, retain, qos, user_properties });
+            self.take_in(ReceivedMessage { topic, payload, packet_id, dup, retain, qos, is_tagged: false, user_properties });
         }
     }
 
@@ -588,16 +649,49 @@ impl SourceSession {
             ));
         }
         if wanted.are_complete() {
-            self.subscribed = true;
-            self.config.marks.iter().for_each(|marking| marking.subscribed());
-            self.status.set(LinkState::Connected { session_present });
+            self.note_subscribed(session_present);
         }
+    }
+
+    /// A filter was removed.
+    fn removed(&mut self, wanted: &mut Subscriptions, session_present: bool) {
+        let was_complete = wanted.are_complete();
+        wanted.removed();
+        if !was_complete && wanted.are_complete() {
+            return self.note_subscribed(session_present);
+        }
+        let mut inner = self.shared.inner.lock();
+        if let Some(marker) = self.shared.handover.as_ref().filter(|_| inner.stage == HandoverStage::Confirming) {
+            inner.stage = HandoverStage::Drained;
+            inner.is_unannounced = true;
+            marker.note_drained();
+        }
+    }
+
+    fn note_subscribed(&mut self, session_present: bool) {
+        self.subscribed = true;
+        for marking in self.config.marks.iter().chain(self.handover_marking()) {
+            marking.subscribed();
+        }
+        if let Some(mut file) = self.filter_file.take().filter(|file| file.filters.len() > self.config.topics.len()) {
+            may_block(|| file.store(&self.config, &[])).unwrap_or_else(|warning| self.status.note(warning));
+        }
+        self.status.set(LinkState::Connected { session_present });
+    }
+
+    /// Says what the pipeline cannot do without markers.
+    fn note_missing_markers(&self, missing: &str, why: &str) {
+        let effect = match self.shared.handover {
+            Some(_) => "warning: topics cannot move between sessions, which their order may need,",
+            None => "replicas cannot take over from others",
+        };
+        self.status.note(format!("{effect} without {missing}: {why}"));
     }
 
     /// The broker refuses the topics of markers. Whoever waits for one waits on.
     fn do_without_markers(&mut self, why: &str) {
         let markers = std::mem::take(&mut self.config.markers).join(" and ");
-        self.status.note(format!("replicas cannot take over from others without reading {markers}: {why}"));
+        self.note_missing_markers(&format!("reading {markers}"), why);
     }
 
     async fn hold(
@@ -607,6 +701,8 @@ impl SourceSession {
         mut wanted: Subscriptions,
     ) -> SessionEnd {
         let mut disconnecting = false;
+        // Whether the marker of a handover is unanswered.
+        let mut is_marking = false;
         self.ping_due = Instant::now() + connection.keep_alive();
         (self.stalled, self.retained) = (false, 0);
         loop {
@@ -628,12 +724,15 @@ impl SourceSession {
                     return SessionEnd::Lost(ConnectionLoss::other(refusal.to_string()));
                 }
                 Ok(LinkEvent::Subscribed(Ok(granted))) => self.granted(&mut wanted, &granted, session_present),
-                Ok(LinkEvent::Unsubscribed) => wanted.answered(),
+                Ok(LinkEvent::Unsubscribed) => self.removed(&mut wanted, session_present),
                 Ok(LinkEvent::Answered { refusal: Some(refusal), .. }) => {
-                    let topic = self.config.marks.as_ref().map(|marking| &*marking.topic).unwrap_or_default();
-                    self.status
-                        .note(format!("replicas cannot take over from others without a message on {topic}: {refusal}"));
+                    let marking = self.handover_marking().or(self.config.marks.as_ref());
+                    let topic = marking.map(|marking| &*marking.topic).unwrap_or_default();
+                    self.note_missing_markers(&format!("a message on {topic}"), &refusal);
+                    is_marking = false;
                 }
+                Ok(LinkEvent::Answered { .. }) => is_marking = false,
+                Ok(LinkEvent::Written(SentPacket::Publish(1..))) => is_marking = self.shared.handover.is_some(),
                 Ok(LinkEvent::Written(SentPacket::Ping)) => {
                     // mosquitto drops its answers, too, while the queue is full.
                     if !wanted.are_complete() && !self.stalled {
@@ -654,7 +753,7 @@ impl SourceSession {
                     return SessionEnd::Again;
                 }
                 Err(_) if disconnecting => return SessionEnd::Closed,
-                Err(loss) if wanted.is_optional() && self.config.are_markers_optional => {
+                Err(loss) if (wanted.is_optional() || is_marking) && self.config.are_markers_optional => {
                     // Some brokers refuse by closing the connection, each time; others may just have been gone.
                     self.marker_losses += 1;
                     if self.marker_losses >= MARKER_LOSSES {
@@ -695,7 +794,7 @@ impl SourceSession {
             }
         }
         let (topic, is_redelivered) = (self.topic(&arrival.topic), arrival.dup);
-        let has_room = self.shared.take_in(arrival, topic);
+        let has_room = self.shared.take_in(arrival, topic, &self.config);
         if let Some(fault) = is_redelivered.then(|| self.shared.inner.lock().ledger.take_fault()).flatten() {
             self.status.note(format!("warning: {fault}"));
         }
@@ -708,6 +807,35 @@ impl SourceSession {
         }
         self.last_topic.clone()
     }
+}
+
+async fn send_markers(marking: Option<Marking>, client: &Requests) {
+    let Some(marking) = marking else { return std::future::pending().await };
+    let mut before = false;
+    loop {
+        marking.is_due(before).await;
+        // Fails only if the connection is gone, which ends this task as well.
+        drop(client.publish(marker(marking.topic.clone()), None).await);
+        before = true;
+    }
+}
+
+/// Sends a request after the last acknowledgement before the marker of a handover. Its answer proves that the broker has them.
+async fn confirm_drained(shared: &SharedInbox, status: &LinkWatch, client: &Requests) {
+    let Some(marker) = &shared.handover else { return std::future::pending().await };
+    let is_due = || {
+        let is_subscribed = matches!(status.get(), LinkState::Connected { .. });
+        let inner = shared.inner.lock();
+        let is_acknowledged = inner.inbox.is_empty() && inner.ledger.is_settled() && inner.taken == 0;
+        is_subscribed && inner.stage == HandoverStage::AtMarker && is_acknowledged
+    };
+    while !is_due() {
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+    }
+    shared.inner.lock().stage = HandoverStage::Confirming;
+    // Fails only if the connection is gone, which ends this task as well.
+    drop(client.unsubscribe(&marker.filter).await);
+    std::future::pending().await
 }
 
 async fn send_replies(shared: &SharedInbox, client: &Requests) {

@@ -1,15 +1,16 @@
-//! Assigns the `.from` of a connector to broker sessions: all to one, or each input unit to a numbered one.
+//! Assigns the `.from` of a connector to broker sessions: all to one, or each input unit to its own.
 //!
-//! Invariant: a filter stays in the session that has it, because messages may be waiting there. A pipeline thus changes
-//! between one session and several only as a new incarnation, which takes over at a marker.
+//! Messages may be waiting in the sessions that exist. If these do not fit the units, some retire in a
+//! [handover](super::handover). Invariant: of the sessions that overlap a unit, only the newest gains filters.
 
+use super::handover::{GENERATION_TOPICS, is_marker};
 use super::topic;
 use crate::client_id::ConnectionEnd;
 use crate::client_identity::ClientIdentity;
-use crate::connector::Warnings;
 use crate::input_units::input_units;
 use crate::settings::ConnectorSettings;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// A cluster records no more sessions of a pipeline.
 const MAX_SESSIONS: usize = 1024;
@@ -21,54 +22,107 @@ pub(super) struct SessionUse<'s> {
     pub prefix: String,
 }
 
-/// Returns the client id of each `.from`.
-pub(super) fn client_ids(uses: &[SessionUse<'_>], client: &ClientIdentity, warnings: &mut Warnings) -> Vec<String> {
-    let whole = |of: &SessionUse| (client.client_id)(&of.prefix, &of.settings.connector, ConnectionEnd::Source);
-    let mut ids: Vec<String> = uses.iter().map(whole).collect();
-    let mut by_id: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-    ids.iter().enumerate().for_each(|(index, id)| by_id.entry(id.clone()).or_default().push(index));
-    let may_be_split = client.splits_input || !client.subscribed.is_empty();
-    for (_, indices) in by_id.into_iter().filter(|(id, _)| may_be_split && !client.subscribed.contains_key(id)) {
-        let of_connector: Vec<&SessionUse> = indices.iter().map(|index| &uses[*index]).collect();
-        indices.iter().zip(split(&of_connector, client, warnings)).for_each(|(index, id)| ids[*index] = id);
-    }
-    ids
+/// A session of an earlier run.
+pub(super) struct KnownSession {
+    pub client_id: String,
+    pub filters: Vec<String>,
+    /// Higher than that of the sessions that it was created to replace.
+    pub generation: u64,
 }
 
-/// Returns the client ids for the `.from` of one connector, or none if they share a session.
-fn split(uses: &[&SessionUse<'_>], client: &ClientIdentity, warnings: &mut Warnings) -> Vec<String> {
-    let SessionUse { settings, prefix, .. } = uses[0];
-    let id = |number| (client.client_id)(prefix, &format!("{} {number}", settings.connector), ConnectionEnd::Source);
-    let (existing, mut free): (Vec<String>, Vec<String>) =
-        (0..MAX_SESSIONS).map(id).partition(|id| client.subscribed.contains_key(id));
-    let filters: Vec<_> = uses.iter().map(|of| (of.settings, &*of.filter)).collect();
-    let units = input_units(&filters, topic::overlap);
-    let distinct: BTreeSet<usize> = units.iter().copied().collect();
-    if existing.is_empty() && (!client.splits_input || distinct.len() == 1 || distinct.len() > MAX_SESSIONS / 2) {
-        return Vec::new();
+/// The sessions of one connector.
+pub(super) struct SessionPlan {
+    /// The client id of each of its `.from`, by index.
+    pub targets: BTreeMap<usize, String>,
+    /// Oldest first.
+    pub known: Vec<KnownSession>,
+    /// The client ids that its sessions can have.
+    pub client_ids: Arc<[String]>,
+}
+
+impl KnownSession {
+    fn of(client: &ClientIdentity, client_id: &str) -> Option<KnownSession> {
+        let recorded = client.subscribed.get(client_id)?;
+        let generations = recorded.iter().filter_map(|filter| filter.strip_prefix(GENERATION_TOPICS)?.parse().ok());
+        Some(KnownSession {
+            client_id: client_id.to_owned(),
+            filters: recorded.iter().filter(|filter| !is_marker(filter)).cloned().collect(),
+            generation: generations.max().unwrap_or(0),
+        })
     }
-    let session_with =
-        |is_it: &dyn Fn(&String) -> bool| existing.iter().find(|id| client.subscribed[*id].iter().any(is_it));
-    let known = |of: &&SessionUse| {
-        session_with(&|filter| *filter == of.filter)
-            .or_else(|| session_with(&|filter| topic::overlap(filter, &of.filter)))
-    };
-    let mut ids: Vec<Option<String>> = uses.iter().map(|of| known(of).cloned()).collect();
-    free.reverse();
-    for unit in distinct {
-        let members = || (0..uses.len()).filter(|index| units[*index] == unit);
-        let mut sessions: BTreeSet<String> = members().filter_map(|index| ids[index].clone()).collect();
-        if sessions.len() > 1 {
-            warnings.add(settings.warning(format_args!(
-                "topic {} and a related one stay in separate sessions, so the order between their messages is not kept; \
-                 rescale the pipeline to one worker and back to join them",
-                uses[unit].filter
-            )));
+
+    pub fn overlaps(&self, filter: &str) -> bool {
+        self.filters.iter().any(|own| topic::overlap(own, filter))
+    }
+}
+
+impl SessionPlan {
+    pub fn is_target(&self, client_id: &str) -> bool {
+        self.targets.values().any(|target| target == client_id)
+    }
+
+    pub fn generation(&self, client_id: &str) -> u64 {
+        match self.known.iter().find(|known| known.client_id == client_id) {
+            Some(known) => known.generation,
+            None => self.known.last().map_or(0, |newest| newest.generation + 1),
         }
-        let session = sessions.pop_first().or_else(|| free.pop()).unwrap_or_else(|| id(0));
-        members().for_each(|index| _ = ids[index].get_or_insert_with(|| session.clone()));
     }
-    ids.into_iter().flatten().collect()
+}
+
+pub(super) fn plan_sessions(uses: &[SessionUse<'_>], client: &ClientIdentity) -> Vec<SessionPlan> {
+    let mut by_id: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    for (index, of) in uses.iter().enumerate() {
+        let client_id = (client.client_id)(&of.prefix, &of.settings.connector, ConnectionEnd::Source);
+        by_id.entry(client_id).or_default().push(index);
+    }
+    // Replicas that are being replaced run with the settings of their successors.
+    let splits = client.splits_input && client.share.is_none() && client.markers.ends_at.is_none();
+    let may_be_split = splits || client.subscribed.keys().any(|id| !by_id.contains_key(id));
+    let plan = |(whole, indices): (String, Vec<usize>)| {
+        let own: Vec<&SessionUse> = indices.iter().map(|index| &uses[*index]).collect();
+        let numbered = (0..if may_be_split { MAX_SESSIONS } else { 0 }).map(|number| {
+            let name = format!("{} {number}", own[0].settings.connector);
+            (client.client_id)(&own[0].prefix, &name, ConnectionEnd::Source)
+        });
+        let client_ids: Arc<[String]> = [whole].into_iter().chain(numbered).collect();
+        let mut known: Vec<KnownSession> = client_ids.iter().filter_map(|id| KnownSession::of(client, id)).collect();
+        known.sort_by_key(|session| session.generation);
+        let targets = targets(&own, &known, &client_ids, splits);
+        SessionPlan { targets: indices.into_iter().zip(targets).collect(), known, client_ids }
+    };
+    by_id.into_iter().map(plan).collect()
+}
+
+/// Returns the client id for each `.from` of one connector.
+fn targets(uses: &[&SessionUse<'_>], known: &[KnownSession], client_ids: &[String], splits: bool) -> Vec<String> {
+    let newest = known.last().map_or(&client_ids[0], |session| &session.client_id);
+    if known.iter().flat_map(|session| &session.filters).any(|filter| filter.starts_with(topic::SHARED)) {
+        // Two sessions with a shared subscription get different messages, so one cannot take over from the other.
+        let present = |of: &&SessionUse| known.iter().find(|session| session.overlaps(&of.filter));
+        return uses.iter().map(|of| present(of).map_or(newest, |session| &session.client_id).clone()).collect();
+    }
+    let filters: Vec<_> = uses.iter().map(|of| (of.settings, &*of.filter)).collect();
+    let units = if splits { input_units(&filters, topic::overlap) } else { Vec::new() };
+    let distinct: BTreeSet<usize> = units.iter().copied().collect();
+    if distinct.len() <= 1 || distinct.len() > MAX_SESSIONS / 2 || distinct.len() + known.len() > MAX_SESSIONS {
+        return vec![newest.clone(); uses.len()];
+    }
+    let units_of = |session: &KnownSession| {
+        uses.iter().zip(&units).filter(|(of, _)| session.overlaps(&of.filter)).map(|(_, unit)| *unit).collect()
+    };
+    let known_units: Vec<BTreeSet<usize>> = known.iter().map(units_of).collect();
+    // The ids before the newest may belong to sessions that are still being removed.
+    let (before, after) = client_ids[1..].split_at(client_ids.iter().position(|id| id == newest).unwrap_or(0));
+    let mut free = after.iter().chain(before).filter(|id| known.iter().all(|session| session.client_id != **id));
+    let mut of_units = BTreeMap::new();
+    for unit in distinct {
+        let target = match known.iter().zip(&known_units).rfind(|(_, units)| units.contains(&unit)) {
+            Some((session, units)) if units.len() == 1 => &session.client_id,
+            _ => free.next().expect("there are enough ids for all units and known sessions"),
+        };
+        of_units.insert(unit, target);
+    }
+    units.iter().map(|unit| of_units[unit].clone()).collect()
 }
 
 #[cfg(test)]
@@ -78,8 +132,8 @@ mod tests {
     use crate::mqtt::kind::MqttKind;
     use crate::settings::{ORDERED_WITH, SettingValue};
 
-    /// Returns the sessions of these filters by number, and `-` for the only one. Filters with a `!` stay in order.
-    fn sessions(filters: &str, splits_input: bool, subscribed: &[(&str, &str)]) -> (String, Vec<String>) {
+    /// Returns the sessions of these filters by number, and `-` for the unnumbered one. Filters with a `!` stay in order.
+    fn sessions(filters: &str, splits_input: bool, subscribed: &[(&str, &str)]) -> String {
         let settings = |filter: &str| ConnectorSettings {
             connector: "b".into(),
             of_use: filter.contains('!').then(|| (ORDERED_WITH.into(), SettingValue::Integer(1))).into_iter().collect(),
@@ -92,30 +146,40 @@ mod tests {
             filter: filter.clone(),
             prefix: String::new(),
         });
+        let list = |filters: &str| filters.split(' ').map(String::from).collect();
         let client = ClientIdentity {
             client_id: Box::new(|_, connector, _| connector.strip_prefix("b ").unwrap_or("-").into()),
-            subscribed: subscribed.iter().map(|(id, filter)| (id.to_string(), vec![filter.to_string()])).collect(),
+            subscribed: subscribed.iter().map(|(id, filters)| (id.to_string(), list(filters))).collect(),
             splits_input,
             ..ClientIdentity::of_run("p")
         };
-        let mut warnings = Warnings::default();
-        (client_ids(&uses.collect::<Vec<_>>(), &client, &mut warnings).concat(), warnings.into_vec())
+        plan_sessions(&uses.collect::<Vec<_>>(), &client).remove(0).targets.into_values().collect()
     }
 
     #[test]
     fn unrelated_filters_get_separate_sessions() {
-        assert_eq!(sessions("a b c", false, &[]).0, "---");
-        assert_eq!(sessions("a b a", true, &[]).0, "010");
-        assert_eq!(sessions("a/1 b/1 c +/1", true, &[]).0, "0010");
-        assert_eq!(sessions("rows! a b!", true, &[]).0, "010");
-        assert_eq!(sessions("a/1 a/#", true, &[]).0, "--");
+        assert_eq!(sessions("a b c", false, &[]), "---");
+        assert_eq!(sessions("a b a", true, &[]), "010");
+        assert_eq!(sessions("a/1 b/1 c +/1", true, &[]), "0010");
+        assert_eq!(sessions("rows! a b!", true, &[]), "010");
+        assert_eq!(sessions("a/1 a/#", true, &[]), "--");
     }
 
     #[test]
-    fn filters_stay_in_their_sessions() {
-        assert_eq!(sessions("a b", true, &[("-", "a")]).0, "--");
-        assert_eq!(sessions("new b/+ a", false, &[("0", "a"), ("2", "b/1")]), ("120".into(), vec![]));
-        let (ids, warnings) = sessions("a b #", true, &[("0", "a"), ("1", "b")]);
-        assert!(ids == "010" && warnings[0].contains("separate sessions"), "{ids} {warnings:?}");
+    fn filters_stay_in_sessions_that_fit() {
+        assert_eq!(sessions("a b", true, &[("-", "a")]), "-0");
+        assert_eq!(sessions("new b/+ a", true, &[("0", "a"), ("2", "b/1")]), "320");
+        assert_eq!(sessions("$share/g/a b", true, &[("-", "$share/g/a b")]), "--");
+    }
+
+    #[test]
+    fn the_newest_session_takes_over() {
+        let split = [("0", "a"), ("1", "b"), ("2", "c")];
+        assert_eq!(sessions("a! b! c", true, &split), "112");
+        assert_eq!(sessions("a b c", false, &split), "222");
+        assert_eq!(sessions("a b", true, &[("1023", "a b")]), "01");
+        let splitting = [("1023", "a b"), ("0", "a rarog/marker/generation/1"), ("1", "b rarog/marker/generation/1")];
+        assert_eq!(sessions("a b", true, &splitting), "01");
+        assert_eq!(sessions("#", true, &splitting), "1");
     }
 }

@@ -24,7 +24,7 @@ use super::newest_epochs::{NewestEpochs, OUTDATED_EPOCH};
 use super::preparations::PlannedMove;
 use super::restores::{RestoreNews, RestoreProgress, StateSource, WaitingPlacement};
 use super::session_cleanups::SessionCleanups;
-use super::tracked_assignment::{AssignmentStage, TimedRestore, TrackedAssignment, keeps_state};
+use super::tracked_assignment::{AssignmentStage, ConfirmedClients, TimedRestore, TrackedAssignment, keeps_state};
 use super::waiting_states::WaitingStates;
 use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
 use crate::model::state::{CheckpointId, ClientSession, Phase};
@@ -133,13 +133,21 @@ impl Assignments {
         match event {
             EngineEvent::Phase { pipeline, epoch, phase } => {
                 let assignment = self.assignments.get_mut(&pipeline).filter(|it| it.is_installed(epoch));
-                if let Some(assignment) = assignment {
+                let has_failed = matches!(phase, Phase::Failed { .. });
+                if let Some(assignment) = assignment.filter(|it| has_failed || !matches!(it.phase, Phase::Restarting { .. })) {
                     if phase == Phase::Running {
                         assignment.restore.iter_mut().for_each(|restore| restore.end(now_ms));
                         self.committed.remove(&pipeline);
                         self.states.forget_before(&pipeline, epoch);
                     }
                     self.set_phase(&pipeline, phase, now_ms);
+                }
+            }
+            EngineEvent::Subscribed { pipeline, epoch, clients, restarts } => {
+                if let Some(assignment) = self.assignments.get_mut(&pipeline).filter(|it| it.is_installed(epoch)) {
+                    assignment.confirmed = Some(ConfirmedClients { clients, restarts, request: self.next_request, due: now });
+                    self.next_request += 1;
+                    self.record_confirmed(now);
                 }
             }
             EngineEvent::AtMarker { pipeline, epoch } => self.end_at_marker(&pipeline, epoch, now),
@@ -166,6 +174,7 @@ impl Assignments {
         self.remove_sessions(now);
         self.states.tick(now);
         self.ask_again(now);
+        self.record_confirmed(now);
         for (key, epoch) in self.endings.overdue(now) {
             tracing::warn!(pipeline = %key, epoch, "the pipeline did not stop in time: closing its connections");
             if self.engine.stop(&key, epoch, StopMode::Now).is_err() {
@@ -352,7 +361,30 @@ impl Assignments {
         self.outbox.push(ToCoordinator::Clients { request, pipeline: key.clone(), epoch, clients });
     }
 
+    /// Sends the requests that are due to record confirmed clients.
+    fn record_confirmed(&mut self, now: Duration) {
+        for (key, assignment) in &mut self.assignments {
+            let Some(confirmed) = assignment.confirmed.as_mut().filter(|it| it.due <= now) else { continue };
+            confirmed.due = now + RECORD_LIMIT;
+            self.outbox.push(ToCoordinator::Clients {
+                request: confirmed.request,
+                pipeline: key.clone(),
+                epoch: assignment.order.epoch,
+                clients: confirmed.clients.clone(),
+            });
+        }
+    }
+
     fn recorded(&mut self, of: u64, refused: Option<String>, now_ms: u64) {
+        let restarting = self.assignments.iter_mut().find_map(|(key, assignment)| {
+            let confirmed = assignment.confirmed.take_if(|it| it.request == of && refused.is_none())?;
+            let is_live = matches!(assignment.phase, Phase::Running | Phase::Degraded { .. });
+            (confirmed.restarts && is_live).then(|| key.clone())
+        });
+        if let Some(key) = restarting {
+            let reason = "its topics have moved to other sessions".into();
+            return self.set_phase(&key, Phase::Restarting { reason }, now_ms);
+        }
         let asked = |assignment: &TrackedAssignment| matches!(assignment.stage, AssignmentStage::Recording { request, .. } if request == of);
         let Some(key) = self.keys_where(asked).pop() else { return };
         match refused {

@@ -174,6 +174,14 @@ pub enum EngineEvent {
         /// The placement.
         epoch: EpochNumber,
     },
+    /// The brokers have confirmed the subscriptions of a placement. These are all the sessions and filters that it needs.
+    Subscribed {
+        pipeline: PipelineKey,
+        epoch: EpochNumber,
+        clients: BTreeMap<String, ClientSession>,
+        /// Whether it has drained other sessions, and has to restart once they are no longer recorded.
+        restarts: bool,
+    },
     /// What a placement has taken over of the state that it began with, if that is not all of it.
     Noted {
         pipeline: PipelineKey,

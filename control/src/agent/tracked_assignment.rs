@@ -2,8 +2,9 @@
 
 use super::AgentPipeline;
 use crate::model::ids::EpochNumber;
-use crate::model::state::Phase;
+use crate::model::state::{ClientSession, Phase};
 use crate::wire::{HeldPlacement, InstallOrder, RestoredState};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,16 @@ pub struct TrackedAssignment {
     pub since_ms: u64,
     /// The checkpoint that it begins with.
     pub restore: Option<TimedRestore>,
+    pub confirmed: Option<ConfirmedClients>,
+}
+
+/// The content of [`super::engine::EngineEvent::Subscribed`], until the coordinators have recorded it.
+pub struct ConfirmedClients {
+    pub clients: BTreeMap<String, ClientSession>,
+    pub restarts: bool,
+    pub request: u64,
+    /// When the request is sent next.
+    pub due: Duration,
 }
 
 /// A checkpoint that is read for an assignment, until that takes records.
@@ -74,7 +85,7 @@ pub enum AssignmentStage {
 impl TrackedAssignment {
     /// Of an order, before anything was done for it.
     pub fn new(order: Arc<InstallOrder>, stage: AssignmentStage, now_ms: u64) -> TrackedAssignment {
-        TrackedAssignment { order, stage, phase: Phase::Deploying, note: None, since_ms: now_ms, restore: None }
+        TrackedAssignment { order, stage, phase: Phase::Deploying, note: None, since_ms: now_ms, restore: None, confirmed: None }
     }
 
     /// As coordinators are told of it.

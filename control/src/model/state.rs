@@ -261,7 +261,7 @@ pub enum Phase {
     Failed { reason: String },
     /// It has its sessions at brokers, and takes no records before the replicas have ended whose state it goes on with.
     Standby,
-    /// The set of its workers has to change. A worker that reports this is to run it again, under a higher epoch: no
+    /// The set of its workers or sessions has to change. A worker that reports this is to run it again, under a higher epoch: no
     /// placement stays in this phase.
     Restarting { reason: String },
 }
@@ -271,7 +271,7 @@ pub enum Phase {
 pub struct ClientSession {
     /// The connector, with all that is needed to reach its broker.
     pub connector: ConnectorSpec,
-    /// What it has subscribed to; empty for a sink.
+    /// What it may be subscribed to; empty for a sink. An empty filter says that the session may not exist yet.
     pub filters: Vec<String>,
 }
 

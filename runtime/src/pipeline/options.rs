@@ -7,6 +7,7 @@ use crate::distributed::Member;
 use rarog_connectors::client_identity::SuccessorCheck;
 use rarog_dataflow::decode::ReplicaPartition;
 use rarog_dataflow::trace::RetentionBudget;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +32,8 @@ pub struct PipelineOptions {
     pub stands_by: bool,
     /// Whether the sources stay closed, as if their brokers were unreachable.
     pub is_paused: bool,
+    /// Where sources record their topic filters.
+    pub filter_folder: Option<PathBuf>,
     /// Whether files are sorted by event time.
     pub sorts: bool,
     /// Whether event time stops at the last event when all files have ended.

@@ -175,8 +175,7 @@ pub fn go_on(
 /// loaded at the start.
 pub fn prepare(content: SharedContent, wiring: &Wiring) -> Result<Option<PreparedState>, ResumeError> {
     let clock_mode = ClockMode { sources: wiring.idle.len(), replay: false };
-    let names = wiring.position_names();
-    Ok(PreparedState::new(&wiring.plan, content, clock_mode, |saved| numbers(&places(&names, saved)))?)
+    Ok(PreparedState::new(&wiring.plan, content, clock_mode, |saved| numbers(&wiring.stored_places(&saved.sources)))?)
 }
 
 /// Builds the initial state of one new replica from the states of the old replicas. `field_before` is the previous
@@ -204,11 +203,6 @@ pub fn go_on_behind(state: &[u8], intake: &LiveIntake, outputs: Vec<SinkOutputs>
     let own = checkpoint.take_outputs()?;
     checkpoint.add_outputs([own, outputs].concat());
     Ok(checkpoint.bytes().into())
-}
-
-/// For each source the one that it was when a state was written.
-fn places(names: &[String], saved: &LivePosition) -> Vec<Option<usize>> {
-    names.iter().map(|name| saved.sources.iter().position(|source| source.name == *name)).collect()
 }
 
 fn numbers(places: &[Option<usize>]) -> Vec<Option<u32>> {
@@ -276,13 +270,13 @@ fn take_over(
         reporter
             .report(&format!("  all inputs were already read to the end; {left} outputs are still to be confirmed"));
     }
-    let places = places(&names, &saved);
+    let places = wiring.stored_places(&saved.sources);
     for (name, place) in names.iter().zip(&places) {
         if place.is_none() {
             reporter.report(&format!("  new source, read from its current position: {name}"));
         }
     }
-    for source in saved.sources.iter().filter(|source| !names.contains(&source.name)) {
+    for (_, source) in (0..).zip(&saved.sources).filter(|(place, of)| !names.contains(&of.name) && !places.contains(&Some(*place))) {
         reporter.report(&format!("  source no longer read: {}", source.name));
     }
     resumed.start.sources = Some(Arc::new(numbers(&places)));

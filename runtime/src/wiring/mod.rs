@@ -8,6 +8,7 @@ pub mod ends;
 pub mod filled_in;
 pub mod tables;
 
+use crate::checkpoint::SourcePosition;
 use crate::distributed::units::FileShare;
 use crate::error::{PipelineError, WiringError};
 use crate::schemas;
@@ -124,18 +125,27 @@ pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<W
     let opened = filled_in(secrets, plan).map_err(redact)?;
     warn_of_misspelt_variables(plan, &mut warnings);
     let planned = planned_sources(client, &opened, &mut warnings).map_err(redact)?;
-    let (mut sources, numbers) = numbered(client, planned, &opened);
+    let mut sources = numbered(client, planned, &opened);
     let requests = (0..).take(opened.nodes.len()).filter_map(|node| tables::request_endpoint(&opened, node));
     let requests = requests.collect::<Result<_, _>>().map_err(redact)?;
     let (sinks, sending) = sinks(client, &opened, &mut warnings).map_err(redact)?;
     let mut idle: Vec<Option<i64>> = vec![None; sources.iter().flat_map(|end| &end.routes).count()];
-    for (subscription, number) in plan.subscriptions.iter().zip(&numbers) {
+    for route in sources.iter().flat_map(|end| &end.routes) {
         // Of several the longest: nobody's records may be late because others wait less.
-        idle[*number as usize] = subscription.idle.max(idle[*number as usize]);
+        idle[route.source as usize] = route.subscriptions.iter().filter_map(|of| plan.subscriptions[*of as usize].idle).max();
     }
     let idle = idle.into_iter().map(|ns| ns.map_or(DEFAULT_IDLE, |ns| Duration::from_nanos(ns.unsigned_abs())));
     let idle = idle.collect();
-    let numbers = if plan.needs_source_clocks() { numbers } else { joined(&mut sources, numbers) };
+    if !plan.needs_source_clocks() {
+        join_routes(&mut sources);
+    }
+    // A subscription has several sources while its topics move between sessions.
+    let mut sources_of = vec![Vec::new(); plan.subscriptions.len()];
+    for route in sources.iter().flat_map(|end| &end.routes) {
+        for subscription in &route.subscriptions {
+            sources_of[*subscription as usize].push(route.source);
+        }
+    }
     let mut named = plan.clone();
     named.table_sources = sources
         .iter()
@@ -147,7 +157,7 @@ pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<W
     let topics = opened.subscriptions.iter().map(|subscription| subscription.topic.clone());
     named.subscriptions.iter_mut().zip(topics).for_each(|(subscription, topic)| subscription.topic = topic);
     for input in &mut named.inputs {
-        input.subscriptions.iter_mut().for_each(|of| *of = numbers[*of as usize]);
+        input.subscriptions = input.subscriptions.iter().flat_map(|of| &sources_of[*of as usize]).copied().collect();
         input.subscriptions.sort_unstable();
         input.subscriptions.dedup();
     }
@@ -226,13 +236,13 @@ fn by_kind<'p>(plan: &Plan, uses: impl Iterator<Item = ConnectorUse<'p>>) -> Res
     Ok(kinds.into_values().collect())
 }
 
-/// Numbers the routes in the order in which the plan needs them first; by subscription, the number of its source.
-fn numbered(client: &ClientIdentity, planned: Vec<PlannedConnection>, plan: &Plan) -> (Vec<SourceEndpoint>, Vec<u32>) {
+/// Numbers the routes in the order in which the plan needs them first.
+fn numbered(client: &ClientIdentity, planned: Vec<PlannedConnection>, plan: &Plan) -> Vec<SourceEndpoint> {
     let first = |subscriptions: &[usize]| subscriptions.iter().min().copied();
     let mut order: Vec<Option<usize>> =
         planned.iter().flat_map(|(_, source)| &source.routes).map(|route| first(&route.subscriptions)).collect();
     order.sort_unstable();
-    let mut numbers = vec![0; plan.subscriptions.len()];
+    let mut ties = vec![0; order.len()];
     let payloads = match &client.share {
         Some(ReplicaShare::Payloads(payloads)) => Some(payloads.clone()),
         Some(ReplicaShare::Group(_)) | None => None,
@@ -240,8 +250,9 @@ fn numbered(client: &ClientIdentity, planned: Vec<PlannedConnection>, plan: &Pla
     let mut end = |(kind, PlannedSource { connector, setup, routes }): PlannedConnection| {
         let has_snapshot = setup.session().is_some() || setup.partitions_name().is_some();
         let route = |route: rarog_connectors::connector::Route| {
-            let source = order.binary_search(&first(&route.subscriptions)).unwrap_or_default() as u32;
-            route.subscriptions.iter().for_each(|subscription| numbers[*subscription] = source);
+            let place = order.partition_point(|other| *other < first(&route.subscriptions));
+            let source = place as u32 + ties[place];
+            ties[place] += 1;
             let position_name = route.position_name.unwrap_or_else(|| format!("{kind} {source}"));
             let subscriptions: Vec<u32> = route.subscriptions.iter().map(|number| *number as u32).collect();
             let tables = subscriptions.iter().filter_map(|number| tables::route(plan, *number, has_snapshot)).collect();
@@ -255,21 +266,18 @@ fn numbered(client: &ClientIdentity, planned: Vec<PlannedConnection>, plan: &Pla
         let markers = SessionMarkers { begins_behind: begins_behind.filter(|_| stands_by), ends_at, stands_by };
         SourceEndpoint { name, setup, routes, payloads, markers, files: None }
     };
-    (planned.into_iter().map(&mut end).collect(), numbers)
+    planned.into_iter().map(&mut end).collect()
 }
 
 /// Makes one source of all that comes in by one end: nobody asks for their clocks, and chunks need not end where the topic
 /// changes.
-fn joined(sources: &mut [SourceEndpoint], numbers: Vec<u32>) -> Vec<u32> {
-    let mut joined = BTreeMap::new();
+fn join_routes(sources: &mut [SourceEndpoint]) {
     for end in sources {
         let Some(first) = end.routes.first().map(|route| route.source) else { continue };
         for route in &mut end.routes {
-            joined.insert(route.source, first);
             route.source = first;
         }
     }
-    numbers.into_iter().map(|number| joined.get(&number).copied().unwrap_or(number)).collect()
 }
 
 /// A sink, and the nodes that send to it.
@@ -380,6 +388,22 @@ impl Wiring {
             names[route.source as usize].clone_from(&route.position_name);
         }
         names
+    }
+
+    /// Returns for each source the index of its stored position. One that has taken over from other sessions continues
+    /// the one that has come furthest.
+    pub fn stored_places(&self, stored: &[SourcePosition]) -> Vec<Option<usize>> {
+        let names = self.position_names();
+        let mut places: Vec<_> = names.iter().map(|name| stored.iter().position(|of| of.name == *name)).collect();
+        let unclaimed: Vec<usize> = (0..stored.len()).filter(|place| !names.contains(&stored[*place].name)).collect();
+        for end in &self.sources {
+            for route in &end.routes {
+                let inherited = unclaimed.iter().filter(|place| end.setup.inherits(&route.filter, &stored[**place].name));
+                let own = &mut places[route.source as usize];
+                *own = own.iter().chain(inherited).copied().max_by_key(|place| stored[*place].clock);
+            }
+        }
+        places
     }
 
     /// Returns the client id of each source endpoint; empty if it has no broker session.

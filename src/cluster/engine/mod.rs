@@ -76,6 +76,8 @@ pub struct EngineSettings {
     pub dead_letters: Option<Arc<DeadLetterFolders>>,
     /// The folder of files with secrets that programs may name; `None`: they may name none.
     pub secrets_dir: Option<PathBuf>,
+    /// Where standalone pipelines record their topic filters.
+    pub filter_folder: Option<PathBuf>,
     /// Bytes of memory that the process may use; `None`: what the system leaves to it.
     pub max_memory: Option<u64>,
     /// Bytes for the retained input of all pipelines; `None`: a share of the memory limit.

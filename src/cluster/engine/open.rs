@@ -55,6 +55,10 @@ pub struct OpenPipeline {
     pub stands_by: bool,
     /// Does it end for others at a marker?
     pub ends_at_marker: bool,
+    /// Whether it drains sessions whose topics move to others.
+    pub(super) drains_sessions: bool,
+    /// See [`order::confirmed_clients`]; `None` once they are reported.
+    confirmed: Mutex<Option<order::Clients>>,
     /// By connector, how many messages had come when they were last counted, and since when it was no more.
     arrivals: Mutex<BTreeMap<String, (u64, Instant)>>,
     pub(super) membership: Option<Membership>,
@@ -62,6 +66,16 @@ pub struct OpenPipeline {
 }
 
 impl OpenPipeline {
+    /// Returns, once, the event that says which sessions and filters remain. All needed endpoints must be connected.
+    pub(super) fn take_subscribed(&self) -> Option<EngineEvent> {
+        let restarts = self.drains_sessions;
+        if restarts && !self.pipeline.intake().sources().iter().flatten().any(|source| source.is_drained()) {
+            return None;
+        }
+        let clients = self.confirmed.lock().take()?;
+        Some(EngineEvent::Subscribed { pipeline: self.order.pipeline.clone(), epoch: self.order.epoch, clients, restarts })
+    }
+
     /// Returns how its work is spread, if it is set to several workers or threads.
     pub fn spread(&self, worker: Option<&WorkerId>) -> Option<PipelineSpread> {
         let (live, threads) = (&self.pipeline, Some(self.order.parallelism).filter(|of| of.is_parallel())?.threads);
@@ -114,6 +128,8 @@ pub(super) fn open(
 ) -> Result<OpenPipeline, MemberError> {
     let (order, secrets) = (&assignment.order, shared.settings.secrets());
     let mut wiring = connecting_wiring(shared, order, &secrets, &assignment.ownership, 0).map_err(failed)?;
+    let confirmed = Mutex::new(order::confirmed_clients(order, &wiring, &secrets));
+    let drains_sessions = !order.is_paused && wiring.sources.iter().any(|end| end.setup.is_retiring());
     if order.stands_by() {
         // It puts nothing out.
         wiring.sinks.clear();
@@ -132,7 +148,7 @@ pub(super) fn open(
     let member = links.map(|links| distributed::lead(links, &mut wiring, &mut beginning)).transpose()?;
     let tap = Arc::new(Tap::new(&wiring.plan, shared.logs.sender(&order.pipeline)));
     let started = start(shared, order, supervisor, (member, wiring, beginning), &context, tap)?;
-    Ok(OpenPipeline { membership, _letters: letters, ..started })
+    Ok(OpenPipeline { drains_sessions, confirmed, membership, _letters: letters, ..started })
 }
 
 /// Opens this worker's part of a pipeline that is placed on another one.
@@ -213,6 +229,8 @@ fn start(
         tap,
         stands_by,
         ends_at_marker: order.ends_at.is_some() && !stands_by,
+        drains_sessions: false,
+        confirmed: Mutex::default(),
         arrivals: Mutex::default(),
         membership: None,
         _letters: None,

@@ -19,12 +19,15 @@ use rarog_lang::plan::{Connector, Plan};
 use rarog_lang::variables::escaped;
 use rarog_runtime::secrets::Secrets;
 use rarog_runtime::wiring::{EndpointName, Wiring, wire};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long brokers keep the sessions of a pipeline that nobody runs.
 pub const SESSION_EXPIRY: Duration = Duration::from_secs(7 * 86_400);
+
+/// Among the recorded filters of a session, says that the broker has not confirmed it yet.
+const UNCONFIRMED: &str = "";
 
 /// The plan of an order, with the connectors of the cluster as they really are.
 pub fn plan(order: &InstallOrder) -> Result<Plan, String> {
@@ -59,7 +62,9 @@ pub fn wiring(
     secrets: &Secrets,
     connecting: Option<ConnectingMember>,
 ) -> Result<Wiring, Refused> {
-    let mut wiring = wire(&client_identity(order, secrets, connecting), secrets, plan)
+    let filter_folder = settings.filter_folder.clone().filter(|_| order.is_standalone());
+    let client = ClientIdentity { filter_folder, ..client_identity(order, secrets, connecting) };
+    let mut wiring = wire(&client, secrets, plan)
         .map_err(|error| Refused::Cannot(error.to_string()))?;
     wiring.restrict(&settings.policy).map_err(|error| Refused::NotAllowed(secrets.hidden(&error.to_string())))?;
     Ok(wiring)
@@ -81,7 +86,8 @@ fn client_identity(order: &InstallOrder, secrets: &Secrets, connecting: Option<C
         };
         names::client_id(id, incarnation, connector, end, Some(prefix).filter(|prefix| !prefix.is_empty()))
     };
-    let subscribed = order.clients.iter().map(|(client, of)| (client.clone(), filters(secrets, &of.filters))).collect();
+    let subscribed = order.clients.iter().map(|(client, of)| (client.clone(), filters(secrets, &of.filters)));
+    let unconfirmed = order.clients.iter().filter(|(_, of)| order.last_run.is_none() || of.filters.iter().any(|filter| filter == UNCONFIRMED));
     ClientIdentity {
         name: format!("{}-{}", order.group_name, order.pipeline.name),
         replica: (order.pipeline.replica, order.replicas),
@@ -89,7 +95,9 @@ fn client_identity(order: &InstallOrder, secrets: &Secrets, connecting: Option<C
         session_expiry: SESSION_EXPIRY,
         permit,
         successor: None,
-        subscribed,
+        subscribed: subscribed.filter(|(_, filters)| !filters.is_empty()).collect(),
+        unconfirmed: unconfirmed.map(|(client, _)| client.clone()).collect(),
+        filter_folder: None,
         share: replica::share(order),
         markers: replica::markers(order),
         is_observer: false,
@@ -99,16 +107,59 @@ fn client_identity(order: &InstallOrder, secrets: &Secrets, connecting: Option<C
 
 /// The topic filters of a session as the broker has them. One whose variables are gone is left to the broker.
 pub fn filters(secrets: &Secrets, written: &[String]) -> Vec<String> {
-    written.iter().filter_map(|filter| secrets.text("mqtt", "topic", filter).ok()).collect()
+    written.iter().filter(|filter| *filter != UNCONFIRMED).filter_map(|filter| secrets.text("mqtt", "topic", filter).ok()).collect()
 }
 
-/// The sessions that a pipeline makes at brokers, by client id. The cluster keeps them, so they are without secrets.
-pub fn clients(order: &InstallOrder, settings: &EngineSettings) -> Result<BTreeMap<String, ClientSession>, Refused> {
-    let (plan, secrets) = (plan(order).map_err(|error| Refused::Cannot(error.to_string()))?, settings.secrets());
+/// Sessions by client id. The cluster keeps them, so they are without secrets.
+pub type Clients = BTreeMap<String, ClientSession>;
+
+/// Returns what has to be recorded before a pipeline connects.
+pub fn clients(order: &InstallOrder, settings: &EngineSettings) -> Result<Clients, Refused> {
+    let plan = plan(order).map_err(Refused::Cannot)?;
+    let secrets = settings.secrets();
     let wiring = wiring(order, &plan, settings, &secrets, None)?;
+    Ok(possible_clients(order, &wiring, &secrets))
+}
+
+/// Returns what has to be recorded once the pipeline has subscribed and has drained its retiring sessions, if that differs.
+pub fn confirmed_clients(order: &InstallOrder, wiring: &Wiring, secrets: &Secrets) -> Option<Clients> {
+    let mut clients = wanted_clients(order, wiring, secrets);
+    for session in wiring.sources.iter().filter(|end| end.setup.is_retiring()).filter_map(|end| end.setup.session()) {
+        clients.remove(&session.client_id);
+    }
+    (!order.is_paused && clients != possible_clients(order, wiring, secrets)).then_some(clients)
+}
+
+/// Returns the sessions and filters that brokers may have while the pipeline starts: the recorded and the wanted ones.
+fn possible_clients(order: &InstallOrder, wiring: &Wiring, secrets: &Secrets) -> Clients {
+    let mut clients = order.clients.clone();
+    // Sessions without filters end with their connections.
+    clients.retain(|_, client| !client.filters.is_empty());
+    let sources = wiring.client_ids();
+    for (id, mut wanted) in wanted_clients(order, wiring, secrets) {
+        let is_source = sources.contains(&id);
+        if is_source && order.is_paused {
+            clients.entry(id).or_insert(ClientSession { filters: vec![UNCONFIRMED.into()], ..wanted });
+            continue;
+        }
+        match clients.remove(&id) {
+            Some(ClientSession { mut filters, .. }) => {
+                let kept: BTreeSet<&String> = wanted.filters.iter().collect();
+                filters.retain(|filter| !kept.contains(filter));
+                wanted.filters.extend(filters);
+            }
+            None if is_source && order.last_run.is_some() => wanted.filters.push(UNCONFIRMED.into()),
+            None => {}
+        }
+        clients.insert(id, wanted);
+    }
+    clients
+}
+
+fn wanted_clients(order: &InstallOrder, wiring: &Wiring, secrets: &Secrets) -> Clients {
     let connector = |name: &str| match order.connectors.get(name) {
         Some(spec) => Some(spec.clone()),
-        None => plan.connectors.iter().find(|connector| *connector.name == *name).map(spec),
+        None => order.plan.connectors.iter().find(|connector| *connector.name == *name).map(spec),
     };
     let sources = wiring.sources.iter().map(|end| (&end.name, Vec::from_iter(end.setup.session())));
     let sinks = wiring.sinks.iter().map(|end| (&end.name, end.setup.sessions()));
@@ -118,7 +169,7 @@ pub fn clients(order: &InstallOrder, settings: &EngineSettings) -> Result<BTreeM
         Some((client_id, ClientSession { connector: connector(&name.connector)?, filters }))
     };
     let sessions = sources.chain(sinks).flat_map(|(name, sessions)| sessions.into_iter().map(move |of| (name, of)));
-    Ok(sessions.filter_map(client).collect())
+    sessions.filter_map(client).collect()
 }
 
 /// A connector that a program declares, as one of the cluster.

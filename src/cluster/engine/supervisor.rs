@@ -485,7 +485,7 @@ impl PipelineSupervisor {
             let is_connecting = !ended && (self.phase() == Phase::Deploying || has_left_out);
             let connects_until = is_connecting.then(|| CONNECT_LIMIT.saturating_sub(began.elapsed()));
             // Nobody tells when the last output is confirmed.
-            let limit = connects_until.into_iter().chain((!ended && open.ends_at_marker).then_some(LOOK)).min();
+            let limit = connects_until.into_iter().chain((!ended && (open.ends_at_marker || open.drains_sessions)).then_some(LOOK)).min();
             match self.wait(limit, None).await {
                 Some(SupervisorCommand::Stop(StopMode::Now)) => break end(open).await,
                 Some(SupervisorCommand::Stop(StopMode::Graceful)) => break self.finish(open).await,
@@ -538,6 +538,12 @@ impl PipelineSupervisor {
                 let of_ends = || phase::phase(&ends, &self.phase(), began.elapsed());
                 let phase = self.trouble().map_or_else(of_ends, |reason| Phase::Degraded { reason });
                 self.say(shared, if open.stands_by && phase == Phase::Running { Phase::Standby } else { phase });
+                if open.pipeline.needed_ends().iter().all(|end| end.state == ConnectionState::Connected)
+                    && self.phase() != Phase::Deploying
+                    && let Some(event) = open.take_subscribed()
+                {
+                    shared.tell(event);
+                }
             }
         };
         WatchEnd::Closed(failure)

@@ -43,6 +43,7 @@ impl Process {
         let file = |path: &Path| File::create(path).expect("the temporary directory is writable");
         let child = Command::new(program)
             .args(arguments)
+            .env("XDG_STATE_HOME", directory)
             .envs(environment.iter().copied())
             .stdin(Stdio::null())
             .stdout(file(&stdout))

@@ -27,7 +27,6 @@ use crate::wire::RESCALING_PROTOCOL;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
-use rarog_lang::plan::{Plan, Subscription};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::time::{Instant, timeout};
@@ -140,7 +139,7 @@ pub(super) async fn deploy(
             return Ok(response);
         }
         if options.replace {
-            rescaled = self::rescaled(rest, &reading.state, &spec, &facts, &settings);
+            rescaled = self::rescaled(&reading.state, &spec, &facts, &settings);
             settings::check_paused(&request, &rescaled)?;
             settings::check_losses(rest, &reading.state, (id, group), &request, &rescaled)?;
         }
@@ -204,10 +203,8 @@ fn change(
 }
 
 /// The pipelines with state that get replicas in another number, or by another key, if all workers know how these go on with it.
-/// Also those whose MQTT sessions are split among workers or joined. A state in memory has no checkpoint to
-/// resume from.
+/// A state in memory has no checkpoint to resume from.
 fn rescaled(
-    rest: &RestContext,
     state: &ClusterState,
     spec: &GroupSpec,
     facts: &BTreeMap<Arc<str>, ProgramFacts>,
@@ -217,11 +214,6 @@ fn rescaled(
     let before_and_after =
         |name: &str| [state.settings_of(id, name), PipelineSettings::of(settings.get(name).map_or(&[], |it| it))];
     let is_in_memory = |name: &str| before_and_after(name).iter().any(PipelineSettings::is_in_memory);
-    let changes_sessions = |new: &PipelineSpec| {
-        let [before, after] = before_and_after(&new.name).map(|it| it.parallelism.is_distributed());
-        let program = || rest.compiler.compile(&new.source, &state.connectors);
-        before != after && program().is_ok_and(|program| has_several_mqtt_filters(&program.plan))
-    };
     let knows = |worker: &WorkerRecord| !worker.takes_pipelines() || worker.protocol >= RESCALING_PROTOCOL;
     if !state.workers.values().all(knows) {
         return BTreeSet::new();
@@ -230,20 +222,10 @@ fn rescaled(
         let old = group.spec.pipelines.iter().find(|old| old.name == new.name);
         let keeps_state = |facts: &BTreeMap<Arc<str>, ProgramFacts>| facts.get(&new.name).is_some_and(|it| it.stateful);
         let is_divided_anew = old.is_some_and(|old| !old.divides_like(new));
-        let is_split_or_joined = old.is_some() && !is_divided_anew && changes_sessions(new);
-        (is_split_or_joined || is_divided_anew && keeps_state(facts) && keeps_state(&group.facts))
+        is_divided_anew && keeps_state(facts) && keeps_state(&group.facts)
             && !is_in_memory(&new.name)
     };
     spec.pipelines.iter().filter(is_rescaled).map(|pipeline| pipeline.name.clone()).collect()
-}
-
-/// Returns whether a connector has several topic filters, and all input can be handed over at a marker.
-fn has_several_mqtt_filters(plan: &Plan) -> bool {
-    let is_mqtt = |of: &Subscription| &*plan.connectors[of.connector as usize].kind == "mqtt";
-    let differ =
-        |one: &Subscription, other: &Subscription| one.connector == other.connector && one.topic != other.topic;
-    let all = &plan.subscriptions;
-    all.iter().all(is_mqtt) && all.iter().any(|one| all.iter().any(|other| differ(one, other)))
 }
 
 /// What is known once the cluster has formed and this coordinator is in it; that is waited for as long as a write is.
@@ -290,7 +272,7 @@ async fn go_back(rest: &RestContext, before: &ClusterState, (id, now): (Uuid, &C
     let settings = |state: &ClusterState| state.settings.get(&id).cloned().unwrap_or_default();
     let (settings_before, settings_now) = (settings(before), settings(now));
     // Others of the group may have got replicas in another number, which have the state by now.
-    let rescaled = rescaled(rest, now, &old.spec, &old.facts, &settings_before);
+    let rescaled = rescaled(now, &old.spec, &old.facts, &settings_before);
     let programs = (old.spec.clone(), old.facts.clone());
     let change = change(now, (id, new.revision), programs, true, (&settings_now, settings_before), rescaled);
     if is_ours && rest.submit(change).await.is_ok() {

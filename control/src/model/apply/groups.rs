@@ -188,6 +188,7 @@ fn change(
     let of = |settings: &GroupSettings, name: &str| PipelineSettings::of(settings.get(name).map_or(&[], |it| it));
     let runs_alike = |name: &str| of(settings_before, name).runs_like(&of(settings, name));
     let is_distributed = |settings: &GroupSettings, name: &str| of(settings, name).parallelism.is_distributed();
+    // Only commands of version 0.3.0 ask for this.
     let needs_other_sessions =
         |name: &str| rescaled.contains(name) && is_distributed(settings_before, name) != is_distributed(settings, name);
     let Some(group) = state.groups.get_mut(&id).map(Arc::make_mut) else { return NewReplicas::new() };
