@@ -129,7 +129,11 @@ pub fn explain(args: &ExplainArgs) -> ExitCode {
     if let Some(code) = args.program.to_str().filter(|word| diagnostic_codes::is_code(word) && !args.program.exists()) {
         return exit_code("explain", diagnostic_codes::explain(code).map(|text| stdout::print(&text)));
     }
-    with_draft(&args.program, &args.connectors, |plan| rarog_lang::explain::explain(plan, connector_kinds::all()))
+    with_draft(&args.program, &args.connectors, |plan| {
+        let text = rarog_lang::explain::explain(plan, connector_kinds::all());
+        let notes = crate::ordered_input::notes(plan);
+        if notes.is_empty() { text } else { format!("{text}On several workers\n  {}\n", notes.join("\n  ")) }
+    })
 }
 
 /// Draws the plan.

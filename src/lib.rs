@@ -22,6 +22,7 @@ mod group_manifest;
 mod inspection;
 mod look;
 mod lsp;
+mod ordered_input;
 mod pipeline_metrics;
 mod program;
 mod run;

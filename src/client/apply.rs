@@ -40,7 +40,7 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
         let diff = GroupDiff::of(project, &plans, before, &of_cluster)?;
         let lost = diff.lost(args.keep_state);
         losses.extend(lost.map(|(pipeline, lost)| loss(&format!("{}/{pipeline}", diff.group), lost)));
-        warnings.extend(partitioning::key_warnings_of_group(&project.group, &plans));
+        warnings.extend(partitioning::warnings_of_group(&project.group, &plans));
         let split = diff.lost(true).filter(|(_, operator)| operator.state == StateChange::Split);
         warnings
             .extend(split.map(|(pipeline, it)| partitioning::loss_warning(&format!("{}/{pipeline}", diff.group), it)));

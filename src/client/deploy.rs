@@ -49,9 +49,9 @@ pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
     let path = if args.replace { format!("{GROUPS}?replace=true") } else { GROUPS.to_owned() };
     let mut group: GroupView = client.change(Method::POST, &path, Some(&json!(request)))?;
     super::apply::check_settings(&request, &group)?;
-    if args.replicas > 1 {
+    if args.replicas > 1 || request.pipelines.iter().any(|pipeline| pipeline.settings.workers > Some(1)) {
         let plans = partitioning::plans(&client, request.pipelines.iter().map(|pipeline| &pipeline.spec))?;
-        partitioning::warn(&partitioning::key_warnings_of_group(&request, &plans));
+        partitioning::warn(&partitioning::warnings_of_group(&request, &plans));
     }
     if args.changing.wait {
         group = until_running(&client, &args.changing.cluster, group.id)?;

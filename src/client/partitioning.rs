@@ -1,4 +1,4 @@
-//! Warns about partition keys that do not fit their programs, and about state that a rescale loses.
+//! Warns about partition keys that do not fit their programs, input that workers cannot share, and state that a rescale loses.
 //!
 //! The checks run in the client, so they also work with coordinators of earlier versions.
 
@@ -7,9 +7,9 @@ use super::call::ClusterClient;
 use super::names::PipelineName;
 use super::project::known_connectors;
 use crate::args::RescaleArgs;
-use crate::connector_kinds;
+use crate::{connector_kinds, ordered_input};
 use crate::failure::Failure;
-use rarog_control::model::group_request::GroupRequest;
+use rarog_control::model::group_request::{GroupRequest, PipelineRequest};
 use rarog_control::model::spec::PipelineSpec;
 use rarog_control::state_changes::{self, StateChange, StatefulOperator};
 use rarog_dataflow::codec;
@@ -69,6 +69,7 @@ pub fn check_rescale(client: &ClusterClient, named: &PipelineName, args: &Rescal
         refuse(&lost.iter().map(|operator| loss(&pipeline, operator)).collect::<Vec<_>>(), true)?;
     }
     let mut warnings = key_warnings(&pipeline, &new, &plan);
+    warnings.extend(order_warnings(&pipeline, args.parallelism.workers, &plan));
     warnings.extend(lost.iter().map(|operator| loss_warning(&pipeline, operator)));
     Ok(warnings)
 }
@@ -81,9 +82,20 @@ pub fn loss_warning(pipeline: &str, operator: &StatefulOperator) -> String {
     format!("{pipeline}: {} may lose state: {why}; --keep-state refuses such a change", operator.name())
 }
 
-pub fn key_warnings_of_group(group: &GroupRequest, plans: &BTreeMap<Arc<str>, Plan>) -> Vec<String> {
-    let planned = group.pipelines.iter().filter_map(|it| Some((&it.spec, plans.get(&it.spec.name)?)));
-    planned.flat_map(|(spec, plan)| key_warnings(&format!("{}/{}", group.name, spec.name), spec, plan)).collect()
+pub fn warnings_of_group(group: &GroupRequest, plans: &BTreeMap<Arc<str>, Plan>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for PipelineRequest { spec, settings } in &group.pipelines {
+        let Some(plan) = plans.get(&spec.name) else { continue };
+        let pipeline = format!("{}/{}", group.name, spec.name);
+        warnings.extend(key_warnings(&pipeline, spec, plan));
+        warnings.extend(order_warnings(&pipeline, settings.workers, plan));
+    }
+    warnings
+}
+
+fn order_warnings(pipeline: &str, workers: Option<u16>, plan: &Plan) -> Vec<String> {
+    let notes = if workers > Some(1) { ordered_input::notes(plan) } else { Vec::new() };
+    notes.iter().map(|note| format!("{pipeline}: {note}")).collect()
 }
 
 fn key_warnings(pipeline: &str, spec: &PipelineSpec, plan: &Plan) -> Vec<String> {

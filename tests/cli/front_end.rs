@@ -261,6 +261,29 @@ fn every_program_can_be_explained_and_drawn() {
 }
 
 #[test]
+fn explain_names_input_that_stays_on_one_worker() {
+    let scratch = Scratch::new();
+    let note = |sources: [&str; 2], stream: &str| {
+        let program = format!(
+            "connector m = mqtt(host: \"h\")\nconnector f = file(path: \"*.jsonl\")\n\
+             stream InA = A.from({})\nstream InB = B.from({})\nstream S = {stream}.emit(one: 1)",
+            sources[0], sources[1]
+        );
+        let explained = rarog(&["explain", &scratch.file("p.vpl", &program)]).exits(0).stdout;
+        explained.split_once("On several workers").map(|(_, note)| note.to_owned()).unwrap_or_default()
+    };
+    let topics = ["m, topic: \"a\"", "m, topic: \"b\""];
+    let sequence = "A as a -> B as b .within(3s)";
+    let said = note(topics, sequence);
+    assert!(said.contains(r#"topic "a" of m and topic "b" of m"#) && said.contains("out_of_order"), "{said}");
+    let said = note(["f", topics[1]], "A.distinct(k, within: 5s)");
+    assert!(said.contains("*.jsonl") && said.contains(".distinct") && !said.contains("out_of_order"), "{said}");
+    assert_eq!(note(topics, &format!("{sequence}.watermark(out_of_order: 1s)")), "");
+    assert_eq!(note(topics, "merge(InA, InB).window(1s).aggregate(total: sum(v))"), "");
+    assert_eq!(note([topics[0], "m, topic: \"#\""], sequence), "");
+}
+
+#[test]
 fn explain_tells_promises_and_losses() {
     let explained = rarog(&["explain", "examples/relay.vpl"]).exits(0).stdout;
     for word in ["broker", "sensors/+/readings", "temperature", "at least once"] {

@@ -378,7 +378,7 @@ impl Assignments {
     fn recorded(&mut self, of: u64, refused: Option<String>, now_ms: u64) {
         let restarting = self.assignments.iter_mut().find_map(|(key, assignment)| {
             let confirmed = assignment.confirmed.take_if(|it| it.request == of && refused.is_none())?;
-            let is_live = matches!(assignment.phase, Phase::Running | Phase::Degraded { .. });
+            let is_live = matches!(assignment.phase, Phase::Deploying | Phase::Running | Phase::Degraded { .. });
             (confirmed.restarts && is_live).then(|| key.clone())
         });
         if let Some(key) = restarting {

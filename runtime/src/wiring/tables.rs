@@ -99,7 +99,7 @@ pub(super) fn route(plan: &Plan, subscription: u32, has_snapshot: bool) -> Optio
 }
 
 /// Returns the relations between the subscriptions of a plan that is not wired yet.
-pub(super) fn subscription_relations(plan: &Plan) -> InputRelations {
+pub fn subscription_relations(plan: &Plan) -> InputRelations {
     let is_polled = |index: &u32| matches!(poll_setup(plan, &plan.subscriptions[*index as usize]), Ok(Some(_)));
     let polled: Vec<u32> = (0..plan.subscriptions.len() as u32).filter(is_polled).collect();
     InputRelations::new(plan, plan.subscriptions.len(), &polled)

@@ -23,7 +23,7 @@ pub fn diff(args: &DiffArgs) -> Result<bool, Failure> {
     let of_cluster = client.connectors()?;
     let groups = projects.iter().map(|project| {
         let plans = project.compile(&of_cluster)?;
-        partitioning::warn(&partitioning::key_warnings_of_group(&project.group, &plans));
+        partitioning::warn(&partitioning::warnings_of_group(&project.group, &plans));
         let before: Option<GroupView> = client.find(&format!("{GROUPS}/{}", segment(&project.group.name)))?;
         GroupDiff::of(project, &plans, before, &of_cluster)
     });

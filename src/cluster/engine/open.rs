@@ -11,6 +11,7 @@ use super::{EngineShared, order, replica};
 use crate::inspection::logs::Logs;
 use crate::inspection::tap::Tap;
 use parking_lot::Mutex;
+use rarog_connectors::connector::ConnectionState;
 use rarog_connectors::message::ResumeState;
 use rarog_control::agent::copies::SegmentId;
 use rarog_control::agent::engine::{
@@ -66,13 +67,14 @@ pub struct OpenPipeline {
 }
 
 impl OpenPipeline {
-    /// Returns, once, the event that says which sessions and filters remain. All needed endpoints must be connected.
+    /// Returns, once, the event that says which sessions and filters remain.
     pub(super) fn take_subscribed(&self) -> Option<EngineEvent> {
         let restarts = self.drains_sessions;
         if restarts && !self.pipeline.intake().sources().iter().flatten().any(|source| source.is_drained()) {
             return None;
         }
-        let clients = self.confirmed.lock().take()?;
+        let is_connected = || self.pipeline.needed_ends().iter().all(|end| end.state == ConnectionState::Connected);
+        let clients = self.confirmed.lock().take_if(|_| is_connected())?;
         Some(EngineEvent::Subscribed { pipeline: self.order.pipeline.clone(), epoch: self.order.epoch, clients, restarts })
     }
 

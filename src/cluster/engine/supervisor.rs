@@ -535,18 +535,25 @@ impl PipelineSupervisor {
                 ended = true;
             }
             if !ended {
-                let of_ends = || phase::phase(&ends, &self.phase(), began.elapsed());
-                let phase = self.trouble().map_or_else(of_ends, |reason| Phase::Degraded { reason });
-                self.say(shared, if open.stands_by && phase == Phase::Running { Phase::Standby } else { phase });
-                if open.pipeline.needed_ends().iter().all(|end| end.state == ConnectionState::Connected)
-                    && self.phase() != Phase::Deploying
-                    && let Some(event) = open.take_subscribed()
-                {
-                    shared.tell(event);
-                }
+                self.report(shared, open, &ends, began.elapsed());
             }
         };
         WatchEnd::Closed(failure)
+    }
+
+    /// Reports the subscriptions and the phase of a pipeline that has been open for `age`.
+    fn report(&self, shared: &EngineShared, open: &OpenPipeline, ends: &[EndpointStatus], age: Duration) {
+        if let Some(event) = open.take_subscribed() {
+            shared.tell(event);
+        }
+        let of_ends = || phase::phase(ends, &self.phase(), age);
+        let phase = match self.trouble().map_or_else(of_ends, |reason| Phase::Degraded { reason }) {
+            Phase::Running if open.stands_by => Phase::Standby,
+            // It is about to restart, unless the sessions have a long backlog.
+            Phase::Running if open.drains_sessions && age < CONNECT_LIMIT => Phase::Deploying,
+            phase => phase,
+        };
+        self.say(shared, phase);
     }
 
     /// Ends it when everything under way is finished, or the time for that is over.

@@ -29,6 +29,7 @@ mod states;
 mod stores;
 mod surface;
 mod tables;
+mod topics;
 mod upgrade;
 mod windows;
 

@@ -73,7 +73,10 @@ impl Workload {
                 .enumerate()
                 .map(move |(index, from)| format!("stream {event}{index} = {event}.from({from})\n"))
         });
-        self.program.replacen("stream ", &(streams.collect::<String>() + "stream "), 1)
+        let program = self.program.replacen("stream ", &(streams.collect::<String>() + "stream "), 1);
+        // Without it, one worker reads all input of a sequence or join.
+        let tolerance = if self.name == "w3" { "" } else { ".watermark(out_of_order: 1ms)" };
+        program.replace(".emit(", &format!("{tolerance}.emit("))
     }
 
     /// Deals the lines out to `count` files, and returns the program that reads them.

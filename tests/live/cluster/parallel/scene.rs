@@ -22,7 +22,7 @@ stream Groups = Reading.watermark(idle: 10h).partition_by(g).window(1s).aggregat
     .emit(of: "group", id: g, n, total).to(mqtt_1, topic: "out/more")
 stream All = Reading.watermark(idle: 10h).window(500ms).aggregate(n: count(), total: sum(v))
     .emit(of: "all", id: 0, n, total).to(mqtt_1, topic: "out/more")
-stream Pairs = Reading where v % 10 == 0 as a -> Reading as b .within(1s).partition_by(k)
+stream Pairs = Reading where v % 10 == 0 as a -> Reading as b .within(1s).partition_by(k).watermark(out_of_order: 1ms)
     .emit(of: "pair", id: a.k, n: a.v, total: b.v).to(mqtt_1, topic: "out/more")
 stream Rows = Reading.where(v % 25 == 0).emit(of: "row", id: k, n: 1, total: v).to(mqtt_1, topic: "out/more")
 "#;

@@ -1,0 +1,87 @@
+//! Tells users which input several workers cannot read in parallel, and why.
+//!
+//! It goes by the plan alone, because a client lacks the secrets and files of the workers.
+
+use crate::connector_kinds;
+use rarog_connectors::mqtt::topic::overlap;
+use rarog_control::worker::operator_place;
+use rarog_lang::plan::{Plan, Subscription};
+use rarog_runtime::order::OrderedGroup;
+use rarog_runtime::wiring::tables::subscription_relations;
+
+/// The most inputs that a note names.
+const NAMED_INPUTS: usize = 8;
+
+/// What a `.from` reads.
+struct NamedInput {
+    connector: u32,
+    name: String,
+    units: Units,
+}
+
+#[derive(PartialEq)]
+enum Units {
+    /// Only the primary can read it.
+    Fixed,
+    /// One, together with the filters that overlap this one, which is in MQTT's syntax.
+    Filter(String),
+    Several,
+}
+
+impl NamedInput {
+    fn of(plan: &Plan, subscription: &Subscription) -> NamedInput {
+        let connector = &plan.connectors[subscription.connector as usize];
+        let kind = connector_kinds::all().iter().find(|kind| *kind.name == *connector.kind);
+        let value = |name| kind.map(|kind| kind.value(name, &subscription.params, connector)).unwrap_or_default();
+        let topic = subscription.topic.as_ref().map_or_else(|| value("topic"), |topic| topic.filter().to_string());
+        let named = format!("topic \"{topic}\" of {}", connector.name);
+        let (name, units) = match &*connector.kind {
+            "kafka" if subscription.table.is_none() => (format!("the partitions of {named}"), Units::Several),
+            "mqtt" | "kafka" => (named, Units::Filter(topic)),
+            "nats" => (named, Units::Filter(topic.replace('.', "/").replace('*', "+").replace('>', "#"))),
+            "file" if value("path").contains(['*', '?', '[']) => (format!("the files \"{}\"", value("path")), Units::Several),
+            _ => (format!("connector {}", connector.name), Units::Fixed),
+        };
+        NamedInput { connector: subscription.connector, name, units }
+    }
+
+    /// Returns whether one worker reads both in any case.
+    fn stays_with(&self, other: &NamedInput) -> bool {
+        match (&self.units, &other.units) {
+            (Units::Filter(own), Units::Filter(filter)) => self.connector == other.connector && overlap(own, filter),
+            (own, other) => *own == Units::Fixed && *other == Units::Fixed,
+        }
+    }
+}
+
+/// Returns a sentence for each group of inputs that only their order keeps on one worker.
+pub fn notes(plan: &Plan) -> Vec<String> {
+    subscription_relations(plan).groups.iter().filter_map(|group| note(plan, group)).collect()
+}
+
+fn note(plan: &Plan, group: &OrderedGroup) -> Option<String> {
+    let subscriptions = group.sources.iter().map(|index| &plan.subscriptions[*index as usize]);
+    let mut inputs: Vec<NamedInput> = subscriptions.map(|of| NamedInput::of(plan, of)).collect();
+    inputs.sort_by(|one, other| one.name.cmp(&other.name));
+    inputs.dedup_by(|one, other| one.name == other.name);
+    if inputs.iter().any(|one| inputs.iter().all(|other| one.stays_with(other))) {
+        return None;
+    }
+    let mut names: Vec<String> = inputs.iter().take(NAMED_INPUTS).map(|input| input.name.clone()).collect();
+    if inputs.len() > NAMED_INPUTS {
+        names.push(format!("{} more", inputs.len() - NAMED_INPUTS));
+    }
+    let last = names.pop()?;
+    let names = if names.is_empty() { last } else { format!("{} and {last}", names.join(", ")) };
+    let place = operator_place(plan, group.node);
+    let operator = place.text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let mut note = format!(
+        "{names} stay in one unit, read by one worker, because `{operator}` in {} depends on their order",
+        place.stream
+    );
+    if group.is_lifted_by_out_of_order {
+        note += "; if the events have timestamps, .watermark(out_of_order: …) on the streams that read them lets workers \
+                 read in parallel";
+    }
+    Some(note)
+}

@@ -1,0 +1,301 @@
+//! Topic filters are edited, and move between sessions.
+
+use crate::live::cluster::PATIENCE;
+use crate::live::cluster::commands::{ended, rarog};
+use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_or_tell};
+use rarog_mqtt_tests::{Observer, Process, Publisher, Seen};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::Duration;
+use std::{fs, thread};
+
+const BOTH: &str = "in/a/0 in/b/0";
+const COPY: &str = "stream Out = E.emit(n).to(b, topic: \"out\")";
+/// Needs checkpoints, but no order.
+const WINDOW: &str = "stream Out = E.emit(n).to(b, topic: \"out\")\nstream W = E.window(1s).aggregate(c: count())";
+/// Each message yields its own number only if all arrive once and in order.
+const ORDERED: &str = "stream Out = E.remember(p: prev(n)).emit(n: if p == null then n else p + 1).to(b, topic: \"out\")";
+const TWO_WORKERS: &str = "workers = 2";
+
+/// Publishes numbered messages to the topics of [`BOTH`] in turn.
+struct Numbers {
+    publisher: Publisher,
+    count: u64,
+    is_timed: bool,
+}
+
+impl Numbers {
+    fn publish(&mut self, count: u64) {
+        for n in self.count..self.count + count {
+            let payload = if self.is_timed { json!({"n": n, "ts": 1_700_000_000_000 + n}) } else { json!({"n": n}) };
+            self.publisher.publish(["in/a/0", "in/b/0"][n as usize % 2], 1, payload.to_string());
+        }
+        self.count += count;
+        self.publisher.finish();
+    }
+
+    fn during(&mut self, work: impl FnOnce()) {
+        thread::scope(|scope| {
+            let (_running, stopped) = channel::<()>();
+            scope.spawn(move || {
+                while stopped.recv_timeout(Duration::from_millis(2)) == Err(RecvTimeoutError::Timeout) {
+                    self.publish(2);
+                }
+            });
+            work();
+        });
+    }
+}
+
+struct Scene {
+    cluster: Cluster,
+    observer: Observer,
+}
+
+impl Scene {
+    fn start(workers: usize, broker_line: &str) -> (Scene, Numbers) {
+        let broker_lines = ["log_type subscribe", "log_type unsubscribe", broker_line].map(String::from).into();
+        let cluster = Cluster::start(&Layout { broker_lines, ..Layout::raft(1, &vec![0; workers]).patient() });
+        cluster.wait_for_workers(0, workers as u64, PATIENCE);
+        let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out", 1);
+        let publisher = Publisher::direct(&cluster.broker.uri(), "load");
+        (Scene { cluster, observer }, Numbers { publisher, count: 0, is_timed: true })
+    }
+
+    /// Writes the program, and returns its folder.
+    fn write(&self, filters: &str, streams: &str) -> String {
+        let mut program = format!("connector b = mqtt(host: \"127.0.0.1\", port: {})\n", self.cluster.broker.port());
+        for (index, filter) in filters.split(' ').enumerate() {
+            program += &format!("stream In{index} = E.from(b, topic: \"{filter}\").watermark(idle: 10h)\n");
+        }
+        let folder = self.cluster.directory().join("p");
+        fs::create_dir_all(&folder).expect("it is writable");
+        fs::write(folder.join("p.vpl"), program + streams).expect("it is writable");
+        folder.display().to_string()
+    }
+
+    /// Returns the warnings.
+    fn apply(&self, filters: &str, streams: &str, settings: &str) -> String {
+        let folder = self.write(filters, streams);
+        fs::write(format!("{folder}/group.toml"), format!("[pipelines.p]\n{settings}")).expect("it is writable");
+        let (code, stdout, stderr) = ended(&self.cluster, &["apply", &folder, "--wait"]);
+        assert_eq!(code, 0, "{stdout}{stderr}\n{}", self.cluster.logs());
+        stderr
+    }
+
+    fn rarog(&self, command: &str) {
+        rarog(&self.cluster, &command.split(' ').chain(["p", "--wait"]).collect::<Vec<_>>());
+    }
+
+    /// Returns the filters of each session, according to the broker's log.
+    fn sessions(&self) -> Vec<String> {
+        let log = self.cluster.broker.log();
+        let mut sessions: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for line in log.lines().filter(|line| line.contains("rarog-")) {
+            match line.split(' ').collect::<Vec<_>>()[1..] {
+                [client, "1", filter] => _ = sessions.entry(client).or_default().insert(filter),
+                [client, filter] => _ = sessions.entry(client).or_default().remove(filter),
+                [.., "as", client, _, "c1,", _] => _ = sessions.remove(client),
+                _ => {}
+            }
+        }
+        let mut sessions: Vec<String> = sessions.into_values().map(|of| Vec::from_iter(of).join(" ")).collect();
+        sessions.sort();
+        sessions
+    }
+
+    #[track_caller]
+    fn wait_for_sessions(&self, wanted: &[&str]) {
+        let tell = || format!("{:?} instead of {wanted:?}\n{}", self.sessions(), self.cluster.logs());
+        wait_until_or_tell(PATIENCE, || (self.sessions() == wanted).then_some(()), tell);
+    }
+
+    /// Publishes some more, and asserts that each number has been put out once.
+    #[track_caller]
+    fn assert_exact(&self, numbers: &mut Numbers) {
+        numbers.publish(20);
+        let count = numbers.count;
+        let tally = |seen: &[Seen]| {
+            let mut tally: BTreeMap<u64, usize> = (0..count).map(|n| (n, 0)).collect();
+            for n in seen.iter().filter_map(|of| of.json()["n"].as_u64()) {
+                *tally.entry(n).or_default() += 1;
+            }
+            tally.retain(|_, times| *times != 1);
+            tally
+        };
+        self.observer.wait_until(PATIENCE, |seen| seen.len() as u64 >= count);
+        let wrong = tally(&self.observer.seen());
+        let logs = self.cluster.logs();
+        assert!(wrong.is_empty() && !logs.contains("has lost the session"), "of {count}: {wrong:?}\n{logs}");
+    }
+}
+
+#[test]
+fn two_workers_keep_the_order_of_untimed_topics() {
+    let (scene, mut numbers) = Scene::start(2, "");
+    numbers.is_timed = false;
+    let warnings = scene.apply(BOTH, ORDERED, TWO_WORKERS);
+    scene.rarog("pause");
+    numbers.publish(200);
+    scene.rarog("resume");
+    scene.assert_exact(&mut numbers);
+    let program = scene.write(BOTH, ORDERED) + "/p.vpl";
+    let said = |words: &[&str]| ended(&scene.cluster, words).2;
+    for said in [warnings, said(&["deploy", &program, "--replace"]), said(&["rescale", "p", "--workers", "3"])] {
+        assert!(said.contains("\"in/b/0\" of b stay in one unit") && said.contains("out_of_order"), "{said}");
+    }
+    assert!(!said(&["rescale", "p", "--workers", "1"]).contains("one unit"));
+}
+
+#[test]
+fn edits_during_a_pause_lose_and_repeat_nothing() {
+    for (workers, last) in [(1, &["in/a/+ in/b/0 new"][..]), (2, &["in/a/+", "in/b/0", "new"])] {
+        let (mut scene, mut numbers) = Scene::start(workers, "");
+        let settings = format!("workers = {workers}");
+        scene.apply(BOTH, WINDOW, &settings);
+        scene.rarog("pause");
+        numbers.publish(100);
+        for filters in ["in/a/#", "in/a/{d} in/b/0 new", "in/#"] {
+            scene.apply(filters, WINDOW, &settings);
+        }
+        scene.cluster.workers[0].kill();
+        scene.cluster.workers[0].launch();
+        scene.rarog("rollback");
+        scene.rarog("resume");
+        scene.assert_exact(&mut numbers);
+        scene.wait_for_sessions(last);
+    }
+}
+
+#[test]
+fn edits_under_traffic_lose_and_repeat_nothing() {
+    for (workers, last) in [(1, &[BOTH][..]), (2, &["in/a/0", "in/b/0"])] {
+        let (scene, mut numbers) = Scene::start(workers, "");
+        numbers.publisher.publish_retained("in/a/0", r#"{"n":0}"#);
+        numbers.publisher.finish();
+        numbers.count = 1;
+        let settings = format!("workers = {workers}");
+        scene.apply(BOTH, COPY, &settings);
+        numbers.during(|| {
+            for filters in ["in/a/+ in/b/#", "in/{d}/0", BOTH, "in/# in/a/0"] {
+                scene.apply(filters, COPY, &settings);
+            }
+            scene.rarog("rollback");
+        });
+        scene.assert_exact(&mut numbers);
+        scene.wait_for_sessions(last);
+    }
+}
+
+#[test]
+fn sessions_that_become_ordered_are_joined_with_their_backlogs() {
+    for (filters, state) in [(BOTH, "memory"), ("in/+/0", "checkpointed")] {
+        let (scene, mut numbers) = Scene::start(2, "");
+        let settings = format!("{TWO_WORKERS}\nstate = \"{state}\"");
+        let door = format!("\nconnector door = http(port: {})\nstream Other = O.from(door)", rarog_mqtt_tests::free_port());
+        scene.apply(BOTH, WINDOW, &settings);
+        scene.wait_for_sessions(&["in/a/0", "in/b/0"]);
+        scene.rarog("pause");
+        numbers.publish(200);
+        // Counts all messages, so the state must survive the handover.
+        let counting = "stream Out = E.aggregate(c: count(), l: last(n)).where(l == c - 1).emit(n: l).to(b, topic: \"out\")";
+        scene.apply(filters, &(counting.to_owned() + &door), &settings);
+        scene.rarog("resume");
+        scene.assert_exact(&mut numbers);
+        scene.wait_for_sessions(&[filters]);
+    }
+}
+
+#[test]
+fn a_crash_during_a_handover_repeats_nothing() {
+    let (mut scene, mut numbers) = Scene::start(2, "");
+    let once = "stream Out = E.emit(n).to(b, topic: \"out\", delivery: \"exactly_once\")";
+    scene.apply(BOTH, once, TWO_WORKERS);
+    numbers.during(|| {
+        rarog(&scene.cluster, &["pause", "p", "--wait"]);
+        scene.apply("in/+/0", once, TWO_WORKERS);
+        let url = format!("http://127.0.0.1:{}", scene.cluster.coordinators[0].port);
+        let _resume = Process::rarog(scene.cluster.directory(), "resume", &["resume", "p", "--coordinator", &url]);
+        let has_begun = || scene.cluster.broker.log().contains(" in/+/0").then_some(());
+        wait_until_or_tell(PATIENCE, has_begun, || scene.cluster.logs());
+        for worker in &mut scene.cluster.workers {
+            worker.kill();
+        }
+        for worker in &mut scene.cluster.workers {
+            worker.launch();
+        }
+        let is_joined = || scene.sessions().iter().filter(|of| of.starts_with("in/")).eq(["in/+/0"]).then_some(());
+        wait_until_or_tell(PATIENCE, is_joined, || format!("{:?}\n{}", scene.sessions(), scene.cluster.logs()));
+    });
+    scene.assert_exact(&mut numbers);
+}
+
+#[test]
+fn a_broker_that_denies_markers_loses_nothing() {
+    let acl = rarog_mqtt_tests::fresh_directory().join("acl");
+    fs::write(&acl, "topic in/#\ntopic out\n").expect("it is writable");
+    let (scene, mut numbers) = Scene::start(2, &format!("acl_file {}\nmax_queued_messages 100000", acl.display()));
+    fs::remove_dir_all(acl.parent().expect("it is in a folder")).expect("it is ours");
+    scene.apply(BOTH, COPY, TWO_WORKERS);
+    numbers.during(|| _ = scene.apply("in/+/0", COPY, TWO_WORKERS));
+    scene.assert_exact(&mut numbers);
+    assert!(scene.cluster.logs().contains("topics cannot move between sessions"), "{}", scene.cluster.logs());
+}
+
+#[test]
+fn runs_and_standalone_workers_remove_edited_filters() {
+    let (scene, mut numbers) = Scene::start(1, "");
+    for filters in [BOTH, "in/+/0", "in/a/+ in/b/0"] {
+        let program = scene.write(filters, COPY) + "/p.vpl";
+        let mut run = Process::rarog(scene.cluster.directory(), "run", &["run", &program]);
+        if filters == BOTH {
+            run.wait_for_stderr("(in): connected", PATIENCE);
+        }
+        numbers.during(|| run.wait_for_stderr("(in): connected", PATIENCE));
+        scene.assert_exact(&mut numbers);
+        assert_eq!(scene.sessions(), [filters]);
+        run.signal("TERM");
+        assert!(run.wait(PATIENCE).success(), "{}", run.stderr());
+    }
+    let server = format!("http://127.0.0.1:{}", scene.cluster.workers[0].port);
+    for filters in ["in/#", "in/+/0"] {
+        rarog(&scene.cluster, &["apply", &scene.write(filters, COPY), "--server", &server]);
+        scene.wait_for_sessions(&[filters, "in/a/+ in/b/0"]);
+    }
+}
+
+#[test]
+#[ignore = "needs a build of 0.3.0: ./test --long upgrade"]
+fn an_upgrade_joins_split_sessions() {
+    let release = PathBuf::from(std::env::var_os("RAROG_RELEASE").expect("RAROG_RELEASE names the binary"));
+    for state in ["checkpointed", "memory"] {
+        let (mut scene, mut numbers) = Scene::start(2, "");
+        let cluster = &mut scene.cluster;
+        for member in cluster.workers.iter_mut().chain(&mut cluster.coordinators) {
+            member.kill();
+            member.wipe();
+            member.program = Some(release.clone());
+        }
+        for member in cluster.coordinators.iter_mut().chain(&mut cluster.workers) {
+            member.launch();
+        }
+        cluster.wait_for_workers(0, 2, PATIENCE);
+        scene.apply(BOTH, ORDERED, &format!("{TWO_WORKERS}\nstate = \"{state}\""));
+        scene.wait_for_sessions(&["in/a/0", "in/b/0"]);
+        numbers.publish(1);
+        scene.observer.wait_for(1, PATIENCE);
+        let cluster = &mut scene.cluster;
+        for member in cluster.workers.iter_mut().chain(&mut cluster.coordinators) {
+            member.stop();
+            member.program = None;
+        }
+        numbers.publish(500);
+        for member in cluster.coordinators.iter_mut().chain(&mut cluster.workers) {
+            member.launch();
+        }
+        scene.wait_for_sessions(&[BOTH]);
+        scene.assert_exact(&mut numbers);
+    }
+}
