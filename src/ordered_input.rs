@@ -39,7 +39,9 @@ impl NamedInput {
             "kafka" if subscription.table.is_none() => (format!("the partitions of {named}"), Units::Several),
             "mqtt" | "kafka" => (named, Units::Filter(topic)),
             "nats" => (named, Units::Filter(topic.replace('.', "/").replace('*', "+").replace('>', "#"))),
-            "file" if value("path").contains(['*', '?', '[']) => (format!("the files \"{}\"", value("path")), Units::Several),
+            "file" if value("path").contains(['*', '?', '[']) => {
+                (format!("the files \"{}\"", value("path")), Units::Several)
+            }
             _ => (format!("connector {}", connector.name), Units::Fixed),
         };
         NamedInput { connector: subscription.connector, name, units }

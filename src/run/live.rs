@@ -170,7 +170,11 @@ fn start(
     (width, views): (u16, &RunViews),
     NamedPlan { name, plan, source }: NamedPlan,
 ) -> Result<StartedPipeline, String> {
-    let client = ClientIdentity { successor: options.successor.clone(), filter_folder: options.filter_folder.clone(), ..ClientIdentity::of_run(&name) };
+    let client = ClientIdentity {
+        successor: options.successor.clone(),
+        filter_folder: options.filter_folder.clone(),
+        ..ClientIdentity::of_run(&name)
+    };
     let mut wiring = wire(&client, &context.secrets, &plan).map_err(|error| error.to_string())?;
     if wiring.sources.is_empty() && !causes::has_timer(&wiring.plan) {
         return Err("no input: no stream has a .from; supply events with --input FILE".into());

@@ -262,7 +262,7 @@ fn every_program_can_be_explained_and_drawn() {
 
 #[test]
 fn explain_names_input_that_stays_on_one_worker() {
-    let scratch = Scratch::new();
+    let scratch = Scratch::new("ordered");
     let note = |sources: [&str; 2], stream: &str| {
         let program = format!(
             "connector m = mqtt(host: \"h\")\nconnector f = file(path: \"*.jsonl\")\n\

@@ -15,8 +15,8 @@ use crate::message::Output;
 use crate::tls::TlsFiles;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::str::FromStr;
 use std::path::PathBuf;
+use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -149,7 +149,8 @@ pub(crate) fn event311(packet: rumqttc::Packet) -> Result<LinkEvent, ConnectionL
             keep_alive: None,
             limits: PublishLimits::default(),
             receive_maximum: None,
-            shared_subscriptions: None, has_subscription_ids: false,
+            shared_subscriptions: None,
+            has_subscription_ids: false,
         }),
         _ => return Err(ConnectionLoss::other(UNEXPECTED)),
     })
@@ -164,7 +165,8 @@ fn accepted5(answer: wire5::ConnAck) -> Accepted {
             keep_alive: None,
             limits: PublishLimits::default(),
             receive_maximum: None,
-            shared_subscriptions: Some(true), has_subscription_ids: true,
+            shared_subscriptions: Some(true),
+            has_subscription_ids: true,
         };
     };
     Accepted {
@@ -177,7 +179,8 @@ fn accepted5(answer: wire5::ConnAck) -> Accepted {
             no_retain: said.retain_available == Some(0),
         },
         receive_maximum: said.receive_max,
-        shared_subscriptions: Some(said.shared_subscription_available != Some(0)), has_subscription_ids: said.subscription_identifiers_available != Some(0),
+        shared_subscriptions: Some(said.shared_subscription_available != Some(0)),
+        has_subscription_ids: said.subscription_identifiers_available != Some(0),
     }
 }
 

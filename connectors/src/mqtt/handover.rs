@@ -113,7 +113,8 @@ fn retiring<'c, 's: 'c>(
     successors: impl Iterator<Item = &'c SubscribedConnection<'s>> + Clone,
 ) -> Option<SubscribedConnection<'s>> {
     let routes = successors.clone().flat_map(|of| &of.routes).filter(|route| session.overlaps(&route.filter));
-    let renamed = |route: &Route| Route { position_name: position_name(&session.client_id, &route.filter), ..route.clone() };
+    let renamed =
+        |route: &Route| Route { position_name: position_name(&session.client_id, &route.filter), ..route.clone() };
     let routes: Vec<Route> = routes.map(renamed).collect();
     let first = successors.clone().next().filter(|_| !routes.is_empty())?;
     let mut config = first.config.clone();

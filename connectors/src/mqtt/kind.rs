@@ -13,8 +13,8 @@ use super::filter_tree::FilterTree;
 use super::marking::Marking;
 use super::session::{MqttSinkEnd, MqttSourceEnd};
 use super::split::{self, SessionPlan, SessionUse};
-use super::{filter_edit, handover};
 use super::{Address, EchoConfig, MqttConfig, Protocol, SinkConfig, SourceConfig, is_filter, tables, topic};
+use super::{filter_edit, handover};
 use crate::client_id::ConnectionEnd;
 use crate::client_identity::{ClientIdentity, MarkerTopics, ReplicaShare};
 use crate::connector::{

@@ -117,7 +117,8 @@ impl PacketCodec {
             (Request::Acknowledge(packet_id), _) => output.put_u32(0x4002_0000 | u32::from(*packet_id)),
             (Request::Disconnect, _) => output.put_u16(0xE000),
             (Request::Subscribe(SubscribeRequest { filters, retained, is_tagged }), Protocol::V5) => {
-let properties = is_tagged.then(|| wire5::SubscribeProperties { id: Some(1), user_properties: Vec::new() });
+                let properties =
+                    is_tagged.then(|| wire5::SubscribeProperties { id: Some(1), user_properties: Vec::new() });
                 let filters = filters.iter().map(|(topic, qos)| filter5(topic, *qos, *retained)).collect();
                 self.write5(&wire5::Packet::Subscribe(wire5::Subscribe { pkid, filters, properties }), output)?;
             }

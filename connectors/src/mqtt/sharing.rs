@@ -51,7 +51,7 @@ impl SharingProbe {
         let filter = format!("{SHARED}probe/{}", self.topic);
         let (client, mut connection, _) = connect(self.options, REQUEST_QUEUE).await.ok()?;
         let filters = vec![(filter.clone(), Qos::AtMostOnce)];
-client.subscribe(SubscribeRequest { filters, retained: Retained::Unwanted, is_tagged: false }).await.ok()?;
+        client.subscribe(SubscribeRequest { filters, retained: Retained::Unwanted, is_tagged: false }).await.ok()?;
         let answer = |event: &LinkEvent| match event {
             LinkEvent::Arrived(arrival) => Some(arrival.topic == self.topic.as_bytes()),
             _ => None,

@@ -29,10 +29,10 @@ use super::encoding::{PacketPosition, PublishOptions, Qos};
 use super::events::{LinkEvent, ReceivedMessage, SentPacket};
 use super::filter_edit::{self, DeliveryPairs, FilterFile};
 use super::handover::{HandoverMarker, HandoverStage};
-use super::marking::Marking;
 use super::ledger::{Ledger, fingerprint};
 use super::link::{Link, Session, SessionEnd, SessionTerms, broker_text, hold_with};
 use super::loss::ConnectionLoss;
+use super::marking::Marking;
 use super::options::ClientOptions;
 use super::packets::Retained;
 use super::permit::PermitCheck;
@@ -623,7 +623,16 @@ impl SourceSession {
             let PublishOptions { retain, .. } = options.into();
             let (topic, qos) = (Bytes::from(topic), Qos::AtMostOnce);
             let (packet_id, dup, user_properties) = (0, false, Vec::new());
-            self.take_in(ReceivedMessage { topic, payload, packet_id, dup, retain, qos, is_tagged: false, user_properties });
+            self.take_in(ReceivedMessage {
+                topic,
+                payload,
+                packet_id,
+                dup,
+                retain,
+                qos,
+                is_tagged: false,
+                user_properties,
+            });
         }
     }
 

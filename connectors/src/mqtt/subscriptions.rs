@@ -36,7 +36,14 @@ impl Subscriptions {
     /// None is asked for so far.
     pub(crate) fn new(wanted: &[WantedTopic], retained: Retained) -> Subscriptions {
         let room = Arc::new(Semaphore::new(REQUESTS));
-        Subscriptions { unanswered: VecDeque::new(), replaced: Vec::new(), removals: 0, ends_with_optional: false, room }.then(wanted, retained)
+        Subscriptions {
+            unanswered: VecDeque::new(),
+            replaced: Vec::new(),
+            removals: 0,
+            ends_with_optional: false,
+            room,
+        }
+        .then(wanted, retained)
     }
 
     /// The same and, in later requests, more.
@@ -50,7 +57,8 @@ impl Subscriptions {
         self.replaced = config.edit.old.iter().cloned().collect();
         self.removals = self.replaced.len() + config.unwanted.len();
         let new = config.topics.iter().filter(|(filter, _)| can_tag && config.edit.new.contains(filter));
-        let (tables, others): (Vec<_>, Vec<_>) = new.cloned().partition(|(filter, _)| config.table_filters.contains(filter));
+        let (tables, others): (Vec<_>, Vec<_>) =
+            new.cloned().partition(|(filter, _)| config.table_filters.contains(filter));
         // Tables get their rows with the untagged request.
         for request in requests(&tables, Retained::Unwanted, true).chain(requests(&others, Retained::Wanted, true)) {
             self.unanswered.push_front(request);

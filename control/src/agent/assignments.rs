@@ -134,7 +134,9 @@ impl Assignments {
             EngineEvent::Phase { pipeline, epoch, phase } => {
                 let assignment = self.assignments.get_mut(&pipeline).filter(|it| it.is_installed(epoch));
                 let has_failed = matches!(phase, Phase::Failed { .. });
-                if let Some(assignment) = assignment.filter(|it| has_failed || !matches!(it.phase, Phase::Restarting { .. })) {
+                if let Some(assignment) =
+                    assignment.filter(|it| has_failed || !matches!(it.phase, Phase::Restarting { .. }))
+                {
                     if phase == Phase::Running {
                         assignment.restore.iter_mut().for_each(|restore| restore.end(now_ms));
                         self.committed.remove(&pipeline);
@@ -145,7 +147,8 @@ impl Assignments {
             }
             EngineEvent::Subscribed { pipeline, epoch, clients, restarts } => {
                 if let Some(assignment) = self.assignments.get_mut(&pipeline).filter(|it| it.is_installed(epoch)) {
-                    assignment.confirmed = Some(ConfirmedClients { clients, restarts, request: self.next_request, due: now });
+                    assignment.confirmed =
+                        Some(ConfirmedClients { clients, restarts, request: self.next_request, due: now });
                     self.next_request += 1;
                     self.record_confirmed(now);
                 }

@@ -85,7 +85,15 @@ pub enum AssignmentStage {
 impl TrackedAssignment {
     /// Of an order, before anything was done for it.
     pub fn new(order: Arc<InstallOrder>, stage: AssignmentStage, now_ms: u64) -> TrackedAssignment {
-        TrackedAssignment { order, stage, phase: Phase::Deploying, note: None, since_ms: now_ms, restore: None, confirmed: None }
+        TrackedAssignment {
+            order,
+            stage,
+            phase: Phase::Deploying,
+            note: None,
+            since_ms: now_ms,
+            restore: None,
+            confirmed: None,
+        }
     }
 
     /// As coordinators are told of it.

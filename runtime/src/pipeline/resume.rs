@@ -276,7 +276,9 @@ fn take_over(
             reporter.report(&format!("  new source, read from its current position: {name}"));
         }
     }
-    for (_, source) in (0..).zip(&saved.sources).filter(|(place, of)| !names.contains(&of.name) && !places.contains(&Some(*place))) {
+    for (_, source) in
+        (0..).zip(&saved.sources).filter(|(place, of)| !names.contains(&of.name) && !places.contains(&Some(*place)))
+    {
         reporter.report(&format!("  source no longer read: {}", source.name));
     }
     resumed.start.sources = Some(Arc::new(numbers(&places)));

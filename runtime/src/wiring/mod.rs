@@ -132,7 +132,8 @@ pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<W
     let mut idle: Vec<Option<i64>> = vec![None; sources.iter().flat_map(|end| &end.routes).count()];
     for route in sources.iter().flat_map(|end| &end.routes) {
         // Of several the longest: nobody's records may be late because others wait less.
-        idle[route.source as usize] = route.subscriptions.iter().filter_map(|of| plan.subscriptions[*of as usize].idle).max();
+        idle[route.source as usize] =
+            route.subscriptions.iter().filter_map(|of| plan.subscriptions[*of as usize].idle).max();
     }
     let idle = idle.into_iter().map(|ns| ns.map_or(DEFAULT_IDLE, |ns| Duration::from_nanos(ns.unsigned_abs())));
     let idle = idle.collect();
@@ -398,7 +399,8 @@ impl Wiring {
         let unclaimed: Vec<usize> = (0..stored.len()).filter(|place| !names.contains(&stored[*place].name)).collect();
         for end in &self.sources {
             for route in &end.routes {
-                let inherited = unclaimed.iter().filter(|place| end.setup.inherits(&route.filter, &stored[**place].name));
+                let inherited =
+                    unclaimed.iter().filter(|place| end.setup.inherits(&route.filter, &stored[**place].name));
                 let own = &mut places[route.source as usize];
                 *own = own.iter().chain(inherited).copied().max_by_key(|place| stored[*place].clock);
             }

@@ -75,7 +75,12 @@ impl OpenPipeline {
         }
         let is_connected = || self.pipeline.needed_ends().iter().all(|end| end.state == ConnectionState::Connected);
         let clients = self.confirmed.lock().take_if(|_| is_connected())?;
-        Some(EngineEvent::Subscribed { pipeline: self.order.pipeline.clone(), epoch: self.order.epoch, clients, restarts })
+        Some(EngineEvent::Subscribed {
+            pipeline: self.order.pipeline.clone(),
+            epoch: self.order.epoch,
+            clients,
+            restarts,
+        })
     }
 
     /// Returns how its work is spread, if it is set to several workers or threads.

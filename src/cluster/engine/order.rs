@@ -64,8 +64,7 @@ pub fn wiring(
 ) -> Result<Wiring, Refused> {
     let filter_folder = settings.filter_folder.clone().filter(|_| order.is_standalone());
     let client = ClientIdentity { filter_folder, ..client_identity(order, secrets, connecting) };
-    let mut wiring = wire(&client, secrets, plan)
-        .map_err(|error| Refused::Cannot(error.to_string()))?;
+    let mut wiring = wire(&client, secrets, plan).map_err(|error| Refused::Cannot(error.to_string()))?;
     wiring.restrict(&settings.policy).map_err(|error| Refused::NotAllowed(secrets.hidden(&error.to_string())))?;
     Ok(wiring)
 }
@@ -87,7 +86,10 @@ fn client_identity(order: &InstallOrder, secrets: &Secrets, connecting: Option<C
         names::client_id(id, incarnation, connector, end, Some(prefix).filter(|prefix| !prefix.is_empty()))
     };
     let subscribed = order.clients.iter().map(|(client, of)| (client.clone(), filters(secrets, &of.filters)));
-    let unconfirmed = order.clients.iter().filter(|(_, of)| order.last_run.is_none() || of.filters.iter().any(|filter| filter == UNCONFIRMED));
+    let unconfirmed = order
+        .clients
+        .iter()
+        .filter(|(_, of)| order.last_run.is_none() || of.filters.iter().any(|filter| filter == UNCONFIRMED));
     ClientIdentity {
         name: format!("{}-{}", order.group_name, order.pipeline.name),
         replica: (order.pipeline.replica, order.replicas),
@@ -107,7 +109,11 @@ fn client_identity(order: &InstallOrder, secrets: &Secrets, connecting: Option<C
 
 /// The topic filters of a session as the broker has them. One whose variables are gone is left to the broker.
 pub fn filters(secrets: &Secrets, written: &[String]) -> Vec<String> {
-    written.iter().filter(|filter| *filter != UNCONFIRMED).filter_map(|filter| secrets.text("mqtt", "topic", filter).ok()).collect()
+    written
+        .iter()
+        .filter(|filter| *filter != UNCONFIRMED)
+        .filter_map(|filter| secrets.text("mqtt", "topic", filter).ok())
+        .collect()
 }
 
 /// Sessions by client id. The cluster keeps them, so they are without secrets.

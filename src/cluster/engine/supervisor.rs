@@ -485,7 +485,10 @@ impl PipelineSupervisor {
             let is_connecting = !ended && (self.phase() == Phase::Deploying || has_left_out);
             let connects_until = is_connecting.then(|| CONNECT_LIMIT.saturating_sub(began.elapsed()));
             // Nobody tells when the last output is confirmed.
-            let limit = connects_until.into_iter().chain((!ended && (open.ends_at_marker || open.drains_sessions)).then_some(LOOK)).min();
+            let limit = connects_until
+                .into_iter()
+                .chain((!ended && (open.ends_at_marker || open.drains_sessions)).then_some(LOOK))
+                .min();
             match self.wait(limit, None).await {
                 Some(SupervisorCommand::Stop(StopMode::Now)) => break end(open).await,
                 Some(SupervisorCommand::Stop(StopMode::Graceful)) => break self.finish(open).await,

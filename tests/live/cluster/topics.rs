@@ -2,11 +2,15 @@
 
 use crate::live::cluster::PATIENCE;
 use crate::live::cluster::commands::{ended, rarog};
+use parking_lot::Mutex;
 use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_or_tell};
 use rarog_mqtt_tests::{Observer, Process, Publisher, Seen};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 use std::{fs, thread};
@@ -16,7 +20,8 @@ const COPY: &str = "stream Out = E.emit(n).to(b, topic: \"out\")";
 /// Needs checkpoints, but no order.
 const WINDOW: &str = "stream Out = E.emit(n).to(b, topic: \"out\")\nstream W = E.window(1s).aggregate(c: count())";
 /// Each message yields its own number only if all arrive once and in order.
-const ORDERED: &str = "stream Out = E.remember(p: prev(n)).emit(n: if p == null then n else p + 1).to(b, topic: \"out\")";
+const ORDERED: &str =
+    "stream Out = E.remember(p: prev(n)).emit(n: if p == null then n else p + 1).to(b, topic: \"out\")";
 const TWO_WORKERS: &str = "workers = 2";
 
 /// Publishes numbered messages to the topics of [`BOTH`] in turn.
@@ -29,7 +34,10 @@ struct Numbers {
 impl Numbers {
     fn publish(&mut self, count: u64) {
         for n in self.count..self.count + count {
-            let payload = if self.is_timed { json!({"n": n, "ts": 1_700_000_000_000 + n}) } else { json!({"n": n}) };
+            let mut payload = json!({"event_type": "E", "n": n});
+            if self.is_timed {
+                payload["ts"] = (1_700_000_000_000 + n).into();
+            }
             self.publisher.publish(["in/a/0", "in/b/0"][n as usize % 2], 1, payload.to_string());
         }
         self.count += count;
@@ -52,6 +60,8 @@ impl Numbers {
 struct Scene {
     cluster: Cluster,
     observer: Observer,
+    /// Where programs find the broker.
+    port: u16,
 }
 
 impl Scene {
@@ -61,12 +71,12 @@ impl Scene {
         cluster.wait_for_workers(0, workers as u64, PATIENCE);
         let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "out", 1);
         let publisher = Publisher::direct(&cluster.broker.uri(), "load");
-        (Scene { cluster, observer }, Numbers { publisher, count: 0, is_timed: true })
+        (Scene { port: cluster.broker.port(), cluster, observer }, Numbers { publisher, count: 0, is_timed: true })
     }
 
     /// Writes the program, and returns its folder.
     fn write(&self, filters: &str, streams: &str) -> String {
-        let mut program = format!("connector b = mqtt(host: \"127.0.0.1\", port: {})\n", self.cluster.broker.port());
+        let mut program = format!("connector b = mqtt(host: \"127.0.0.1\", port: {})\n", self.port);
         for (index, filter) in filters.split(' ').enumerate() {
             program += &format!("stream In{index} = E.from(b, topic: \"{filter}\").watermark(idle: 10h)\n");
         }
@@ -173,7 +183,7 @@ fn edits_during_a_pause_lose_and_repeat_nothing() {
 fn edits_under_traffic_lose_and_repeat_nothing() {
     for (workers, last) in [(1, &[BOTH][..]), (2, &["in/a/0", "in/b/0"])] {
         let (scene, mut numbers) = Scene::start(workers, "");
-        numbers.publisher.publish_retained("in/a/0", r#"{"n":0}"#);
+        numbers.publisher.publish_retained("in/a/0", r#"{"event_type":"E","n":0}"#);
         numbers.publisher.finish();
         numbers.count = 1;
         let settings = format!("workers = {workers}");
@@ -194,13 +204,17 @@ fn sessions_that_become_ordered_are_joined_with_their_backlogs() {
     for (filters, state) in [(BOTH, "memory"), ("in/+/0", "checkpointed")] {
         let (scene, mut numbers) = Scene::start(2, "");
         let settings = format!("{TWO_WORKERS}\nstate = \"{state}\"");
-        let door = format!("\nconnector door = http(port: {})\nstream Other = O.from(door)", rarog_mqtt_tests::free_port());
+        let door = format!(
+            "\nconnector door = http(port: {})\nstream Other = O.from(door)",
+            rarog_mqtt_tests::ports::free_port()
+        );
         scene.apply(BOTH, WINDOW, &settings);
         scene.wait_for_sessions(&["in/a/0", "in/b/0"]);
         scene.rarog("pause");
         numbers.publish(200);
         // Counts all messages, so the state must survive the handover.
-        let counting = "stream Out = E.aggregate(c: count(), l: last(n)).where(l == c - 1).emit(n: l).to(b, topic: \"out\")";
+        let counting =
+            "stream Out = E.aggregate(c: count(), l: last(n)).where(l == c - 1).emit(n: l).to(b, topic: \"out\")";
         scene.apply(filters, &(counting.to_owned() + &door), &settings);
         scene.rarog("resume");
         scene.assert_exact(&mut numbers);
@@ -234,7 +248,7 @@ fn a_crash_during_a_handover_repeats_nothing() {
 
 #[test]
 fn a_broker_that_denies_markers_loses_nothing() {
-    let acl = rarog_mqtt_tests::fresh_directory().join("acl");
+    let acl = rarog_mqtt_tests::broker::fresh_directory().join("acl");
     fs::write(&acl, "topic in/#\ntopic out\n").expect("it is writable");
     let (scene, mut numbers) = Scene::start(2, &format!("acl_file {}\nmax_queued_messages 100000", acl.display()));
     fs::remove_dir_all(acl.parent().expect("it is in a folder")).expect("it is ours");
@@ -244,21 +258,52 @@ fn a_broker_that_denies_markers_loses_nothing() {
     assert!(scene.cluster.logs().contains("topics cannot move between sessions"), "{}", scene.cluster.logs());
 }
 
+/// Forwards a client's packets to the broker, and publishes between any two changes of its subscriptions.
+fn relay(mut client: TcpStream, port: u16, numbers: &Mutex<Numbers>) -> io::Result<()> {
+    const SUBSCRIBE: u8 = 0x82;
+    const UNSUBSCRIBE: u8 = 0xA2;
+    let mut broker = TcpStream::connect(("127.0.0.1", port))?;
+    broker.set_nodelay(true)?;
+    let mut answers = broker.try_clone()?;
+    let mut receiver = client.try_clone()?;
+    thread::spawn(move || io::copy(&mut answers, &mut receiver).and_then(|_| receiver.shutdown(Shutdown::Both)));
+    let mut is_changing = false;
+    loop {
+        let mut packet = vec![0; 2];
+        client.read_exact(&mut packet)?;
+        assert!(packet[1] < 0x80, "the length takes one byte");
+        packet.resize(2 + usize::from(packet[1]), 0);
+        client.read_exact(&mut packet[2..])?;
+        if matches!(packet[0], SUBSCRIBE | UNSUBSCRIBE) && std::mem::replace(&mut is_changing, true) {
+            numbers.lock().publish(4);
+        }
+        broker.write_all(&packet)?;
+    }
+}
+
 #[test]
 fn runs_and_standalone_workers_remove_edited_filters() {
-    let (scene, mut numbers) = Scene::start(1, "");
+    let (mut scene, numbers) = Scene::start(1, "");
+    let numbers = Arc::new(Mutex::new(numbers));
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let broker = std::mem::replace(&mut scene.port, listener.local_addr().expect("it is bound").port());
+    let of_relay = numbers.clone();
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let numbers = of_relay.clone();
+            thread::spawn(move || relay(client, broker, &numbers));
+        }
+    });
     for filters in [BOTH, "in/+/0", "in/a/+ in/b/0"] {
         let program = scene.write(filters, COPY) + "/p.vpl";
         let mut run = Process::rarog(scene.cluster.directory(), "run", &["run", &program]);
-        if filters == BOTH {
-            run.wait_for_stderr("(in): connected", PATIENCE);
-        }
-        numbers.during(|| run.wait_for_stderr("(in): connected", PATIENCE));
-        scene.assert_exact(&mut numbers);
+        run.wait_for_stderr("(in): connected", PATIENCE);
+        scene.assert_exact(&mut numbers.lock());
         assert_eq!(scene.sessions(), [filters]);
         run.signal("TERM");
         assert!(run.wait(PATIENCE).success(), "{}", run.stderr());
     }
+    scene.port = broker;
     let server = format!("http://127.0.0.1:{}", scene.cluster.workers[0].port);
     for filters in ["in/#", "in/+/0"] {
         rarog(&scene.cluster, &["apply", &scene.write(filters, COPY), "--server", &server]);

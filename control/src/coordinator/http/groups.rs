@@ -222,8 +222,7 @@ fn rescaled(
         let old = group.spec.pipelines.iter().find(|old| old.name == new.name);
         let keeps_state = |facts: &BTreeMap<Arc<str>, ProgramFacts>| facts.get(&new.name).is_some_and(|it| it.stateful);
         let is_divided_anew = old.is_some_and(|old| !old.divides_like(new));
-        is_divided_anew && keeps_state(facts) && keeps_state(&group.facts)
-            && !is_in_memory(&new.name)
+        is_divided_anew && keeps_state(facts) && keeps_state(&group.facts) && !is_in_memory(&new.name)
     };
     spec.pipelines.iter().filter(is_rescaled).map(|pipeline| pipeline.name.clone()).collect()
 }
