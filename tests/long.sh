@@ -21,7 +21,7 @@ defects         defects planted in the simulation, and 1,000 seeds each with an 
 equivalence-live 100 generated cases on real processes and brokers, from a fresh seed
 kills           60 faults in a row on a cluster of real processes
 workers         100 faults in a row on a pipeline with 3 workers, and 6 each with 8 and 16
-upgrade         a rolling upgrade from 0.2.0, which it builds from the git history
+upgrade         upgrades from 0.2.0 and 0.3.0, which it builds from the git history
 autonomy        ten minutes without coordinators
 measurements    the ignored tests that print figures
 fuzz-1          libFuzzer, ten minutes per target: every sixth target, from the first
@@ -51,11 +51,13 @@ install_duckdb() {
     python3 -m venv "$DUCKDB" && "$DUCKDB/bin/pip" install --quiet --disable-pip-version-check duckdb==2.0.1
 }
 
-RELEASE=$RAROG_CACHE/tools/rarog-0.2.0
-build_release() {
-    mkdir -p "$RELEASE" && git archive 1d8ec8a | tar -x -C "$RELEASE" &&
-        cargo build --locked --manifest-path "$RELEASE/Cargo.toml" --target-dir "$RELEASE/target" --bin rarog \
-            --config 'profile.dev.package."*".opt-level=0' --config profile.dev.debug=false
+# with_release VERSION COMMIT TEST
+with_release() {
+    local release=$RAROG_CACHE/tools/rarog-$1
+    mkdir -p "$release" && git archive "$2" | tar -x -C "$release" &&
+        cargo build --locked --manifest-path "$release/Cargo.toml" --target-dir "$release/target" --bin rarog \
+            --config 'profile.dev.package."*".opt-level=0' --config profile.dev.debug=false &&
+        RAROG_RELEASE=$release/target/debug/rarog run_tests --test integration -- --ignored "$3"
 }
 
 run_part() {
@@ -90,7 +92,7 @@ run_part() {
                 RAROG_PIPELINE_WORKERS=8 optimized parallel::faults::results &&
                 RAROG_PIPELINE_WORKERS=16 optimized parallel::faults::results
             ;;
-        upgrade) build_release && RAROG_RELEASE=$RELEASE/target/debug/rarog run_tests --test integration -- --ignored a_rolling_upgrade ;;
+        upgrade) with_release 0.2.0 1d8ec8a a_rolling_upgrade && with_release 0.3.0 9aeafad0 an_upgrade_joins ;;
         autonomy) RAROG_AWAY=600 run_tests --test integration -- without_any_coordinator ;;
         measurements) run_tests --lib --test control -- --ignored --nocapture ;;
         fuzz-*)

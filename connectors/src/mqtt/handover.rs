@@ -133,17 +133,17 @@ fn retiring<'c, 's: 'c>(
     Some(SubscribedConnection { settings: first.settings, config, routes })
 }
 
-/// Makes a connection part of a handover. It loses the routes that would only hold back the watermark, except for one.
+/// Makes a connection part of a handover. It loses the routes that would only hold back the watermark.
 fn join(handover: Handover, connection: &mut SubscribedConnection<'_>) {
     let mut excluded = FilterTree::default();
     for (number, filter) in handover.excluded.iter().enumerate() {
         excluded.insert(number, filter);
     }
-    let gets_messages = |route: &Route| excluded.covering(&route.filter).is_empty();
-    if connection.routes.iter().any(gets_messages) {
-        connection.routes.retain(gets_messages);
-    } else {
-        connection.routes.truncate(1);
+    connection.routes.retain(|route| excluded.covering(&route.filter).is_empty());
+    if connection.routes.is_empty() {
+        // Every source needs a route. No stream waits for this one.
+        let position_name = position_name(&connection.config.mqtt.client_id, MARKER_TOPICS);
+        connection.routes.push(Route { filter: MARKER_TOPICS.into(), position_name, subscriptions: Vec::new() });
     }
     connection.config.handover = Some(handover);
 }

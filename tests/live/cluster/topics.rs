@@ -189,7 +189,7 @@ fn edits_under_traffic_lose_and_repeat_nothing() {
         let settings = format!("workers = {workers}");
         scene.apply(BOTH, COPY, &settings);
         numbers.during(|| {
-            for filters in ["in/a/+ in/b/#", "in/{d}/0", BOTH, "in/# in/a/0"] {
+            for filters in ["in/a/+ in/b/#", "in/{d}/0", BOTH, "in/#"] {
                 scene.apply(filters, COPY, &settings);
             }
             scene.rarog("rollback");
@@ -249,12 +249,18 @@ fn a_crash_during_a_handover_repeats_nothing() {
 #[test]
 fn a_broker_that_denies_markers_loses_nothing() {
     let acl = rarog_mqtt_tests::broker::fresh_directory().join("acl");
-    fs::write(&acl, "topic in/#\ntopic out\n").expect("it is writable");
+    fs::write(&acl, "topic in/#\ntopic out\ntopic windows\n").expect("it is writable");
     let (scene, mut numbers) = Scene::start(2, &format!("acl_file {}\nmax_queued_messages 100000", acl.display()));
     fs::remove_dir_all(acl.parent().expect("it is in a folder")).expect("it is ours");
     scene.apply(BOTH, COPY, TWO_WORKERS);
     numbers.during(|| _ = scene.apply("in/+/0", COPY, TWO_WORKERS));
     scene.assert_exact(&mut numbers);
+    // Windows also fire while a session is being split.
+    let windows = Observer::subscribe(&scene.cluster.broker.uri(), "windows", "windows", 1);
+    let counts = "stream W = E.window(5ms).aggregate(c: count()).to(b, topic: \"windows\")";
+    scene.apply(BOTH, &format!("{COPY}\n{counts}"), TWO_WORKERS);
+    scene.assert_exact(&mut numbers);
+    windows.wait_for(2, PATIENCE);
     assert!(scene.cluster.logs().contains("topics cannot move between sessions"), "{}", scene.cluster.logs());
 }
 
