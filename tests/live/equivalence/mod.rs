@@ -29,7 +29,9 @@ fn draw(seed: u64) -> Option<Case> {
     }
     // A busy machine can delay a record for longer than a short `idle`.
     case.idle = case.idle.filter(|idle| *idle > 10_000);
-    case.stages.retain(|stage| !stage.feature.text.contains("timer("));
+    // Timers and the clocks of idle keys follow the wall clock without any tolerance.
+    case.stages.retain(|stage| !["timer(", "per: k"].iter().any(|text| stage.feature.text.contains(text)));
+    // Two connectors do not reconnect at the same moment.
     if case.connectors.len() > 1 {
         case.disturbances.retain(|disturbance| matches!(disturbance.kind, DisturbanceKind::Restart(..)));
     }
