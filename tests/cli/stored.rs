@@ -55,7 +55,12 @@ fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
 #[test]
 fn a_run_on_a_file_goes_on_behind_its_checkpoint() {
     let scratch = stored("stored-on-file");
-    let runs = [("operators.vpl", "on-file"), ("tables.vpl", "on-file-tables"), ("tables.vpl", "0.2.0/on-file-tables")];
+    let runs = [
+        ("operators.vpl", "on-file"),
+        ("tables.vpl", "on-file-tables"),
+        ("tables.vpl", "0.2.0/on-file-tables"),
+        ("0.3.0/operators.vpl", "0.3.0/on-file"),
+    ];
     for (program, folder) in runs {
         let command = ["run", program, "--input", "input.jsonl", "--checkpoint-dir", folder];
         let finished = rarog_in(&scratch, &command).exits(0).says(&["resuming from checkpoint"]);
@@ -79,8 +84,10 @@ fn a_live_run_goes_on_behind_its_checkpoint() {
 #[test]
 fn a_recording_passes() {
     let scratch = stored("stored-recording");
-    let finished = rarog_in(&scratch, &["test", "recording"]).exits(0);
-    assert!(finished.stdout.contains("1 passed"), "{}", finished.stdout);
+    for folder in ["recording", "0.3.0/recording"] {
+        let finished = rarog_in(&scratch, &["test", folder]).exits(0);
+        assert!(finished.stdout.contains("1 passed"), "{}", finished.stdout);
+    }
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use crate::cli::stored::copy;
 use crate::live::cluster::commands::rarog;
+use crate::live::directory::{Directory, wait_for_data};
 use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_or_tell};
 use rarog_mqtt_tests::sums::{Windows, expected, reading, windows};
 use rarog_mqtt_tests::{Broker, Observer, Process, Publisher};
@@ -38,6 +39,20 @@ fn windows_that_were_open_when_it_was_stored_are_right() {
     sums.wait_for(5, PATIENCE);
     assert_eq!(windows(&sums.seen()), (wanted, 0), "{}", run.stderr());
     assert_eq!(first.count(), 0, "its timer has ticked before");
+}
+
+#[test]
+fn a_followed_glob_resumes_at_the_positions_of_0_3_0() {
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/0.3.0");
+    let directory = Directory::new();
+    copy(&stored, &directory.0);
+    directory.write("glob/a.jsonl", directory.read("glob/a.jsonl") + "{\"v\":8}\n");
+    directory.write("glob/c.jsonl", "{\"v\":16}\n");
+    // The stored paths are relative.
+    let script = r#"cd "$1" && exec "$0" run glob.vpl --checkpoint-dir glob/state"#;
+    let arguments = ["-c", script, env!("CARGO_BIN_EXE_rarog"), &directory.0.to_string_lossy()];
+    let run = Process::of(Path::new("sh"), &directory.0, "run", &arguments, &[]);
+    assert_eq!(wait_for_data(&run, 2)[1], json!({"n": 5, "total": 31}), "{}", run.stderr());
 }
 
 #[test]

@@ -59,7 +59,9 @@ interrupted() { # FOLDER PROGRAM OPTION…: a run that is killed in the middle o
     cp -r "$folder" before
     cp all.jsonl input.jsonl
     "$rarog" run "$@" --checkpoint-dir "$folder" > rest.jsonl 2> run.log
-    cat first.jsonl rest.jsonl | cmp - whole.jsonl
+    # The first run may have printed results beyond its checkpoint.
+    [ -s rest.jsonl ]
+    tail -n "$(wc -l < rest.jsonl)" whole.jsonl | cmp - rest.jsonl
     keep "$folder" before/* rest.jsonl
     rm -r before "$folder"
 }

@@ -11,6 +11,8 @@ mod kafka_setup;
 mod nats;
 #[cfg(feature = "kafka")]
 mod registry;
+#[cfg(feature = "kafka")]
+mod stored;
 mod sums;
 
 use super::directory::{Directory, PATIENCE};

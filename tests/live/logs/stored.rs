@@ -1,0 +1,84 @@
+//! A pipeline from Kafka to MQTT resumes from the folders and backups that 0.3.0 wrote: see `tests/stored`.
+
+use crate::cli::stored::copy;
+use crate::live::cluster::commands::rarog;
+use crate::live::directory::PATIENCE;
+use rarog_mqtt_tests::cluster::{Cluster, Layout};
+use rarog_mqtt_tests::log_servers::LogServer;
+use rarog_mqtt_tests::{Broker, Observer, Seen};
+use serde_json::{Value, json};
+use std::path::Path;
+
+const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/0.3.0");
+const READINGS: u64 = 40;
+
+/// Lets `restore` bring back a pipeline that has read `read` readings and delivered the totals of `delivered`.
+fn assert_resumes(read: u64, delivered: u64, restore: impl FnOnce(&mut Cluster)) {
+    let kafka = LogServer::own_kafka();
+    let produce = |numbers: std::ops::Range<u64>| {
+        // Readings before the stored offsets would spoil the totals if they were read again.
+        let value = |n: u64| json!({"k": n % 4, "v": if n < read { 1000 } else { n }, "ts": 1_700_000_000_000 + n});
+        let records: Value = numbers.map(|n| json!({"partition": n % 2, "value": value(n)})).collect();
+        kafka.call("produce", json!(["in", records, null]));
+    };
+    kafka.call("create", json!(["in", 2, {}]));
+    produce(0..read);
+    let broker = Broker::start();
+    let observer = Observer::subscribe(&broker.uri(), "judge", "totals", 1);
+    let worker_environment = vec![
+        ("RAROG_SECRET_KAFKA".into(), kafka.address.clone()),
+        ("RAROG_SECRET_BROKER".into(), format!("mqtt://127.0.0.1:{}", broker.port())),
+    ];
+    let mut cluster = Cluster::start(&Layout { worker_environment, ..Layout::independent(1, &[0, 0]).patient() });
+    cluster.wait_for_workers(0, 2, PATIENCE);
+    restore(&mut cluster);
+    produce(read..READINGS);
+
+    let totals = |seen: &[Seen]| {
+        let pairs = seen.iter().map(|output| ["v", "total"].map(|name| output.json()[name].as_u64().unwrap()));
+        let mut pairs: Vec<[u64; 2]> = pairs.filter(|[v, _]| *v < READINGS).collect();
+        pairs.sort_unstable();
+        pairs
+    };
+    let expected: Vec<[u64; 2]> = (delivered..READINGS).map(|n| [n, (n % 4..=n).step_by(4).sum()]).collect();
+    observer.wait_until(PATIENCE, |seen| totals(seen).len() >= expected.len());
+    assert_eq!(totals(&observer.seen()), expected, "{}", cluster.logs());
+}
+
+fn deploy_and_restore(cluster: &Cluster, options: &[&str], backup: &str) {
+    rarog(cluster, &[&["deploy", &format!("{STORED}/totals.vpl"), "--wait"], options].concat());
+    rarog(cluster, &["restore", "totals", &format!("{STORED}/backups/{backup}")]);
+}
+
+#[test]
+fn two_workers_of_0_3_0_deliver_their_pending_outputs_once() {
+    assert_resumes(30, 20, |cluster| {
+        let members = cluster.coordinators.iter_mut().chain(&mut cluster.workers);
+        for (member, folder) in members.zip(["coordinator", "worker-1", "worker-2"]) {
+            member.kill();
+            member.wipe();
+            copy(&Path::new(STORED).join("cluster").join(folder), &member.data);
+        }
+        for member in cluster.coordinators.iter_mut().chain(&mut cluster.workers) {
+            member.launch();
+        }
+    });
+}
+
+#[test]
+fn a_cluster_backup_of_0_3_0_restores() {
+    assert_resumes(20, 20, |cluster| {
+        rarog(cluster, &["restore", "--cluster", &format!("{STORED}/backups/cluster.backup")]);
+    });
+}
+
+#[test]
+fn a_backup_of_two_workers_of_0_3_0_restores() {
+    assert_resumes(20, 20, |cluster| deploy_and_restore(cluster, &["--workers=2"], "workers.checkpoint"));
+}
+
+#[test]
+fn a_backup_of_two_replicas_of_0_3_0_restores() {
+    let options = ["--replicas=2", "--partition-key=k"];
+    assert_resumes(10, 10, |cluster| deploy_and_restore(cluster, &options, "replicas.checkpoint"));
+}
