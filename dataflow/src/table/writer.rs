@@ -29,6 +29,8 @@ pub struct TableWriter<'t> {
     now: Option<i64>,
     /// See [`TableWriter::note_tolerance`].
     tolerance: Option<i64>,
+    /// The expiries that successors have shown. They belong before the other changes of their records.
+    overdue: Vec<RowChange>,
 }
 
 /// The rows and deletions without a timestamp in a chunk that waited at a broker.
@@ -49,6 +51,11 @@ pub enum Superseded {
     Row { cleared_at: i64 },
 }
 
+/// Returns the position of the expiries that precede a record.
+fn expiry_pos(pos: u64) -> u64 {
+    pos >> phase::BITS << phase::BITS | phase::TIMER
+}
+
 impl TableRows {
     /// Takes a chunk; what has changed by it.
     pub fn write(&mut self, chunk: u64, write: impl FnOnce(&mut TableWriter<'_>)) -> Arc<Vec<RowChange>> {
@@ -65,8 +72,13 @@ impl TableRows {
             backlog: None,
             now: None,
             tolerance: None,
+            overdue: Vec::new(),
         };
         write(&mut writer);
+        if !writer.overdue.is_empty() {
+            writer.changes.append(&mut writer.overdue);
+            writer.changes.sort_by_key(|change| (change.pos, change.time));
+        }
         let (changes, has_written): (Arc<Vec<RowChange>>, _) = (writer.changes.into(), writer.has_written);
         if is_shared {
             self.versions.share(&mut store);
@@ -172,9 +184,14 @@ impl TableWriter<'_> {
     }
 
     /// Returns when a version has expired, if its successor at `time` shows that it has.
-    fn expired_before(&self, version: Version, time: i64) -> Option<i64> {
+    fn expired_before(&self, version: Version, pos: u64, time: i64) -> Option<i64> {
         let end = self.rows.versions.expiry.end(version.time)?;
-        (end <= time.saturating_sub(self.tolerance?) && not_ahead(time, self.now) == time).then_some(end)
+        if end > time.saturating_sub(self.tolerance?) || not_ahead(time, self.now) != time || pos == expiry_pos(pos) {
+            return None;
+        }
+        // An earlier change of the same record may have written the version.
+        let first = self.changes.partition_point(|change| change.pos <= expiry_pos(pos));
+        self.changes.get(first).is_none_or(|change| change.time >= end).then_some(end)
     }
 
     /// Like [`TableWriter::put`], in the place of all later versions.
@@ -194,10 +211,11 @@ impl TableWriter<'_> {
         let newest = self.rows.versions.newest(slot);
         let mut before = self.current(slot);
         if before.is_some()
-            && let Some(end) = newest.and_then(|newest| self.expired_before(newest, time))
+            && let Some(end) = newest.and_then(|newest| self.expired_before(newest, pos, time))
         {
             let key = self.store.keys.get(slot).clone();
-            self.changed(RowChange { pos, time: end, key, before: before.take(), after: None, is_first: false });
+            let pos = expiry_pos(pos);
+            self.overdue.push(RowChange { pos, time: end, key, before: before.take(), after: None, is_first: false });
         }
         if newest.is_none() {
             self.rows.key_kinds.note(key);
@@ -273,6 +291,8 @@ impl TableWriter<'_> {
 
     /// Takes these in one step of this time. They count whatever their times are; if they are complete, all other rows go.
     pub fn refresh(&mut self, is_complete: bool, pos: u64, time: i64) {
+        // A refresh makes one change per key.
+        self.tolerance = None;
         let mut staged = std::mem::take(&mut self.rows.staged);
         if is_complete {
             let kept: HashSet<u32, FixedState> = staged.iter().map(|(slot, _)| *slot).collect();
