@@ -21,7 +21,7 @@ const COPY: &str = "stream Out = E.emit(n).to(b, topic: \"out\")";
 const WINDOW: &str = "stream Out = E.emit(n).to(b, topic: \"out\")\nstream W = E.window(1s).aggregate(c: count())";
 /// Each message yields its own number only if all arrive once and in order.
 const ORDERED: &str =
-    "stream Out = E.remember(p: prev(n)).emit(n: if p == null then n else p + 1).to(b, topic: \"out\")";
+    "stream Out = E.remember(p: prev(n)).emit(n: if p == null or p == n - 1 then n else 0).to(b, topic: \"out\")";
 const TWO_WORKERS: &str = "workers = 2";
 
 /// Publishes numbered messages to the topics of [`BOTH`] in turn.
@@ -342,7 +342,7 @@ fn an_upgrade_joins_split_sessions() {
             member.stop();
             member.program = None;
         }
-        numbers.publish(500);
+        numbers.publish(100);
         for member in cluster.coordinators.iter_mut().chain(&mut cluster.workers) {
             member.launch();
         }

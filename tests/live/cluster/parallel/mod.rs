@@ -63,7 +63,7 @@ fn rescaling_and_moves_repeat_nothing() {
     assert!(code == 1 && said.contains("pipeline p/p lacks workers: it runs on 2 of 3"), "{said}");
     scene.cluster.workers[secondary].launch();
     scene.wait_for_workers(3, "");
-    assert_eq!(scene.judge(), 0);
+    assert_eq!(scene.judge(), 0, "{}", scene.cluster.logs());
 }
 
 #[test]
