@@ -546,17 +546,19 @@ impl PipelineSupervisor {
 
     /// Reports the subscriptions and the phase of a pipeline that has been open for `age`.
     fn report(&self, shared: &EngineShared, open: &OpenPipeline, ends: &[EndpointStatus], age: Duration) {
-        if let Some(event) = open.take_subscribed() {
-            shared.tell(event);
-        }
+        let subscribed = open.take_subscribed();
+        // It is about to restart. By then it must have been running, or its last checkpoint would be refused.
+        let is_draining = open.drains_sessions && subscribed.is_none() && self.phase() == Phase::Deploying;
         let of_ends = || phase::phase(ends, &self.phase(), age);
         let phase = match self.trouble().map_or_else(of_ends, |reason| Phase::Degraded { reason }) {
             Phase::Running if open.stands_by => Phase::Standby,
-            // It is about to restart, unless the sessions have a long backlog.
-            Phase::Running if open.drains_sessions && age < CONNECT_LIMIT => Phase::Deploying,
+            Phase::Running if is_draining && age < CONNECT_LIMIT => Phase::Deploying,
             phase => phase,
         };
         self.say(shared, phase);
+        if let Some(event) = subscribed {
+            shared.tell(event);
+        }
     }
 
     /// Ends it when everything under way is finished, or the time for that is over.

@@ -219,6 +219,7 @@ fn sessions_that_become_ordered_are_joined_with_their_backlogs() {
         scene.rarog("resume");
         scene.assert_exact(&mut numbers);
         scene.wait_for_sessions(&[filters]);
+        assert!(!scene.cluster.logs().contains("cannot store a checkpoint"), "{}", scene.cluster.logs());
     }
 }
 
