@@ -16,6 +16,8 @@ pub enum Property {
     Sorts,
     /// Its results depend on the order of its input, or at least on that of equal times.
     Ordered,
+    /// Only the order of its results does.
+    KeepsOrder,
     /// A result is due to the watermark or to the next record of its key, whichever comes first.
     Races,
     /// Each input record is late, or is counted once in the field `n`.
@@ -76,7 +78,10 @@ pub static FEATURES: &[Feature] = &[
     feature(&[Fires, Races, Counts, Ordered], "stream $S = $IN $BY .window(while_same: v > 2, max: $D) $LASTS"),
     feature(&[Ordered], "stream $S = $IN $BY .window(2) $LASTS"),
     feature(&[Ordered], "stream $S = $IN $BY .window(3, sliding: 1) $SUMS"),
-    feature(&[Fires], "stream $S = $IN $BY .window($D) .pattern(busy: events => len(events) > 1) .emit(k, v, id)"),
+    feature(
+        &[Fires, KeepsOrder],
+        "stream $S = $IN $BY .window($D) .pattern(busy: events => len(events) > 1) .emit(k, v, id)",
+    ),
     feature(&[Fires, Ordered], "stream $S = $IN $BY .window($D) .distinct(v) $LASTS"),
     feature(
         &[Fires, Ordered],
@@ -117,11 +122,11 @@ pub static FEATURES: &[Feature] = &[
          .emit(k: a.k, v: a.v, id: a.id, chance: round(forecast_probability, 4))",
     ),
     feature(
-        &[Fires],
+        &[Fires, KeepsOrder],
         "stream $S = join($IN as a, $OTHER as b) .on(a.k == b.k and a.v > b.v) .window(1s) .emit(k: a.k, v: b.v, id: a.id, p: b.id)",
     ),
     feature(
-        &[Fires],
+        &[Fires, KeepsOrder],
         "stream $S = left_join($IN as a, $OTHER as b) .on(a.v == b.v + 1) .window($D) .emit(k: a.k, v: a.v, id: a.id, p: b.id)",
     ),
     feature(&[Sorts, Ordered], "stream $S = $IN .lookup(Rows as r, on: k == r.k) .emit(k, v: r.v, id, p: r.id)"),
@@ -171,7 +176,7 @@ pub static FEATURES: &[Feature] = &[
          stream $S = $STable.every($D) .emit(k, v, id)",
     ),
     feature(
-        &[Branch],
+        &[Branch, KeepsOrder],
         "stream $S = $HEAD .watermark(per: k) .partition_by(k) .window($D) .aggregate(id: sum(id)) .emit(k, id)",
     ),
     feature(&[Branch], "stream $S = timer(20s) .limit(3) .emit(tick)"),

@@ -14,10 +14,12 @@ impl Case {
         let random = &mut Random(seed);
         let mut case = Case { seed, is_untimed: random.percent(10), ..Case::default() };
         let is_history = !case.is_untimed && random.percent(12);
-        case.draw_topics(random, is_history);
+        // Few cases would be read by several workers, and be disturbed meanwhile, by chance.
+        let is_parallel = !case.is_untimed && random.percent(22);
+        case.draw_topics(random, is_history, is_parallel);
         case.out_of_order = if random.percent(25) { random.pick(&[500, 2_000]) } else { 0 };
         case.draw_records(random);
-        case.draw_program(random);
+        case.draw_program(random, is_parallel);
         let end = case.records.iter().map(|record| record.time).fold(FIRST_EVENT, i64::max);
         if case.has_end() {
             // Empty windows and expiries stop at the latest event of their own sources, and the reference has only one.
@@ -34,27 +36,32 @@ impl Case {
         }
         case.start = if is_history { end + 1_000 } else { FIRST_EVENT - 1_000 };
         case.layout = draw_layout(random);
+        if is_parallel {
+            case.layout.workers = random.pick(&[2, 2, 3]);
+        }
         // The clock of an idle key keeps up with the wall clock, so any delay can make its next record late.
         let has_key_clocks = case.stages.iter().any(|stage| stage.feature.text.contains("per: k"));
         case.burst = if case.is_untimed || has_key_clocks { 0 } else { random.pick(&[0, 400, 400]) };
         case.draw_restarts(random, end);
-        case.draw_network_faults(random, end);
+        let faults = random.pick(&[0, 0, 1, 1, 2]).max(usize::from(is_parallel));
+        case.draw_network_faults(random, faults, end);
         case.recorded_from = random.percent(25).then(|| random.within(0..=end));
         case
     }
 
-    fn draw_topics(&mut self, random: &mut Random, is_history: bool) {
+    fn draw_topics(&mut self, random: &mut Random, is_history: bool, is_parallel: bool) {
         use Connector::*;
-        let count = random.pick(&[1, 2, 2, 2, 3, 3, 4]);
+        let count = random.pick(&[1, 2, 2, 2, 3, 3, 4]).max(1 + usize::from(is_parallel));
         let kinds: &[Connector] = match (self.is_untimed, is_history) {
             (true, _) => &[Mqtt],
             (_, true) => &[Kafka, JetStream, Files, Files],
             _ => &[Mqtt, Mqtt, Kafka, Kafka, JetStream],
         };
-        let connectors = if count > 1 && !self.is_untimed && random.percent(40) { 2 } else { 1 };
+        let connectors =
+            if count > 1 && !self.is_untimed && random.percent(if is_parallel { 20 } else { 40 }) { 2 } else { 1 };
         self.connectors = (0..connectors).map(|_| random.pick(kinds)).collect();
         // The initial load of a table is not merged with events.
-        let table = (count > 1 && !is_history && random.percent(35)).then(|| random.below(count));
+        let table = (count > 1 && !is_history && !is_parallel && random.percent(42)).then(|| random.below(count));
         let mut spare_units = MAX_UNITS - count;
         for index in 0..count {
             let connector = if index < connectors { index } else { random.below(connectors) };
@@ -65,17 +72,16 @@ impl Case {
         }
     }
 
-    fn draw_program(&mut self, random: &mut Random) {
+    fn draw_program(&mut self, random: &mut Random, is_parallel: bool) {
         let streams: Vec<usize> = (0..self.topics.len()).filter(|topic| !self.topics[*topic].is_table).collect();
         let has_table = streams.len() < self.topics.len();
         let first = random.pick(&streams);
-        self.head = streams.iter().copied().filter(|topic| *topic == first || random.percent(60)).collect();
+        self.head =
+            streams.iter().copied().filter(|topic| *topic == first || is_parallel || random.percent(60)).collect();
         let others: Vec<usize> = streams.iter().copied().filter(|of| *of != first || streams.len() == 1).collect();
         self.idle = random.percent(10).then(|| random.pick(&[2_000, 30_000]));
         self.table_options = random.pick(&["", "", "", " .delete_when(v == 0)", " .ttl(8s)"]);
         let allows_exception = random.percent(10);
-        // Few chains could be read in parallel by chance.
-        let is_parallel = !has_table && random.percent(25);
         let length = random.pick(&[2, 2, 2, 3, 3, 4, 5]);
         // Some inputs and options leave no chain without an exception.
         for _ in 0..200 {
@@ -83,7 +89,8 @@ impl Case {
             while self.stages.len() < length {
                 let feature: &Feature = &FEATURES[random.below(FEATURES.len())];
                 let is_sorted = self.out_of_order > 0 && self.stages.is_empty();
-                if feature.reads_rows() && !has_table || is_parallel && feature.is(Property::Ordered) && !is_sorted {
+                let needs_one_reader = feature.is(Property::Ordered) || feature.is(Property::KeepsOrder);
+                if feature.reads_rows() && !has_table || is_parallel && needs_one_reader && !is_sorted {
                     continue;
                 }
                 let is_keyed = random.percent(75);
@@ -172,10 +179,10 @@ impl Case {
         }
     }
 
-    fn draw_network_faults(&mut self, random: &mut Random, end: i64) {
+    fn draw_network_faults(&mut self, random: &mut Random, count: usize, end: i64) {
         let mut at = self.start.max(FIRST_EVENT);
-        for _ in 0..random.pick(&[0, 0, 1, 1, 2]) {
-            at = random.within(at..=end.max(at));
+        for _ in 0..count {
+            at = random.within(at..=at.midpoint(end).max(at));
             let topic = random.below(self.topics.len());
             if self.connector_of(topic) == Connector::Files || self.is_untimed && random.percent(90) {
                 continue;
