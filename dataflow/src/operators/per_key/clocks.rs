@@ -224,6 +224,8 @@ pub struct KeyAt {
 #[derive(Debug)]
 pub struct KeyClocks {
     idle: i64,
+    /// The silence that the clock of an idle source leaves out, up to `idle`.
+    source_idle: i64,
     /// Most keys that are known at a source.
     most: usize,
     sources: Vec<SourceTime>,
@@ -235,10 +237,10 @@ pub struct KeyClocks {
 
 impl KeyClocks {
     /// No keys. `read`: which sources have records of them.
-    pub fn new(read: Vec<bool>, idle: i64, most: usize) -> KeyClocks {
+    pub fn new(read: Vec<bool>, idle: i64, source_idle: i64, most: usize) -> KeyClocks {
         let source = |_: &bool| SourceTime { passed: NEVER, ran_on: 0, highest: NEVER, ..SourceTime::default() };
         let sources = read.iter().map(source).collect();
-        KeyClocks { idle, most, sources, counts: read.clone(), read }
+        KeyClocks { idle, source_idle, most, sources, counts: read.clone(), read }
     }
 
     /// Silence after which a clock runs on, ns.
@@ -312,7 +314,8 @@ impl KeyClocks {
         for (index, source) in self.sources.iter_mut().enumerate() {
             self.counts[index] = match mark(index) {
                 IdleClock::RunsOn(time) if all_silent && source.highest != NEVER => {
-                    source.ran_on = self.idle.saturating_add(time.saturating_sub(source.highest)).max(source.ran_on);
+                    source.ran_on =
+                        self.source_idle.saturating_add(time.saturating_sub(source.highest)).max(source.ran_on);
                     self.read[index]
                 }
                 IdleClock::Active => {
@@ -416,7 +419,7 @@ mod tests {
     #[test]
     fn of_too_many_keys_those_are_forgotten_that_were_silent_longest() {
         const SPEAKER: u64 = 100;
-        let mut clocks = KeyClocks::new(vec![true], 10, 10);
+        let mut clocks = KeyClocks::new(vec![true], 10, 10, 10);
         // One key speaks again and again, so that time passes; each time another one is heard once.
         let round = |number: u32| {
             let speaker = KeyTime { record: 2 * number, key: SPEAKER, time: number.into() };

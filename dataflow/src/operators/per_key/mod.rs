@@ -129,12 +129,15 @@ impl PerKey {
         let all = context.clock_mode.replay || columns.iter().any(|column| subscriptions(column).is_empty());
         let reads =
             |source: usize| all || columns.iter().any(|column| subscriptions(column).contains(&(source as u32)));
+        let is_read = |event: &str| columns.iter().any(|(input, _)| *plan.inputs[*input as usize].event == *event);
+        let timeouts = plan.subscriptions.iter().filter(|from| is_read(&from.event)).filter_map(|from| from.idle);
+        let source_idle = timeouts.fold(of.idle, i64::min);
         let first = build_operator(context)?;
         Ok(PerKey {
             number,
             out_of_order: of.out_of_order.saturating_add(context.placing.lag),
             keys: (0..).zip(&of.key).map(|(port, key)| KeyEvaluator::of_port([key], port, context)).collect(),
-            clocks: KeyClocks::new((0..sources).map(reads).collect(), of.idle, MAX_KEYS),
+            clocks: KeyClocks::new((0..sources).map(reads).collect(), of.idle, source_idle, MAX_KEYS),
             held: IndexMap::default(),
             changed: ChangedKeys::default(),
             alarms: vec![BinaryHeap::new(); sources],
