@@ -16,6 +16,7 @@ mod tracked_file;
 pub use envelope::MessageEnvelope;
 pub use markers::SessionMarkers;
 pub use merged::{MergeScope, MergedProgress, MergedSources, PollContext};
+pub use message_timer::MessageTimer;
 pub use open_text::{OpenText, TextRecords, TextStart};
 pub use polled_table::{PolledTable, RefreshPart};
 

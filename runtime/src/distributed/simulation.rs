@@ -11,7 +11,7 @@ use super::shares::SourceReport;
 use super::units::{InputUnits, UnitReader};
 use crate::checkpoint::simulation::world::ScheduleRandom;
 use crate::checkpoint::{CompletedState, FileProgress, LivePosition, SourcePosition};
-use crate::order::UnitState;
+use crate::order::{InputRelations, SourceGraph, UnitState};
 use rarog_dataflow::batch::IdleClock;
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::snapshot::{OperatorState, OperatorStates};
@@ -269,4 +269,27 @@ fn planted_defects_are_found() {
     for defect in [CountsRequestedInput, OmitsPart, AcknowledgesAtBarrier, IgnoresClockRange, ReordersOrders] {
         assert!((0..20).any(|seed| play(seed, Some(defect)).is_err()), "{defect:?}");
     }
+}
+
+#[test]
+fn a_share_far_ahead_of_a_backlog_is_paused_until_that_catches_up() {
+    let compiled =
+        rarog_lang::compile::compile("stream S = A .window(1s) .aggregate(n: count()) .emit(n)", &Default::default());
+    let graph = SourceGraph { relations: InputRelations::new(&compiled.plan.unwrap(), 1, &[]), ..Default::default() };
+    let mut sequencer = Sequencer::new(2, graph.into(), [true].into_iter(), 0, 100);
+    let mut read = |member, front| -> Vec<(usize, bool)> {
+        let report =
+            SourceReport { mark: IdleClock::Active, clock: None, state: UnitState::Backlog, front, backlog_end: None };
+        let request =
+            ChunkRequest { sources: vec![0], records: 40_000, reports: vec![Some(report)], is_loading: false };
+        sequencer.step(member, SequencerInput::Request(request), 0);
+        let pause = |(to, order)| {
+            if let ChunkOrder::Pause { holder, .. } = order { Some((to, holder.is_some())) } else { None }
+        };
+        sequencer.orders.drain(..).filter_map(pause).collect()
+    };
+    assert_eq!([read(0, 1), read(1, 10)].concat(), []);
+    assert_eq!(read(1, 20), [(1, true)]);
+    assert_eq!(read(0, 5), []);
+    assert_eq!(read(0, 15), [(1, false)]);
 }

@@ -1,14 +1,15 @@
 //! Tracks the backlog of each endpoint: the messages that waited at its server during a restart or a disconnection.
 //!
-//! The connector says where a backlog ends. Invariant: from the start of a run until then, every chunk tells the
-//! operators that the backlog is unread, so that no absence fires (ADR 17).
+//! The connector says where a backlog ends. Invariant: while it may hold records without a timestamp, every chunk tells
+//! the operators that it is unread, so that no absence fires (ADR 17). Records with timestamps need no such wait.
 
 use super::{IntakeState, LiveIntake};
 use crate::checkpoint::shown_age;
-use crate::source::{ChunkBody, MessageBatch, OpenSource};
-use rarog_connectors::connector::Backlog;
+use crate::source::{ChunkBody, MergeScope, MessageBatch, MessageTimer, OpenSource};
+use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_dataflow::clock::{FOREVER, NEVER};
 use rarog_lang::plan::Plan;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -22,6 +23,8 @@ pub(super) struct Backlogs {
     pub ends: Option<Arc<Vec<i64>>>,
     /// Whether results depend on when a backlog ends.
     pub is_awaited: bool,
+    /// By endpoint; they find records without a timestamp before their chunk is cut.
+    timers: BTreeMap<usize, MessageTimer>,
 }
 
 #[derive(Clone, Default)]
@@ -31,6 +34,9 @@ struct UnreadBacklog {
     /// The wall-clock time of the first message.
     first_message: Option<i64>,
     messages: usize,
+    has_untimed: bool,
+    /// Whether absences go by the timestamps of its records instead of waiting for its end.
+    is_timed: bool,
     is_logged_as_long: bool,
 }
 
@@ -39,6 +45,7 @@ impl Backlogs {
         let has_absence = (0..sources as u32).any(|source| plan.feeds_absence(source, sources));
         Backlogs {
             unread: Vec::new(),
+            timers: BTreeMap::new(),
             ends: has_absence.then(|| Arc::new(vec![FOREVER; sources])),
             is_awaited: has_absence || plan.tables().next().is_some() || sources > 1 && plan.remembers_records(),
         }
@@ -95,12 +102,23 @@ impl LiveIntake {
         let Some(read) = std::mem::replace(&mut state.backlogs.unread[inlet], next) else {
             return state.backlogs.set_end(&sources, FOREVER);
         };
-        state.backlogs.set_end(&sources, read.first_message.map_or(NEVER, |_| wall));
+        state.backlogs.set_end(&sources, read.first_message.filter(|_| !read.is_timed).map_or(NEVER, |_| wall));
         state.owes_chunk |= state.backlogs.ends.is_some();
         if backlog == Backlog::Read && (read.messages > 0 || read.down_since.is_some()) {
             let connector = &self.parts.connectors[inlet];
             (self.parts.say)(&format!("connector {connector}: backlog read: {}", read.describe(wall)));
         }
+    }
+
+    /// Lets absences fire within a backlog that has timestamps, so that their operators need not buffer it.
+    pub(super) fn update_absence_hold(&self, state: &mut IntakeState, inlet: usize) {
+        let applies = state.backlogs.ends.is_some() && self.parts.merge_scope != MergeScope::Replica;
+        let Some(backlog) = state.backlogs.unread[inlet].as_mut().filter(|_| applies) else { return };
+        let source = &state.sources[inlet];
+        backlog.is_timed = source.messages().is_some_and(|source| source.state() == ConnectionState::Connected)
+            && (source.has_partitions() || !backlog.has_untimed && self.clocks.lock().has_timestamps(inlet));
+        let end = if backlog.is_timed { NEVER } else { FOREVER };
+        state.backlogs.set_end(&source.sources(), end);
     }
 
     /// Counts the messages just taken from an endpoint if they belong to a backlog.
@@ -112,8 +130,21 @@ impl LiveIntake {
         };
         let wall = self.parts.clock.wall();
         backlog.messages += messages.len();
+        let session = state.sources[inlet].messages().filter(|source| source.partitioned().is_none());
+        if let Some(session) = session.filter(|_| state.backlogs.ends.is_some() && !backlog.has_untimed) {
+            let timer = state.backlogs.timers.entry(inlet).or_insert_with(|| MessageTimer::new(&self.plan));
+            let times = timer.times(messages, wall, |topic| {
+                let routes = self.parts.routes[inlet].iter().filter(|route| session.matches(&route.filter, topic));
+                routes.flat_map(|route| route.subscriptions.iter().copied()).collect()
+            });
+            backlog.has_untimed = times.iter().any(|time| time.highest == MessageTimer::arrival(wall));
+        }
         let is_long = wall - *backlog.first_message.get_or_insert(wall) > LONG_BACKLOG.as_nanos() as i64;
-        if is_long && state.backlogs.ends.is_some() && !std::mem::replace(&mut backlog.is_logged_as_long, true) {
+        if is_long
+            && !backlog.is_timed
+            && state.backlogs.ends.is_some()
+            && !std::mem::replace(&mut backlog.is_logged_as_long, true)
+        {
             let (connector, size) = (&self.parts.connectors[inlet], backlog.describe(wall));
             (self.parts.say)(&format!("connector {connector}: absences wait until the backlog is read; so far {size}"));
         }

@@ -463,6 +463,12 @@ impl SourceClocks {
         sources.all(|source| source.is_remote || source.is_overdue(now))
     }
 
+    /// Returns whether an endpoint has had records, and the latest of each of its sources had a timestamp.
+    pub fn has_timestamps(&self, endpoint: usize) -> bool {
+        let sources = || self.endpoints[endpoint].sources.iter().map(|source| &self.sources[*source]);
+        sources().any(|source| source.clock.is_some()) && !sources().any(|source| source.is_untimed)
+    }
+
     /// Sets the state of an endpoint that is read on its own.
     pub fn set_endpoint(&mut self, endpoint: usize, state: Option<UnitState>) {
         for source in self.endpoints.get(endpoint).into_iter().flat_map(|endpoint| &endpoint.sources) {

@@ -16,6 +16,8 @@ mod reinjection;
 mod replies;
 mod routing;
 mod tables;
+#[cfg(test)]
+mod tests;
 pub mod ticker;
 mod tickets;
 mod wakers;
@@ -860,130 +862,4 @@ fn ends_untimed(decoded: &DecodedChunk) -> Option<bool> {
     // A record that no stream reads has no row.
     let row = last_rows.find(|(pos, _)| **pos >> phase::BITS == last as u64);
     Some(Some(row.map_or(clocks[last], |(_, time)| *time)) == decoded.chunk.now)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::checkpoint::SourcePosition;
-    use crate::source::{RoutedMessages, SessionMarkers};
-    use crate::wiring::SourceRoute;
-    use bytes::Bytes;
-    use rarog_connectors::client_identity::PayloadFilter;
-    use rarog_connectors::connector::MessageCounts;
-    use rarog_connectors::message::Message;
-    use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-
-    fn parts() -> IntakeParts {
-        IntakeParts {
-            progress: Arc::default(),
-            wakers: Arc::default(),
-            gate: Box::new(|| true),
-            start_gate: Box::new(|| true),
-            chunk_rows: CHUNK_ROWS,
-            pace: Arc::default(),
-            checkpoints: None,
-            stands_by: false,
-            keeps_time: false,
-            router: None,
-            observers: Arc::default(),
-            loading: Vec::new(),
-            connectors: Vec::new(),
-            routes: Vec::new(),
-            graph: Arc::default(),
-            merge_scope: MergeScope::All,
-            clock: Clock::System,
-            checkpointed_at: None,
-            say: Box::new(|_| {}),
-            notice: None,
-            member: None,
-        }
-    }
-
-    #[test]
-    fn sources_that_come_after_a_stop_are_closed() {
-        let plan = Arc::default();
-        let from = LivePosition { sources: vec![SourcePosition::default()], ..LivePosition::default() };
-        let intake = LiveIntake::new(parts(), &plan, &[], 0, from);
-        let closed = Arc::new(AtomicBool::new(false));
-        let source = OpenSource::Messages(Box::new(RoutedMessages::new(
-            Arc::new(Closable(closed.clone())),
-            Vec::new(),
-            Default::default(),
-            intake.decoder.readings().clone(),
-        )));
-        intake.stop();
-        intake.attach(vec![source]);
-        assert!(closed.load(Ordering::Acquire));
-        assert!(matches!(intake.pull(), PullResult::End) && intake.sources().is_empty());
-    }
-
-    #[test]
-    fn own_messages_behind_those_of_others_are_asked_for() {
-        let woken = Arc::new(AtomicBool::new(false));
-        let wakers = Arc::new(Wakers::default());
-        let parts = IntakeParts { wakers, ..parts() };
-        let from = LivePosition { sources: vec![SourcePosition::default()], ..LivePosition::default() };
-        let intake = LiveIntake::new(parts, &Arc::default(), &[], 0, from);
-        let note = woken.clone();
-        intake.on_data(Box::new(move || note.store(true, Ordering::Release)));
-        let (filter, position_name) = ("t".to_owned(), String::new());
-        let route = SourceRoute { filter, source: 0, subscriptions: vec![], position_name, tables: vec![] };
-        let is_own = PayloadFilter::new(|payload| payload == b"own");
-        intake.attach(vec![OpenSource::Messages(Box::new(RoutedMessages::new(
-            Arc::new(TwoMessages(AtomicUsize::new(0))),
-            vec![route],
-            (Some(is_own), SessionMarkers::default()),
-            intake.decoder.readings().clone(),
-        )))]);
-        woken.store(false, Ordering::Release);
-        assert!(matches!(intake.pull(), PullResult::Pending));
-        assert!(woken.load(Ordering::Acquire), "the source tells only of what comes to nothing");
-        assert!(matches!(intake.pull(), PullResult::Chunk(_)));
-    }
-
-    /// A source that gives one message at a time.
-    struct TwoMessages(AtomicUsize);
-
-    impl MessageSource for TwoMessages {
-        fn receive(&self, _limit: usize) -> Vec<Message> {
-            let payload: &[u8] = match self.0.fetch_add(1, Ordering::Relaxed) {
-                0 => b"theirs",
-                1 => b"own",
-                _ => return Vec::new(),
-            };
-            vec![Message::new("t".into(), Bytes::from_static(payload))]
-        }
-
-        fn acknowledge(&self, _receipts: &mut dyn Iterator<Item = Receipt>) {}
-
-        fn stop(&self) {}
-
-        fn close(&self, _timeout: Duration) {}
-
-        fn counts(&self) -> MessageCounts {
-            MessageCounts::default()
-        }
-    }
-
-    /// A source that has nothing, and notes that it was closed.
-    struct Closable(Arc<AtomicBool>);
-
-    impl MessageSource for Closable {
-        fn receive(&self, _limit: usize) -> Vec<Message> {
-            Vec::new()
-        }
-
-        fn acknowledge(&self, _receipts: &mut dyn Iterator<Item = Receipt>) {}
-
-        fn stop(&self) {}
-
-        fn close(&self, _timeout: Duration) {
-            self.0.store(true, Ordering::Release);
-        }
-
-        fn counts(&self) -> MessageCounts {
-            MessageCounts::default()
-        }
-    }
 }

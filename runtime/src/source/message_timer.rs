@@ -32,6 +32,11 @@ impl MessageTimer {
         }
     }
 
+    /// Returns the time of events without a timestamp. Its odd nanoseconds tell them from the others.
+    pub fn arrival(wall: i64) -> i64 {
+        wall | 1
+    }
+
     /// Returns the time of each message. `subscriptions` returns those that read a topic, or none if its order does
     /// not matter.
     pub fn times(
@@ -53,8 +58,7 @@ impl MessageTimer {
             });
             readings.resize(readings.len() + run.len(), reading.clone());
         }
-        // No timestamp has these nanoseconds, so they identify the records that have none.
-        let arrival = wall | 1;
+        let arrival = MessageTimer::arrival(wall);
         let chunk = Chunk { now: Some(arrival), ..Chunk::default() };
         let DecodedMessages { chunk: decoded, messages: of_records } =
             MessageEnvelope::decode(messages, &readings, |incoming| self.decoder.messages(chunk, incoming));

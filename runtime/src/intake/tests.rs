@@ -1,0 +1,229 @@
+//! The intake on fake sources.
+
+use super::*;
+use crate::checkpoint::SourcePosition;
+use crate::clock::VirtualClock;
+use crate::pipeline::resume::LiveStart;
+use crate::secrets::Secrets;
+use crate::source::{RoutedMessages, SessionMarkers};
+use crate::wiring::SourceRoute;
+use crate::wiring::wire;
+use bytes::Bytes;
+use rarog_connectors::client_identity::ClientIdentity;
+use rarog_connectors::client_identity::PayloadFilter;
+use rarog_connectors::connector::Backlog;
+use rarog_connectors::connector::MessageCounts;
+use rarog_connectors::message::Message;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+fn parts() -> IntakeParts {
+    IntakeParts {
+        progress: Arc::default(),
+        wakers: Arc::default(),
+        gate: Box::new(|| true),
+        start_gate: Box::new(|| true),
+        chunk_rows: CHUNK_ROWS,
+        pace: Arc::default(),
+        checkpoints: None,
+        stands_by: false,
+        keeps_time: false,
+        router: None,
+        observers: Arc::default(),
+        loading: Vec::new(),
+        connectors: Vec::new(),
+        routes: Vec::new(),
+        graph: Arc::default(),
+        merge_scope: MergeScope::All,
+        clock: Clock::System,
+        checkpointed_at: None,
+        say: Box::new(|_| {}),
+        notice: None,
+        member: None,
+    }
+}
+
+#[test]
+fn sources_that_come_after_a_stop_are_closed() {
+    let plan = Arc::default();
+    let from = LivePosition { sources: vec![SourcePosition::default()], ..LivePosition::default() };
+    let intake = LiveIntake::new(parts(), &plan, &[], 0, from);
+    let closed = Arc::new(AtomicBool::new(false));
+    let source = OpenSource::Messages(Box::new(RoutedMessages::new(
+        Arc::new(Closable(closed.clone())),
+        Vec::new(),
+        Default::default(),
+        intake.decoder.readings().clone(),
+    )));
+    intake.stop();
+    intake.attach(vec![source]);
+    assert!(closed.load(Ordering::Acquire));
+    assert!(matches!(intake.pull(), PullResult::End) && intake.sources().is_empty());
+}
+
+#[test]
+fn own_messages_behind_those_of_others_are_asked_for() {
+    let woken = Arc::new(AtomicBool::new(false));
+    let wakers = Arc::new(Wakers::default());
+    let parts = IntakeParts { wakers, ..parts() };
+    let from = LivePosition { sources: vec![SourcePosition::default()], ..LivePosition::default() };
+    let intake = LiveIntake::new(parts, &Arc::default(), &[], 0, from);
+    let note = woken.clone();
+    intake.on_data(Box::new(move || note.store(true, Ordering::Release)));
+    let (filter, position_name) = ("t".to_owned(), String::new());
+    let route = SourceRoute { filter, source: 0, subscriptions: vec![], position_name, tables: vec![] };
+    let is_own = PayloadFilter::new(|payload| payload == b"own");
+    intake.attach(vec![OpenSource::Messages(Box::new(RoutedMessages::new(
+        Arc::new(TwoMessages(AtomicUsize::new(0))),
+        vec![route],
+        (Some(is_own), SessionMarkers::default()),
+        intake.decoder.readings().clone(),
+    )))]);
+    woken.store(false, Ordering::Release);
+    assert!(matches!(intake.pull(), PullResult::Pending));
+    assert!(woken.load(Ordering::Acquire), "the source tells only of what comes to nothing");
+    assert!(matches!(intake.pull(), PullResult::Chunk(_)));
+}
+
+/// A source that gives one message at a time.
+struct TwoMessages(AtomicUsize);
+
+impl MessageSource for TwoMessages {
+    fn receive(&self, _limit: usize) -> Vec<Message> {
+        let payload: &[u8] = match self.0.fetch_add(1, Ordering::Relaxed) {
+            0 => b"theirs",
+            1 => b"own",
+            _ => return Vec::new(),
+        };
+        vec![Message::new("t".into(), Bytes::from_static(payload))]
+    }
+
+    fn acknowledge(&self, _receipts: &mut dyn Iterator<Item = Receipt>) {}
+
+    fn stop(&self) {}
+
+    fn close(&self, _timeout: Duration) {}
+
+    fn counts(&self) -> MessageCounts {
+        MessageCounts::default()
+    }
+}
+
+/// A source that has nothing, and notes that it was closed.
+struct Closable(Arc<AtomicBool>);
+
+impl MessageSource for Closable {
+    fn receive(&self, _limit: usize) -> Vec<Message> {
+        Vec::new()
+    }
+
+    fn acknowledge(&self, _receipts: &mut dyn Iterator<Item = Receipt>) {}
+
+    fn stop(&self) {}
+
+    fn close(&self, _timeout: Duration) {
+        self.0.store(true, Ordering::Release);
+    }
+
+    fn counts(&self) -> MessageCounts {
+        MessageCounts::default()
+    }
+}
+
+/// A connected session whose backlog never ends.
+#[derive(Default)]
+struct BusySession(Mutex<Vec<Message>>);
+
+impl BusySession {
+    fn deliver(&self, topic: &str, payload: &'static str) {
+        self.0.lock().push(Message::new(topic.into(), payload.into()));
+    }
+}
+
+impl MessageSource for BusySession {
+    fn receive(&self, _limit: usize) -> Vec<Message> {
+        std::mem::take(&mut self.0.lock())
+    }
+
+    fn backlog(&self) -> Backlog {
+        Backlog::Unread
+    }
+
+    fn acknowledge(&self, _receipts: &mut dyn Iterator<Item = Receipt>) {}
+
+    fn stop(&self) {}
+
+    fn close(&self, _timeout: Duration) {}
+
+    fn counts(&self) -> MessageCounts {
+        MessageCounts::default()
+    }
+}
+
+/// Opens `A -> not B`, with `A` on the connector `one` and `B` on the given one.
+fn absence(connector_of_b: &str, clock: Clock) -> (LiveIntake, Vec<Arc<BusySession>>) {
+    let text = format!(
+        "connector one = mqtt(host: \"localhost\")\nconnector two = mqtt(host: \"localhost\")\n\
+         stream As = A.from(one, topic: \"a\")\nstream Bs = B.from({connector_of_b}, topic: \"b\")\n\
+         stream S = A -> not B .within(5s) .emit(n: 1)"
+    );
+    let plan = rarog_lang::compile::compile(&text, &Default::default()).plan.unwrap();
+    let wiring = wire(&ClientIdentity::of_run("test"), &Secrets::of_run(), &plan).unwrap();
+    let parts = IntakeParts {
+        connectors: wiring.sources.iter().map(|end| end.name.connector.clone()).collect(),
+        routes: wiring.sources.iter().map(|end| end.routes.clone()).collect(),
+        graph: Arc::new(SourceGraph::new(&wiring)),
+        clock,
+        ..parts()
+    };
+    let intake = LiveIntake::new(parts, &wiring.plan, &wiring.idle, 0, LiveStart::fresh(&wiring).position);
+    let sessions: Vec<Arc<BusySession>> = wiring.sources.iter().map(|_| Arc::default()).collect();
+    let sources = wiring.sources.into_iter().zip(&sessions).map(|(end, session)| {
+        let readings = intake.decoder.readings().clone();
+        OpenSource::Messages(Box::new(RoutedMessages::new(session.clone(), end.routes, Default::default(), readings)))
+    });
+    intake.attach(sources.collect());
+    (intake, sessions)
+}
+
+fn next_chunk(intake: &LiveIntake) -> Option<Chunk> {
+    if let PullResult::Chunk(decode) = intake.pull() { Some(decode().chunk) } else { None }
+}
+
+fn virtual_clock() -> Arc<VirtualClock> {
+    Arc::new(VirtualClock::new(1_800_000_000_000_000_000))
+}
+
+#[test]
+fn absences_wait_only_for_a_backlog_without_timestamps() {
+    let (intake, sessions) = absence("one", Clock::Virtual(virtual_clock()));
+    let timed = r#"{"ts":1700000000000}"#;
+    let waits = [timed, timed, "{}", timed].map(|payload| {
+        sessions[0].deliver("a", payload);
+        next_chunk(&intake).unwrap().awaits_backlog(Some(0), |_| true)
+    });
+    assert_eq!(waits, [true, false, true, true]);
+}
+
+#[test]
+fn topics_of_a_session_share_a_chunk_and_keep_their_clocks() {
+    let (intake, sessions) = absence("one", Clock::Virtual(virtual_clock()));
+    sessions[0].deliver("a", r#"{"ts":1700000060000}"#);
+    sessions[0].deliver("b", r#"{"ts":1700000000000}"#);
+    assert_eq!(next_chunk(&intake).unwrap().sources(), [0, 1]);
+    let seconds: Vec<i64> = intake.clock_statuses().iter().map(|of| of.clock.unwrap() / 1_000_000_000).collect();
+    assert_eq!(seconds, [1_700_000_060, 1_700_000_000]);
+}
+
+#[test]
+fn a_unit_that_holds_back_input_is_named() {
+    let clock = virtual_clock();
+    let limit = Duration::from_secs(3);
+    let (intake, sessions) = absence("two", Clock::Virtual(clock.clone()));
+    sessions[0].deliver("a", r#"{"ts":1700000000000}"#);
+    assert!(next_chunk(&intake).is_none() && intake.holdup(limit).is_none());
+    clock.advance(2 * limit);
+    assert_eq!(intake.holdup(limit).unwrap(), "its input waits for two (b), which has a backlog");
+    sessions[1].deliver("b", r#"{"ts":1700000001000}"#);
+    assert_eq!(next_chunk(&intake).unwrap().source, 0);
+    assert_eq!(intake.holdup(limit), None);
+}
