@@ -5,7 +5,7 @@
 use super::table_warnings::TableWarnings;
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
-use crate::clock::{Progress, Watermark};
+use crate::clock::{FOREVER, Progress, Watermark};
 use crate::column::{Column, from_values};
 use crate::kernel::Kernel;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
@@ -184,7 +184,9 @@ impl Updates {
     ) {
         for &RowRequest { record, command, deletes, has_key, is_ignored, is_fetched } in &self.requests {
             let (pos, time) = (self.records.pos[record], self.records.time[record]);
-            clocks.advance(writer, (pos >> phase::BITS) as usize);
+            // The advance that has fired a result must not expire it, or its predecessor, before its time.
+            let limit = if pos & ((1 << phase::BITS) - 1) == phase::FIRED { time } else { FOREVER };
+            clocks.advance(writer, (pos >> phase::BITS) as usize, limit);
             let (key, row) = (self.keys.get(record), self.rows.get(record));
             if let Some(OpenRefresh { has_keys }) = refresh.as_mut().filter(|_| is_fetched && command.is_none()) {
                 *has_keys.get_or_insert(false) |= has_key;
@@ -254,12 +256,13 @@ impl TableClocks<'_> {
         expiry.into_iter().chain(compaction).min().filter(|record| *record <= self.own.records())
     }
 
-    /// Lets time pass up to a record; the number of records stands for the end of the chunk.
-    fn advance(&mut self, writer: &mut TableWriter<'_>, to: usize) {
+    /// Lets time pass up to a record; the number of records stands for the end of the chunk. At that record, rows
+    /// expire only up to `limit`.
+    fn advance(&mut self, writer: &mut TableWriter<'_>, to: usize, limit: i64) {
         loop {
             self.record = self.due(writer.rows()).map_or(to, |due| due.max(self.record).min(to));
             let behind = if self.record < self.own.records() { self.own.before(self.record + 1) } else { self.last };
-            writer.expire(self.record, behind);
+            writer.expire(self.record, if self.record == to { behind.min(limit) } else { behind });
             writer.compact(self.record, self.of_lookups.before(self.record));
             if self.record == to {
                 return;
@@ -298,7 +301,7 @@ impl Operator for Table {
             if let Some(updates) = &updates {
                 updates.write(writer, (&mut self.refresh, &mut self.warnings), &mut clocks, context);
             }
-            clocks.advance(writer, records);
+            clocks.advance(writer, records, FOREVER);
         });
         let (pos, time) = changes.iter().map(|change| (change.pos, change.time)).unzip();
         let columns = match context.shared.counters.gauges.is_watched() {

@@ -357,6 +357,7 @@ impl TableWriter<'_> {
         for (time, slot) in expired {
             let (key, before) = (self.store.keys.get(slot), self.store.rows.get(self.rows.versions.newest_row(slot)));
             let pos = (record as u64) << phase::BITS | phase::TIMER;
+            let pos = self.changes.last().map_or(pos, |last| last.pos.max(pos));
             self.changed(RowChange {
                 pos,
                 time,

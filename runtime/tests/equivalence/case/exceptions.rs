@@ -25,11 +25,10 @@ impl Case {
         let mut has_met = false;
         for feature in self.stages.iter().map(|stage| stage.feature) {
             let sorts = feature.is(Property::Sorts) && self.out_of_order > 0;
-            let expires = feature.text.contains(".key(k) .ttl");
             has_met |= if feature.text.contains(".lookup(") {
                 (has_fired || sorts) && !(feature.reads_rows() && self.rows_are_settled(sorts))
             } else {
-                has_fired && (feature.reads_other() || feature.reads_rows() || expires)
+                has_fired && (feature.reads_other() || feature.reads_rows())
             };
             // A view learns of an expiry when the watermark passes it.
             has_met |= feature.has_view_of_rows() && self.table_options.contains("ttl");
