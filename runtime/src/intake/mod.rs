@@ -489,7 +489,8 @@ impl LiveIntake {
         state.dirty = true;
         let mut clocks = self.clocks.lock();
         match &body {
-            ChunkBody::Clock { .. } => {}
+            // Without a clock, an idle source would not keep the readers of its windows waiting.
+            ChunkBody::Clock { source, clock } => clocks.reached(*source, *clock, None),
             ChunkBody::Messages(batch) => {
                 for source in batch.mixed.as_ref().map_or(&*batch.sources, |mixed| &mixed.sources) {
                     clocks.spoke(*source, now);

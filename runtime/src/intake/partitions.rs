@@ -22,7 +22,6 @@ impl LiveIntake {
         (source, clock): (u32, i64),
         now: Instant,
     ) -> PullResult {
-        self.clocks.lock().reached(source, clock, None);
         let mut chunk = Chunk { clocks: vec![clock], ..self.frame(state, source, now) };
         let stand = self.seal(state, &mut chunk, false);
         self.parts.progress.open(chunk.seq, 0, ChunkOrigin::Time);
