@@ -86,7 +86,8 @@ fn describe(clock: &StreamClock, status: PipelineStatus, style: Style) -> String
     let held = span(i64::try_from(clock.held_ms).ok());
     let silence =
         if clock.silent_ms > PATIENCE_MS && (status != PipelineStatus::Running || clock.silent_ms > clock.idle_ms) {
-            "it delivers no records, and is not idle while it has a backlog or is disconnected".into()
+            "it delivers no records, and is not idle while it has a backlog, is disconnected or waits for another input"
+                .into()
         } else if clock.silent_ms > PATIENCE_MS {
             let idle = span(i64::try_from(clock.idle_ms).ok());
             format!("it delivers no records; after {idle} of silence it is ignored (.watermark(idle: …))")

@@ -67,8 +67,9 @@ fn rust_below(folder: &Path) -> String {
 #[test]
 fn every_promise_names_tests_that_there_are() {
     let promises = fs::read_to_string(checkout().join("docs/guarantees.md")).expect("the promises");
-    let tests =
-        ["tests", "connectors/tests", "control/tests"].map(|folder| rust_below(&checkout().join(folder))).concat();
+    let tests = ["tests", "connectors/tests", "control/tests", "runtime/tests"]
+        .map(|folder| rust_below(&checkout().join(folder)))
+        .concat();
     let is_test = |name: &&str| {
         name.matches('_').count() > 2 && name.chars().all(|c| c.is_ascii_lowercase() || "_0123456789".contains(c))
     };

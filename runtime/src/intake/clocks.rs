@@ -440,6 +440,16 @@ impl SourceClocks {
     }
 
     pub fn connected(&mut self, source: u32, state: &ConnectionState, now: Instant) {
+        if *state == ConnectionState::Connected
+            && self.sources.get(source as usize).is_some_and(|of| of.is_overdue(now))
+        {
+            // After a common outage, the first to return gives the others their idle timeout.
+            for (other, clock) in (0..).zip(&mut self.sources) {
+                if self.graph.relations.share_operator(source, other) {
+                    clock.down_since = clock.down_since.map(|_| now);
+                }
+            }
+        }
         let Some(source) = self.sources.get_mut(source as usize).filter(|source| !source.is_remote) else { return };
         let is_connected = *state == ConnectionState::Connected;
         source.heard_since = is_connected.then(|| source.heard_since.unwrap_or(now));

@@ -227,3 +227,16 @@ fn a_unit_that_holds_back_input_is_named() {
     assert_eq!(next_chunk(&intake).unwrap().source, 0);
     assert_eq!(intake.holdup(limit), None);
 }
+
+#[test]
+fn idle_counts_from_the_first_reconnection_after_a_common_outage() {
+    let clock = virtual_clock();
+    let (intake, _) = absence("two", Clock::Virtual(clock.clone()));
+    let is_overdue = || intake.clocks.lock().is_overdue(1, intake.parts.clock.now());
+    intake.connected(&[0, 1], &ConnectionState::Disconnected("refused".into()));
+    clock.advance(Duration::from_secs(14));
+    intake.connected(&[0], &ConnectionState::Connected);
+    assert!(!is_overdue());
+    clock.advance(Duration::from_secs(10));
+    assert!(is_overdue());
+}
