@@ -81,7 +81,7 @@ impl TopicFilter {
 
 /// The replicas that stop at common offsets, so that others can continue with their states.
 #[derive(Debug, Clone)]
-pub(crate) struct Handover {
+pub(crate) struct ReplicaHandover {
     /// By replica, the group in which it publishes its position.
     pub groups: Vec<String>,
     pub replica: usize,
@@ -104,7 +104,7 @@ pub(crate) struct ReaderConfig {
     pub share: (u32, u32),
     worker: PartitionShare,
     pub stands_by: bool,
-    pub handover: Option<Handover>,
+    pub handover: Option<ReplicaHandover>,
     /// How often new partitions are looked for.
     pub discovery: Duration,
     pub stored: Vec<PartitionPosition>,
@@ -122,7 +122,7 @@ impl ReaderConfig {
         let (replica, replicas) = client.replica;
         let divides = matches!(client.share, Some(ReplicaShare::Group(_))) && !is_for_table;
         let base = if is_for_table { format!("{base}-tables") } else { base };
-        let handover = client.markers.ends_at.as_ref().map(|marker| Handover {
+        let handover = client.markers.ends_at.as_ref().map(|marker| ReplicaHandover {
             groups: (0..replicas).map(|of| format!("{base}-{}-{of}", fingerprint(marker))).collect(),
             replica: replica.into(),
         });

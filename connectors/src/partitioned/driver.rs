@@ -3,7 +3,7 @@
 //! A partition starts at the first of: its position in the checkpoint, its committed offset, its beginning if it is
 //! new in a topic that was read before, and `start`.
 
-use super::config::Handover;
+use super::config::ReplicaHandover;
 use super::source::SharedPartitions;
 use super::{Assignment, Listing, LogServer, NO_TIME, PartitionId, PartitionLog, StartPosition};
 use crate::connector::{ConnectionError, ConnectionState};
@@ -261,7 +261,7 @@ impl<S: LogServer> Driver<S> {
     }
 
     /// Publishes where this replica has paused. Once all have, each reads up to the furthest of them.
-    async fn agree_on_limits(&mut self, log: &mut S::Log, handover: &Handover) -> Result<(), Interruption> {
+    async fn agree_on_limits(&mut self, log: &mut S::Log, handover: &ReplicaHandover) -> Result<(), Interruption> {
         let paused = |shared: &SharedPartitions| -> Vec<(PartitionId, u64)> {
             let partitions = &shared.buffers.lock().partitions;
             partitions.iter().filter(|of| !of.is_gone).map(|of| (of.id.clone(), of.limit)).collect()
