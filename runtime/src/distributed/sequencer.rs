@@ -317,13 +317,27 @@ impl Sequencer {
                 self.update_pauses();
             }
         }
+        self.finish_if_drained();
+    }
+
+    fn finish_if_drained(&mut self) {
         let all_are = |input| self.members.iter().all(|member| member.status.input == input);
         let end = all_are(InputProgress::Ended);
-        if (end || all_are(InputProgress::Stopped)) && self.members.iter().all(|member| member.requests.is_empty()) {
-            self.cut_barrier(TicketContent::Last { end });
-            self.broadcast(&ChunkOrder::End);
-            self.has_ended = true;
+        let is_drained = (end || all_are(InputProgress::Stopped))
+            && self.members.iter().all(|member| member.requests.is_empty())
+            && self.sources.iter().all(|source| source.undecoded == 0);
+        if !is_drained {
+            return;
         }
+        // Empty windows extend to the latest event, whose clock another share may have held back.
+        for source in 0..self.sources.len() {
+            if let Some(clock) = self.sources[source].final_clock().filter(|_| end) {
+                self.cut(0, TicketContent::Clock(clock), source as u32);
+            }
+        }
+        self.cut_barrier(TicketContent::Last { end });
+        self.broadcast(&ChunkOrder::End);
+        self.has_ended = true;
     }
 
     fn cut_barrier(&mut self, content: TicketContent) {

@@ -78,6 +78,8 @@ pub struct SourceShares {
     pub is_merged: bool,
     /// The clock that operators have been told.
     announced: i64,
+    /// The number of granted chunks whose clocks are not reported yet. Only a merged source reports them.
+    pub undecoded: usize,
     /// The furthest that watermarks have come while the source was idle.
     pub overtaken: i64,
 }
@@ -85,7 +87,7 @@ pub struct SourceShares {
 impl SourceShares {
     pub fn new(members: usize, is_merged: bool) -> SourceShares {
         let share = Share { report: None, clock: NEVER, ahead: VecDeque::new(), is_paused: false, requested: 0 };
-        SourceShares { shares: vec![share; members], is_merged, announced: NEVER, overtaken: NEVER }
+        SourceShares { shares: vec![share; members], is_merged, announced: NEVER, undecoded: 0, overtaken: NEVER }
     }
 
     /// Takes a report that is in force from the wall-clock time `wall`.
@@ -101,6 +103,7 @@ impl SourceShares {
     pub fn reached(&mut self, member: usize, clock: i64) {
         let share = &mut self.shares[member];
         share.clock = share.clock.max(clock);
+        self.undecoded -= 1;
     }
 
     /// A share has input, so it is not idle, whatever it has reported.
@@ -111,6 +114,7 @@ impl SourceShares {
     pub fn granted(&mut self, member: usize, records: usize) {
         let share = &mut self.shares[member];
         share.requested -= 1;
+        self.undecoded += usize::from(self.is_merged);
         share.ahead.extend(share.report.map(|report| (report.front, records)));
     }
 
@@ -160,6 +164,12 @@ impl SourceShares {
         let clock = Some(self.range(None).floor).filter(|clock| self.is_merged && *clock > self.announced)?;
         self.announced = clock;
         Some(clock)
+    }
+
+    /// Returns the clock of a source that has ended, unless operators already know it.
+    pub fn final_clock(&self) -> Option<i64> {
+        let clock = self.shares.iter().map(|share| share.clock).fold(self.clock(), i64::max);
+        (self.is_merged && clock > self.announced).then_some(clock)
     }
 
     fn reports(&self) -> impl Iterator<Item = &SourceReport> + Clone {

@@ -249,6 +249,9 @@ fn play(seed: u64, defect: Option<Defect>) -> Result<(), String> {
         for _ in 0..steps {
             run.step(&mut random)?;
             if run.last.is_some_and(|last| run.durable.checkpoint.0 > last) {
+                if run.chunks.values().any(|chunk| chunk.record > run.chunks.values().map(|of| of.clock).max()) {
+                    return Err("the final clock is earlier than a record".into());
+                }
                 let is_whole = run.durable.acknowledged.iter().all(|count| *count == RECORDS);
                 return if is_whole { Ok(()) } else { Err("it has ended early".into()) };
             }

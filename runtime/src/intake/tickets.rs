@@ -269,7 +269,8 @@ impl LiveIntake {
             let chunk = &mut decoded.chunk;
             (chunk.sender.is_injected, chunk.sender.clock_bound) =
                 (is_injected, Some(range.apply(before).max(overtaken)));
-            if let Some(&clock) = chunk.clocks.last().filter(|_| member.units.is_merged(source)) {
+            if member.units.is_merged(source) {
+                let clock = chunk.clocks.last().copied().unwrap_or(NEVER);
                 member.tell_sequencer(SequencerInput::Reached { source, clock });
                 chunk.clocks.iter_mut().for_each(|clock| *clock = range.apply(*clock));
             }
