@@ -108,6 +108,15 @@ impl FilterFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::mqtt::config::{Address, MqttConfig};
+
+    #[test]
+    fn reads_filters_recorded_by_0_4_0() {
+        let mqtt = MqttConfig::new(Address::new("127.0.0.1", 18841), "rarog-ckg27ebloelmxioinsstvnbgwt");
+        let mut config = SourceConfig::new(mqtt, []);
+        config.filter_folder = Some(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/stored/0.4.0/sessions").into());
+        assert_eq!(FilterFile::read(&config).unwrap().filters, ["a", "b", "limits"]);
+    }
 
     #[test]
     fn repeated_payloads_are_not_pairs() {
