@@ -47,6 +47,7 @@ use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{Counters, Gauges, PipelineJob};
 use rarog_dataflow::table::Tables;
 use rarog_lang::plan::Plan;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -449,11 +450,11 @@ impl LivePipeline {
     /// Returns a warning that names the input unit for which others have waited for longer than `limit`.
     pub fn holdup(&self, limit: Duration) -> Option<String> {
         let wait = self.context.secrets.hidden(&self.intake.holdup(limit)?);
-        let cause = self.ends().into_iter().find_map(|EndpointStatus { name, state, .. }| {
+        let causes = self.ends().into_iter().filter_map(|EndpointStatus { name, state, .. }| {
             let ConnectionState::Disconnected(why) = state else { return None };
             Some(format!("{} ({}): {why}; ", name.connector, if name.comes_in { "in" } else { "out" }))
         });
-        Some(cause.unwrap_or_default() + &wait)
+        Some(causes.collect::<BTreeSet<_>>().into_iter().chain([wait]).collect())
     }
 
     pub fn intake(&self) -> Arc<LiveIntake> {
