@@ -111,12 +111,14 @@ impl LiveIntake {
     }
 
     /// Lets absences fire within a backlog that has timestamps, so that their operators need not buffer it.
-    pub(super) fn update_absence_hold(&self, state: &mut IntakeState, inlet: usize) {
+    pub(super) fn update_absence_hold(&self, state: &mut IntakeState, inlet: usize, has_input: bool) {
         let applies = state.backlogs.ends.is_some() && self.parts.merge_scope != MergeScope::Replica;
         let Some(backlog) = state.backlogs.unread[inlet].as_mut().filter(|_| applies) else { return };
         let source = &state.sources[inlet];
-        backlog.is_timed = source.messages().is_some_and(|source| source.state() == ConnectionState::Connected)
-            && (source.has_partitions() || !backlog.has_untimed && self.clocks.lock().has_timestamps(inlet));
+        let is_connected = source.messages().is_some_and(|source| source.state() == ConnectionState::Connected);
+        let has_timestamps = self.clocks.lock().has_timestamps(inlet).unwrap_or(backlog.messages > 0);
+        backlog.is_timed =
+            (is_connected || has_input) && (source.has_partitions() || has_timestamps && !backlog.has_untimed);
         let end = if backlog.is_timed { NEVER } else { FOREVER };
         state.backlogs.set_end(&source.sources(), end);
     }

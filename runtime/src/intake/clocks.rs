@@ -473,10 +473,10 @@ impl SourceClocks {
         sources.all(|source| source.is_remote || source.is_overdue(now))
     }
 
-    /// Returns whether an endpoint has had records, and the latest of each of its sources had a timestamp.
-    pub fn has_timestamps(&self, endpoint: usize) -> bool {
+    /// Returns whether the latest record of each source of an endpoint had a timestamp; `None` before the first.
+    pub fn has_timestamps(&self, endpoint: usize) -> Option<bool> {
         let sources = || self.endpoints[endpoint].sources.iter().map(|source| &self.sources[*source]);
-        sources().any(|source| source.clock.is_some()) && !sources().any(|source| source.is_untimed)
+        sources().any(|source| source.clock.is_some()).then(|| !sources().any(|source| source.is_untimed))
     }
 
     /// Sets the state of an endpoint that is read on its own.

@@ -111,7 +111,7 @@ impl LiveIntake {
             self.note_best_effort_rows(state, index, body);
             self.count_backlog(state, index, body);
         }
-        self.update_absence_hold(state, index);
+        self.update_absence_hold(state, index, !bodies.is_empty());
     }
 
     fn note_end(&self, state: &mut IntakeState, index: usize) {
