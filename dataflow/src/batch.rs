@@ -99,8 +99,9 @@ impl MixedSources {
 pub struct ChunkSender {
     /// The process that read and decoded the records.
     pub process: u16,
-    /// The rank of their input unit, which orders records with equal times.
-    pub unit: u16,
+    /// The rank of their input unit, which orders records with equal times. The upper 16 bits count rescales, which
+    /// rank units anew, so that records from before a rescale stay first.
+    pub unit: u32,
     /// An upper bound on the clocks that decide before this chunk whether its records are late. [`Chunk::records`] is
     /// sent to other processes only for records that may be late; `None`: for all.
     pub clock_bound: Option<i64>,
@@ -117,10 +118,17 @@ pub struct ChunkSender {
 pub struct RecordCause(#[serde(with = "postcard::fixint::le")] pub u128);
 
 impl Chunk {
+    const SEQ_BITS: u32 = 36;
+
     /// Returns the key by which event-time operators order records that have equal times and different chunks.
     #[inline]
     pub fn order(&self) -> u64 {
-        u64::from(self.sender.unit) << 48 | self.seq
+        (u64::from(self.sender.unit) << Chunk::SEQ_BITS).wrapping_add(self.seq)
+    }
+
+    /// Returns the sequence number within a value of [`Chunk::order`].
+    pub fn seq_of(order: u64) -> u64 {
+        order & ((1 << Chunk::SEQ_BITS) - 1)
     }
 
     /// Returns the sources of its records.

@@ -212,6 +212,7 @@ impl Tracer {
         is_it: impl Fn(&Rows, usize) -> bool,
     ) -> Option<RowId> {
         let trace = self.trace();
+        let chunk = crate::batch::Chunk::seq_of(chunk);
         let rows = trace.rows(chunk, node)?;
         let [from, to] = [record, record + 1].map(|record| rows.pos.partition_point(|pos| pos >> phase::BITS < record));
         let row = (from..to).find(|row| to - from == 1 || is_it(rows, *row))?;

@@ -127,6 +127,33 @@ pub struct LivePosition {
     /// The positions of partitions, by connector.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub partitions: BTreeMap<String, Vec<PartitionPosition>>,
+    #[serde(default, skip_serializing_if = "UnitRanking::is_default")]
+    pub ranking: UnitRanking,
+}
+
+/// Identifies how input units are ranked; see [`ChunkSender::unit`](rarog_dataflow::batch::ChunkSender::unit).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnitRanking {
+    secondaries: usize,
+    generation: u16,
+}
+
+impl UnitRanking {
+    fn is_default(&self) -> bool {
+        *self == UnitRanking::default()
+    }
+
+    /// Starts a generation if ranks may decrease. They cannot after a single worker, whose units all have the lowest.
+    pub(crate) fn resume_on(&mut self, workers: usize) {
+        let before = std::mem::replace(&mut self.secondaries, workers - 1);
+        if before > 0 && before != self.secondaries {
+            self.generation = self.generation.wrapping_add(1);
+        }
+    }
+
+    pub(crate) fn lowest_rank(self) -> u32 {
+        u32::from(self.generation) << u16::BITS
+    }
 }
 
 /// The position of one source.

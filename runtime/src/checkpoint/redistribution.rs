@@ -284,6 +284,7 @@ fn positions(old: &OldReplicas, leader: usize, new: &NewReplica<'_>) -> Result<L
         markers: new.markers.clone(),
         codecs,
         partitions,
+        ..LivePosition::default()
     })
 }
 

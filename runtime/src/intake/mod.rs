@@ -215,6 +215,7 @@ impl LiveIntake {
         parts.member.iter().for_each(|(member, _)| clocks.keep_those_of(member));
         let decoder = Arc::new(Decoder::new(plan));
         decoder.readings().restore(&std::mem::take(&mut from.codecs));
+        from.ranking.resume_on(parts.member.as_ref().map_or(1, |(member, _)| member.layout.processes));
         let state = IntakeState {
             sources: Vec::new(),
             merged: None,
@@ -513,9 +514,10 @@ impl LiveIntake {
         let mut clocks = self.clocks.lock();
         clocks.cut(state.wall, now);
         state.dirty |= clocks.has_timers();
+        let unit = state.position.ranking.lowest_rank();
         if let Some((ticket, member)) = ticket.zip(self.member()) {
             state.seq = ticket.seq + 1;
-            return ticket.frame(member);
+            return ticket.frame(member, unit);
         }
         let seq = state.seq;
         state.seq += 1;
@@ -523,6 +525,7 @@ impl LiveIntake {
         // A pipeline at its state limit reads no further, and only advancing watermarks free its state.
         let backlog_ends = state.backlogs.ends.clone().filter(|_| !state.rests);
         let mut chunk = Chunk { seq, source, now: Some(state.wall), loading, backlog_ends, ..Chunk::default() };
+        chunk.sender.unit = unit;
         clocks.mark_chunk(&mut chunk, now);
         chunk
     }
@@ -551,7 +554,7 @@ impl LiveIntake {
                 None => (source, 0),
             };
             let parts = (usize::from(u16::MAX) / self.idle.len().max(1)).max(1);
-            chunk.sender.unit = (source as usize * parts + part.min(parts - 1)).try_into().unwrap_or(u16::MAX);
+            chunk.sender.unit += (source as usize * parts + part.min(parts - 1)).min(u16::MAX.into()) as u32;
         }
         chunk
     }

@@ -69,7 +69,7 @@ impl Tickets {
 }
 
 impl ChunkTicket {
-    pub(super) fn frame(&self, member: &Member) -> Chunk {
+    pub(super) fn frame(&self, member: &Member, unit: u32) -> Chunk {
         Chunk {
             seq: self.seq,
             source: self.source,
@@ -78,7 +78,7 @@ impl ChunkTicket {
             loading: self.loading,
             backlog_ends: self.backlog_ends.clone().map(Arc::new),
             follows: self.follows.clone().map(Arc::new),
-            sender: ChunkSender { process: member.layout.process as u16, ..Default::default() },
+            sender: ChunkSender { process: member.layout.process as u16, unit, ..Default::default() },
             ..Chunk::default()
         }
     }

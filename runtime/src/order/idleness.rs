@@ -1,9 +1,10 @@
 //! Decides for a chunk how disconnected and ended sources count, which depends on the sources that they meet.
 
-use super::{InputRelations, UnitState};
+use super::{InputRelations, UnitRank, UnitState};
 use crate::wiring::{SourceEndpoint, Wiring};
 use rarog_dataflow::batch::IdleClock;
 use rarog_dataflow::clock::{FOREVER, NEVER};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
@@ -20,6 +21,8 @@ pub struct SourceGraph {
     pub polled: Vec<u32>,
     /// Whether the run outlasts its files, so that their last results have to fire by the wall clock.
     pub is_endless: bool,
+    /// By connector, the rank of its sessions. It does not depend on how its topics are divided among them.
+    pub session_ranks: BTreeMap<Arc<str>, UnitRank>,
 }
 
 /// Input that waits for a unit which is behind.
@@ -56,10 +59,18 @@ impl SourceGraph {
                 polled.extend(route.tables.iter().any(|table| table.is_polled).then_some(route.source));
             }
         }
+        let mut session_ranks = BTreeMap::new();
+        for end in &wiring.sources {
+            let rank = UnitRank::of_routes(&end.routes);
+            let joint = session_ranks.entry(end.name.connector.clone()).or_insert(rank.clone());
+            joint.has_events |= rank.has_events;
+            joint.subscription = joint.subscription.min(rank.subscription);
+        }
         let is_live = |end: &SourceEndpoint| end.name.kind != "file" && !polled.contains(&end.routes[0].source);
         let is_endless = wiring.plan.follows_files() || wiring.sources.iter().any(is_live);
         SourceGraph {
             is_endless,
+            session_ranks,
             relations: InputRelations::new(&wiring.plan, sources, &polled),
             connectors,
             names,

@@ -5,6 +5,7 @@
 
 use super::UnitState;
 use super::runs::{ClockRule, Regrouping};
+use crate::wiring::SourceRoute;
 use rarog_dataflow::clock::NEVER;
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
@@ -32,9 +33,22 @@ impl RecordTime {
 pub struct UnitRank {
     /// A row is valid for the events of its own time, so tables come first.
     pub has_events: bool,
+    /// The first subscription that reads it.
+    pub subscription: u32,
     pub source: u32,
     pub partition: u32,
     pub topic: Arc<str>,
+}
+
+impl UnitRank {
+    pub fn of_routes<'r>(routes: impl IntoIterator<Item = &'r SourceRoute>) -> UnitRank {
+        let mut rank = UnitRank { subscription: u32::MAX, ..UnitRank::default() };
+        for route in routes {
+            rank.has_events |= !route.is_for_tables();
+            rank.subscription = route.subscriptions.iter().copied().fold(rank.subscription, u32::min);
+        }
+        rank
+    }
 }
 
 /// What the units have in common whose records can share a chunk.

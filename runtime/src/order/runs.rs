@@ -186,7 +186,10 @@ impl UnitMerge {
                     let end = next + picks[next..].iter().take_while(|pick| pick.unit == picks[next].unit).count();
                     // The first record of a streak brings all clocks to where the merge is, and the last streak may continue.
                     if picks[next..end].iter().filter(|pick| stays(pick)).count() > 0 || end == picks.len() {
-                        picks[start..next].sort_by_key(|pick| self.units[pick.unit].rank.source);
+                        picks[start..next].sort_by_key(|pick| {
+                            let rank = &self.units[pick.unit].rank;
+                            (rank.subscription, rank.source)
+                        });
                         start = end;
                     }
                     next = end;

@@ -163,7 +163,7 @@ pub struct ChunkHeader {
     pub source: u32,
     pub now: i64,
     #[serde(skip_serializing_if = "is_default")]
-    pub unit: u16,
+    pub unit: u32,
     #[serde(skip_serializing_if = "is_default")]
     pub idle: Option<Arc<Vec<IdleClock>>>,
     #[serde(skip_serializing_if = "is_default")]

@@ -40,6 +40,7 @@ struct MergedEndpoint {
     /// The sources among them that meet another unit.
     related: Vec<u32>,
     connector: Arc<str>,
+    session_rank: Option<UnitRank>,
     timer: MessageTimer,
     /// Its only unit, or that of each partition.
     units: Vec<usize>,
@@ -178,7 +179,9 @@ impl MergedSources {
                 merged.endpoints.push(None);
                 continue;
             };
+            let is_session = source.messages().is_some() && !source.has_partitions();
             let mut endpoint = MergedEndpoint {
+                session_rank: graph.session_ranks.get(&connector).filter(|_| is_session).cloned(),
                 routes: routes[index].clone(),
                 related,
                 connector,
@@ -219,7 +222,8 @@ impl MergedSources {
         for source in sources.iter().filter(|_| clock == ClockRule::Slowest) {
             self.announced[*source as usize].get_or_insert(NEVER);
         }
-        let mut rank = UnitRank { has_events, source: sources.first().copied().unwrap_or(0), ..UnitRank::default() };
+        let mut rank = endpoint.session_rank.clone().unwrap_or_else(|| UnitRank::of_routes(routes.iter().copied()));
+        rank.source = sources.first().copied().unwrap_or(0);
         let mut name = routes.iter().map(|route| &*route.filter).collect::<Vec<_>>().join(", ");
         let mut reached = NEVER;
         if let UnitKind::Partition(id, clock) = kind {

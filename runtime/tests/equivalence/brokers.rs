@@ -202,6 +202,7 @@ impl SourceSetup for SimulatedSetup {
             connector: brokers.topics[self.topics[0]].connector,
             partitions_name: self.real.partitions_name().map(str::to_owned),
             window: self.window,
+            is_untimed: brokers.origin.is_none(),
             clock: brokers.clock.clone(),
             wake: hooks.wake,
             on_state: hooks.state,

@@ -17,9 +17,10 @@ use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Returns the folder for the files of a case.
-pub fn folder(case: &Case) -> PathBuf {
-    Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("equivalence-{}-{}", std::process::id(), case.seed))
+/// Returns the folder for the files of this thread's case.
+pub fn folder() -> PathBuf {
+    let thread = format!("{:?}", std::thread::current().id()).replace(['(', ')'], "");
+    Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("equivalence-{}-{thread}", std::process::id()))
 }
 
 pub fn program(case: &Case) -> String {
@@ -30,7 +31,7 @@ pub fn program(case: &Case) -> String {
         Connector::Files => r#"file(path: "unused")"#.into(),
     };
     let topic = |topic| match case.connector_of(topic) {
-        Connector::Files => format!("{}/{topic}-*.jsonl", folder(case).display()),
+        Connector::Files => format!("{}/{topic}-*.jsonl", folder().display()),
         _ => topic_name(topic),
     };
     let echoes_input = case.exception().is_some();
@@ -73,17 +74,17 @@ pub fn plan(case: &Case) -> Arc<Plan> {
 pub fn check(case: &Case) -> Result<(), String> {
     write_files(case);
     let verdict = catch_unwind(|| run_and_judge(case)).unwrap_or_else(|_| Err("the simulation panicked".into()));
-    fs::remove_dir_all(folder(case)).unwrap();
+    fs::remove_dir_all(folder()).unwrap();
     verdict
 }
 
 fn write_files(case: &Case) {
-    fs::create_dir_all(folder(case)).unwrap();
+    fs::create_dir_all(folder()).unwrap();
     for topic in (0..case.topics.len()).filter(|topic| case.connector_of(*topic) == Connector::Files) {
         for partition in 0..case.topics[topic].partitions {
             let records = case.records.iter().filter(|record| record.topic == topic && record.partition == partition);
             let text: String = records.map(|record| record.payload(Some(ORIGIN_MS)) + "\n").collect();
-            fs::write(folder(case).join(format!("{topic}-{partition}.jsonl")), text).unwrap();
+            fs::write(folder().join(format!("{topic}-{partition}.jsonl")), text).unwrap();
         }
     }
 }

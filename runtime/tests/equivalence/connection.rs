@@ -78,6 +78,7 @@ pub struct Connection {
     /// `None` for a session.
     pub partitions_name: Option<String>,
     pub window: usize,
+    pub is_untimed: bool,
     pub clock: Clock,
     pub wake: Arc<dyn Fn() + Send + Sync>,
     pub on_state: StateHook,
@@ -144,7 +145,8 @@ impl Connection {
                     reader.fetched += if random.percent(speed) { left } else { 1 + random.below(left) };
                 }
             }
-            if reader.fetched.max(reader.backlog_end) < log.messages.len() {
+            // A slow fetch takes no time here, so it must not mark events without a timestamp as having waited.
+            if (is_stalled || !self.is_untimed) && reader.fetched.max(reader.backlog_end) < log.messages.len() {
                 reader.backlog_end = log.messages.len();
                 has_work = true;
             }

@@ -13,6 +13,7 @@ mod placement;
 mod recording;
 mod reduce;
 mod reference;
+mod regressions;
 mod simulation;
 mod storage;
 

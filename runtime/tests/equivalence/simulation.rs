@@ -182,7 +182,7 @@ impl Simulation<'_> {
         let Some(placement) = self.placement.take() else { return Ok(()) };
         if let Some(recording) = self.recording.take() {
             placement.catch_up()?;
-            recording.check(&self.plan, &self.collector, &folder(self.case))?;
+            recording.check(&self.plan, &self.collector, &folder())?;
         }
         if shutdown != Shutdown::Crash {
             placement.stop()?;

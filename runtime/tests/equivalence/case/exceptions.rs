@@ -14,7 +14,11 @@ impl Case {
             (self.disturbances.iter().any(|of| self.is_overdue(of)), "another connector is down for longer than idle"),
             (self.is_untimed && self.disturbances.iter().any(delays_input), "events without timestamps wait"),
             (self.has_future_rows_in_view(), "a view dates future rows by their arrival"),
-            (self.exceeds_tolerance(&events), "records beyond out_of_order while the watermark is held"),
+            (self.emits_expiries() && self.races_watermark(&events, 0), "an expiry meets an out-of-order row"),
+            (
+                self.races_watermark(&events, self.out_of_order),
+                "records beyond out_of_order while the watermark is held",
+            ),
             (self.has_split_ties(&events), "equal times in units that out_of_order has split"),
         ];
         exceptions.into_iter().find_map(|(applies, name)| applies.then_some(name))
@@ -64,15 +68,18 @@ impl Case {
         self.connectors.len() > 1 && topics.any(|topic| disturbance.duration >= self.idle_of(topic))
     }
 
-    fn exceeds_tolerance(&self, events: &[Record]) -> bool {
+    /// Returns whether an event is further out of order than `tolerance`, and another unit can hold the watermark.
+    fn races_watermark(&self, events: &[Record], tolerance: i64) -> bool {
         let mut clock = 0;
         let is_beyond = |event: &Record| {
             clock = event.time.max(clock);
-            event.time < clock - self.out_of_order
+            event.time < clock - tolerance
         };
-        // A backlog holds the watermark of an absence, as another unit would.
-        let has_absence = self.stages.iter().any(|stage| stage.feature.text.contains("-> not"));
-        (has_absence || self.topics.len() > 1 || self.topics[0].partitions > 1) && events.iter().any(is_beyond)
+        (self.topics.len() > 1 || self.topics[0].partitions > 1) && events.iter().any(is_beyond)
+    }
+
+    fn emits_expiries(&self) -> bool {
+        self.stages.iter().any(|stage| stage.feature.text.contains(".key(k) .ttl("))
     }
 
     fn has_split_ties(&self, events: &[Record]) -> bool {

@@ -1,0 +1,81 @@
+//! Reduced cases that the generator draws too rarely for a short run.
+
+use crate::case::features::FEATURES;
+use crate::case::input::{Record, RecordKind};
+use crate::case::program::Stage;
+use crate::case::schedule::{Disturbance, DisturbanceKind, Layout, Shutdown};
+use crate::case::{Case, Connector, FIRST_EVENT, Topic};
+use crate::check::check;
+
+fn workers(workers: usize) -> Layout {
+    Layout { workers, ..Layout::default() }
+}
+
+/// Returns a case with one topic for each element of `topics`, which is the index of its connector.
+fn case(connectors: &[Connector], topics: &[usize], head: &[usize]) -> Case {
+    Case {
+        connectors: connectors.into(),
+        topics: topics.iter().map(|&connector| Topic { connector, partitions: 1, is_table: false }).collect(),
+        head: head.into(),
+        start: FIRST_EVENT - 1_000,
+        ..Case::default()
+    }
+}
+
+impl Case {
+    fn add_stage(&mut self, text: &str) {
+        let feature = FEATURES.iter().find(|feature| feature.text.contains(text)).unwrap();
+        self.stages.push(Stage { feature, is_keyed: true, seconds: 4, other: 0 });
+    }
+
+    fn add_record(&mut self, topic: usize, time: i64) -> &mut Record {
+        let id = self.records.len();
+        self.records.push(Record { topic, partition: 0, time, key: 0, value: 1, id, kind: RecordKind::Valid });
+        &mut self.records[id]
+    }
+
+    fn add_restart(&mut self, at: i64, duration: i64, layout: Layout) {
+        self.disturbances.push(Disturbance { at, duration, kind: DisturbanceKind::Restart(Shutdown::Stop, layout) });
+    }
+
+    fn assert_equivalent(self) {
+        assert_eq!(self.exception(), None);
+        for seed in 0..4 {
+            assert_eq!(check(&Case { seed, ..self.clone() }), Ok(()));
+        }
+    }
+}
+
+#[test]
+fn splitting_sessions_keeps_ties_between_connectors() {
+    let mut case = case(&[Connector::Mqtt; 2], &[0, 1, 0], &[1, 2]);
+    case.layout = workers(2);
+    case.add_stage(".window(2)");
+    case.add_record(2, 10_500);
+    case.add_record(1, 10_500);
+    case.assert_equivalent();
+}
+
+#[test]
+fn scaling_down_keeps_ties_within_a_unit() {
+    let mut case = case(&[Connector::JetStream], &[0, 0], &[1]);
+    case.layout = workers(2);
+    case.out_of_order = 2_000;
+    case.add_stage(".window($D) $LASTS");
+    for time in [10_000, 10_750, 10_000] {
+        case.add_record(1, time);
+    }
+    case.add_restart(10_100, 0, workers(1));
+    case.assert_equivalent();
+}
+
+#[test]
+fn absence_rejects_late_record_in_first_backlog() {
+    let mut case = case(&[Connector::Mqtt], &[0], &[0]);
+    case.start = 30_000;
+    case.add_stage("-> not $IN");
+    for time in [10_000, 20_000, 12_000] {
+        case.add_record(0, time);
+    }
+    case.assert_equivalent();
+}
