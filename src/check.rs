@@ -15,8 +15,10 @@ use std::process::ExitCode;
 /// Prints every diagnostic of every program; exit code 1 if there is an error, 2 if a program cannot be read.
 pub fn check(args: &CheckArgs) -> ExitCode {
     let mut code = 0;
-    let (mut errors, mut warnings) = (0, 0);
-    let (mut plans, mut codes) = (Vec::new(), Vec::new());
+    let mut errors = 0;
+    let mut warnings = 0;
+    let mut plans = Vec::new();
+    let mut codes = Vec::new();
     let (programs, given) = match program::given(&args.connectors).and_then(|given| Ok((programs(args)?, given))) {
         Ok(read) => read,
         Err(message) => {

@@ -41,8 +41,10 @@ fn examples() -> Vec<Example> {
 /// Parses a section of the recipes: its title, the command that writes it, its program and its input.
 fn recipe(section: &str) -> Option<Example> {
     let between = |start: &str, end: &str| Some(section.split_once(start)?.1.split_once(end)?.0);
-    let (title, name) = (section.lines().next()?, between("`rarog example ", "`")?);
-    let (program, input) = (between("```vpl\n", "```")?, between("```evt\n", "```")?);
+    let title = section.lines().next()?;
+    let name = between("`rarog example ", "`")?;
+    let program = between("```vpl\n", "```")?;
+    let input = between("```evt\n", "```")?;
     let program = format!("# {title}.\n#   rarog run {name}.vpl --input {name}.evt\n{program}");
     let model = program.contains(MODEL.0).then(|| (MODEL.0.into(), MODEL.1.into()));
     Some(Example(
@@ -120,7 +122,8 @@ mod tests {
     #[test]
     fn every_example_says_what_it_is_and_how_it_runs() {
         for example in examples() {
-            let (about, command) = (example.comment(0), example.comment(1));
+            let about = example.comment(0);
+            let command = example.comment(1);
             assert!(about.ends_with(['.', ':']), "{about}");
             assert!(command.starts_with("rarog ") && command.contains(&example.0[0].0), "{command}");
         }

@@ -163,7 +163,8 @@ fn report(TrialOrder { request, connectors, mut files }: TrialOrder) -> Result<T
         .then(|| use_events(&events, &mut files))
         .transpose()
         .map_err(|error| format!("cannot store the events: {error}"))?;
-    let (connector_kinds, codecs) = (connector_kinds::all(), codec::infos());
+    let connector_kinds = connector_kinds::all();
+    let codecs = codec::infos();
     let options =
         CompileOptions { cluster_connectors: &connectors, connector_kinds, codecs, ..CompileOptions::default() };
     let compiled = compile(&source, &options);
@@ -182,10 +183,12 @@ fn report(TrialOrder { request, connectors, mut files }: TrialOrder) -> Result<T
         FileReplay { input: &files, program_folder: None, trace_bytes: TRACE_BYTES, reporter: reporter.clone() };
     let (mut replay, input) = files.open(plan, question)?;
     replay.reads_all = true;
-    let (watch, replay) = (StepWatch::start(&replay.plan, &replay.counters, true), Arc::new(replay));
+    let watch = StepWatch::start(&replay.plan, &replay.counters, true);
+    let replay = Arc::new(replay);
     input.run(&replay)?;
     let why = is_asked.then(|| replay.explain(false).map_err(|wrong| reporter.report(&wrong)).ok()).flatten();
-    let (steps, found) = (watch.counts(), std::mem::take(&mut *replay.found.lock()));
+    let steps = watch.counts();
+    let found = std::mem::take(&mut *replay.found.lock());
     let mut notes = std::mem::take(&mut *reported.lock());
     notes.extend(replay.counters.unread.get().cloned());
     let dead = found.dead.iter().take(NOTES);

@@ -77,9 +77,11 @@ struct Declared {
 fn declared(text: &str) -> Declared {
     let tokens = tokens(text);
     let word = |at: usize| tokens.get(at).map_or("", |(word, _)| *word);
-    let (mut found, mut at) = (Declared::default(), 0);
+    let mut found = Declared::default();
+    let mut at = 0;
     // For each open bracket: does it belong to an `impl` or `trait`, whose `type` is no type of its own?
-    let (mut open, mut associated) = (Vec::new(), false);
+    let mut open = Vec::new();
+    let mut associated = false;
     while at < tokens.len() {
         match word(at) {
             "#" if (1..7).map(|ahead| word(at + ahead)).eq(["[", "cfg", "(", "test", ")", "]"]) => {
@@ -110,7 +112,8 @@ fn declared(text: &str) -> Declared {
 
 /// Where the item at `at` ends, and its name or file if it is a module in a file of its own.
 fn test_item<'t>(word: &dyn Fn(usize) -> &'t str, mut at: usize, end: usize) -> (usize, Option<&'t str>) {
-    let (mut depth, mut module) = (0, None);
+    let mut depth = 0;
+    let mut module = None;
     while at < end {
         match word(at) {
             "path" if depth == 1 && word(at + 1) == "=" => module = Some(word(at + 2).trim_matches('"')),
@@ -128,7 +131,8 @@ fn test_item<'t>(word: &dyn Fn(usize) -> &'t str, mut at: usize, end: usize) -> 
 
 /// Words, texts and signs with their places, without comments.
 fn tokens(text: &str) -> Vec<(&str, usize)> {
-    let (mut tokens, mut at) = (Vec::new(), 0);
+    let mut tokens = Vec::new();
+    let mut at = 0;
     while let Some(first) = text[at..].chars().next() {
         let rest = &text[at..];
         let word = rest.find(|letter: char| !letter.is_alphanumeric() && letter != '_').unwrap_or(rest.len());

@@ -19,9 +19,13 @@ impl Reading<'_> {
 fn main() {
     let arguments: Vec<String> = std::env::args().collect();
     let mut text = std::fs::read(&arguments[2]).expect("the file is readable");
-    let (mut buffers, mut tape) = (simd_json::Buffers::default(), simd_json::Tape::null());
-    let (is_sonic, began) = (arguments[1] == "sonic-rs", Instant::now());
-    let (mut rest, mut documents, mut matches) = (&mut text[..], 0, 0);
+    let mut buffers = simd_json::Buffers::default();
+    let mut tape = simd_json::Tape::null();
+    let is_sonic = arguments[1] == "sonic-rs";
+    let began = Instant::now();
+    let mut rest = &mut text[..];
+    let mut documents = 0;
+    let mut matches = 0;
     while let Some(end) = memchr::memchr(b'\n', rest) {
         let (line, after) = rest.split_at_mut(end + 1);
         let is_match = if is_sonic {

@@ -40,7 +40,8 @@ impl Intake for Replay {
         }
         let line_end = state.rest.get(CHUNK_BYTES..).and_then(|beyond| memchr::memchr(b'\n', beyond));
         let (lines, rest) = state.rest.split_at(line_end.map_or(state.rest.len(), |end| CHUNK_BYTES + end + 1));
-        let (chunk, began) = (Chunk { seq: state.chunks, end: rest.is_empty(), ..Chunk::default() }, Instant::now());
+        let chunk = Chunk { seq: state.chunks, end: rest.is_empty(), ..Chunk::default() };
+        let began = Instant::now();
         let decoded = self.decoder.lines(chunk, lines, &state.carries.carry());
         (state.rest, state.chunks, state.decoding) = (rest, state.chunks + 1, state.decoding + began.elapsed());
         PullResult::Chunk(Box::new(|| decoded))
@@ -71,8 +72,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     let plan = Arc::new(compiled.plan.ok_or_else(|| format!("{:?}", compiled.diagnostics))?);
     let state = ReplayState { rest: std::fs::read(events)?.leak(), ..ReplayState::default() };
     let replay = Arc::new(Replay { decoder: Decoder::new(&plan), state: Mutex::new(state) });
-    let (counters, clock_mode) = (Arc::new(Counters::new(&plan)), ClockMode { sources: 1, replay: true });
-    let (host, intake, began) = (replay.clone(), replay.clone(), Instant::now());
+    let counters = Arc::new(Counters::new(&plan));
+    let clock_mode = ClockMode { sources: 1, replay: true };
+    let host = replay.clone();
+    let intake = replay.clone();
+    let began = Instant::now();
     rt::run(PipelineJob { plan, host, counters: counters.clone(), intake, clock_mode, start: Default::default() }, 1)?;
     let per_event = |time: Duration| time.as_nanos() as f64 / counters.records.load(Ordering::Relaxed) as f64;
     let ReplayState { outputs, decoding, .. } = *replay.state.lock();

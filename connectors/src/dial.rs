@@ -27,7 +27,9 @@ pub(crate) async fn dial(host: &str, port: u16, limit: &AddressLimit) -> Result<
 
 /// The connection that comes about first; otherwise why the first address refuses.
 async fn first_of(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let (mut left, mut attempts, mut refusal) = (addresses.into_iter(), JoinSet::new(), None);
+    let mut left = addresses.into_iter();
+    let mut attempts = JoinSet::new();
+    let mut refusal = None;
     loop {
         if let Some(address) = left.next() {
             attempts.spawn(TcpStream::connect(address));

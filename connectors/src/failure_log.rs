@@ -82,7 +82,8 @@ mod tests {
         let said = Arc::new(Mutex::new(Vec::new()));
         let of_hook = said.clone();
         let hook = move |report: TroubleReport<'_>| of_hook.lock().push(format!("{report:?}"));
-        let (trouble, start) = (FailureLog::new(Box::new(hook)), Instant::now());
+        let trouble = FailureLog::new(Box::new(hook));
+        let start = Instant::now();
         for tenth in 0..=100 {
             trouble.met_at("no", start + PAUSE / 100 * tenth);
             trouble.over();

@@ -144,7 +144,8 @@ mod tests {
     #[test]
     fn callbacks_that_block_hold_nobody_up() {
         // As many as there may be threads, each waiting for one that comes later.
-        let (mut tasks, mut next) = (Vec::new(), None::<Receiver<()>>);
+        let mut tasks = Vec::new();
+        let mut next = None::<Receiver<()>>;
         for _ in 0..MOST_THREADS * 2 {
             let (sender, receiver) = channel();
             let before = next.replace(receiver);

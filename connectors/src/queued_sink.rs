@@ -168,7 +168,8 @@ impl SinkQueue {
     }
 
     fn try_take(&self, limit: usize, limit_bytes: usize) -> Option<Vec<Output>> {
-        let (outputs, mut bytes) = (&mut self.content.lock().outputs, 0);
+        let outputs = &mut self.content.lock().outputs;
+        let mut bytes = 0;
         let fitting = outputs.iter().take(limit).take_while(|output| {
             bytes += output.payload.len();
             bytes <= limit_bytes
@@ -219,7 +220,8 @@ async fn write_until_failed(
     mut writer: impl OutputWriter,
     connect_timeout: Option<Duration>,
 ) -> ConnectionError {
-    let (mut attempts, mut has_connected) = (Attempts::new(&writer, connect_timeout), false);
+    let mut attempts = Attempts::new(&writer, connect_timeout);
+    let mut has_connected = false;
     loop {
         let interruption = match attempts.within(writer.connect_limit(), writer.connect()).await {
             Ok(connection) => {

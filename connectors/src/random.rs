@@ -42,7 +42,8 @@ mod tests {
 
     #[test]
     fn equal_seeds_give_equal_sequences() {
-        let (mut a, mut b) = (SplitMix64::new(7), SplitMix64::new(7));
+        let mut a = SplitMix64::new(7);
+        let mut b = SplitMix64::new(7);
         assert!((0..100).all(|_| a.next_u64() == b.next_u64()));
     }
 

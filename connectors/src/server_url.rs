@@ -45,7 +45,8 @@ impl ServerUrl {
             decoded(value).map(|value| (name.to_owned(), value))
         };
         let options = query.split('&').filter(|text| !text.is_empty()).map(option).collect::<Result<_, _>>()?;
-        let (scheme, host) = (scheme.to_ascii_lowercase(), host.to_owned());
+        let scheme = scheme.to_ascii_lowercase();
+        let host = host.to_owned();
         Ok(ServerUrl { scheme, username, password, host, port, path: decoded(path)?, options })
     }
 }

@@ -89,7 +89,9 @@ impl TlsFiles {
     /// it trusts every server that an authority in that file has signed.
     pub(crate) fn pinning_client(&self, checks_name: bool) -> Result<ClientConfig, TlsError> {
         let Some(ca) = &self.ca else { return self.client() };
-        let (pinned, mut client, roots) = (certificates(ca)?, self.client()?, authorities(ca)?);
+        let pinned = certificates(ca)?;
+        let mut client = self.client()?;
+        let roots = authorities(ca)?;
         let certificates = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
         let certificates = certificates.map_err(|error| TlsError::NobodyTrusted(format!(" ({error})")))?;
         client.dangerous().set_certificate_verifier(Arc::new(ServerVerifier { checks_name, pinned, certificates }));

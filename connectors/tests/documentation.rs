@@ -26,7 +26,8 @@ fn takes(takes: SettingType) -> String {
 fn table(kind: &KindDeclaration) -> String {
     let mut text = String::from("\n| parameter | takes | default | meaning |\n|---|---|---|---|\n");
     for parameter in kind.parameters {
-        let (name, takes) = (parameter.name, takes(parameter.takes));
+        let name = parameter.name;
+        let takes = takes(parameter.takes);
         writeln!(text, "| `{name}` | {takes} | {} | {} |", parameter.default, parameter.description)
             .expect("memory takes it");
     }

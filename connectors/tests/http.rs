@@ -31,7 +31,8 @@ struct Parcel {
 
 /// Reads one from a connection; `None` at its end.
 fn read(stream: &mut BufReader<TcpStream>) -> Option<Parcel> {
-    let (mut first, mut headers) = (String::new(), String::new());
+    let mut first = String::new();
+    let mut headers = String::new();
     if stream.read_line(&mut first).ok()? == 0 {
         return None;
     }
@@ -60,7 +61,9 @@ fn serve(
     thread::spawn(move || {
         let numbers = std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0));
         while let Ok((stream, _)) = listener.accept() {
-            let (sender, answer, numbers) = (sender.clone(), answer.clone(), numbers.clone());
+            let sender = sender.clone();
+            let answer = answer.clone();
+            let numbers = numbers.clone();
             thread::spawn(move || answer_all(stream, &sender, &answer, &numbers));
         }
     });
@@ -101,7 +104,8 @@ fn target(port: u16) -> HttpTarget {
 }
 
 fn sink(config: HttpSinkConfig) -> (HttpSink, Receiver<Outcome>, Receiver<String>) {
-    let ((sender, outcomes), (trouble, said)) = (channel(), channel());
+    let (sender, outcomes) = channel();
+    let (trouble, said) = channel();
     let report = move |list: &[Outcome]| list.iter().for_each(|outcome| _ = sender.send(outcome.clone()));
     let say = move |report: TroubleReport<'_>| _ = trouble.send(format!("{report:?}"));
     (HttpSink::start(config, report, Box::new(say)).expect("it starts"), outcomes, said)
@@ -263,7 +267,8 @@ fn answer(source: &HttpSource, head: &str, body: &str) -> String {
 }
 
 fn receive(source: &HttpSource, count: usize) -> Vec<Message> {
-    let (mut messages, deadline) = (Vec::new(), Instant::now() + PATIENCE);
+    let mut messages = Vec::new();
+    let deadline = Instant::now() + PATIENCE;
     while messages.len() < count {
         assert!(Instant::now() < deadline, "{} of {count} objects came", messages.len());
         messages.extend(source.receive(count - messages.len()));

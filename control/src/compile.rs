@@ -306,7 +306,8 @@ pub fn problems(diagnostics: &[Diagnostic], sources: &[SourceText]) -> Vec<Diagn
 /// The placement whose state the present one goes on with.
 fn last_run(state: &ClusterState, key: &PipelineKey) -> Option<Predecessor> {
     let pipeline = state.pipeline(key)?;
-    let (run, keeper) = (pipeline.last_run.as_ref()?, state.state_keeper(key));
+    let run = pipeline.last_run.as_ref()?;
+    let keeper = state.state_keeper(key);
     let keeps_state = keeper.is_some_and(|keeper| pipeline.placement.as_ref().is_none_or(|it| it.worker != *keeper));
     let stores = |worker: &WorkerRecord| worker.protocol >= CHECKPOINT_PROTOCOL;
     let is_in_memory = state.settings_of(key.group, &key.name).is_in_memory();
@@ -324,7 +325,8 @@ fn takeover(state: &ClusterState, key: &PipelineKey) -> Option<Takeover> {
     let predecessors = state.predecessors(key);
     let marker = marker(state, &first(key, key.incarnation)).filter(|_| !predecessors.is_empty())?;
     let last = |(key, pipeline): (&PipelineKey, &PipelineState)| {
-        let (pipeline, epoch) = (key.clone(), pipeline.epoch);
+        let epoch = pipeline.epoch;
+        let pipeline = key.clone();
         Some(ReplicaCheckpoint { checkpoint: checkpoint(state, key)?, pipeline, epoch })
     };
     let partition_key = predecessors.first().and_then(|(key, _)| state.partition_key(key)).map(String::from);

@@ -9,7 +9,8 @@ pub const DAMAGED: &str = ".damaged.json";
 
 /// Renames a file, and logs why and what follows.
 pub fn set_aside(disk: &dyn Disk, name: &str, bytes: &[u8], why: &str, then: &str) {
-    let (place, aside) = (disk.place(), format!("{}{DAMAGED}", name.strip_suffix(ENDING).unwrap_or(name)));
+    let place = disk.place();
+    let aside = format!("{}{DAMAGED}", name.strip_suffix(ENDING).unwrap_or(name));
     tracing::error!(%why, "{place}/{name} is damaged: renaming it to {aside}, which can be deleted; {then}");
     if let Err(error) = disk.replace(&aside, bytes).and_then(|()| disk.remove(name)) {
         tracing::error!(%error, "cannot rename {place}/{name}: remove it");

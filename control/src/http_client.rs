@@ -231,7 +231,9 @@ impl HttpClient {
         if let Some(sender) = self.take(target) {
             return Ok(sender);
         }
-        let ((here, waiting), client, target) = (oneshot::channel(), self.clone(), target.clone());
+        let (here, waiting) = oneshot::channel();
+        let client = self.clone();
+        let target = target.clone();
         tokio::spawn(async move {
             let begun = timeout(client.connect_timeout, client.begin(&target)).await;
             let begun = begun.unwrap_or_else(|_| Err("no connection in time".into()));
@@ -256,7 +258,8 @@ impl HttpClient {
         request: Request<Full<Bytes>>,
         deadline: Instant,
     ) -> Result<HttpResponse, ExchangeError> {
-        let (client, of_sender) = (self.clone(), target.clone());
+        let client = self.clone();
+        let of_sender = target.clone();
         let exchanging = async move {
             let result = exchange(&mut sender, request, client.body_limit_bytes).await;
             if result.is_ok() {
@@ -309,7 +312,8 @@ impl HttpClient {
         if sender.requests.is_closed() {
             return;
         }
-        let (server, mut idle) = (target.server(), self.idle.lock());
+        let server = target.server();
+        let mut idle = self.idle.lock();
         if idle.len() >= IDLE_SERVERS && !idle.contains_key(&server) {
             idle.clear();
         }
@@ -355,7 +359,8 @@ async fn exchange(
 
 /// An error with all that is behind it, which the text of the HTTP library leaves out.
 fn with_causes(error: &hyper::Error) -> String {
-    let (mut text, mut next) = (error.to_string(), error.source());
+    let mut text = error.to_string();
+    let mut next = error.source();
     while let Some(cause) = next {
         text += &format!(": {cause}");
         next = cause.source();
@@ -482,7 +487,8 @@ mod tests {
             read_head(&mut stream).await;
             stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.expect("the client waits");
         });
-        let (url, client) = (url.await, HttpClient::new(Arc::new(SlowNet)).with_connect_timeout(PATIENCE));
+        let url = url.await;
+        let client = HttpClient::new(Arc::new(SlowNet)).with_connect_timeout(PATIENCE);
         let secure = url.replace("http", "https");
         let (plain, secure) = tokio::join!(get(&client, &url, "/"), get(&client, &secure, "/"));
         assert_eq!([plain, secure].map(|response| response.expect("it connects").status), [StatusCode::NO_CONTENT; 2]);

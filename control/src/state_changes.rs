@@ -95,7 +95,8 @@ pub fn of_program(old: &Plan, new: &Plan) -> Vec<StatefulOperator> {
 
 /// `divisions`: replicas take the place of others, and go on with their state.
 fn compare(old: &Plan, plan: &Plan, divisions: Option<[ReplicaDivision<'_>; 2]>) -> Vec<StatefulOperator> {
-    let ((old, old_ids), (new, ids)) = (with_state(old), with_state(plan));
+    let (old, old_ids) = with_state(old);
+    let (new, ids) = with_state(plan);
     let operator = |(_, stream, does): &NamedOperator, state| StatefulOperator {
         stream: stream.clone(),
         does: does.clone(),
@@ -108,7 +109,8 @@ fn compare(old: &Plan, plan: &Plan, divisions: Option<[ReplicaDivision<'_>; 2]>)
             StateDivision::Replica { has_keys } => has_keys || before.replicas > now.replicas,
         })
     };
-    let (mut heirs, mut fresh) = (BTreeMap::new(), Vec::new());
+    let mut heirs = BTreeMap::new();
+    let mut fresh = Vec::new();
     for (named, heir) in new.iter().zip(inherit(&old_ids, &ids)) {
         match heir {
             Some(heir) => _ = heirs.insert(heir.from, (named, heir)),

@@ -40,8 +40,10 @@ fn chunks() -> Vec<String> {
     let mut seed = 1;
     let mut chunks = vec![String::new()];
     for seq in 0..EVENTS {
-        let (sensor, hundredths) = (random(&mut seed, 1000), random(&mut seed, 10_000));
-        let (second, milli) = (seq / 1000, seq % 1000);
+        let sensor = random(&mut seed, 1000);
+        let hundredths = random(&mut seed, 10_000);
+        let second = seq / 1000;
+        let milli = seq % 1000;
         let chunk = chunks.last_mut().expect("there is one from the start");
         writeln!(
             chunk,

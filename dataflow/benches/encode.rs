@@ -28,7 +28,9 @@ fn rows(whole: bool) -> (Rows, Layout) {
     let plan = Plan { inputs: vec![input], layouts: vec![layout.clone()], nodes: vec![node], ..Plan::default() };
     let lines: String = (0..ROWS)
         .map(|seq| {
-            let (ts, sensor, hundredths) = (1_767_225_600_000 + seq, seq * 7919 % 1000, seq * 7907 % 10_000);
+            let ts = 1_767_225_600_000 + seq;
+            let sensor = seq * 7919 % 1000;
+            let hundredths = seq * 7907 % 10_000;
             let temperature = hundredths as f64 / 100.0;
             format!("{{\"type\":\"SensorReading\",\"ts\":{ts},\"sensor_id\":\"s{sensor:04}\",\"temperature\":{temperature},\"seq\":{seq}}}\n")
         })

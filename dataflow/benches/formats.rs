@@ -22,8 +22,9 @@ const SCHEMA: &str = "syntax = \"proto3\"; message R { uint64 timestamp = 1; str
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
 fn payload(format: &str, seq: u64) -> Outcome<Vec<u8>> {
-    let (ms, name, value) =
-        (1_767_225_600_000 + seq, format!("s{:04}", seq % 1000), (seq * 7919 % 10_000) as f64 / 100.0);
+    let ms = 1_767_225_600_000 + seq;
+    let name = format!("s{:04}", seq % 1000);
+    let value = (seq * 7919 % 10_000) as f64 / 100.0;
     let mut out = Vec::new();
     match format {
         "json" => out = format!(r#"{{"timestamp":{ms},"name":"{name}","value":{value}}}"#).into(),
@@ -89,7 +90,8 @@ fn main() -> Outcome<()> {
         formats.iter_mut().for_each(|(_, decoder, payloads, least)| *least = time(decoder, payloads).min(*least));
     }
     for (format, _, payloads, least) in &formats {
-        let (rate, ratio) = (EVENTS as f64 / least.as_secs_f64() / 1e6, formats[0].3.div_duration_f64(*least));
+        let rate = EVENTS as f64 / least.as_secs_f64() / 1e6;
+        let ratio = formats[0].3.div_duration_f64(*least);
         println!("{format:10} {:3} bytes  {rate:5.2} M events/s  {ratio:.2} of JSON", payloads[1].len());
     }
     Ok(())

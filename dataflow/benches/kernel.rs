@@ -86,7 +86,8 @@ fn fahrenheit(of: Expr) -> Expr {
 fn measure(rows: usize, mut work: impl FnMut()) -> f64 {
     let mut best = f64::INFINITY;
     for _ in 0..5 {
-        let (start, mut turns) = (Instant::now(), 0);
+        let start = Instant::now();
+        let mut turns = 0;
         while start.elapsed() < ROUND / 5 {
             work();
             turns += 1;
@@ -145,7 +146,8 @@ fn items() -> Vec<(&'static str, Expr)> {
 }
 
 fn main() {
-    let (rows, few) = (batch(ROWS), batch(FEW));
+    let rows = batch(ROWS);
+    let few = batch(FEW);
     let scale = Function {
         name: "fahrenheit".into(),
         params: vec![("c".into(), Type::Float)],
@@ -165,7 +167,8 @@ fn main() {
                     false => drop(black_box(kernel.eval(black_box(rows)))),
                 })
             };
-            let (many, few) = (fast(&rows), fast(&few) * FEW as f64);
+            let many = fast(&rows);
+            let few = fast(&few) * FEW as f64;
             let mut evaluator = Evaluator::new(functions.clone());
             let slow = measure(ROWS, || {
                 let values = (0..rows.len()).map(|row| evaluator.eval(&expr, &Row(&rows, row)));

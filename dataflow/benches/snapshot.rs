@@ -151,11 +151,13 @@ fn measure(name: &str, kind: &str, keys: usize) {
         };
         rt::run(job, 1).expect("it comes through");
         let barriers = std::mem::take(&mut *intake.barriers.lock());
-        let (first, whole) = (barriers[0], barriers[rounds + 1]);
+        let first = barriers[0];
+        let whole = barriers[rounds + 1];
         let mut between = barriers[1..=rounds].to_vec();
         between.sort_unstable();
         let ms = |(took, _): (Duration, usize)| took.as_secs_f64() * 1e3;
-        let (median, worst) = (between[rounds / 2], between[rounds - 1]);
+        let median = between[rounds / 2];
+        let worst = between[rounds - 1];
         println!(
             "| {name} | {keys} | {} % | {:.1} | {:.1} | {:.1} | {:.1} | {:.1} | {:.0} |",
             thousandths as f64 / 10.0,

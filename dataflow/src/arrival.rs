@@ -119,7 +119,8 @@ pub fn number(order: &ArrivalOrder, ports: &mut [Option<Rows>], all: Option<Vec<
     }
     for (rows, own) in ports.iter_mut().zip(own) {
         let Some(rows) = rows else { continue };
-        let (mut before, mut first) = (None, 0);
+        let mut before = None;
+        let mut first = 0;
         let number = |place: ArrivalPlace| {
             let record = place.0 >> phase::BITS;
             if before != Some(record) && !order.numbers_whole_chunk {
@@ -139,7 +140,8 @@ mod tests {
     #[test]
     fn what_is_not_numbered_is_written_as_the_number_of_its_record() {
         let plain = Arrival { record: 7 << 24 | 3, number: 0 };
-        let (bytes, of_record) = (postcard::to_stdvec(&plain), postcard::to_stdvec(&{ plain.record }));
+        let bytes = postcard::to_stdvec(&plain);
+        let of_record = postcard::to_stdvec(&{ plain.record });
         assert_eq!(bytes, of_record);
         let numbered = Arrival { number: 5, ..plain };
         let bytes = postcard::to_stdvec(&numbered).expect("numbers can be written");

@@ -224,7 +224,8 @@ impl ArrivalOrder {
 
     /// Where a row stands among those of one position and time of all ports.
     pub fn among_ports(&self, port: usize, rows: &Rows, row: usize) -> (u32, ResultRank) {
-        let (pos, rank) = (rows.pos[row], ResultRank::of(rows, row));
+        let pos = rows.pos[row];
+        let rank = ResultRank::of(rows, row);
         match self.mixed {
             true => (0, self.rank(port, pos, rank)),
             false if is_fired(pos) => (self.ports[port].fired, rank),

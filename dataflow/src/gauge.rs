@@ -200,7 +200,8 @@ impl Gauges {
     /// A chunk was decoded, which took so long: that is shared among its inputs by their rows.
     pub(crate) fn decoded(&self, chunk: &Chunk, inputs: &[Option<Rows>], took: Duration) {
         let count = |rows: &Option<Rows>| rows.as_ref().map_or(0, Rows::len) as u64;
-        let (total, took) = (inputs.iter().map(count).sum::<u64>().max(1), nanos(took));
+        let total = inputs.iter().map(count).sum::<u64>().max(1);
+        let took = nanos(took);
         for (rows, node) in inputs.iter().zip(&self.inputs) {
             let (count, Some(node)) = (count(rows), *node) else { continue };
             let gauge = &self.nodes[node as usize];

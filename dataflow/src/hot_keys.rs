@@ -117,7 +117,8 @@ mod tests {
     use super::*;
 
     fn sampled(key_of: impl Fn(u64) -> u64) -> HotKeys {
-        let (keys, hashes) = (HotKeys::default(), (0..20_000).map(key_of).collect::<Vec<_>>());
+        let keys = HotKeys::default();
+        let hashes = (0..20_000).map(key_of).collect::<Vec<_>>();
         for start in (0..hashes.len()).step_by(100) {
             keys.offer(3, start..start + 100, &hashes, |row| format!("k{}", hashes[row]));
         }

@@ -15,7 +15,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let columns: Vec<Vec<f64>> =
         (0..rows[0].len()).map(|column| rows.iter().map(|row| row[column]).collect()).collect();
     for (name, of_peer) in expected["models"].as_object().into_iter().flatten() {
-        let (model, mut registers) = (Model::read(&std::fs::read(folder.join(format!("{name}.onnx")))?)?, Vec::new());
+        let model = Model::read(&std::fs::read(folder.join(format!("{name}.onnx")))?)?;
+        let mut registers = Vec::new();
         let mut scores = Vec::new();
         let round = |_| {
             let start = Instant::now();
@@ -35,8 +36,8 @@ fn main() -> Result<(), Box<dyn Error>> {
             }
             rows.len() as f64 / start.elapsed().as_secs_f64()
         };
-        let (own, peer) =
-            ((0..100).map(round).fold(0.0, f64::max), of_peer["rows_per_second"].as_f64().ok_or("use --bench")?);
+        let own = (0..100).map(round).fold(0.0, f64::max);
+        let peer = of_peer["rows_per_second"].as_f64().ok_or("use --bench")?;
         let errors = scores
             .iter()
             .enumerate()

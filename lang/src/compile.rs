@@ -72,7 +72,8 @@ pub fn compile(text: &str, options: &CompileOptions) -> Compiled {
     let (mut plan, problems) = check_loaded(&loaded, &sources, options, Problems::default());
     let diagnostics = problems.finish();
     let errors = || diagnostics.iter().filter(|problem| problem.severity == Severity::Error);
-    let (right, runs) = (errors().all(|problem| problem.code == "E0900"), errors().next().is_none());
+    let right = errors().all(|problem| problem.code == "E0900");
+    let runs = errors().next().is_none();
     if right {
         plan.written = crate::written::operators(&plan, &loaded.items(), &sources);
     }

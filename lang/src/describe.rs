@@ -531,7 +531,8 @@ fn summary(sequence: &Sequence) -> String {
             let name = |(function, _): &(TrendFn, u32)| {
                 TrendFn::NAMES.iter().find(|(_, known)| known == function).map(|(name, _)| *name)
             };
-            let (size, slide) = (duration(trends.size), duration(trends.slide));
+            let size = duration(trends.size);
+            let slide = duration(trends.slide);
             let sliding = if trends.slide == trends.size { String::new() } else { format!(", sliding: {slide}") };
             format!(
                 " .window({size}{sliding}) .trend_aggregate({})",

@@ -213,7 +213,8 @@ impl<'t> FieldCursor<'t> {
 
     /// `[…]` with values of all kinds; as it was if it is not one.
     fn array(&mut self, out: &mut String, depth: u32) -> Option<()> {
-        let (before, written) = (self.text, out.len());
+        let before = self.text;
+        let written = out.len();
         let arrays = std::mem::take(&mut self.arrays);
         let open = arrays.open.len();
         let mut inside = FieldCursor { text: &self.text[1..], close: ']', levels: self.levels, arrays };

@@ -5,7 +5,8 @@ const C2: u64 = 0x4cf5_ad43_2745_937f;
 
 /// The hash of bytes with seed 0.
 pub fn hash128(bytes: &[u8]) -> (u64, u64) {
-    let (mut h1, mut h2) = (0_u64, 0_u64);
+    let mut h1 = 0_u64;
+    let mut h2 = 0_u64;
     let mut blocks = bytes.chunks_exact(16);
     for block in &mut blocks {
         h1 ^= first(word(&block[..8]));

@@ -304,7 +304,8 @@ impl Aggregate {
     /// Returns one call for each accumulator, and the accumulator of each call. Calls such as `sum(x)` and `avg(x)` share
     /// one. Checkpoints store accumulators in this order.
     pub fn accumulators(&self) -> (Vec<&AggregateCall>, Vec<usize>) {
-        let (mut first, mut of_calls): (Vec<&AggregateCall>, _) = (Vec::new(), Vec::new());
+        let mut first: Vec<&AggregateCall> = Vec::new();
+        let mut of_calls = Vec::new();
         for call in &self.calls {
             let shares = |other: &&AggregateCall| {
                 other.function.accumulator() == call.function.accumulator() && other.argument == call.argument
@@ -539,7 +540,8 @@ impl SequenceEvent {
         let compare = |op, a: &Expr, b: &Expr| Expr::Binary(op, Box::new(a.clone()), Box::new(b.clone()));
         let equal = self.equalities.iter().map(|(own, captured)| compare(BinOp::Eq, own, captured));
         let monotone = self.monotone.iter().filter_map(|&(rises, column)| {
-            let (own, last) = (Expr::Column((*self.columns.get(column as usize)?)?), Expr::Of(self.slot, column));
+            let own = Expr::Column((*self.columns.get(column as usize)?)?);
+            let last = Expr::Of(self.slot, column);
             let beyond = compare(if rises { BinOp::Gt } else { BinOp::Lt }, &own, &last);
             Some(Expr::If(
                 Box::new(Expr::IsNull(Box::new(last))),

@@ -127,7 +127,8 @@ fn excerpt(source: &SourceText, span: Span, start: Position) -> (String, String)
     let end = source.position(span.end.max(span.start));
     let skipped = (start.column - 1).saturating_sub(WINDOW_CHARS);
     let until = start.column - 1 + WINDOW_CHARS;
-    let (mut shown, mut carets) = (String::new(), String::new());
+    let mut shown = String::new();
+    let mut carets = String::new();
     if skipped > 0 {
         shown.push('…');
         carets.push(' ');
@@ -177,7 +178,8 @@ pub fn render_json(diagnostics: &[Diagnostic], sources: &[SourceText]) -> String
     for diagnostic in in_order(diagnostics) {
         let source = sources.get(diagnostic.span.file as usize);
         let place = |offset| source.map_or(Position { line: 1, column: 1 }, |source| source.position(offset));
-        let (start, end) = (place(diagnostic.span.start), place(diagnostic.span.end.max(diagnostic.span.start)));
+        let start = place(diagnostic.span.start);
+        let end = place(diagnostic.span.end.max(diagnostic.span.start));
         put(
             &mut out,
             format_args!(
@@ -248,7 +250,8 @@ mod tests {
         let source = source(text);
         let place = |needle| {
             let span = at(text, needle);
-            let (start, end) = (source.position(span.start), source.position(span.end));
+            let start = source.position(span.start);
+            let end = source.position(span.end);
             (start.line, start.column, end.line, end.column)
         };
         assert_eq!(place("é"), (1, 1, 1, 2));

@@ -118,7 +118,8 @@ impl TopicPattern {
 
     /// Returns the pattern with its [variables](crate::variables) substituted.
     pub fn filled_in(&self, fill_in: impl Fn(&str) -> Result<String, String>) -> Result<TopicPattern, String> {
-        let (mut levels, (separator, any, rest)) = (Vec::with_capacity(self.levels.len()), self.syntax.marks());
+        let mut levels = Vec::with_capacity(self.levels.len());
+        let (separator, any, rest) = self.syntax.marks();
         for level in &self.levels {
             match level {
                 TopicLevel::Text(text) => levels.extend(fill_in(text)?.split(separator).map(|level| match level {

@@ -47,7 +47,8 @@ fn is_of_name(char: char) -> bool {
 
 /// Splits a string into literal text and variable references.
 pub fn parts(text: &str) -> Vec<TextPart<'_>> {
-    let (mut parts, mut from) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut from = 0;
     for name in braced_names(text) {
         let kept = name.start + name.dollars / 2;
         parts.push(TextPart::Text(&text[from..kept]));
@@ -71,7 +72,8 @@ pub fn is_variable(text: &str) -> bool {
 
 /// Escapes a string so that variable substitution reproduces it.
 pub fn escaped(text: &str) -> String {
-    let (mut escaped, mut from) = (String::new(), 0);
+    let mut escaped = String::new();
+    let mut from = 0;
     for name in braced_names(text) {
         escaped += &text[from..name.start];
         escaped += &"$".repeat(2 * name.dollars);
@@ -82,7 +84,8 @@ pub fn escaped(text: &str) -> String {
 
 /// Returns the string with every `${NAME}` and `$${NAME}` removed.
 pub fn outside(text: &str) -> String {
-    let (mut rest, mut from) = (String::new(), 0);
+    let mut rest = String::new();
+    let mut from = 0;
     for name in braced_names(text) {
         rest += &text[from..name.start];
         from = name.end;

@@ -111,7 +111,8 @@ pub(crate) fn operators(plan: &Plan, items: &[&Item], sources: &[SourceText]) ->
     let mut written = vec![None; plan.nodes.len()];
     for item in items {
         let Item::Stream(stream) = item else { continue };
-        let (number, nodes) = (stream.name.span.file, by_stream.remove(&*stream.name.name).unwrap_or_default());
+        let number = stream.name.span.file;
+        let nodes = by_stream.remove(&*stream.name.name).unwrap_or_default();
         let file = &files[usize::from(number)];
         let parts = file.parts(stream);
         for ((_, range), (node, is_own)) in parts.iter().zip(assign(plan, &nodes, &parts)) {

@@ -145,8 +145,8 @@ impl RunReport {
             explanation.into_iter().for_each(|explanation| line(explanation.clone()));
         }
         for (node, name, table) in self.plan.tables() {
-            let (kind, rows) =
-                (if table.is_view { "view" } else { "table" }, counters.tables.count(node).unwrap_or_default());
+            let kind = if table.is_view { "view" } else { "table" };
+            let rows = counters.tables.count(node).unwrap_or_default();
             line(format!("{kind} {name}: {rows} {}", if rows == 1 { "row" } else { "rows" }));
             match counters.tables.ignored_removals(node) {
                 0 => {}

@@ -333,7 +333,8 @@ mod tests {
     #[test]
     fn files_that_hold_no_secret_are_refused() {
         let folder = scratch("files");
-        let (empty, long) = (folder.join("empty"), folder.join("long"));
+        let empty = folder.join("empty");
+        let long = folder.join("long");
         fs::write(&empty, "\n").expect("it is writable");
         fs::write(&long, vec![b'x'; FILE_BYTES as usize + 1]).expect("it is writable");
         for (path, why) in [(&empty, "empty"), (&long, "65536"), (&folder.join("none"), "none"), (&folder, "directory")]

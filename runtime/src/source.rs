@@ -134,8 +134,8 @@ impl OpenSource {
                 readings.clone(),
             ))),
             OpenConnectorSource::Polled(polled) => {
-                let (route, say) =
-                    (&routes[0], Box::new(move |line: &str| (start.say)(&format!("{what} (in): {line}"))));
+                let route = &routes[0];
+                let say = Box::new(move |line: &str| (start.say)(&format!("{what} (in): {line}")));
                 OpenSource::Polled(Box::new(PolledTable::new(
                     polled,
                     (route.source, route.tables[0].clone()),
@@ -311,7 +311,8 @@ impl RoutedMessages {
         readings: Arc<TopicReadings>,
     ) -> RoutedMessages {
         let known = Default::default();
-        let (is_at_marker, has_passed_over) = (false, false);
+        let is_at_marker = false;
+        let has_passed_over = false;
         RoutedMessages {
             source,
             routes,

@@ -73,8 +73,10 @@ mod tests {
 
     #[test]
     fn a_waker_may_add_another() {
-        let (stop, woken) = (Arc::new(Stop::default()), Arc::new(AtomicU32::new(0)));
-        let (of_waker, counted) = (stop.clone(), woken.clone());
+        let stop = Arc::new(Stop::default());
+        let woken = Arc::new(AtomicU32::new(0));
+        let of_waker = stop.clone();
+        let counted = woken.clone();
         stop.on_request(move || {
             let counted = counted.clone();
             of_waker.on_request(move || _ = counted.fetch_add(1, Ordering::Relaxed));

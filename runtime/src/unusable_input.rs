@@ -20,7 +20,8 @@ pub struct UnusableRecord {
 /// Formats the error for `count` unusable records. `example` has the most frequent reason.
 pub fn message(plan: &Plan, count: u64, example: &UnusableRecord) -> String {
     let what = if count == 1 { "the event received".into() } else { format!("any of the {count} events received") };
-    let (detail, text) = (&example.detail, in_one_line(&example.text));
+    let detail = &example.detail;
+    let text = in_one_line(&example.text);
     format!("cannot use {what}: {detail}\n  received: {text}\n  expected: {}", expected(plan))
 }
 

@@ -42,8 +42,10 @@ impl ScalingArgs {
         let default = ScalingPolicy::default();
         let bounds = |text: &String| {
             let parsed = text.split_once('=').and_then(|(name, bounds)| {
-                let ((group, name), (min, max)) = (name.split_once('/')?, bounds.split_once('-')?);
-                let (min, max) = (min.parse().ok()?, max.parse().ok()?);
+                let (group, name) = name.split_once('/')?;
+                let (min, max) = bounds.split_once('-')?;
+                let min = min.parse().ok()?;
+                let max = max.parse().ok()?;
                 (1 <= min && min <= max && max <= MAX_WORKERS).then(|| ((group.into(), name.into()), (min, max)))
             });
             parsed.ok_or_else(|| {

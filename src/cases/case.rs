@@ -156,7 +156,8 @@ impl Case {
         if got == expected {
             return Ok(());
         }
-        let (difference, would_be) = (unified(&text(&expected), &text(&got)), vec![(ERRORS, text(&got))]);
+        let difference = unified(&text(&expected), &text(&got));
+        let would_be = vec![(ERRORS, text(&got))];
         Err(CaseError { message: "the errors differ from the expected ones".into(), difference, would_be })
     }
 

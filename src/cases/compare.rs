@@ -67,7 +67,8 @@ impl ExpectedOutputs {
 }
 
 fn compare_type(got: &[(String, Json)], wanted: &[(String, Json)]) -> Result<(), String> {
-    let (got_runs, wanted_runs) = (runs(got), runs(wanted));
+    let got_runs = runs(got);
+    let wanted_runs = runs(wanted);
     for (index, (time, wanted)) in wanted_runs.iter().enumerate() {
         match got_runs.get(index) {
             None => {

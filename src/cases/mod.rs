@@ -34,8 +34,9 @@ pub fn test(args: &TestArgs) -> Result<bool, Failure> {
     }
     let outcomes = side_by_side(&cases, |case| case.check(&args.connectors, args.bless));
     let count = |verdict| outcomes.iter().filter(|outcome| outcome.verdict == verdict).count();
-    let (passed, failed, blessed) =
-        (count(CaseVerdict::Passed), count(CaseVerdict::Failed), count(CaseVerdict::Blessed));
+    let passed = count(CaseVerdict::Passed);
+    let failed = count(CaseVerdict::Failed);
+    let blessed = count(CaseVerdict::Blessed);
     let report = CasesReport { passed, failed, blessed, cases: outcomes };
     print(&report, args.json);
     Ok(failed == 0)
@@ -71,7 +72,8 @@ fn cannot_run(folder: &Path, why: &str) -> Failure {
 
 /// Does something to each case, on all processors; what comes of it is in the order of the cases.
 fn side_by_side(cases: &[Case], check: impl Fn(&Case) -> CaseOutcome + Sync) -> Vec<CaseOutcome> {
-    let (next, outcomes) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let next = AtomicUsize::new(0);
+    let outcomes = Mutex::new(Vec::new());
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from).min(cases.len()) {
             scope.spawn(|| {
@@ -124,8 +126,9 @@ pub fn replay(args: &ReplayArgs) -> Result<bool, Failure> {
     let input = case.input().ok_or_else(|| {
         Failure::usage(format!("{} has no input.jsonl and no input.evt to replay", args.case.display()))
     })?;
-    let run = |program| run_on(program, &input, &args.connectors).map_err(Failure::failed);
-    let (before, after) = (run(&case.program())?, run(&args.against)?);
+    let run = |program: &Path| run_on(program, &input, &args.connectors).map_err(Failure::failed);
+    let before = run(&case.program())?;
+    let after = run(&args.against)?;
     for note in after.stderr.lines().filter(|line| line.contains(NO_RECORDED_STATE)) {
         say_line!("rarog replay: {note}");
     }

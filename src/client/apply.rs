@@ -33,7 +33,9 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
         return on_worker(&client, &projects, args.keep_state);
     }
     let of_cluster = client.connectors()?;
-    let (mut losses, mut changed_connectors, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
+    let mut losses = Vec::new();
+    let mut changed_connectors = Vec::new();
+    let mut warnings = Vec::new();
     for project in &projects {
         let plans = project.compile(&of_cluster)?;
         let before = client.find(&format!("{GROUPS}/{}", segment(&project.group.name)))?;
@@ -89,7 +91,8 @@ fn after_connectors(Failure { code, mut message }: Failure, connectors: &[Connec
 pub(super) fn check_settings(request: &GroupRequest, group: &GroupView) -> Result<(), Failure> {
     for PipelineRequest { spec, settings } in &request.pipelines {
         let Some(now) = group.pipelines.iter().find(|it| *it.name == *spec.name) else { continue };
-        let (asked, now) = (settings.settings(), now.settings());
+        let asked = settings.settings();
+        let now = now.settings();
         // A scaling policy can have chosen the workers.
         let parallelism =
             Parallelism { workers: settings.workers.unwrap_or(now.parallelism.workers), ..asked.parallelism };
@@ -158,7 +161,8 @@ fn on_worker(client: &ClusterClient, projects: &[DeployGroup], keep_state: bool)
     }
     refuse(&losses, keep_state)?;
     for PipelineRequest { spec, settings } in projects.iter().flat_map(|project| &project.group.pipelines) {
-        let (name, source) = (&*spec.name, &*spec.source);
+        let name = &*spec.name;
+        let source = &*spec.source;
         if settings.checkpoint_interval.is_some() || settings.max_state.is_some() {
             say_line!(
                 "{name}: a standalone worker does not support checkpoint_interval or max_state; --max-memory limits the whole worker"

@@ -69,13 +69,15 @@ fn summary(definitions: &ClusterDefinitions) -> String {
 
 pub fn backup(args: &BackupArgs) -> Result<(), Failure> {
     let client = ClusterClient::of(&args.cluster)?;
-    let (definitions, groups): (ClusterDefinitions, _) = (client.get("/api/v1/cluster/definitions")?, client.groups()?);
+    let definitions: ClusterDefinitions = client.get("/api/v1/cluster/definitions")?;
+    let groups = client.groups()?;
     let cannot_write = |error: io::Error| Failure::usage(files::cannot_write(&args.output, &error));
     let bytes = write_privately(&args.output, |file| {
         let head = json!(definitions).to_string();
         file.write_all(MAGIC).and_then(|()| write_frame(file, head.as_bytes())).map_err(cannot_write)?;
         for (group, pipeline) in pipelines(&definitions) {
-            let (name, mut state) = (format!("{group}/{pipeline}"), Vec::new());
+            let name = format!("{group}/{pipeline}");
+            let mut state = Vec::new();
             match SelectedReplicas::of(&args.cluster, &name).and_then(|selected| selected.export_all()) {
                 Ok(copies) => backup::write(&mut state, &copies.iter().map(|copy| &**copy).collect::<Vec<_>>())
                     .map_err(cannot_write)?,

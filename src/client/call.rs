@@ -198,7 +198,8 @@ impl ClusterClient {
         repeatable: bool,
     ) -> Result<(String, HttpResponse), Failure> {
         self.check(path)?;
-        let (mut failures, mut is_late) = (Vec::new(), false);
+        let mut failures = Vec::new();
+        let mut is_late = false;
         for server in self.servers() {
             let began = Instant::now();
             let error = match self.once(server, method.clone(), path, body.clone()) {

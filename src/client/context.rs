@@ -98,7 +98,8 @@ impl Document for ContextList {
 
     fn text(&self, _: Style) -> String {
         let row = |it: &ContextEntry| {
-            let (star, key) = (if it.in_use { "*" } else { "" }, if it.has_key { "yes" } else { "no" });
+            let star = if it.in_use { "*" } else { "" };
+            let key = if it.has_key { "yes" } else { "no" };
             [star.into(), it.name.clone(), it.coordinators.join(","), key.into()]
         };
         table(["", "CONTEXT", "COORDINATORS", "KEY"], &self.contexts.iter().map(row).collect::<Vec<_>>())

@@ -27,7 +27,8 @@ pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
     // The settings that are not given stay.
     let settings = |name: &str| {
         let known = running.iter().find(|it| it.name == name).map(|it| RequestedSettings::of(&it.settings()));
-        let (known, given) = (known.unwrap_or_default(), args.parallelism);
+        let known = known.unwrap_or_default();
+        let given = args.parallelism;
         RequestedSettings {
             workers: given.workers.or(known.workers),
             threads: given.threads.or(known.threads),
@@ -61,7 +62,8 @@ pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
 }
 
 pub fn delete(args: &DeleteArgs) -> Result<(), Failure> {
-    let (cluster, name) = (&args.changing.cluster, &args.group);
+    let cluster = &args.changing.cluster;
+    let name = &args.group;
     let client = ClusterClient::of(cluster)?;
     if cluster.server.is_some() {
         let all = client.pipelines()?;

@@ -16,7 +16,8 @@ use serde::Serialize;
 
 /// Shows it.
 pub fn get(args: &GetArgs) -> Result<bool, Failure> {
-    let (reading, name) = (&args.reading, args.name.as_str());
+    let reading = &args.reading;
+    let name = args.name.as_str();
     match args.kind {
         ResourceKind::Group => show(reading, |client| names::group(client, name)),
         ResourceKind::Pipeline => show(reading, |client| pipeline(client, name)),
@@ -34,9 +35,10 @@ fn facts<const N: usize>(facts: [(&str, String); N]) -> String {
 
 fn replicas(placements: &[PlacementView], style: Style) -> String {
     let row = |it: &PlacementView| {
-        let (since, reason) =
-            (it.since.map(|since| since.to_string()).unwrap_or_default(), it.reason.as_deref().unwrap_or_default());
-        let (name, worker) = (it.pipeline_name.clone(), shown(&it.worker_id));
+        let since = it.since.map(|since| since.to_string()).unwrap_or_default();
+        let reason = it.reason.as_deref().unwrap_or_default();
+        let name = it.pipeline_name.clone();
+        let worker = shown(&it.worker_id);
         [name, worker, style.status(it.status), shown(&since), shown(reason)]
     };
     table(["PIPELINE", "WORKER", "STATUS", "SINCE", "REASON"], &placements.iter().map(row).collect::<Vec<_>>())

@@ -82,8 +82,9 @@ fn read(client: &ClusterClient, name: &str, looks: &RateSampler<PipelineGraph>) 
 fn operator(before: OperatorFlow, now: &GraphOperator, graph: &PipelineGraph, passed_ns: f64) -> LiveOperator {
     let metrics = now.metrics.unwrap_or_default();
     let grown = |counter: fn(OperatorFlow) -> u64| growth(counter(before), counter(metrics));
-    let (taken, given, batches) =
-        (grown(|it| it.events_received), grown(|it| it.events_emitted), grown(|it| it.batches));
+    let taken = grown(|it| it.events_received);
+    let given = grown(|it| it.events_emitted);
+    let batches = grown(|it| it.batches);
     let per_second = |count: f64| count / passed_ns * 1e9;
     let is_source = now.stream.is_none();
     let times = graph.event_times.iter().flatten();
@@ -157,7 +158,8 @@ impl Document for LiveGraph {
                 None => name,
             };
             let age = it.queue_age_ms.map_or_else(|| "-".into(), |age| format!("{age:.1} ms"));
-            let (taken, given) = (short(it.events_in_per_second), short(it.events_out_per_second));
+            let taken = short(it.events_in_per_second);
+            let given = short(it.events_out_per_second);
             let passes = it.selectivity.map_or_else(|| "-".into(), percent);
             [name, taken, given, passes, age, percent(it.busy), size(it.state_bytes), span(it.watermark_lag_ms)]
         };

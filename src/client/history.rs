@@ -47,7 +47,8 @@ impl Document for GroupHistory {
 
     fn text(&self, _: Style) -> String {
         let row = |index: usize| {
-            let (revision, before) = (&self.revisions[index], index.checked_sub(1).map(|of| &self.revisions[of]));
+            let revision = &self.revisions[index];
+            let before = index.checked_sub(1).map(|of| &self.revisions[of]);
             let until = revision.until.map_or("now".into(), |until| until.to_string());
             let changes = before.map(|before| changes(&before.group, &revision.group)).unwrap_or_default();
             [revision.revision.to_string(), until, shown(&changes)]
@@ -79,7 +80,9 @@ pub fn rollback(args: &RollbackArgs) -> Result<(), Failure> {
 /// Names the operators that have no counterpart in the other revision.
 fn losses(client: &ClusterClient, current: &GroupRequest, target: &GroupRequest) -> Result<Vec<String>, Failure> {
     let plans = |group: &GroupRequest| partitioning::plans(client, group.pipelines.iter().map(|of| &of.spec));
-    let (mut losses, next, empty) = (Vec::new(), plans(target)?, Plan::default());
+    let mut losses = Vec::new();
+    let next = plans(target)?;
+    let empty = Plan::default();
     for (name, plan) in plans(current)? {
         let operators = state_changes::of_program(&plan, next.get(&name).unwrap_or(&empty));
         let lost = operators.iter().filter(|operator| operator.is_lost());
@@ -120,7 +123,8 @@ impl Document for AuditEntries {
 
 pub fn audit(args: &AuditArgs) -> Result<bool, Failure> {
     show(&args.reading, |client| {
-        let (mut entries, wanted) = (Vec::new(), usize::from(args.limit));
+        let mut entries = Vec::new();
+        let wanted = usize::from(args.limit);
         for offset in (0..wanted).step_by(PAGE_ENTRIES) {
             let limit = PAGE_ENTRIES.min(wanted - offset);
             let page: AuditLog = client.get(&format!("/api/v1/cluster/audit?offset={offset}&limit={limit}"))?;

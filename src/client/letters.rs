@@ -154,7 +154,8 @@ impl Document for ShownLetter {
                 of("on", it.worker_id.clone()),
             ];
             let cut = it.raw_bytes.map(|bytes| format!("… ({bytes} bytes)")).unwrap_or_default();
-            let (reason, raw) = (style.bad(&it.reason), it.raw.escape_debug().to_string().replace("\\\"", "\""));
+            let reason = style.bad(&it.reason);
+            let raw = it.raw.escape_debug().to_string().replace("\\\"", "\"");
             format!("{}  {reason}{}: {}\n  {}{cut}\n", it.timestamp, place.concat(), shown(&it.detail), shown(&raw))
         };
         let mut text: String = self.entries.iter().map(letter).collect();
@@ -201,7 +202,8 @@ fn replay(folder: &LetterFolder, reason: Option<&str>, limit: Option<u64>, as_js
     });
     for (path, worker_id, last_id) in holders {
         // What dies again is written behind the last of now, so that it is not sent for ever.
-        let (mut after, mut has_more) = (0, true);
+        let mut after = 0;
+        let mut has_more = true;
         while has_more && limit.is_none_or(|limit| sent.replayed < limit) {
             let body = json!(ReplayRequest {
                 worker_id: worker_id.clone(),

@@ -25,7 +25,8 @@ impl Document for ListedGroups {
     fn text(&self, style: Style) -> String {
         let row = |group: &GroupView, placement: &PlacementView| {
             let reason = placement.reason.as_deref().unwrap_or_default();
-            let (name, worker) = (placement.pipeline_name.clone(), shown(&placement.worker_id));
+            let name = placement.pipeline_name.clone();
+            let worker = shown(&placement.worker_id);
             [group.name.clone(), name, worker, style.status(placement.status), shown(reason)]
         };
         let rows = self.pipeline_groups.iter().flat_map(|group| group.placements.iter().map(|it| row(group, it)));
@@ -103,7 +104,8 @@ impl Document for ListedWorkers {
 
     fn text(&self, style: Style) -> String {
         let row = |it: &WorkerView| {
-            let (pipelines, events) = (it.pipelines_running.to_string(), it.events_processed.to_string());
+            let pipelines = it.pipelines_running.to_string();
+            let events = it.events_processed.to_string();
             [it.id.clone(), style.status(it.status), it.address.clone(), pipelines, events]
         };
         let rows: Vec<_> = self.workers.iter().map(row).collect();

@@ -68,10 +68,12 @@ struct ReplicaFollower<'f> {
 
 fn follow(cluster: &Cluster, pipeline: &str, what: &str, (limit, as_json): (Option<u64>, bool)) -> Result<(), Failure> {
     end_by_signals()?;
-    let (client, (news, received)) = (Arc::new(ClusterClient::of(cluster)?), sync_channel(QUEUED_BATCHES));
+    let client = Arc::new(ClusterClient::of(cluster)?);
+    let (news, received) = sync_channel(QUEUED_BATCHES);
     let (followed, absent) = Default::default();
     let mut follower = ReplicaFollower { client, pipeline, what, news, followed, absent, has_run: false };
-    let (mut left, mut resolve_at) = (limit.unwrap_or(u64::MAX), Some(Instant::now()));
+    let mut left = limit.unwrap_or(u64::MAX);
+    let mut resolve_at = Some(Instant::now());
     loop {
         if resolve_at.take_if(|at| *at <= Instant::now()).is_some() {
             match follower.follow_missing() {
@@ -112,8 +114,9 @@ impl ReplicaFollower<'_> {
             if !self.followed.insert(place.path.clone()) {
                 continue;
             }
-            let (client, news, path) =
-                (self.client.clone(), self.news.clone(), format!("{}/{}", place.path, self.what));
+            let client = self.client.clone();
+            let news = self.news.clone();
+            let path = format!("{}/{}", place.path, self.what);
             // Sending fails only when the command is over.
             let follow = move || {
                 let end = client.follow(&path).map(|mut stream| {

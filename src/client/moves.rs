@@ -22,7 +22,8 @@ pub fn migrate(args: &MigrateArgs) -> Result<(), Failure> {
     let named = names::pipeline(&client, &args.pipeline)?;
     let placement = named.only()?;
     let target = names::worker(&client, &args.to)?.id;
-    let (group, name) = (&named.group, &placement.pipeline_name);
+    let group = &named.group;
+    let name = &placement.pipeline_name;
     if placement.worker_id == target && placement.status != PipelineStatus::Failed {
         stdout::print(&format!("{}/{name} is on {target} already\n", group.name));
         return Ok(());
@@ -43,7 +44,8 @@ pub fn migrate(args: &MigrateArgs) -> Result<(), Failure> {
 fn until_moved(client: &ClusterClient, cluster: &Cluster, migration: Uuid) -> Result<MigrationView, Failure> {
     until(cluster, || {
         let it: MigrationView = client.get(&format!("/api/v1/cluster/migrations/{migration}"))?;
-        let (name, target) = (&it.pipeline_name, &it.target_worker);
+        let name = &it.pipeline_name;
+        let target = &it.target_worker;
         match it.status {
             MigrationProgress::Completed => Ok(PollResult::Done(it)),
             MigrationProgress::Failed => {
@@ -60,7 +62,8 @@ pub fn rescale(args: &RescaleArgs) -> Result<(), Failure> {
     let client = ClusterClient::of(cluster)?;
     let named = names::pipeline(&client, &args.pipeline)?;
     let path = format!("/api/v1/cluster/pipelines/{}/{}/replicas", named.group.id, segment(&named.name));
-    let (workers, threads) = (args.parallelism.workers, args.parallelism.threads);
+    let workers = args.parallelism.workers;
+    let threads = args.parallelism.threads;
     let body =
         json!(RescaleRequest { workers, threads, replicas: args.replicas, partition_key: args.partition_key.clone() });
     let warnings = partitioning::check_rescale(&client, &named, args)?;

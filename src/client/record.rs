@@ -82,7 +82,8 @@ pub fn record(args: &RecordArgs) -> Result<bool, Failure> {
         say_line!("rarog record: warning: servers before 0.4.0 send only the input, so the live results may differ");
         cases::expect(&args.output)?
     };
-    let (folder, records) = (args.output.display(), counted(records as usize, "record"));
+    let folder = args.output.display();
+    let records = counted(records as usize, "record");
     stdout::print(&format!("{records} of {pipeline} in {folder}, which produce {}\n", counted(outputs, "output")));
     if missed > 0 {
         say_line!("rarog record: {missed} records arrived too fast and are missing; the input file marks the gaps");
@@ -98,7 +99,8 @@ pub fn record(args: &RecordArgs) -> Result<bool, Failure> {
 
 impl Recording {
     fn begin(args: &RecordArgs, pipeline: &str) -> Result<Recording, Failure> {
-        let (folder, path) = (&args.output, args.output.join("input.evt"));
+        let folder = &args.output;
+        let path = args.output.join("input.evt");
         if fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some()) {
             let message = format!("{} is not empty; specify a new directory", folder.display());
             return Err(Failure::usage(message));

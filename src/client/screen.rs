@@ -32,7 +32,8 @@ impl TerminalScreen {
 
 /// As much of a text as there is room for above the cursor's line, and how much is missing.
 fn fitted(text: &str, rows: usize) -> String {
-    let (count, room) = (text.lines().count(), rows.saturating_sub(1).max(1));
+    let count = text.lines().count();
+    let room = rows.saturating_sub(1).max(1);
     if rows == 0 || count <= room {
         return text.into();
     }

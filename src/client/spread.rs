@@ -44,10 +44,12 @@ impl SpreadRates {
 
 /// Renders a table of the workers of these pipelines, and their remarks. It is empty if there are none.
 pub fn text<'s>(pipelines: impl IntoIterator<Item = (&'s str, &'s SpreadRates)>) -> String {
-    let (mut rows, mut remarks) = (Vec::new(), String::new());
+    let mut rows = Vec::new();
+    let mut remarks = String::new();
     for (pipeline, SpreadRates { threads, workers, shortage, hot_key }) in pipelines {
         rows.extend(workers.iter().map(|of| {
-            let (taken, state) = (short(of.events_in_per_second), size(of.state_bytes));
+            let taken = short(of.events_in_per_second);
+            let state = size(of.state_bytes);
             [pipeline.to_owned(), shown(&of.worker), threads.to_string(), taken, percent(of.cpu), state]
         }));
         remarks.extend(shortage.iter().map(|why| format!("{pipeline} lacks workers: {}\n", shown(why))));

@@ -186,7 +186,8 @@ impl SelectedReplicas {
     fn upload(&self, replica: &ReplicaUrl, backup: &Bytes) -> Result<(), Failure> {
         // An empty file is one empty part.
         for part in 0..backup.len().div_ceil(TRANSFER_PART_BYTES).max(1) {
-            let (start, path) = (part * TRANSFER_PART_BYTES, format!("{}/parts/{part}", self.transfer_path(replica)));
+            let start = part * TRANSFER_PART_BYTES;
+            let path = format!("{}/parts/{part}", self.transfer_path(replica));
             let body = backup.slice(start..backup.len().min(start + TRANSFER_PART_BYTES));
             self.client.exchange(Method::PUT, &path, body).map_err(|failure| {
                 let message = format!(
@@ -203,7 +204,8 @@ impl SelectedReplicas {
     fn restore_uploaded(&self, force: bool) -> Result<Vec<RestoreReport>, Failure> {
         let all_replicas = self.replicas.len() > 1;
         let request = |replica: &ReplicaUrl, dry_run: bool| {
-            let (path, body) = (self.transfer_path(replica), json!(RestoreOptions { force, dry_run, all_replicas }));
+            let path = self.transfer_path(replica);
+            let body = json!(RestoreOptions { force, dry_run, all_replicas });
             let report = self.client.ensure::<RestoreReport>(Method::POST, &format!("{path}/restore"), Some(&body));
             report.map_err(|failure| self.at(replica, failure))
         };

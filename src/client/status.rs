@@ -151,7 +151,8 @@ fn judge(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups: &[Group
     if !workers.iter().any(|worker| worker.status == WorkerStatus::Ready) {
         problems.push(Problem::no_worker());
     }
-    let (mut under_way, mut spread) = (Vec::new(), BTreeMap::new());
+    let mut under_way = Vec::new();
+    let mut spread = BTreeMap::new();
     let draining =
         workers.iter().filter(|worker| matches!(worker.status, WorkerStatus::Draining | WorkerStatus::Registering));
     under_way.extend(draining.map(|worker| format!("worker {} is {}", worker.id, worker.status)));
@@ -212,8 +213,10 @@ impl Document for ClusterStatus {
     }
 
     fn text(&self, style: Style) -> String {
-        let (coordinators, workers) = (counted(self.coordinators, "coordinator"), counted(self.workers, "worker"));
-        let (pipelines, groups) = (counted(self.pipelines, "pipeline"), counted(self.pipeline_groups, "group"));
+        let coordinators = counted(self.coordinators, "coordinator");
+        let workers = counted(self.workers, "worker");
+        let pipelines = counted(self.pipelines, "pipeline");
+        let groups = counted(self.pipeline_groups, "group");
         let there_is = match self.coordinators {
             0 => format!("{pipelines} on this worker"),
             _ => format!("{coordinators}, {workers}, {pipelines} in {groups}"),

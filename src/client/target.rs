@@ -91,8 +91,9 @@ mod tests {
         let nothing = Cluster::default();
         let named = Cluster { context: some("two"), ..Cluster::default() };
         let given = Cluster { coordinator: vec!["c:1/".into(), "https://d".into()], ..Cluster::default() };
-        let (urls, key, name) =
-            (("RAROG_COORDINATOR", "http://e"), ("RAROG_API_KEY", "variable"), ("RAROG_CONTEXT", "two"));
+        let urls = ("RAROG_COORDINATOR", "http://e");
+        let key = ("RAROG_API_KEY", "variable");
+        let name = ("RAROG_CONTEXT", "two");
         for (args, variables, servers, shown) in [
             (&nothing, &[][..], "http://one", some("key of http://one")),
             (&nothing, &[key], "http://one", some("variable")),

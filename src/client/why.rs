@@ -8,9 +8,10 @@ use rarog_control::api::types::{Explanation, WhyQuery};
 
 /// Asks every replica. The events of a key, or a result, can be in any of them.
 pub fn explain_pipeline(cluster: &Cluster, name: &str, query: &WhyQuery) -> Result<Explanation, Failure> {
-    let (client, query_text) =
-        (ClusterClient::of(cluster)?, serde_urlencoded::to_string(query).expect("it has only texts and numbers"));
-    let (mut answers, mut failures) = (Vec::new(), Vec::new());
+    let client = ClusterClient::of(cluster)?;
+    let query_text = serde_urlencoded::to_string(query).expect("it has only texts and numbers");
+    let mut answers = Vec::new();
+    let mut failures = Vec::new();
     for place in names::places(&client, name)? {
         match client.get::<Explanation>(&format!("{}/why?{query_text}", place.path)) {
             Ok(answer) if query.result.is_some() => return Ok(answer),

@@ -95,7 +95,8 @@ impl StoreAddress {
     }
 
     fn open(&self, connector: &OwnConnector) -> Result<OpenStore, Failure> {
-        let (url, connector) = (self.url.as_str(), connector.clone());
+        let url = self.url.as_str();
+        let connector = connector.clone();
         let open =
             |store: Arc<dyn object_store::ObjectStore>| OpenStore { store, prefix: self.prefix.clone(), folder: None };
         let cloud = match &self.scheme {
@@ -250,7 +251,8 @@ impl OwnService {
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let wrong = |why: &str| HttpError::new(HttpErrorKind::Unknown, io::Error::other(why.to_owned()));
         let (head, body) = request.into_parts();
-        let (scheme, server) = (head.uri.scheme_str().unwrap_or_default(), head.uri.authority());
+        let scheme = head.uri.scheme_str().unwrap_or_default();
+        let server = head.uri.authority();
         if scheme != "https" && !self.allows_http {
             return Err(wrong("its address begins with http://, which has to be allowed: AWS_ALLOW_HTTP=true"));
         }

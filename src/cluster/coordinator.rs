@@ -53,7 +53,8 @@ async fn until_stopped(args: &CoordinatorArgs, mut config: CoordinatorConfig) ->
             () = stop.notified() => return Ok(()),
         }
     }
-    let (key, mut own_api) = (config.keys.admin().cloned(), Router::new());
+    let key = config.keys.admin().cloned();
+    let mut own_api = Router::new();
     let pages = UiSettings {
         keys: config.keys.clone(),
         origins: config.origins(),

@@ -85,7 +85,8 @@ async fn serve_until_stopped(args: &ServerArgs) -> Result<(), Failure> {
         .map_err(|error| Failure::usage(error.to_string()))?;
     say_what_is_unlimited(&policy);
     let max_memory = args.max_memory.map(|mib| mib << 20);
-    let (dead_letters, mut disks) = (Some(Arc::new(dead_letters)), vec![seams.disk.clone()]);
+    let dead_letters = Some(Arc::new(dead_letters));
+    let mut disks = vec![seams.disk.clone()];
     let engine = EngineSettings {
         dead_letters,
         secrets_dir,
@@ -141,7 +142,8 @@ async fn serve_until_stopped(args: &ServerArgs) -> Result<(), Failure> {
 fn say_what_is_unlimited(policy: &AccessPolicy) {
     let (things, options): (Vec<&str>, Vec<&str>) = policy.unlimited().into_iter().unzip();
     if !things.is_empty() {
-        let (things, options) = (things.join(", "), options.join(", "));
+        let things = things.join(", ");
+        let options = options.join(", ");
         tracing::info!("deployed programs may use all {things} that this worker can; to limit that: {options}");
     }
 }

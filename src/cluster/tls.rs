@@ -169,7 +169,8 @@ impl<T> FileBacked<T> {
         {
             return Ok(made.kept.clone());
         }
-        let (looked, stamps) = (Instant::now(), self.files.iter().map(|file| stamp(file)).collect());
+        let looked = Instant::now();
+        let stamps = self.files.iter().map(|file| stamp(file)).collect();
         let kept = match last.take() {
             Some(made) if made.stamps == stamps => made.kept,
             before => match ((self.make)(), before) {

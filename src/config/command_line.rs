@@ -53,7 +53,8 @@ pub struct CalledCommand<'c> {
 impl<'c> CalledCommand<'c> {
     /// `None`: no command is called.
     pub fn of(mut command: &'c Command, mut matches: &'c ArgMatches, words: &[OsString]) -> Option<CalledCommand<'c>> {
-        let (mut names, mut at) = (Vec::new(), 1);
+        let mut names = Vec::new();
+        let mut at = 1;
         while let Some((name, below)) = matches.subcommand() {
             at += 1 + words.get(at..)?.iter().position(|word| word == name)?;
             (command, matches) = (command.find_subcommand(name)?, below);

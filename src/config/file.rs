@@ -99,7 +99,8 @@ impl ConfigParser<'_> {
 
     fn options(&mut self, command: &str, known: &BTreeSet<&str>, table: &dyn TableLike) -> Result<(), String> {
         for (name, item) in table.iter().filter(|(_, item)| !item.is_table()) {
-            let (place, option) = (self.place(table, name), name.replace('_', "-"));
+            let place = self.place(table, name);
+            let option = name.replace('_', "-");
             if !known.contains(option.as_str()) {
                 let whose = if command == ALL { "of any command".into() } else { format!("of rarog {command}") };
                 return Err(format!(

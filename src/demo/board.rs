@@ -53,7 +53,8 @@ impl Board {
     pub fn show(&self, published: &AtomicU64, stop: &AtomicBool) -> Result<BoardCounts, String> {
         let mut seen = BoardCounts::default();
         let mut beat = RateInterval::default();
-        let (mut next, mut beats) = (Instant::now() + BEAT, 0_u64);
+        let mut next = Instant::now() + BEAT;
+        let mut beats = 0_u64;
         loop {
             let stopping = stop.load(Ordering::Acquire);
             let messages = self.source.receive(TAKE, WAIT).map_err(|error| error.to_string())?;
@@ -63,7 +64,7 @@ impl Board {
             self.source.acknowledge(messages.iter().map(|message| message.receipt));
             if Instant::now() >= next {
                 (next, beats) = (next + BEAT, beats + 1);
-                if beats % REMINDER_BEATS == 0 {
+                if beats.is_multiple_of(REMINDER_BEATS) {
                     say_line!("{}", self.invitation);
                 }
                 say_line!("{}", beat.line(published.load(Ordering::Acquire), &seen));
@@ -118,7 +119,8 @@ impl RateInterval {
         self.before = now;
         self.latencies.sort_unstable();
         let at = |share: usize| self.latencies.get(self.latencies.len() * share / 100).copied().unwrap_or_default();
-        let (half, most) = (at(50), at(99));
+        let half = at(50);
+        let most = at(99);
         self.latencies.clear();
         format!(
             "{readings} readings/s in, {outputs}/s above 50 degrees out, {alerts} alerts/s; in to out p50 {half} ms, p99 {most} ms"

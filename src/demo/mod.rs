@@ -79,7 +79,8 @@ fn run(args: &DemoArgs) -> Result<(), Failure> {
     let pipelines = PROGRAMS.into_iter().map(compile).collect::<Result<Vec<_>, Failure>>()?;
     let ui = UiListener::listen("rarog demo", args.ui_address.as_deref(), None)?;
     say_line!("broker on 127.0.0.1:{port}, {} readings/s on {INPUT}; press Ctrl-C to stop", args.rate.unwrap_or(RATE));
-    let (output, dead) = (ResultFormat::None, DeadFile::default());
+    let output = ResultFormat::None;
+    let dead = DeadFile::default();
     let context = RunContext { output, dead, reporter: on_stderr(), stop: Arc::default(), secrets: Secrets::of_run() };
     signals::stop_by(&context.stop, &context.reporter)?;
     let board = Board::open(mqtt(port, "board"), START, ui.invitation()).map_err(Failure::failed)?;
@@ -105,19 +106,24 @@ fn run(args: &DemoArgs) -> Result<(), Failure> {
 
 /// Sensors publish until the time is over or the run is stopped, and stop the run; the board shows what comes of it.
 fn start_beside(board: Board, sensors: MqttConfig, args: &DemoArgs, stop: &Arc<Stop>) -> DemoThreads {
-    let (stop_sensors, stop_board) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
+    let stop_sensors = Arc::new(AtomicBool::new(false));
+    let stop_board = Arc::new(AtomicBool::new(false));
     let published = Arc::new(AtomicU64::new(0));
     let showing = {
-        let (published, stop) = (published.clone(), stop_board.clone());
+        let published = published.clone();
+        let stop = stop_board.clone();
         thread::spawn(move || board.show(&published, &stop))
     };
     let publishing = {
-        let (published, stop, rate) = (published.clone(), stop_sensors.clone(), args.rate.unwrap_or(RATE));
+        let published = published.clone();
+        let stop = stop_sensors.clone();
+        let rate = args.rate.unwrap_or(RATE);
         move || sensors::publish(sensors, INPUT, rate, &stop, &published)
     };
     let (asked, ask) = channel();
     stop.on_request(move || _ = asked.send(()));
-    let (limit, stop) = (args.seconds.map(Duration::from_secs), stop.clone());
+    let limit = args.seconds.map(Duration::from_secs);
+    let stop = stop.clone();
     let sensors = thread::spawn(move || {
         let publisher = thread::spawn(publishing);
         // What is received, or that nobody can send any more, means the same: the run is over.

@@ -33,7 +33,8 @@ pub fn publish(
     let sink = MqttSink::start(SinkConfig::new(mqtt), |_| {}, None).map_err(|error| error.to_string())?;
     let topic: Arc<str> = topic.into();
     let began = Instant::now();
-    let (mut seq, mut next_fault) = (0, FIRST_FAULT);
+    let mut seq = 0;
+    let mut next_fault = FIRST_FAULT;
     while !stop.load(Ordering::Acquire) {
         let elapsed = began.elapsed();
         let due = (elapsed.as_secs_f64() * rate as f64) as u64;

@@ -32,7 +32,8 @@ impl Pcg64 {
 
     fn next_u64(&mut self) -> u64 {
         self.step();
-        let (high, low) = ((self.state >> 64) as u64, self.state as u64);
+        let high = (self.state >> 64) as u64;
+        let low = self.state as u64;
         (high ^ low).rotate_right((high >> 58) as u32)
     }
 

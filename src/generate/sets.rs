@@ -66,7 +66,8 @@ impl SetLines {
             }
             Set::Ticks => {
                 let mut pcg = pcg(2);
-                let (symbol, step) = (pcg.column(count, 100), pcg.column(count, 21));
+                let symbol = pcg.column(count, 100);
+                let step = pcg.column(count, 21);
                 Columns::Ticks { symbol, step, volume: pcg.column(count, 999) }
             }
             Set::Auth => {
@@ -109,7 +110,8 @@ impl SetLines {
                 writeln!(out, r#""symbol":"Q{key:02}","price":{price:?},"volume":{}}}"#, volume[line] + 1)
             }
             Columns::Auth { user, kind, amount } => {
-                let (user, amount) = (user[line], amount[line]);
+                let user = user[line];
+                let amount = amount[line];
                 let event = match kind[line] {
                     0..3 => "Login",
                     3..7 => "Transfer",
@@ -177,9 +179,12 @@ fn untied(mut keys: Vec<u32>, span: usize, bound: u32) -> Vec<u32> {
 
 /// Type and times of a line that stands `passed` milliseconds after the start.
 fn head(out: &mut impl Write, event: &str, passed: u64) -> Result<()> {
-    let (day, ms) = (passed / 86_400_000, passed % 86_400_000);
+    let day = passed / 86_400_000;
+    let ms = passed % 86_400_000;
     let (month, day) = month_and_day(day);
-    let (hour, minute, second) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60);
+    let hour = ms / 3_600_000;
+    let minute = ms / 60_000 % 60;
+    let second = ms / 1000 % 60;
     write!(
         out,
         r#"{{"type":"{event}","@timestamp":"2026-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z","ts":{},"#,

@@ -121,7 +121,8 @@ fn body(
     collected: &Arc<CausedRecords>,
     tap: &Arc<Tap>,
 ) -> ChunkBody {
-    let (tap, collected) = (tap.clone(), collected.clone());
+    let tap = tap.clone();
+    let collected = collected.clone();
     ChunkBody::Injected {
         messages: way.messages,
         readings: way.readings,

@@ -29,7 +29,8 @@ pub fn of(record: &DeadRecord, place: &RecordOrigin) -> Letter {
 
 /// A letter, counted.
 pub fn sum(letter: &Letter) -> ReasonCount {
-    let (first, last) = (letter.timestamp.clone(), letter.timestamp.clone());
+    let first = letter.timestamp.clone();
+    let last = letter.timestamp.clone();
     ReasonCount { reason: letter.reason.clone(), count: 1, first, last }
 }
 

@@ -152,7 +152,8 @@ pub fn look(plan: &Plan, gauges: &Gauges, glance: &RecordFilter) -> Result<Box<d
         Ok((node, NodeDisplay { encoder: ResultEncoder::of_node(plan, node), conditions: conditions? }))
     });
     let shown = shown.collect::<Result<_, String>>()?;
-    let ((sender, batches), unseen) = (channel(BEHIND_LIMIT), Arc::<SkippedRecords>::default());
+    let (sender, batches) = channel(BEHIND_LIMIT);
+    let unseen = Arc::<SkippedRecords>::default();
     gauges.watch(Arc::new(Probe { nodes, batches: sender, unseen: unseen.clone() }));
     Ok(Box::new(LookReader::new(batches, unseen, shown, glance)))
 }
@@ -237,7 +238,8 @@ impl LookReader {
         shown: BTreeMap<NodeId, NodeDisplay>,
         glance: &RecordFilter,
     ) -> LookReader {
-        let (sample, allowance) = (glance.sample.unwrap_or(1).max(1), ReaderQuota::new(glance.per_second));
+        let sample = glance.sample.unwrap_or(1).max(1);
+        let allowance = ReaderQuota::new(glance.per_second);
         LookReader { batches, unseen, told: None, shown, sample, passed: 0, at_hand: None, allowance }
     }
 
@@ -285,7 +287,8 @@ impl LookReader {
             |all: Vec<u32>, more: Vec<u32>| all.into_iter().filter(|row| more.binary_search(row).is_ok()).collect();
         let left = shown.conditions.iter_mut().map(|condition| condition.select(&rows)).reduce(both);
         let left = left.unwrap_or_else(|| (0..rows.len() as u32).collect());
-        let (sample, passed) = (self.sample, self.passed);
+        let sample = self.sample;
+        let passed = self.passed;
         self.passed += left.len() as u64;
         let left = (passed..).zip(left).filter(|(number, _)| number % sample == 0).map(|(_, row)| row);
         self.at_hand = Some((node, rows, left.collect()));
@@ -358,7 +361,8 @@ mod tests {
             glance.condition.as_deref().map_or(Vec::new(), |text| conditions(text, layout).expect("right"));
         let shown =
             BTreeMap::from([(ids[0], NodeDisplay { encoder: ResultEncoder::of_node(&plan, ids[0]), conditions })]);
-        let ((batches, receiver), unseen) = (channel(BEHIND_LIMIT), Arc::<SkippedRecords>::default());
+        let (batches, receiver) = channel(BEHIND_LIMIT);
+        let unseen = Arc::<SkippedRecords>::default();
         let probe = Probe { nodes: ids, batches, unseen: unseen.clone() };
         (LookReader::new(receiver, unseen, shown, glance), probe)
     }
@@ -391,7 +395,8 @@ mod tests {
         let (mut watcher, probe) = watcher(&glance(None, None, None));
         let all = 3 * SHOWN_PER_SECOND as i64;
         probe.see(probe.nodes[0], &rows(0, all));
-        let (mut shown, mut missed) = (0, 0);
+        let mut shown = 0;
+        let mut missed = 0;
         while shown + missed < all {
             match watcher.next().await {
                 Some(LogItem::Line(_)) => shown += 1,
@@ -422,7 +427,8 @@ mod tests {
 
     #[test]
     fn requests_that_are_wrong_are_answered_with_what_there_is() {
-        let (plan, gauges) = (plan(), Gauges::default());
+        let plan = plan();
+        let gauges = Gauges::default();
         for (glance, said) in [
             (glance(Some("Hto"), None, None), "it has Hot, Reading"),
             (RecordFilter { operator: Some(99), ..RecordFilter::default() }, "no operator 99"),

@@ -40,7 +40,8 @@ pub fn main(args: &LookArgs) -> Result<(), Failure> {
     let on_stop = wake.clone();
     stop.on_request(move || _ = on_stop.try_send(()));
     let (looked_at, source) = source::open(args, wake)?;
-    let (mut records, mut view) = (RecordReader::new(&looked_at, source)?, LiveView::new());
+    let mut records = RecordReader::new(&looked_at, source)?;
+    let mut view = LiveView::new();
     let mut seen = SeenRecords::new(looked_at.syntax, &looked_at.name);
     let ends = args.duration.map(|duration| Instant::now() + duration);
     let failure = loop {

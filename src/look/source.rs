@@ -90,13 +90,15 @@ pub fn open(args: &LookArgs, wake: SyncSender<()>) -> Result<(LookedAt, OpenConn
 /// Says when a connection comes and goes, and keeps why it has ended.
 fn hooks(what: String, failure: &Arc<Mutex<Option<Failure>>>, wake: SyncSender<()>, secrets: Secrets) -> SourceHooks {
     let keep = |failure: &Arc<Mutex<Option<Failure>>>, wake: &SyncSender<()>| {
-        let (failure, wake) = (failure.clone(), wake.clone());
+        let failure = failure.clone();
+        let wake = wake.clone();
         move |why: Failure| {
             failure.lock().get_or_insert(why);
             _ = wake.try_send(());
         }
     };
-    let (of_state, of_text) = (keep(failure, &wake), keep(failure, &wake));
+    let of_state = keep(failure, &wake);
+    let of_text = keep(failure, &wake);
     SourceHooks {
         state: Box::new(move |state| match state {
             ConnectionState::Connected => say_line!("{what}: connected"),

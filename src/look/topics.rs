@@ -158,7 +158,8 @@ mod tests {
 
     #[test]
     fn devices_are_told_from_what_they_say() {
-        let (sensor, state) = (r#"{"Time":1,"AM2301":{}}"#, r#"{"Uptime":1,"Vcc":2}"#);
+        let sensor = r#"{"Time":1,"AM2301":{}}"#;
+        let state = r#"{"Uptime":1,"Vcc":2}"#;
         let messages = [
             ("tele/kitchen/SENSOR", sensor),
             ("tele/bath/SENSOR", sensor),

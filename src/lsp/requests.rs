@@ -35,7 +35,8 @@ pub fn answer(documents: &Documents, method: &str, params: Value) -> Option<Resu
         serde_json::from_value::<DocumentParams>(params).map_err(|error| format!("invalid parameters: {error}"));
     Some(params.and_then(|params| {
         let document = documents.get(&params.text_document.uri)?;
-        let (text, offset) = (&*document.text, params.position.offset(&document.text));
+        let text = &*document.text;
+        let offset = params.position.offset(&document.text);
         documents.with_options(document, |options| {
             handler(&EditorRequest { documents, params: &params, text, offset, options })
         })
@@ -117,7 +118,8 @@ impl EditorRequest<'_> {
     }
 
     fn rename(&self) -> Result<Value, String> {
-        let (analysis, name) = (self.analysis(), &self.params.new_name);
+        let analysis = self.analysis();
+        let name = &self.params.new_name;
         let places = analysis.rename(self.offset as u32, name, self.options).map_err(|error| error.to_string())?;
         Ok(self.edit(&analysis, &places, name))
     }
@@ -133,7 +135,8 @@ impl EditorRequest<'_> {
     }
 
     fn quick_fixes(&self) -> Value {
-        let (analysis, asked) = (self.analysis(), self.params.range);
+        let analysis = self.analysis();
+        let asked = self.params.range;
         let fix = |problem: &Diagnostic| {
             let range = LspRange::of(&analysis.sources, problem.span);
             let name = analysis

@@ -43,7 +43,8 @@ impl RunListener {
 
     /// Answers from now on.
     pub fn serve(self, router: Router) -> Result<RunServer, Failure> {
-        let (RunListener { runtime, listener, .. }, (running, ended)) = (self, watch::channel(false));
+        let RunListener { runtime, listener, .. } = self;
+        let (running, ended) = watch::channel(false);
         let serving = move || runtime.block_on(serve(listener, router, ended, Duration::ZERO));
         let started = thread::Builder::new().name("http".into()).spawn(serving);
         started.map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))?;

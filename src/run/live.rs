@@ -133,7 +133,9 @@ pub fn run_in(
     pipelines: Vec<NamedPlan>,
     views: RunViews,
 ) -> Result<(), Failure> {
-    let (workers, began, several) = (WorkerPool::new(), Instant::now(), pipelines.len() > 1);
+    let workers = WorkerPool::new();
+    let began = Instant::now();
+    let several = pipelines.len() > 1;
     let mut started = Vec::new();
     for pipeline in pipelines {
         let name = pipeline.name.clone();

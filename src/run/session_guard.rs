@@ -46,7 +46,8 @@ pub struct SessionGuard {
 impl SessionGuard {
     /// Tells the process of a later run that holds the session of a client id, too.
     pub fn successor(&self) -> SuccessorCheck {
-        let (sessions, earlier) = (self.sessions.clone(), self.earlier.clone());
+        let sessions = self.sessions.clone();
+        let earlier = self.earlier.clone();
         Arc::new(move |client_id| {
             let own = sessions.get(client_id)?;
             let is_later = |other: &HeldSession| other.pid != process::id() && !earlier.contains(&other.pid);
@@ -118,7 +119,9 @@ pub fn hold(
     secrets: &Secrets,
     is_default: bool,
 ) -> Result<SessionGuard, Failure> {
-    let (mut sessions, mut known, mut of_clients) = (Vec::new(), BTreeMap::new(), BTreeMap::<_, Vec<u64>>::new());
+    let mut sessions = Vec::new();
+    let mut known = BTreeMap::new();
+    let mut of_clients = BTreeMap::<_, Vec<u64>>::new();
     for (program, pipeline) in programs.iter().zip(pipelines) {
         let file = ProgramFile::of(program, pipeline);
         for BrokerSession { client_id, servers, .. } in sessions_of(pipeline, secrets) {

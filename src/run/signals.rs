@@ -21,7 +21,8 @@ pub fn limit_stopping(
     stop_waiting: impl Fn() + Clone + Send + Sync + 'static,
 ) {
     stop.on_request(move || {
-        let (runs, stop_waiting) = (runs.clone(), stop_waiting.clone());
+        let runs = runs.clone();
+        let stop_waiting = stop_waiting.clone();
         // Without the thread the run finishes what is under way, which a second signal ends.
         _ = thread::Builder::new().name("grace".into()).spawn(move || {
             thread::sleep(GRACE);
@@ -46,7 +47,8 @@ pub fn ended(name: &str, ended: Result<(), RunError>, stop: &Stop, reporter: &Re
 
 /// Lets signals ask a run to stop, and says that they were heard.
 pub fn stop_by(stop: &Arc<Stop>, reporter: &Reporter) -> Result<(), Failure> {
-    let (stop, reporter) = (stop.clone(), reporter.clone());
+    let stop = stop.clone();
+    let reporter = reporter.clone();
     let ask = move || {
         reporter.report("stopping: finishing work in progress; a second signal exits immediately");
         stop.request();

@@ -17,9 +17,12 @@ use std::sync::Arc;
 const TRACE_BYTES: usize = 2 << 30;
 
 pub fn main(args: &WhyArgs) -> ExitCode {
-    let (key, result, stream) = (args.key.clone(), args.result.clone(), args.stream.clone());
+    let key = args.key.clone();
+    let result = args.result.clone();
+    let stream = args.stream.clone();
     let query = WhyQuery { key, result, stream, from: args.from.clone(), to: args.to.clone(), limit: Some(args.limit) };
-    let (path, input) = (Path::new(&args.subject), &args.files);
+    let path = Path::new(&args.subject);
+    let input = &args.files;
     let explained = if input.input.is_empty() {
         of_pipeline(args, &query)
     } else if args.cluster.is_named() {

@@ -26,7 +26,8 @@ pub fn failure(condition: &Expr, names: &ExprNames, eval: &dyn Fn(&Expr) -> Valu
 }
 
 fn describe(condition: &Expr, outcome: &Value, names: &ExprNames, eval: &dyn Fn(&Expr) -> Value) -> String {
-    let (mut open, mut values) = (vec![(condition, true)], Vec::new());
+    let mut open = vec![(condition, true)];
+    let mut values = Vec::new();
     while let Some((part, is_test)) = open.pop() {
         let operands: Vec<&Expr> = match part {
             Expr::And(a, b) | Expr::Or(a, b) | Expr::Binary(_, a, b) | Expr::In(a, b) | Expr::Range(_, a, b) => {

@@ -30,7 +30,9 @@ impl FileReplay<'_> {
         input.check_tables([&plan])?;
         // The events are shown with all their fields.
         plan.inputs.iter_mut().for_each(|input| input.whole |= question.is_some());
-        let (reporter, stop, secrets) = (self.reporter.clone(), Arc::default(), Secrets::of_run());
+        let reporter = self.reporter.clone();
+        let stop = Arc::default();
+        let secrets = Secrets::of_run();
         let context = RunContext { output: ResultFormat::None, dead: DeadFile::None, reporter, stop, secrets };
         let inputs = FileInputs { program_folder: self.program_folder.map(Into::into), ..input.file_inputs() };
         let from = ReplayStart { reporter: Some(self.reporter.clone()), ..ReplayStart::default() };

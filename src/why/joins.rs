@@ -36,7 +36,9 @@ impl TraceReader<'_> {
             |group: &[(u32, Expr)], input: u32| group.iter().find(|(of, _)| *of == input).map(|(_, expr)| expr.clone());
         let (own, theirs): (Vec<Expr>, Vec<Expr>) =
             join.equalities.iter().filter_map(|of| side(of, port).zip(side(of, other))).unzip();
-        let (key, time, name) = (self.values(&own, id), self.time(id), &join.names[other as usize]);
+        let key = self.values(&own, id);
+        let time = self.time(id);
+        let name = &join.names[other as usize];
         if key.contains(&Value::Null) {
             return Some((StepOutcome::NoPartner, format!("its key is {}, and null equals nothing", key_text(&key))));
         }
@@ -57,7 +59,8 @@ impl TraceReader<'_> {
                 format!("its key is {}, but {partner} has {}", key_text(&key), key_text(&row.key)),
             ));
         } else if distance(row) > join.window {
-            let (apart, missed) = (duration(distance(row)), duration(distance(row) - join.window));
+            let apart = duration(distance(row));
+            let missed = duration(distance(row) - join.window);
             return Some((
                 StepOutcome::Within,
                 format!("{partner} is {apart} away, which misses the window by {missed}"),

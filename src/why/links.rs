@@ -100,8 +100,10 @@ impl TraceReader<'_> {
                 rows.for_each(|id| groups.entry(self.place(id).1).or_default().push(id));
                 groups
             };
-            let (mut table, outputs) = (LinkTable::default(), by_position(&mut self.in_chunk(chunk, node)));
-            let (passed, op) = (self.passed_columns(node), &self.node(node).op);
+            let mut table = LinkTable::default();
+            let outputs = by_position(&mut self.in_chunk(chunk, node));
+            let passed = self.passed_columns(node);
+            let op = &self.node(node).op;
             for (input, columns) in &passed {
                 for (pos, inputs) in
                     by_position(&mut self.in_chunk(chunk, *input).filter(|id| self.can_pass(node, *id)))
@@ -147,7 +149,8 @@ impl TraceReader<'_> {
     /// Links the rows that an operator has held back.
     fn delayed_links(&self, node: NodeId) -> Option<Rc<LinkTable>> {
         let link = || {
-            let (mut table, (input, columns)) = (LinkTable::default(), self.passed_columns(node).swap_remove(0));
+            let mut table = LinkTable::default();
+            let (input, columns) = self.passed_columns(node).swap_remove(0);
             let is_linked = |id: &RowId| {
                 let direct = self.links_of_chunk(node, id.chunk);
                 direct.parents.contains_key(id) || direct.children.contains_key(id) || self.is_late(node, *id)

@@ -61,8 +61,9 @@ fn unavailable(message: impl Into<String>) -> ApiError {
 }
 
 pub fn of_pipeline(live: &LivePipeline, query: WhyQuery) -> ExplanationTask {
-    let (plan, retention, is_spread) =
-        (live.plan().clone(), live.counters().retention.clone(), live.member().is_some());
+    let plan = live.plan().clone();
+    let retention = live.counters().retention.clone();
+    let is_spread = live.member().is_some();
     Box::new(move || match retention {
         Some(retention) => explain(&plan, &retention, &query),
         None if is_spread => Err(unavailable(
@@ -83,7 +84,8 @@ fn explain(plan: &Plan, retention: &Retention, query: &WhyQuery) -> Result<Expla
     };
     let question = Question::new(query, plan, result).map_err(ApiError::bad_request)?;
     let RetainedInput { states, chunks, clock_mode } = retention.input().map_err(|gap| unavailable(why_gone(gap)))?;
-    let (first, last) = (chunks[0].chunk.clone(), chunks[chunks.len() - 1].chunk.seq);
+    let first = chunks[0].chunk.clone();
+    let last = chunks[chunks.len() - 1].chunk.seq;
     if matches!(question.subject, Subject::Row(row) if !(first.seq..=last).contains(&row.chunk)) {
         return Err(unavailable(GONE));
     }

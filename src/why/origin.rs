@@ -14,9 +14,11 @@ type Parent = (String, Option<RowId>);
 
 impl TraceReader<'_> {
     pub fn origins(&self, result: RowId, limit: usize) -> Explanation {
-        let (mut explanation, mut notes) = (Explanation::default(), BTreeSet::new());
-        let (mut open, mut seen, mut events) =
-            (vec![(0, ("result".to_string(), Some(result)))], HashSet::new(), BTreeSet::new());
+        let mut explanation = Explanation::default();
+        let mut notes = BTreeSet::new();
+        let mut open = vec![(0, ("result".to_string(), Some(result)))];
+        let mut seen = HashSet::new();
+        let mut events = BTreeSet::new();
         while let Some((depth, (role, id))) = open.pop() {
             let id = id.filter(|id| self.has(*id));
             let (made, mut parents) = id.map_or((None, Vec::new()), |id| self.made_of(id));
@@ -95,7 +97,8 @@ impl TraceReader<'_> {
 
     /// Says why the records below a row may not be all that it depends on.
     fn caveat(&self, id: RowId) -> Option<String> {
-        let (node, (first, oldest)) = (self.node(id.node), self.trace.chunks.first_key_value()?);
+        let node = self.node(id.node);
+        let (first, oldest) = self.trace.chunks.first_key_value()?;
         let stream = &self.plan.streams[node.stream as usize].name;
         let began =
             self.trace.chunks.values().find_map(|of| of.chunk.clocks.first()).copied().unwrap_or(oldest.clock_before);

@@ -114,7 +114,8 @@ impl<'t> TraceReader<'t> {
 
     /// Returns the rows of a node that the same input record has caused as `cause`.
     pub fn caused_with(&self, cause: RowId, node: NodeId) -> impl DoubleEndedIterator<Item = RowId> + use<> {
-        let (chunk, record) = (cause.chunk, self.place(cause).1 >> phase::BITS);
+        let chunk = cause.chunk;
+        let record = self.place(cause).1 >> phase::BITS;
         let positions = self.trace.rows(chunk, node).map_or(&[][..], |rows| &rows.pos);
         let [from, to] =
             [record, record + 1].map(|record| positions.partition_point(|pos| pos >> phase::BITS < record) as u32);
@@ -159,7 +160,8 @@ impl<'t> TraceReader<'t> {
 
     /// Returns the number of the input event that a row directly stems from.
     pub fn number(&self, id: RowId) -> Option<u64> {
-        let (pos, before) = (self.place(id).1, self.trace.chunks.get(&id.chunk)?.records_before?);
+        let pos = self.place(id).1;
+        let before = self.trace.chunks.get(&id.chunk)?.records_before?;
         (pos & ((1 << phase::BITS) - 1) == phase::DIRECT).then_some(before + (pos >> phase::BITS) + 1)
     }
 
@@ -179,7 +181,8 @@ impl<'t> TraceReader<'t> {
 
     /// Returns all fields that are known of a row.
     pub fn fields(&self, id: RowId) -> Arc<Map> {
-        let (record, node) = (self.record(id), self.node(id.node));
+        let record = self.record(id);
+        let node = self.node(id.node);
         let records = self.trace.chunks.get(&id.chunk).and_then(|of| of.chunk.records.as_ref());
         let index = (self.place(id).1 >> phase::BITS) as usize;
         let original = records.filter(|records| matches!(node.op, Op::Input(_)) && records.has(index));

@@ -103,7 +103,9 @@ impl TracedReplay {
         timeout: Option<Duration>,
     ) -> Result<bool, String> {
         self.found.lock().has_earlier_input = start.states.values().any(|state| !state.bins.is_empty());
-        let (plan, counters, intake) = (self.plan.clone(), self.counters.clone(), EndableIntake(intake, self.clone()));
+        let plan = self.plan.clone();
+        let counters = self.counters.clone();
+        let intake = EndableIntake(intake, self.clone());
         let job = PipelineJob { plan, host: self.clone(), counters, intake: Arc::new(intake), clock_mode, start };
         let thread = WorkerThread::start("rarog-why").map_err(|error| error.to_string())?;
         let running = thread.install(job).map_err(|error| error.to_string())?;
@@ -119,7 +121,8 @@ impl TracedReplay {
         let (Some(question), Some(tracer)) = (&self.question, &self.counters.tracer) else {
             return Ok(Explanation::default());
         };
-        let (trace, found) = (tracer.trace(), self.found.lock());
+        let trace = tracer.trace();
+        let found = self.found.lock();
         let reader = TraceReader::new(&self.plan, &trace, &found, is_live);
         let result = found
             .result
@@ -159,7 +162,8 @@ impl TracedReplay {
         let outputs: Vec<&OutputRows> =
             completed.outputs.iter().filter(|of| self.result_nodes.contains(&of.node)).collect();
         for (output, row) in outputs_in_order(&self.plan, &outputs) {
-            let (OutputRows { node, rows }, number) = (outputs[output], found.result_count + 1);
+            let OutputRows { node, rows } = outputs[output];
+            let number = found.result_count + 1;
             let id = RowId { chunk: completed.chunk.seq, node: *node, row: row as u32 };
             found.result_count = number;
             match self.question.as_ref().map(|question| &question.subject) {

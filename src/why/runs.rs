@@ -47,7 +47,8 @@ struct AwaitedStep<'t> {
 impl<'t> TraceReader<'t> {
     pub fn sequence_steps(&self, node: NodeId, sequence: &'t Sequence, id: RowId) -> Vec<StoryStep> {
         let history = self.runs.get(node, || {
-            let (graph, reads) = (StepGraph::of(sequence).unwrap_or_default(), sequence.captured_reads());
+            let graph = StepGraph::of(sequence).unwrap_or_default();
+            let reads = sequence.captured_reads();
             let mut history = RunHistory { graph, reads, ..RunHistory::default() };
             for event in self.trace.chunks.values().filter_map(|chunk| chunk.nodes.get(&node)).flat_map(|of| &of.runs) {
                 event.record.into_iter().for_each(|record| history.by_record.entry(record).or_default().push(event));
@@ -84,7 +85,8 @@ impl<'t> RunExplainer<'_, 't> {
     }
 
     fn step_name(&self, alternative: usize, element: usize) -> String {
-        let (plan, step) = (self.reader.plan, &self.sequence.alternatives[alternative][element]);
+        let plan = self.reader.plan;
+        let step = &self.sequence.alternatives[alternative][element];
         format!("step {} ({})", element + 1, composed::element(plan, self.reader.node(self.node), self.sequence, step))
     }
 
@@ -125,7 +127,8 @@ impl<'t> RunExplainer<'_, 't> {
 
     fn awaited(&self, state: u32) -> impl Iterator<Item = AwaitedStep<'t>> {
         let state = &self.history.graph.states[state as usize];
-        let (alternative, sequence) = (state.alternative, self.sequence);
+        let alternative = state.alternative;
+        let sequence = self.sequence;
         state.candidates.iter().flat_map(move |candidate| {
             let events = sequence.alternatives[alternative][candidate.element].events().iter();
             events.map(move |event| AwaitedStep { alternative, element: candidate.element, event })
@@ -156,7 +159,8 @@ impl<'t> RunExplainer<'_, 't> {
 
     /// Returns why a run has not captured a record for a step; `None` if nothing is found.
     fn miss(&self, run: &RunEvent, step: AwaitedStep, id: RowId) -> Option<Finding> {
-        let (key, time) = (self.reader.values(&self.key_exprs(step.event), id), self.reader.time(id));
+        let key = self.reader.values(&self.key_exprs(step.event), id);
+        let time = self.reader.time(id);
         let over = |limit: Option<i64>, since: i64| {
             Some(time.saturating_sub(since).saturating_sub(limit?)).filter(|over| *over > 0).zip(limit)
         };
@@ -183,7 +187,8 @@ impl<'t> RunExplainer<'_, 't> {
 
     /// Returns the runs of a similar key that were open or had expired when a record came, newest first.
     fn runs_before(&self, key: &[Value], id: RowId) -> Vec<&'t RunEvent> {
-        let (time, place) = (self.reader.time(id), self.reader.place(id));
+        let time = self.reader.time(id);
+        let place = self.reader.place(id);
         let events = self.history.by_key.get(&loose(key)).map_or(&[][..], |events| events);
         let is_earlier = |event: &&&RunEvent| {
             event.time < time

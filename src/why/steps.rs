@@ -162,7 +162,9 @@ impl StepWatch {
                 let is_new = found.len() < COMPARISONS
                     && !found.iter().any(|of| (of.node, of.input, &of.condition) == (node, input, part));
                 if let Some((subject, texts)) = compared_texts(part).filter(|_| is_new) {
-                    let (condition, subject, values) = (part.clone(), subject.clone(), HashMap::new());
+                    let condition = part.clone();
+                    let subject = subject.clone();
+                    let values = HashMap::new();
                     found.push(TextComparison {
                         node,
                         input,
@@ -178,7 +180,8 @@ impl StepWatch {
                     .then_some(Expr::EventTime)
             });
         }
-        let (plan, comparisons) = (plan.clone(), Mutex::new(found.into_inner()));
+        let plan = plan.clone();
+        let comparisons = Mutex::new(found.into_inner());
         let watch =
             StepWatch { plan, counters: Arc::downgrade(counters), reports_all, has_output: false.into(), comparisons };
         let watch = Arc::new(watch);
@@ -189,10 +192,13 @@ impl StepWatch {
     /// Returns the counts of the event types and of the written operators. Call it after the run.
     pub fn counts(&self) -> Vec<StepCount> {
         let Some(counters) = self.counters.upgrade() else { return Vec::new() };
-        let (plan, counts, run_ends) = (&*self.plan, counters.gauges.counts(), counters.run_ends.lock());
+        let plan = &*self.plan;
+        let counts = counters.gauges.counts();
+        let run_ends = counters.run_ends.lock();
         let step = |(id, node): (NodeId, &Node)| {
-            let (taken, given, mut operator) =
-                (counts[id as usize].taken, counts[id as usize].given, operator_place(plan, id));
+            let taken = counts[id as usize].taken;
+            let given = counts[id as usize].given;
+            let mut operator = operator_place(plan, id);
             let is_input = matches!(node.op, Op::Input(_));
             if is_input {
                 operator = OperatorPlace { stream: String::new(), ..operator };
@@ -234,7 +240,8 @@ impl StepWatch {
     /// that had input but no output.
     fn summary(&self) -> Vec<String> {
         let Some(counters) = self.counters.upgrade() else { return Vec::new() };
-        let (mut steps, counts) = (self.counts(), counters.gauges.counts());
+        let mut steps = self.counts();
+        let counts = counters.gauges.counts();
         let mut sinks = self.plan.nodes.iter().zip(&counts).filter(|(node, _)| node.op.is_sink()).peekable();
         let is_silent = sinks.peek().is_some() && sinks.all(|(_, counts)| counts.taken == 0);
         if self.reports_all {

@@ -117,7 +117,9 @@ impl TraceReader<'_> {
             let nodes = relevant.range(id.node..).rev().filter(move |node| self.reads(**node, id.node));
             nodes.map(move |node| (*node, id))
         };
-        let (mut steps, mut open, mut seen) = (Vec::new(), readers(event).collect::<Vec<_>>(), HashSet::new());
+        let mut steps = Vec::new();
+        let mut open = readers(event).collect::<Vec<_>>();
+        let mut seen = HashSet::new();
         while let Some((node, id)) = open.pop().filter(|_| steps.len() < STEPS_PER_EVENT) {
             let (new, results) = self.enter(node, id, relevant);
             new.into_iter().for_each(|step| steps.extend((!steps.contains(&step)).then_some(step)));
@@ -141,7 +143,8 @@ impl TraceReader<'_> {
 
     /// Returns what a node has done with a row, and the rows that have come of it.
     fn enter(&self, node: NodeId, id: RowId, relevant: &BTreeSet<NodeId>) -> (Vec<StoryStep>, Vec<RowId>) {
-        let (op, one) = (&self.node(node).op, |outcome, detail: String| vec![self.step(node, outcome, detail)]);
+        let op = &self.node(node).op;
+        let one = |outcome, detail: String| vec![self.step(node, outcome, detail)];
         let downstream = |is_kind: fn(&Op) -> bool| {
             relevant
                 .range(node..)
@@ -164,7 +167,8 @@ impl TraceReader<'_> {
             Op::Window { .. } => {
                 let results = self.windows_with(node, id, BRANCHES);
                 let detail = |first: &RowId| {
-                    let (bounds, more) = (self.bounds(*first), if results.len() > 1 { " and later ones" } else { "" });
+                    let bounds = self.bounds(*first);
+                    let more = if results.len() > 1 { " and later ones" } else { "" };
                     format!("is in the window from {} to {}{more}", time_text(bounds.start), time_text(bounds.end))
                 };
                 let waiting = || one(StepOutcome::Waiting, "is in a window that has not fired".into());
@@ -191,12 +195,14 @@ impl TraceReader<'_> {
     }
 
     fn lateness(&self, id: RowId) -> String {
-        let (chunk, index) = (&self.trace.chunks[&id.chunk], (self.place(id).1 >> phase::BITS) as usize);
+        let chunk = &self.trace.chunks[&id.chunk];
+        let index = (self.place(id).1 >> phase::BITS) as usize;
         let clock = chunk.chunk.clocks.get(index).map_or(chunk.clock_before, |clock| chunk.clock_before.max(*clock));
         match clock.saturating_sub(self.time(id)) {
             ..=0 => "is late: the watermark had passed its time; .watermark(out_of_order: d) waits longer".into(),
             behind => {
-                let (reached, behind) = (time_text(clock), duration(behind));
+                let reached = time_text(clock);
+                let behind = duration(behind);
                 format!(
                     "is late: the input had already reached {reached}, {behind} later; .watermark(out_of_order: {behind}) would wait for it"
                 )
@@ -206,7 +212,8 @@ impl TraceReader<'_> {
 
     /// Runs are merged, so only the conditions on the event itself can be told apart.
     fn enter_trends(&self, node: NodeId, sequence: &Sequence, id: RowId) -> (Vec<StoryStep>, Vec<RowId>) {
-        let (results, inputs) = (self.results_with(node, id), &self.node(node).inputs);
+        let results = self.results_with(node, id);
+        let inputs = &self.node(node).inputs;
         let own = sequence.events().filter(|event| inputs[event.input as usize] == id.node);
         let failures: Option<Vec<String>> = own.map(|event| self.failure(event.filter.as_ref()?, id)).collect();
         let (outcome, detail) = match failures {

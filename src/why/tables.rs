@@ -83,7 +83,8 @@ impl<'t> TraceReader<'t> {
     /// Returns the name of the table, and the record that has stored the row in the result of a lookup. That is `None`
     /// if it was stored before the trace began.
     pub fn looked_up(&self, result: RowId, input: Option<RowId>) -> Option<(&'t str, Option<RowId>)> {
-        let (of, record) = (self.lookup(result.node)?, self.record(result));
+        let of = self.lookup(result.node)?;
+        let record = self.record(result);
         let read = (0..).zip(&of.lookup.columns.sources).filter_map(|(column, source)| match source {
             ColumnSource::Field(_, name) => Some((of.field(name), record.column(column))),
             _ => None,
@@ -117,7 +118,8 @@ impl<'t> TraceReader<'t> {
     /// Explains why a lookup has not passed a record on.
     pub fn missing_row(&self, node: NodeId, id: RowId) -> Option<StoryStep> {
         let of = self.lookup(node)?;
-        let (key, time) = (self.values(&of.lookup.key, id), self.time(id));
+        let key = self.values(&of.lookup.key, id);
+        let time = self.time(id);
         let versions = self.versions(&of, &key);
         let same = versions.iter().filter(|row| is_same_key(&row.key, &key));
         let no_row =

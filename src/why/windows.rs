@@ -61,8 +61,10 @@ impl TraceReader<'_> {
 
     /// Returns the records of the window or group that has produced a row.
     pub fn members(&self, result: RowId) -> Vec<RowId> {
-        let (node, (of_input, of_output)) = (self.node(result.node), self.keys(result.node));
-        let (key, firing @ (place, start, end)) = (self.values(&of_output, result), self.firing(result));
+        let node = self.node(result.node);
+        let (of_input, of_output) = self.keys(result.node);
+        let key = self.values(&of_output, result);
+        let firing @ (place, start, end) = self.firing(result);
         let similar = self.with_similar_key(node.inputs[0], &of_input, &key);
         let before = similar[..similar.partition_point(|row| row.place <= place)].iter();
         let before = before.filter(|row| is_same_key(&row.key, &key) && !self.is_late(result.node, row.id));
@@ -107,7 +109,8 @@ impl TraceReader<'_> {
     fn assign_segments(&self, node: NodeId, window: &Window, key: &[Value]) -> Segments {
         let (of_input, of_output) = self.keys(node);
         let mut arriving = self.of_key(self.node(node).inputs[0], &of_input, key).into_iter().peekable();
-        let (mut segments, mut waiting) = (Segments::new(), Vec::new());
+        let mut segments = Segments::new();
+        let mut waiting = Vec::new();
         for firing @ (place, start, end) in
             self.of_key(node, &of_output, key).iter().map(|result| self.firing(result.id))
         {
@@ -133,7 +136,8 @@ impl TraceReader<'_> {
 
     /// Returns whether a row that a window has released is a copy of an input row.
     fn is_copy(&self, released: RowId, input: RowId) -> bool {
-        let (copy, original) = (self.record(released), self.record(input));
+        let copy = self.record(released);
+        let original = self.record(input);
         let has_own_time = copy.time() != self.bounds(released).end;
         (0..original.rows.columns.len() as u32).all(|column| copy.column(column) == original.column(column))
             && (!has_own_time || copy.time() == original.time())
@@ -151,7 +155,8 @@ impl TraceReader<'_> {
 
     /// Returns the results of a window or a released aggregate that contain an input row.
     pub fn windows_with(&self, node: NodeId, id: RowId, limit: usize) -> Vec<RowId> {
-        let (op, (of_input, of_output)) = (&self.node(node).op, self.keys(node));
+        let op = &self.node(node).op;
+        let (of_input, of_output) = self.keys(node);
         let key = self.values(&of_input, id);
         let own = KeyedRow { id, time: self.time(id), place: self.place(id), key };
         let similar = self.with_similar_key(node, &of_output, &own.key);

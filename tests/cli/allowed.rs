@@ -51,7 +51,9 @@ fn a_program_that_wants_more_than_a_worker_allows_is_refused() {
         let program = cluster.scratch.file("p.vpl", text);
         rarog(&["deploy", &program, "--server", &url])
     };
-    let (files, servers, ports) = ("--allow-files", "--allow-hosts", "--allow-listen");
+    let files = "--allow-files";
+    let servers = "--allow-hosts";
+    let ports = "--allow-listen";
     for (connector, end, wants, option) in [
         ("file(path: \"secrets/word\")", ".from(c)", "connector c: the file secrets/word", files),
         ("file(path: \"/etc/passwd\")", ".from(c)", "connector c: the file /etc/passwd", files),

@@ -75,7 +75,8 @@ impl Cluster {
     fn add_worker_by(&mut self, command: Command, name: &str, folder: &str, options: &[&str]) {
         let port = free_port().to_string();
         self.workers.push(format!("http://127.0.0.1:{port}"));
-        let (url, data) = (self.url.clone(), self.scratch.path(folder));
+        let url = self.url.clone();
+        let data = self.scratch.path(folder);
         let always = ["server", "--worker-id", name, "--port", &port, "--coordinator", &url, "--state-dir", &data];
         self.spawn_by(command, &[&always, options].concat());
     }
@@ -87,7 +88,8 @@ impl Cluster {
 
     /// A worker without a coordinator that goes on with the state in this folder; its address.
     pub fn add_lone_worker(&mut self, folder: &str, options: &[&str]) -> String {
-        let (port, data) = (free_port().to_string(), self.scratch.path(folder));
+        let port = free_port().to_string();
+        let data = self.scratch.path(folder);
         self.workers.push(format!("http://127.0.0.1:{port}"));
         self.spawn(&[&["server", "--port", &port, "--state-dir", &data], options].concat());
         format!("http://127.0.0.1:{port}")
@@ -95,7 +97,8 @@ impl Cluster {
 
     /// A coordinator with these keys, and two workers of their own with the key `admin`; the second lets everybody look.
     pub fn locked(name: &str, keys: &str) -> Cluster {
-        let (scratch, ports) = (Scratch::new(name), [(); 3].map(|()| free_port().to_string()));
+        let scratch = Scratch::new(name);
+        let ports = [(); 3].map(|()| free_port().to_string());
         let [url, workers @ ..] = ports.clone().map(|port| format!("http://127.0.0.1:{port}"));
         let keys = scratch.file("keys.json", keys);
         let folders = ["coordinator", "first", "second"].map(|name| scratch.path(name));

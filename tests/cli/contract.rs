@@ -53,7 +53,8 @@ impl Caller {
     fn call(&self, url: &str, method: &str, path: &str, key: Option<&str>, body: &str) -> (u16, Bytes) {
         let mut headers = vec![("content-type", "application/json")];
         headers.extend(key.map(|key| ("x-api-key", key)));
-        let (method, body) = (Method::from_bytes(method.as_bytes()).expect("a method"), Bytes::from(body.to_owned()));
+        let method = Method::from_bytes(method.as_bytes()).expect("a method");
+        let body = Bytes::from(body.to_owned());
         let asked = self.http.request(url, method, path, &headers, body, Duration::from_secs(20));
         let answer = self.runtime.block_on(asked).expect("it answers");
         (answer.status.as_u16(), answer.body)

@@ -51,7 +51,8 @@ const PROGRAM: &str = "stream N = E .aggregate(n: count(), total: sum(v)) .emit(
 /// A folder with the library in it.
 fn with_shim(name: &str) -> Scratch {
     let scratch = Scratch::new(name);
-    let (source, library) = (scratch.file("shim.c", SHIM), scratch.path("shim.so"));
+    let source = scratch.file("shim.c", SHIM);
+    let library = scratch.path("shim.so");
     let made = Command::new("cc").args(["-shared", "-fPIC", "-o", &library, &source]).status();
     assert!(made.expect("there is a C compiler, which links rarog").success());
     scratch
@@ -90,7 +91,8 @@ fn what_did_not_reach_the_disk_is_covered_by_no_checkpoint_and_written_again() {
     let live = format!("connector f = file(path: \"in.jsonl\")\n{}", PROGRAM.replace("= E", "= E .from(f)"));
     scratch.file("live.vpl", live);
     let whole = rarog(&["run", &scratch.path("on-file.vpl"), "--input", &input]).exits(0).stdout;
-    let (on_file, live) = (&["run", "on-file.vpl", "--input", "in.jsonl"][..], &["run", "live.vpl"][..]);
+    let on_file = &["run", "on-file.vpl", "--input", "in.jsonl"][..];
+    let live = &["run", "live.vpl"][..];
     for (args, failing) in [(on_file, "out"), (on_file, "dead"), (live, "out"), (live, "dead")] {
         let state = format!("state-{}-{failing}", args.len());
         let more = ["--dead-letters=dead", "--batch-rows=10", "--checkpoint-interval=1ms", "--checkpoint-dir", &state];

@@ -11,7 +11,8 @@ const INPUT: &str = "@1s Use { meter: \"m\", kwh: 5 }\n@2s Use { meter: \"m\", k
 /// Runs `before` up to its first checkpoint, and `after` from there.
 fn edited(name: &str, before: &str, after: &str, options: &[&str]) -> Finished {
     let scratch = Scratch::new(&format!("edit-{name}"));
-    let (input, folder) = (scratch.file("input.evt", INPUT), scratch.path("checkpoints"));
+    let input = scratch.file("input.evt", INPUT);
+    let folder = scratch.path("checkpoints");
     let run = |text: &str, options: &[&str]| {
         let program = scratch.file("totals.vpl", text);
         rarog(&[&["run", &program, "--input", &input, "--checkpoint-dir", &folder], options].concat())

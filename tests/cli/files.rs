@@ -130,7 +130,8 @@ fn what_is_no_table_is_refused_at_once() {
 #[test]
 fn dead_letters_show_the_row_and_where_it_stands() {
     let scratch = Scratch::new("rows");
-    let (program, dead) = (program(&scratch), scratch.path("dead.jsonl"));
+    let program = program(&scratch);
+    let dead = scratch.path("dead.jsonl");
     let rows = ["Reading;;s1;warm;ü", "Reading;;s2;1;\"a\";b;c", "Reading;;s3;1;\"open"];
     let text = format!("event_type;at;sensor;celsius;note\n{}\nReading;;s4;1;ok\n", rows.join("\n"));
     for bytes in [text.clone().into_bytes(), cp1252(&text), utf16(&text)] {
@@ -156,7 +157,8 @@ fn dead_letters_show_the_row_and_where_it_stands() {
 
 /// Runs the program in pieces that end hard behind each second record.
 fn in_pieces(scratch: &Scratch, program: &str, input: &str, more: &[&str]) -> String {
-    let (output, state) = (scratch.path("out"), scratch.path("state"));
+    let output = scratch.path("out");
+    let state = scratch.path("state");
     for _ in 0..50 {
         let append = File::options().create(true).append(true).open(&output).expect("the folder is writable");
         let mut command = Command::new(env!("CARGO_BIN_EXE_rarog"));
@@ -196,7 +198,8 @@ fn a_run_goes_on_at_the_right_row() {
         ("d.json", array.into_bytes()),
     ] {
         let scratch = Scratch::new(&format!("pieces-{name}"));
-        let (program, input) = (scratch.file("p.vpl", &program), scratch.file(name, bytes));
+        let program = scratch.file("p.vpl", &program);
+        let input = scratch.file(name, bytes);
         let whole = rarog(&["run", &program, "--input", &input]).exits(0).stdout;
         assert!(whole.lines().count() == 20 && whole.contains("\"total\":200.0"), "{name}: {whole}");
         assert_eq!(in_pieces(&scratch, &program, &input, &[]), whole, "{name}");
@@ -279,7 +282,8 @@ fn fields_name_the_columns_of_a_file_without_a_header() {
 fn headerless_files_keep_their_first_row_in_tables_and_across_checkpoints() {
     let scratch = Scratch::new("headerless-text");
     let logins = scratch.file("logins.csv", "user,ann\nadmin,bob\nuser,cy\nuser,ann\nadmin,bob\n");
-    let (staff, guests) = (scratch.file("staff.csv", "ann;007\nbob;008\n"), scratch.file("guests.txt", "009|cy\n"));
+    let staff = scratch.file("staff.csv", "ann;007\nbob;008\n");
+    let guests = scratch.file("guests.txt", "009|cy\n");
     let program = format!(
         "connector f = file(path: \"{logins}\")
 event Person: name: str, room: str

@@ -59,7 +59,8 @@ fn pipelines_can_be_looked_into_while_they_run() {
             .find(|it| it["operation"].as_str().is_some_and(|text| text.contains(part)))
             .expect("it is there")
     };
-    let (source, filter) = (of("SensorReading"), of(".where"));
+    let source = of("SensorReading");
+    let filter = of(".where");
     assert!(source["events_in_per_second"].as_f64() > Some(20.0), "{source}");
     let selectivity = filter["selectivity"].as_f64().expect("records came");
     assert!(selectivity > 0.2 && selectivity < 0.9, "{filter}");
@@ -137,7 +138,8 @@ fn what_comes_in_is_recorded_as_a_case() {
     let cluster = Cluster::start("record", 1);
     let program = cluster.scratch.file("held.vpl", HELD);
     cluster.rarog(&["apply", &program, "--wait"]).exits(0);
-    let (first, second) = (cluster.scratch.path("cases/first"), cluster.scratch.path("cases/second"));
+    let first = cluster.scratch.path("cases/first");
+    let second = cluster.scratch.path("cases/second");
     let said = cluster.rarog(&["record", "held", "--limit", "50", "-o", &first]).exits(0).stdout;
     assert!(said.starts_with("50 records of held/held in ") && said.contains("which produce "), "{said}");
     rarog(&["record", "held", "--for", "1s", "-o", &second, "--server", &cluster.workers[0]]).exits(0);

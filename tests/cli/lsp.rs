@@ -15,7 +15,8 @@ stream Peak = Reading .window(1m, sliding: 10s) .aggregate(top: max(celsius)) .e
 #[test]
 fn neovim_checks_completes_fixes_renames_and_formats() {
     let scratch = Scratch::new("lsp ä");
-    let (program, _) = (scratch.file("main.vpl", PROGRAM), scratch.file("events.vpl", EVENTS));
+    let program = scratch.file("main.vpl", PROGRAM);
+    scratch.file("events.vpl", EVENTS);
     scratch.file("client.lua", include_str!("lsp.lua"));
     let mut neovim = Command::new("nvim");
     neovim

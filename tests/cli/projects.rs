@@ -61,7 +61,8 @@ fn the_golden_cases_of_this_repository_are_cases() {
 #[test]
 fn two_versions_are_compared_on_recorded_input() {
     let scratch = project("replay");
-    let (case, new) = (scratch.path("cases/hot"), scratch.file("new.vpl", PROGRAM.replace("50", "49 + 1")));
+    let case = scratch.path("cases/hot");
+    let new = scratch.file("new.vpl", PROGRAM.replace("50", "49 + 1"));
     let replay = |args: &[&str]| rarog(&[&["replay", &case, "--against", &new], args].concat());
     assert_eq!(replay(&[]).exits(0).stdout, "the same 2 outputs\n");
     scratch.file("new.vpl", PROGRAM.replace("50", "15"));

@@ -224,7 +224,8 @@ fn a_time_that_cannot_be_read_and_does_not_matter_is_said_once() {
 fn programs_of_one_name_are_told_what_can_be_done() {
     let scratch = Scratch::new("names");
     fs::create_dir_all(scratch.path("a")).expect("the folder is writable");
-    let (first, second) = (scratch.file("p.vpl", ""), scratch.file("a/p.vpl", ""));
+    let first = scratch.file("p.vpl", "");
+    let second = scratch.file("a/p.vpl", "");
     rarog(&["run", &first, &second]).exits(2).says(&["rename one, or run them separately with --name"]);
     let finished = rarog(&["run", &first, &second, "--input", CLICKS]).exits(2).says(&["rename one"]);
     assert!(!finished.stderr.contains("--name"), "{}", finished.stderr);
@@ -307,7 +308,8 @@ fn alerts_are_counted_on_a_file_and_not_posted() {
 
 #[test]
 fn a_live_run_that_cannot_reach_its_broker_in_time_ends_with_code_3() {
-    let (scratch, port) = (Scratch::new("unreachable"), free_port());
+    let scratch = Scratch::new("unreachable");
+    let port = free_port();
     let program =
         scratch.file("p.vpl", "event A:\n    v: int\nstream S = A\n    .from(broker, topic: \"a\")\n    .emit(v)\n");
     let connector = format!("broker=mqtt://127.0.0.1:{port}");
@@ -319,8 +321,8 @@ fn a_live_run_that_cannot_reach_its_broker_in_time_ends_with_code_3() {
 fn dead_letters_do_not_overwrite_what_is_read() {
     let scratch = Scratch::new("spare");
     let readings = fs::read_to_string(checkout().join(READINGS)).expect("an example");
-    let (input, program) =
-        (scratch.file("in.jsonl", &readings), scratch.file("p.vpl", "stream S = Reading .emit(sensor)\n"));
+    let input = scratch.file("in.jsonl", &readings);
+    let program = scratch.file("p.vpl", "stream S = Reading .emit(sensor)\n");
     for dead in [&input, &program] {
         let said = ["would overwrite", dead.as_str()];
         rarog(&["run", &program, "--input", &input, "--dead-letters", dead]).exits(2).says(&said);
@@ -373,7 +375,8 @@ fn the_steps_of_an_evaluation_can_be_set() {
         "fn points(count):\n    for i in 0..count:\n        emit Point(i: i)\nstream P = Go .process(points(count))\n";
     let program = scratch.file("p.vpl", program);
     let input = scratch.file("in.evt", "Go { count: 5 }\nGo { count: 500 }\nGo { count: 1 }\n");
-    let (run, letters) = (["run", &program, "--input", &input], scratch.path("letters"));
+    let run = ["run", &program, "--input", &input];
+    let letters = scratch.path("letters");
     assert_eq!(rarog(&run).exits(0).stdout.lines().count(), 506);
     let few = rarog(&[&run[..], &["--eval-steps", "100", "--dead-letters", &letters]].concat()).exits(0);
     assert_eq!(few.stdout.lines().count(), 6, "a call emits all or nothing");
@@ -387,7 +390,8 @@ fn others_may_read_nothing_of_what_a_run_keeps() {
     use std::os::unix::fs::PermissionsExt;
 
     let scratch = Scratch::new("kept");
-    let (letters, state) = (scratch.path("letters"), scratch.path("state"));
+    let letters = scratch.path("letters");
+    let state = scratch.path("state");
     rarog(&["run", HOT, "--input", READINGS, "--dead-letters", &letters, "--checkpoint-dir", &state]).exits(0);
     let mut seen = vec![std::path::PathBuf::from(letters), state.into()];
     for next in 0.. {

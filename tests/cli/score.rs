@@ -17,7 +17,8 @@ fn scored(run: &Finished) -> Vec<Value> {
 
 #[test]
 fn default_exports_give_the_numbers_of_onnx_runtime_in_any_batches() {
-    let (scratch, expected) = (Scratch::new("score-exports"), include_str!("../models/expected.json"));
+    let scratch = Scratch::new("score-exports");
+    let expected = include_str!("../models/expected.json");
     let expected: Value = serde_json::from_str(expected).expect("JSON");
     let rows: Vec<[f64; 4]> = serde_json::from_value(expected["inputs"].clone()).expect("rows");
     let lines: String =
@@ -68,7 +69,8 @@ fn one_name_is_the_second_class_and_a_missing_input_gives_null() {
 
 #[test]
 fn check_names_wrong_sizes_unknown_operators_and_damage() {
-    let (scratch, dense) = (Scratch::new("score-check"), model("dense"));
+    let scratch = Scratch::new("score-check");
+    let dense = model("dense");
     let at = dense.windows(7).position(|name| name == b"Sigmoid").expect("it has one");
     let cases = [
         (dense.clone(), "a, b, c", "p, q", "inputs takes 4 values"),

@@ -111,7 +111,8 @@ fn signal(child: &Child, signals: &[&str]) {
 
 /// Signals a process twice at once: it ends well and says this.
 fn ends_in_order(child: Child, stdout: impl Read + Send + 'static, stderr: impl Read + Send + 'static, said: &str) {
-    let (stdout, stderr) = (drain(stdout), drain(stderr));
+    let stdout = drain(stdout);
+    let stderr = drain(stderr);
     signal(&child, &["TERM", "INT"]);
     let finished = finish(child, said, &stdout, &stderr).expect("it ends").exits(0);
     assert!(finished.stderr.contains(said) || finished.stdout.contains(said), "{finished:?}");

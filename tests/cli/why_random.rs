@@ -59,7 +59,8 @@ fn why(program: &str, events: &[Value], question: [&str; 2]) -> Value {
 fn the_named_events_reproduce_the_result() {
     let scratch = Scratch::new("why-origins");
     for (seed, text) in seeds().flat_map(|seed| PROGRAMS.map(|text| (seed, text))) {
-        let (mut random, program) = (Random::new(seed), scratch.file("p.vpl", text));
+        let mut random = Random::new(seed);
+        let program = scratch.file("p.vpl", text);
         let mut events = noise(&mut random);
         (0..).zip(&mut events).for_each(|(id, event)| event["id"] = id.into());
         let run = |input: String| rarog(&["run", &program, "--input", &scratch.file("e.jsonl", input)]).exits(0).stdout;
@@ -73,7 +74,8 @@ fn the_named_events_reproduce_the_result() {
                 .flatten()
                 .filter_map(|story| story["event"]["data"]["id"].as_u64());
             let named: Vec<&Value> = named.map(|id| &events[id as usize]).collect();
-            let (result, case) = (results[index], format!("seed {seed}: {text}\n{}\n{answer}", results[index]));
+            let result = results[index];
+            let case = format!("seed {seed}: {text}\n{}\n{answer}", results[index]);
             assert_eq!(serde_json::from_str::<Value>(result).expect("JSON")["data"]["n"], named.len(), "{case}");
             assert!(run(lines(named)).lines().any(|again| again == result), "{case}");
         }
@@ -121,7 +123,9 @@ fn planted_near_misses_are_named() {
     for seed in seeds() {
         let mut random = Random::new(seed);
         for NearMiss { program, events: planted, outcome, detail } in near_misses(random.between(1, 8)) {
-            let (mut events, start, mut place) = (noise(&mut random), random.between(10, 100), 0);
+            let mut events = noise(&mut random);
+            let start = random.between(10, 100);
+            let mut place = 0;
             for planted in planted.into_iter().map(|(kind, after, key, v)| event(kind, start + after, key, v)) {
                 let in_order = events
                     .iter()

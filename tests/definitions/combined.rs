@@ -18,8 +18,10 @@ const ITEMS: &str =
 
 pub fn all(programs: u64) {
     for seed in seeds(programs) {
-        let (mut random, mut clock) = (Random::new(seed), BEGIN);
-        let (window, tolerance) = (WINDOWS[seed as usize % WINDOWS.len()], random.pick(&[0, 1]));
+        let mut random = Random::new(seed);
+        let mut clock = BEGIN;
+        let window = WINDOWS[seed as usize % WINDOWS.len()];
+        let tolerance = random.pick(&[0, 1]);
         let program = format!(
             "stream S = A .watermark(out_of_order: {tolerance}s) {window} .aggregate({ITEMS}) .emit(n, s, m, l, x, t, d)\n\
              stream L = late(S) .emit(k, v)"
@@ -31,7 +33,8 @@ pub fn all(programs: u64) {
         };
         let readings: Vec<_> = (0..400).map(reading).collect();
         let expected = run(&program, &readings, Setting { rows: 4096, workers: 1, processes: 1, cut: None });
-        let (rows, cut) = (random.pick(&[10, 40, 150]), random.pick(&[None, Some(2), Some(7)]));
+        let rows = random.pick(&[10, 40, 150]);
+        let cut = random.pick(&[None, Some(2), Some(7)]);
         let setting = Setting { rows, workers: 1 + random.below(2), processes: 2 + random.below(2), cut };
         agree(
             &run(&program, &readings, setting),

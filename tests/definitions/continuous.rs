@@ -40,7 +40,8 @@ fn time_avg(known: &[Sample], start: i64, end: i64) -> i64 {
 fn time_windows(samples: &[Sample], (size, slide): (i64, i64), empty: Option<i64>, clock: i64) -> Vec<Content<'_>> {
     let before = |time: i64| samples.partition_point(|sample| sample.0 < time);
     let window = |start: i64| {
-        let (end, known) = (start + size, &samples[..before(start + size)]);
+        let end = start + size;
+        let known = &samples[..before(start + size)];
         let content = &known[before(start)..];
         let is_awaited = known.last().zip(empty).is_some_and(|(last, empty)| end <= last.0 + empty && start <= clock);
         (!content.is_empty() || is_awaited).then_some((start, end, content))
@@ -74,7 +75,8 @@ pub fn all(programs: u64) {
         let readings = readings(&mut random, tolerance);
         let clock = readings.iter().map(|reading| reading.2).max().unwrap_or(BEGIN);
         let (size, slide) = random.pick(&[(1000, 1000), (4000, 4000), (6000, 2000), (5000, 2000)]);
-        let (kind, limit) = (random.below(4), random.pick(&[None, Some(2000), Some(7000), Some(20_000)]));
+        let kind = random.below(4);
+        let limit = random.pick(&[None, Some(2000), Some(7000), Some(20_000)]);
         let (gap, limit) = if kind == 0 { (Some(slide), limit.or(Some(3000))) } else { (None, limit) };
         let named = |name: &str| limit.map_or(String::new(), |limit| format!(", {name}: {limit}ms"));
         let window = match kind {
@@ -98,8 +100,9 @@ pub fn all(programs: u64) {
             };
             expected.extend(windows.into_iter().map(|(start, end, content)| {
                 let known = if kind < 2 { content } else { &samples[..samples.partition_point(|of| of.0 < end)] };
-                let (n, s, m) =
-                    (content.len(), content.iter().map(|of| of.1).sum::<i64>(), time_avg(known, start, end));
+                let n = content.len();
+                let s = content.iter().map(|of| of.1).sum::<i64>();
+                let m = time_avg(known, start, end);
                 format!("{{\"k\":\"{key}\",\"n\":{n},\"s\":{s},\"m\":{m},\"from\":{start},\"to\":{end}}}}}")
             }));
         }

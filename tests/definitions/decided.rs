@@ -60,7 +60,8 @@ fn order_behind(stream: &Stream, reads_loose: bool, reads_released: bool, shuffl
         Source::Sequence(_) if reads_loose => return None,
         Source::Sequence(_) => true,
     };
-    let (mut keyed, mut windowed) = (false, false);
+    let mut keyed = false;
+    let mut windowed = false;
     for op in &stream.ops {
         match op {
             Op::PartitionBy(keys) => {

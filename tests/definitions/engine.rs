@@ -86,7 +86,9 @@ impl Intake for Lines {
     fn pull(&self) -> PullResult {
         let mut state = lock(&self.state);
         let Some((chunk, lines)) = state.chunks.pop_front() else { return PullResult::End };
-        let (carry, batch, format) = (state.carry_chain.carry(), state.batch, self.format);
+        let carry = state.carry_chain.carry();
+        let batch = state.batch;
+        let format = self.format;
         if format == Format::Evt {
             state.batch = batch_offset_behind(&lines, batch);
         }
@@ -152,7 +154,8 @@ impl Compiled {
             let is_output = matches!(node.op, Op::Emit | Op::Send { output: true, .. });
             is_output.then(|| Encoder::new(&plan.layouts[node.layout as usize]))
         });
-        let (answer, states) = (Mutex::default(), Mutex::default());
+        let answer = Mutex::default();
+        let states = Mutex::default();
         let host = Arc::new(Gathered { plan: plan.clone(), encoders: encoders.collect(), answer, states });
         let mut chunks: VecDeque<(Chunk, Vec<u8>)> = chunks(lines, setting.rows).into();
         let mut peers = [setting.processes, setting.workers];

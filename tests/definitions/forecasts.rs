@@ -99,7 +99,8 @@ impl MarkovSource {
     fn events(&self, transitions: &[Vec<usize>], count: usize, random: &mut Random) -> Vec<(Reading, usize)> {
         let mut keys: Vec<(i64, usize)> = vec![(BEGIN, 0); self.keys];
         let event = |number: usize| {
-            let (key, symbol) = (number % self.keys, random.pick(&transitions[keys[number % self.keys].1]));
+            let key = number % self.keys;
+            let symbol = random.pick(&transitions[keys[number % self.keys].1]);
             keys[key] = (keys[key].0 + random.pick(&GAPS) as i64 * TICK_MS, self.after(keys[key].1, symbol));
             ((self.symbols[symbol].0, key, keys[key].0, self.symbols[symbol].1), keys[key].1)
         };
@@ -128,7 +129,8 @@ impl MarkovSource {
             let found = data(line);
             let [v, first, probability, low, high, wait] =
                 ["v", "first", "p", "low", "high", "wait"].map(|name| found[name].as_f64().unwrap_or(0.0));
-            let (event, step) = (v as usize / 100, usize::from(!found["second"].is_null()));
+            let event = v as usize / 100;
+            let step = usize::from(!found["second"].is_null());
             let age = (readings[event].2 - readings[first as usize / 100].2) / TICK_MS;
             let (truth, waits) = truth[self.horizon.min(self.within - age as usize)][contexts[event]][step];
             let wait = wait / 1e6 / TICK_MS as f64;

@@ -25,9 +25,12 @@ const BEGIN: i64 = 1_767_225_600_000;
 
 /// Messages, and the same events line by line.
 fn input(random: &mut Random) -> (String, String) {
-    let (mut packed, mut plain, mut clock) = (String::new(), String::new(), BEGIN);
+    let mut packed = String::new();
+    let mut plain = String::new();
+    let mut clock = BEGIN;
     for _ in 0..12 {
-        let (topic, device) = (random.below(TOPICS.len()), random.pick(&["a", "b c", "ü", "0"]));
+        let topic = random.below(TOPICS.len());
+        let device = random.pick(&["a", "b c", "ü", "0"]);
         let mut around = Map::from_iter([("site".into(), json!(random.pick(&["north", "south"])))]);
         if random.once_in(3) {
             around.insert("v".into(), json!(random.between(0, 9)));

@@ -80,7 +80,8 @@ pub fn agree(found: &(Vec<String>, usize), expected: &(Vec<String>, usize), abou
     let missing = |from: &[String], of: &[String]| -> Vec<String> {
         of.iter().filter(|line| !from.contains(line)).cloned().collect()
     };
-    let (more, fewer) = (missing(&expected.0, &found.0), missing(&found.0, &expected.0));
+    let more = missing(&expected.0, &found.0);
+    let fewer = missing(&found.0, &expected.0);
     assert!(
         found == expected,
         "{about}late: {}, expected {}\nnot expected: {more:#?}\nmissing: {fewer:#?}",
@@ -101,7 +102,8 @@ pub fn alone(programs: u64) {
     let whole = Setting { rows: 4096, workers: 1, processes: 1, cut: None };
     for seed in seeds(programs) {
         let mut random = Random::new(seed);
-        let (program, mut readings) = (random.pick(&PROGRAMS_BY_KEY), readings(&mut random));
+        let program = random.pick(&PROGRAMS_BY_KEY);
+        let mut readings = readings(&mut random);
         // Records that the stream does not read say nothing of its keys.
         readings.retain(|reading| program.contains(&format!(" {} ", reading.0)));
         let tolerance = random.pick(&["0s", "1s", "3s"]);
@@ -142,8 +144,10 @@ struct Key {
 
 /// What docs/language.md says of windows of `size` by key: outputs, and the number of late records.
 fn define(readings: &[Reading], size: i64, out_of_order: i64, idle: i64) -> (Vec<String>, usize) {
-    let (mut keys, mut passed) = (BTreeMap::<usize, Key>::new(), readings.first().map_or(0, |first| first.2));
-    let (mut outputs, mut late) = (Vec::new(), 0);
+    let mut keys = BTreeMap::<usize, Key>::new();
+    let mut passed = readings.first().map_or(0, |first| first.2);
+    let mut outputs = Vec::new();
+    let mut late = 0;
     let mut fire = |key: usize, start: i64, (n, s): (i64, i64)| {
         outputs.push(format!("{{\"k\":\"{key}\",\"n\":{n},\"s\":{s},\"at\":{start}}}}}"));
     };
@@ -190,7 +194,9 @@ pub fn silent(programs: u64) {
         let mut random = Random::new(seed);
         let mut readings = readings(&mut random);
         readings.retain(|reading| reading.0 == "A");
-        let (size, tolerance, idle) = (random.pick(&[2, 5, 20]), random.pick(&[0, 1, 3]), random.pick(&[1, 4, 15]));
+        let size = random.pick(&[2, 5, 20]);
+        let tolerance = random.pick(&[0, 1, 3]);
+        let idle = random.pick(&[1, 4, 15]);
         let program = format!(
             "stream S = A .watermark(out_of_order: {tolerance}s, idle: {idle}s, per: k) .partition_by(k) .window({size}s) \
              .aggregate(n: count(), s: sum(v), at: to_int(window_start)) .emit(k, n, s, at)"

@@ -45,8 +45,10 @@ pub fn all(programs: u64) {
         let line =
             |n| format!("{{\"type\":\"E\",\"n\":{n},\"v\":{},\"w\":{}}}\n", random.pick(values), random.pick(values));
         let lines: String = (0..30).map(line).collect();
-        let (head, settings) = (format!("stream S = {source}\n"), generate::settings(seed));
-        let (mut program, mut expected) = (head.clone(), Vec::new());
+        let head = format!("stream S = {source}\n");
+        let settings = generate::settings(seed);
+        let mut program = head.clone();
+        let mut expected = Vec::new();
         for number in 0..12 {
             let parts: Vec<String> = (0..1 + random.below(2)).map(|_| comparison(&mut random)).collect();
             let condition = parts.join(random.pick(&[" and ", " and ", " or "]));

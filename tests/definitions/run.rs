@@ -28,7 +28,9 @@ pub fn area(area: Area, programs: u64) {
         Some(seed) => seed..seed + 1,
         None => 0..number(PROGRAMS).unwrap_or(programs),
     };
-    let (mut agreed, mut waiting, mut too_long) = (0, 0, 0);
+    let mut agreed = 0;
+    let mut waiting = 0;
+    let mut too_long = 0;
     let mut failed = Vec::new();
     for seed in seeds {
         let case = generate::case(area, seed);

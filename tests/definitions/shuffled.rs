@@ -26,7 +26,8 @@ pub fn all(seeds: u64) {
         Some(seed) => seed..seed + 1,
         None => 0..number(PROGRAMS).unwrap_or(seeds),
     };
-    let (count, mut agreed) = (seeds.end - seeds.start, 0);
+    let count = seeds.end - seeds.start;
+    let mut agreed = 0;
     for seed in seeds {
         let area = [Area::Windows, Area::Joins, Area::Sequences][(seed % 3) as usize];
         let mut case = generate::case(area, seed);

@@ -16,7 +16,9 @@ type Trend = Vec<Vec<i64>>;
 
 /// Returns a step, and the expression for its values.
 fn step(random: &mut Random, index: usize) -> (String, String) {
-    let (own, earlier, event) = (ALIASES[index], ALIASES[random.below(index.max(1))], random.pick(&TYPES));
+    let own = ALIASES[index];
+    let earlier = ALIASES[random.below(index.max(1))];
+    let event = random.pick(&TYPES);
     let form = random.pick(&[
         "E",
         "E",
@@ -66,7 +68,8 @@ fn readings(random: &mut Random) -> Vec<Reading> {
 /// The items of the program in [`all`], without those that are null.
 fn items(trends: &[Trend], step: usize) -> Value {
     let values: Vec<i64> = trends.iter().flat_map(|trend| trend[step].clone()).collect();
-    let (sum, all) = (values.iter().sum::<i64>() as f64, trends.iter().flatten().flatten());
+    let sum = values.iter().sum::<i64>() as f64;
+    let all = trends.iter().flatten().flatten();
     let mean = |count: usize| (!values.is_empty()).then(|| sum / count as f64);
     let mut items = json!({
         "n": trends.len(), "events": all.clone().count(), "total": all.sum::<i64>() as f64, "own": values.len(), "s": sum,
@@ -112,7 +115,8 @@ pub fn all(programs: u64) {
             values.push(format!("[{}.v]", ALIASES[steps.len()]));
             steps.push(format!("C as {}", ALIASES[steps.len()]));
         }
-        let (within, read) = (random.pick(&[2000, 3500, 6000]), random.below(steps.len()));
+        let within = random.pick(&[2000, 3500, 6000]);
+        let read = random.below(steps.len());
         let more = random.pick(&["", "", " .not(N where v > 2)", " .watermark(out_of_order: 1s)"]);
         let sequence = format!("stream S = {} .within({within}ms) .partition_by(k){more}", steps.join(" -> "));
         let (window, grid) = random.pick(&[

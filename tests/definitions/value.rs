@@ -130,9 +130,12 @@ pub fn span_text(span: i64) -> String {
 
 /// `1970-01-01T00:00:05Z` with 0, 3, 6 or 9 digits of the second's fraction.
 pub fn time_text(time: i64) -> String {
-    let (seconds, fraction) = (time.div_euclid(SECOND), time.rem_euclid(SECOND));
-    let (days, of_day) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-    let (mut year, mut left) = (1970, days);
+    let seconds = time.div_euclid(SECOND);
+    let fraction = time.rem_euclid(SECOND);
+    let days = seconds.div_euclid(86_400);
+    let of_day = seconds.rem_euclid(86_400);
+    let mut year = 1970;
+    let mut left = days;
     let leap = |year: i64| (year % 4 == 0 && year % 100 != 0) || year % 400 == 0;
     let length = |year: i64| if leap(year) { 366 } else { 365 };
     while left < 0 {
@@ -155,6 +158,8 @@ pub fn time_text(time: i64) -> String {
         fraction if fraction % 1_000 == 0 => format!(".{:06}", fraction / 1_000),
         fraction => format!(".{fraction:09}"),
     };
-    let (hour, minute, second) = (of_day / 3_600, of_day / 60 % 60, of_day % 60);
+    let hour = of_day / 3_600;
+    let minute = of_day / 60 % 60;
+    let second = of_day % 60;
     format!("{year:04}-{:02}-{:02}T{hour:02}:{minute:02}:{second:02}{fraction}Z", month + 1, left + 1)
 }

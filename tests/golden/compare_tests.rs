@@ -38,8 +38,10 @@ pub fn trials() -> Vec<Trial> {
                 && ExpectedOutputs::parse(&line("S", 1, r#"{"m":{"a":1,"a":1}}"#)).is_err()
         }),
         trial("order", || {
-            let (a, b) = (line("S", 1, r#"{"v":1}"#), line("S", 1, r#"{"v":2}"#));
-            let (c, t) = (line("S", 2, r#"{"v":3}"#), line("T", 1, "{}"));
+            let a = line("S", 1, r#"{"v":1}"#);
+            let b = line("S", 1, r#"{"v":2}"#);
+            let c = line("S", 2, r#"{"v":3}"#);
+            let t = line("T", 1, "{}");
             let swap = |x: &[&String], y: &[&String]| {
                 agree(
                     &x.iter().map(|s| s.to_string()).collect::<Vec<_>>(),
@@ -56,7 +58,8 @@ pub fn trials() -> Vec<Trial> {
         }),
         trial("text", || {
             let text = |lines: &[&str]| ExpectedOutputs::parse(&lines.join("\n")).map(|outputs| outputs.text()).ok();
-            let (a, b) = (line("S", 1, r#"{"v":1}"#), line("S", 1, r#"{"w":2,"v":1}"#));
+            let a = line("S", 1, r#"{"v":1}"#);
+            let b = line("S", 1, r#"{"w":2,"v":1}"#);
             let c = line("S", 2, r#"{"v":0}"#);
             text(&[&a, &b, &c]) == text(&[&b, &a, &c]) && text(&[&a, &c]) != text(&[&c, &a])
         }),

@@ -13,7 +13,8 @@ fn assert_ends_at(connector: &str, step: &str, outcome: &str) {
     let program = directory.path("p.vpl");
     let words = ["connectors", "test", "c", "--program", &program.to_string_lossy()];
     let mut process = Process::rarog(&directory.0, "test", &words);
-    let (code, said) = (process.wait(PATIENCE).code(), process.stdout() + &process.stderr());
+    let code = process.wait(PATIENCE).code();
+    let said = process.stdout() + &process.stderr();
     let last = said.lines().last().unwrap_or_default();
     assert!(last.starts_with(step) && last.contains(outcome), "{connector}:\n{said}");
     assert_eq!(code, Some((outcome != "ok").into()));
@@ -36,7 +37,8 @@ fn postgres_steps_are_told_apart() {
 
 #[test]
 fn wrong_hosts_and_ports_are_told_apart() {
-    let (broker, closed) = (Broker::start(), free_port());
+    let broker = Broker::start();
+    let closed = free_port();
     assert_ends_at(&format!("mqtt(host: \"127.0.0.1\", port: {})", broker.port()), "", "ok");
     for kind in ["mqtt", "postgres", "redis", "http"] {
         assert_ends_at(&format!("{kind}(url: \"{kind}://127.0.0.1:{closed}\")"), "connection", "refused");

@@ -40,7 +40,8 @@ fn old_source(broker: &Broker, client_id: &str) -> MqttSource {
 
 /// Receives until there are `count` messages.
 fn receive(source: &MqttSource, count: usize) -> Vec<Message> {
-    let (mut messages, deadline) = (Vec::new(), Instant::now() + PATIENCE);
+    let mut messages = Vec::new();
+    let deadline = Instant::now() + PATIENCE;
     while messages.len() < count {
         assert!(Instant::now() < deadline, "{} of {count} messages came", messages.len());
         messages.extend(source.receive(count - messages.len(), Duration::from_millis(100)).expect("the source runs"));
@@ -136,7 +137,8 @@ fn messages_go_through_source_and_sink_once_and_in_order() {
         }
     });
     let mut waiting: BTreeMap<u64, Receipt> = BTreeMap::new();
-    let (mut next, mut done) = (0, 0);
+    let mut next = 0;
+    let mut done = 0;
     while done < COUNT {
         for message in source.receive(1000, Duration::from_millis(5)).expect("the source runs") {
             assert_eq!((number(&message.payload), &*message.topic), (next, "in/a"));

@@ -101,7 +101,8 @@ fn each_output_arrives_once_however_often_the_run_is_killed() {
     let text = even(broker.port(), &[("out/once", ONCE), ("out/more", "")]) + "stream" + sums;
     let path = program::write(broker.directory(), "evens", &text);
     let mut process = started(&broker, "run-0", &path, "1s");
-    let (stop, uri) = (AtomicBool::new(false), broker.uri());
+    let stop = AtomicBool::new(false);
+    let uri = broker.uri();
     let count = thread::scope(|scope| {
         let end = LoadEnd(&stop);
         let load = scope.spawn(|| {
@@ -132,7 +133,8 @@ fn each_output_arrives_once_however_often_the_run_is_killed() {
     };
     let is_complete = observer.wait_until(PATIENCE, is_all);
     observer.settle(Duration::from_millis(500));
-    let (seen, said) = (observer.seen(), process.stderr());
+    let seen = observer.seen();
+    let said = process.stderr();
     let more = numbers(&seen, "out/more").len();
     println!(
         "{count} readings, {kills} kills: {} outputs once, and {} of {more} again without",
@@ -173,7 +175,8 @@ fn what_the_broker_has_is_sent_again_only_when_it_has_forgotten_that() {
     process.wait_for_stderr(CONNECTED, PATIENCE);
     publisher.publish("in", 1, reading(102));
     observer.wait_until(PATIENCE, |seen| numbers(seen, "out").last() == Some(&102));
-    let (seen, said) = (observer.seen(), process.stderr());
+    let seen = observer.seen();
+    let said = process.stderr();
     let got = numbers(&seen, "out");
     assert!(got.len() > wanted.len() + 1, "nothing came again: {got:?}\n{said}");
     assert_eq!(got.iter().copied().collect::<BTreeSet<_>>(), (0..=102).filter(|v| v % 2 == 0).collect(), "{said}");
@@ -241,7 +244,8 @@ fn each_output_arrives_once_when_the_broker_restarts() {
     assert!(progress.wait_until(PATIENCE, is_last), "{}", process.stderr());
     // It ends when everything is delivered.
     process.signal("TERM");
-    let (status, said) = (process.wait(PATIENCE), process.stderr());
+    let status = process.wait(PATIENCE);
+    let said = process.stderr();
     assert_eq!(status.code(), Some(0), "{said}");
     let observer = Observer::subscribe(&broker.uri(), "judge", "out", 1);
     observer.wait_until(PATIENCE, |seen| seen.len() >= wanted.len());

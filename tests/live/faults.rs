@@ -55,7 +55,8 @@ fn from_one_to_another(one: &Broker, other: &Broker) -> String {
 #[test]
 fn a_sinks_broker_that_is_away_holds_the_source_back() {
     const COUNT: u64 = 100_000;
-    let (one, mut other) = (unhurried(), unhurried());
+    let one = unhurried();
+    let mut other = unhurried();
     let path = program::write(one.directory(), "between", &from_one_to_another(&one, &other));
     let observer = Observer::subscribe(&other.uri(), "judge", "out", 1);
     let mut process = start(one.directory(), "run", &path, &[]);
@@ -79,7 +80,8 @@ fn a_sinks_broker_that_is_away_holds_the_source_back() {
 
 #[test]
 fn a_stop_does_not_wait_for_a_broker_that_is_away() {
-    let (one, mut other) = (unhurried(), unhurried());
+    let one = unhurried();
+    let mut other = unhurried();
     let path = program::write(one.directory(), "between", &from_one_to_another(&one, &other));
     let observer = Observer::subscribe(&other.uri(), "judge", "out", 1);
     let mut process = start(one.directory(), "run", &path, &[]);

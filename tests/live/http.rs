@@ -64,7 +64,8 @@ fn publish(broker: &Broker, readings: impl Iterator<Item = String>) {
 
 #[test]
 fn what_is_posted_is_answered_when_its_outputs_are() {
-    let (directory, port) = (Directory(fresh_directory()), free_port());
+    let directory = Directory(fresh_directory());
+    let port = free_port();
     // The first request finds the server busy.
     let web = Web::start(0, |number| if number == 0 { "503 Busy" } else { "200 OK" });
     let text = program(&http_in(port), web.port, ".to(web, path: \"hot\", method: \"put\")");
@@ -96,7 +97,9 @@ fn what_is_posted_is_answered_when_its_outputs_are() {
 
 #[test]
 fn a_request_waits_for_a_server_that_is_away_and_is_turned_away_at_a_stop() {
-    let (directory, port, out) = (Directory(fresh_directory()), free_port(), free_port());
+    let directory = Directory(fresh_directory());
+    let port = free_port();
+    let out = free_port();
     let text = program(&http_in(port), out, ".to(web)");
     let mut process = start(&directory.0, "run", &text, &[], "(in): listening");
     let mut waiting = post(port, "/in", &reading(1, 60));
@@ -114,7 +117,8 @@ fn a_request_waits_for_a_server_that_is_away_and_is_turned_away_at_a_stop() {
 #[test]
 fn messages_are_acknowledged_when_a_server_has_taken_their_outputs() {
     const COUNT: u64 = 2000;
-    let (broker, out) = (Broker::start(), free_port());
+    let broker = Broker::start();
+    let out = free_port();
     let text = program(&mqtt_in(&broker), out, ".to(web)");
     let mut process = start(broker.directory(), "killed", &text, &[], CONNECTED);
     publish(&broker, (0..COUNT).map(|n| reading(n, 60)));
@@ -134,7 +138,8 @@ fn messages_are_acknowledged_when_a_server_has_taken_their_outputs() {
 
 #[test]
 fn outputs_that_a_server_refuses_become_dead_letters() {
-    let (broker, web) = (Broker::start(), Web::start(0, |_| "422 Unprocessable Entity"));
+    let broker = Broker::start();
+    let web = Web::start(0, |_| "422 Unprocessable Entity");
     let dead = broker.directory().join("dead.jsonl");
     let options = ["--dead-letters", dead.to_str().expect("text")];
     let text = program(&mqtt_in(&broker), web.port, ".to(web)");
@@ -156,7 +161,8 @@ fn outputs_that_a_server_refuses_become_dead_letters() {
 
 #[test]
 fn alerts_are_posted_again_until_they_are_taken_and_hold_their_message() {
-    let (broker, out) = (Broker::start(), free_port());
+    let broker = Broker::start();
+    let out = free_port();
     let alert = |port: u16| {
         let last = format!(
             ".alert(webhook: \"http://127.0.0.1:{port}/hook\", message: \"reading {{n}} of {{t}}\\\"\")\n    .emit(n)"
@@ -183,7 +189,8 @@ fn alerts_are_posted_again_until_they_are_taken_and_hold_their_message() {
 
 #[test]
 fn an_alert_that_nobody_takes_becomes_a_dead_letter() {
-    let (broker, out) = (Broker::start(), free_port());
+    let broker = Broker::start();
+    let out = free_port();
     let last = format!(".alert(webhook: \"http://127.0.0.1:{out}/\", message: \"{{n}}\")\n    .emit(n)");
     let text = program(&mqtt_in(&broker), out, &last);
     let mut process = start(broker.directory(), "run", &text, &[], CONNECTED);
@@ -195,7 +202,8 @@ fn an_alert_that_nobody_takes_becomes_a_dead_letter() {
 
 #[test]
 fn requests_go_over_tls_to_servers_that_can_be_proven() {
-    let (broker, web) = (Broker::start(), Web::start_secure(0, |_| "200 OK"));
+    let broker = Broker::start();
+    let web = Web::start_secure(0, |_| "200 OK");
     let url = format!("https://localhost:{}/hook", web.port);
     let text = format!(
         "{}\nconnector web = http(url: \"{url}\")\nevent R:\n    n: int\nstream All = R\n    .from(source, topic: \"in\")\n    \

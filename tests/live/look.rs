@@ -22,7 +22,8 @@ fn what_it_writes_of_messages_runs_on_them() {
     let mut publisher = Publisher::connect(&broker.uri(), "devices");
     MESSAGES.iter().for_each(|(topic, payload)| publisher.publish_retained(topic, *payload));
     publisher.finish();
-    let (folder, url) = (broker.directory(), format!("mqtt://127.0.0.1:{}", broker.port()));
+    let folder = broker.directory();
+    let url = format!("mqtt://127.0.0.1:{}", broker.port());
     let mut look = Process::rarog(folder, "look", &["look", &url, "--program", "--count", "6"]);
     assert_eq!(look.wait(PATIENCE).code(), Some(0), "{}", look.stderr());
     let written = look.stdout();

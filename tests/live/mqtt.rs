@@ -95,7 +95,8 @@ fn a_run_that_is_killed_again_and_again_loses_nothing() {
     const COUNT: u64 = 200_000;
     const KILLS: u64 = 5;
     let broker = unhurried();
-    let (observer, path) = (observe(&broker), seed(&broker));
+    let observer = observe(&broker);
+    let path = seed(&broker);
     drop(start(&broker, "session", &path, &[]));
     let began = Instant::now();
     let load = publish(&broker, COUNT, f64::INFINITY);
@@ -116,7 +117,8 @@ fn a_run_that_is_killed_over_a_backlog_loses_nothing() {
     const COUNT: u64 = 60_000;
     const KILLS: u64 = 8;
     let broker = unhurried();
-    let (observer, path) = (observe(&broker), seed(&broker));
+    let observer = observe(&broker);
+    let path = seed(&broker);
     drop(start(&broker, "session", &path, &[]));
     publish(&broker, COUNT, f64::INFINITY).join().expect("the load is published");
     let process = kill_again_and_again(&broker, &path, KILLS, 20..400);
@@ -141,7 +143,8 @@ fn assert_nothing_is_left(broker: &Broker, path: &Path) {
 fn a_broker_that_restarts_costs_nothing() {
     const COUNT: u64 = 40_000;
     let mut broker = Broker::start();
-    let (observer, path) = (observe(&broker), seed(&broker));
+    let observer = observe(&broker);
+    let path = seed(&broker);
     let process = start(&broker, "run", &path, &[]);
     let load = publish(&broker, COUNT, 10_000.0);
     for _ in 0..2 {
@@ -168,7 +171,8 @@ fn a_broker_that_restarts_costs_nothing() {
 #[test]
 fn messages_that_cannot_be_used_become_dead_letters_and_hold_nobody_up() {
     let broker = Broker::start();
-    let (observer, path) = (observe(&broker), seed(&broker));
+    let observer = observe(&broker);
+    let path = seed(&broker);
     let dead = broker.directory().join("dead.jsonl");
     let process = start(&broker, "run", &path, &["--dead-letters", dead.to_str().expect("text")]);
     let mut publisher = Publisher::connect(&broker.uri(), "load");
@@ -278,7 +282,8 @@ fn programs_that_share_a_connector_do_not_disturb_each_other() {
 fn a_second_run_of_a_name_takes_over_and_the_first_ends_with_code_4() {
     const COUNT: u64 = 20_000;
     let broker = Broker::start();
-    let (observer, path) = (observe(&broker), seed(&broker));
+    let observer = observe(&broker);
+    let path = seed(&broker);
     let mut first = start(&broker, "first", &path, &["--name", "mine"]);
     let load = publish(&broker, COUNT, 5000.0);
     observer.wait_for(500, PATIENCE);
@@ -316,10 +321,13 @@ fn a_broker_that_is_not_there_is_waited_for_unless_there_is_a_limit() {
 fn a_stop_finishes_what_is_under_way_and_keeps_the_rest_at_the_broker() {
     const COUNT: u64 = 30_000;
     let broker = unhurried();
-    let (observer, path) = (observe(&broker), seed(&broker));
+    let observer = observe(&broker);
+    let path = seed(&broker);
     drop(start(&broker, "session", &path, &[])); // makes the session
     publish(&broker, COUNT, f64::INFINITY).join().expect("the load is published");
-    let (mut distinct, mut runs, mut left) = (Distinct::default(), 0, 0);
+    let mut distinct = Distinct::default();
+    let mut runs = 0;
+    let mut left = 0;
     loop {
         // One look decides both whether a further run is needed and what it has to add: what comes in between is not waited for.
         let seen = observer.seen();
@@ -354,7 +362,8 @@ fn number_before(said: &str, what: &str) -> usize {
 #[test]
 fn a_run_that_forgets_begins_anew() {
     let broker = Broker::start();
-    let (observer, path) = (observe(&broker), seed(&broker));
+    let observer = observe(&broker);
+    let path = seed(&broker);
     drop(start(&broker, "session", &path, &[]));
     let mut publisher = Publisher::connect(&broker.uri(), "load");
     publisher.publish("e2e/input/1", 1, program::reading(0));
@@ -372,7 +381,8 @@ fn a_run_that_forgets_begins_anew() {
 fn a_run_on_several_threads_acknowledges_and_loses_nothing() {
     const COUNT: u64 = 20_000;
     let broker = unhurried();
-    let (observer, path) = (observe(&broker), seed(&broker));
+    let observer = observe(&broker);
+    let path = seed(&broker);
     let mut process = start(&broker, "killed", &path, &["--workers", "2"]);
     let load = publish(&broker, COUNT, 20_000.0);
     observer.wait_for(1000, PATIENCE);
@@ -393,7 +403,8 @@ fn one_of_several_programs_that_fails_leaves_the_others_alone() {
         let text = program::seed("mqtt_1", broker.port(), "e2e/input/1", &format!("e2e/output/{name}"));
         program::write(broker.directory(), name, &text)
     };
-    let (a, b) = (write("first"), write("second"));
+    let a = write("first");
+    let b = write("second");
     let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output/second", 1);
     let mut both =
         Process::rarog(broker.directory(), "both", &["run", a.to_str().expect("text"), b.to_str().expect("text")]);
@@ -412,7 +423,8 @@ fn one_of_several_programs_that_fails_leaves_the_others_alone() {
 #[test]
 fn metrics_and_health_tell_of_a_plain_run() {
     let mut broker = Broker::start();
-    let (observer, path) = (observe(&broker), seed(&broker));
+    let observer = observe(&broker);
+    let path = seed(&broker);
     let mut process = start(&broker, "run", &path, &["--metrics", "0"]);
     // It is said beside the connections, perhaps after them.
     process.wait_for_stderr("/metrics\n", PATIENCE);

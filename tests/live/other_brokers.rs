@@ -26,7 +26,8 @@ fn totals(port: u16, protocol: &str) -> String {
 }
 
 fn start(broker: &OtherBroker, name: &str, text: &str, interval: &str) -> Process {
-    let (path, state) = (program::write(broker.directory(), "test", text), broker.directory().join("state"));
+    let path = program::write(broker.directory(), "test", text);
+    let state = broker.directory().join("state");
     let [path, state] = [&path, &state].map(|path| path.to_str().expect("temporary paths are text"));
     let arguments = ["run", path, "--checkpoint-dir", state, "--checkpoint-interval", interval];
     Process::rarog(broker.directory(), name, &arguments)
@@ -48,7 +49,8 @@ fn count_through_faults(broker: &OtherBroker, protocol: &str) -> String {
     const BATCH: u64 = 30;
     let relay = Relay::to(&broker.uri());
     let text = totals(relay.port(), protocol);
-    let (mut process, mut log) = (start(broker, "run", &text, "1s"), String::new());
+    let mut process = start(broker, "run", &text, "1s");
+    let mut log = String::new();
     process.wait_for_stderr(CONNECTED, PATIENCE);
     for batch in 0..10 {
         broker.publish("in", (batch * BATCH..(batch + 1) * BATCH).map(reading));
@@ -77,7 +79,8 @@ fn assert_keyless_replicas_are_refused(port: u16, protocol: &str) {
     cluster.wait_for_workers(0, 1, PATIENCE);
     let source = connector(port, protocol) + "stream Plain = Reading .from(broker, topic: \"in\") .emit(v: v)\n";
     let group = |name: &str, replicas: u64| json!({"name": name, "pipelines": [{"name": name, "source": source, "replicas": replicas}]});
-    let (rest, groups) = (cluster.coordinator(0), "/api/v1/cluster/pipeline-groups");
+    let rest = cluster.coordinator(0);
+    let groups = "/api/v1/cluster/pipeline-groups";
     let wait_for = |name: &str, status: &str| {
         let get = || rest.get(&format!("{groups}/{name}")).expect("it answers").json();
         let has_status = || Some(get()).filter(|group| group["status"] == status);

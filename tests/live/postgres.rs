@@ -162,7 +162,8 @@ fn assert_complete(server: &Postgres, broker: &Broker, count: u64) {
 
 #[test]
 fn windows_arrive_once_across_kills_and_server_restarts() {
-    let (mut server, directory) = (Postgres::start(), Directory::new());
+    let mut server = Postgres::start();
+    let directory = Directory::new();
     let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
     server.sql(TABLES);
     let program = with_broker(&broker, &with_database(&server, SUMS));
@@ -190,7 +191,8 @@ fn windows_arrive_once_across_kills_and_server_restarts() {
 
 #[test]
 fn rows_arrive_once_across_a_failover_and_a_rescale() {
-    let (server, mut cluster) = (Postgres::start(), Cluster::start(&Layout::independent(1, &[0, 0])));
+    let server = Postgres::start();
+    let mut cluster = Cluster::start(&Layout::independent(1, &[0, 0]));
     server.sql(TABLES);
     cluster.wait_for_workers(0, 2, PATIENCE);
     let file = cluster.directory().join("sums.vpl");
@@ -214,7 +216,8 @@ fn rows_arrive_once_across_a_failover_and_a_rescale() {
 
 #[test]
 fn workers_write_their_own_rows_once_and_in_order() {
-    let (mut server, mut cluster) = (Postgres::start(), Cluster::start(&Layout::independent(1, &[0, 0, 0]).patient()));
+    let mut server = Postgres::start();
+    let mut cluster = Cluster::start(&Layout::independent(1, &[0, 0, 0]).patient());
     server.sql(&format!("{TABLES}; CREATE TABLE pairs (id serial, part int, v int)"));
     cluster.wait_for_workers(0, 3, PATIENCE);
     let file = cluster.directory().join("sums.vpl");
@@ -255,7 +258,8 @@ fn workers_write_their_own_rows_once_and_in_order() {
 
 #[test]
 fn rows_arrive_once_through_pgbouncer() {
-    let (mut server, directory) = (Postgres::start(), Directory::new());
+    let mut server = Postgres::start();
+    let directory = Directory::new();
     server.sql("CREATE TABLE t (n int CHECK (n <> 7))");
     let records: Vec<_> = (0..3000).map(|n| json!({"n": n})).collect();
     let program = reading(&directory, &server, "stream S = R.from(i).emit(n).to(db, table: \"t\")", &records);
@@ -265,7 +269,9 @@ fn rows_arrive_once_through_pgbouncer() {
 
 #[test]
 fn outputs_wait_for_a_privilege_and_find_a_new_column() {
-    let (server, broker, directory) = (Postgres::start(), Broker::start(), Directory::new());
+    let server = Postgres::start();
+    let broker = Broker::start();
+    let directory = Directory::new();
     server.sql("CREATE TABLE t (a int); CREATE USER writer PASSWORD 'p'");
     let url = format!("postgres://writer:p@127.0.0.1:{}/postgres", server.port);
     let streams = format!(

@@ -10,7 +10,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
 fn a_model_is_deployed_and_replaced_without_losing_state() {
-    let (cluster, broker) = (Cluster::start(&Layout::raft(1, &[0]).patient()), Broker::start());
+    let cluster = Cluster::start(&Layout::raft(1, &[0]).patient());
+    let broker = Broker::start();
     cluster.wait_for_workers(0, 1, PATIENCE);
     let source = format!(
         "connector b = mqtt(host: \"127.0.0.1\", port: {})\nstream Risk = Payment .from(b, topic: \"in\")\n    \
@@ -26,8 +27,8 @@ fn a_model_is_deployed_and_replaced_without_losing_state() {
         assert_eq!(process.wait(PATIENCE).code(), Some(code), "{}", process.stderr());
         process.stdout()
     };
-    let (outputs, mut publisher) =
-        (Observer::subscribe(&broker.uri(), "out", "out", 1), Publisher::connect(&broker.uri(), "in"));
+    let outputs = Observer::subscribe(&broker.uri(), "out", "out", 1);
+    let mut publisher = Publisher::connect(&broker.uri(), "in");
     for (count, name) in [(1, "forest-binary"), (2, "logistic-binary")] {
         let model = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/models/{name}.onnx"));
         std::fs::copy(model, Path::new(&path).with_file_name("risk.onnx")).expect("the directory is writable");

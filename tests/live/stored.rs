@@ -18,12 +18,11 @@ fn windows_that_were_open_when_it_was_stored_are_right() {
     let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored");
     let broker = Broker::start();
     copy(&stored.join("between-topics"), &broker.directory().join("between-topics"));
-    let (sums, first) = (
-        Observer::subscribe(&broker.uri(), "sums", "sums", 1),
-        Observer::subscribe(&broker.uri(), "first", "first", 1),
-    );
+    let sums = Observer::subscribe(&broker.uri(), "sums", "sums", 1);
+    let first = Observer::subscribe(&broker.uri(), "first", "first", 1);
     let text = |path: &Path| path.to_str().expect("paths are text").to_owned();
-    let (program, folder) = (text(&stored.join("sums.vpl")), text(&broker.directory().join("between-topics")));
+    let program = text(&stored.join("sums.vpl"));
+    let folder = text(&broker.directory().join("between-topics"));
     let connector = format!("broker=mqtt://127.0.0.1:{}", broker.port());
     let options = ["run", &program, "--connector", &connector, "--checkpoint-dir", &folder];
     let mut run = Process::rarog(broker.directory(), "run", &options);

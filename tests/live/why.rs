@@ -38,9 +38,10 @@ fn amounts(rest: &Rest, path: &str) -> Vec<Value> {
 fn results_are_explained_on_threads_and_across_a_failover() {
     let mut cluster = Cluster::start(&Layout::raft(1, &[0, 0]).patient());
     cluster.wait_for_workers(0, 2, PATIENCE);
-    let (broker, rest) = (Broker::start(), cluster.coordinator(0));
-    let (alerts, mut publisher) =
-        (Observer::subscribe(&broker.uri(), "alerts", "alerts", 1), Publisher::connect(&broker.uri(), "bank"));
+    let broker = Broker::start();
+    let rest = cluster.coordinator(0);
+    let alerts = Observer::subscribe(&broker.uri(), "alerts", "alerts", 1);
+    let mut publisher = Publisher::connect(&broker.uri(), "bank");
     publisher.publish_retained("limits", r#"{"user": "ada", "eur": 50}"#);
     let group = json!({"name": "bank", "pipelines": [{"name": "fraud", "source": program(&broker), "threads": 2}]});
     assert_eq!(cluster.post_decided(0, "/api/v1/cluster/pipeline-groups", &group).status, 201);
@@ -67,7 +68,8 @@ fn results_are_explained_on_threads_and_across_a_failover() {
     pay("ada", 90);
     alerts.wait_for(2, PATIENCE);
     assert_eq!(amounts(&rest, &of_alert(1)).last(), Some(&json!(90)));
-    let (resumed, old) = (rest.get(&of_alert(1)).expect("it answers"), rest.get(&of_alert(0)).expect("it answers"));
+    let resumed = rest.get(&of_alert(1)).expect("it answers");
+    let old = rest.get(&of_alert(0)).expect("it answers");
     assert!(
         resumed.json()["origins"][0]["record"]["data"]["first"] == 60 && resumed.body.contains("no longer available"),
         "{resumed}"
@@ -78,10 +80,12 @@ fn results_are_explained_on_threads_and_across_a_failover() {
 
 #[test]
 fn retention_can_be_turned_off() {
-    let (broker, port) = (Broker::start(), free_port());
+    let broker = Broker::start();
+    let port = free_port();
     let state = broker.directory().join("state").display().to_string();
     let options = ["server", "--port", &port.to_string(), "--state-dir", &state, "--why-memory", "0"];
-    let (_worker, rest) = (Process::rarog(broker.directory(), "worker", &options), Rest::at(port));
+    let _worker = Process::rarog(broker.directory(), "worker", &options);
+    let rest = Rest::at(port);
     let deploy = || rest.post("/api/v1/pipelines", &json!({"name": "fraud", "source": program(&broker)})).ok();
     let id = wait_until("the worker answers", PATIENCE, deploy).0.json()["id"].take();
     let ask = || rest.get(&format!("/api/v1/pipelines/{}/why?result=last", id.as_str().unwrap_or_default())).ok();

@@ -51,7 +51,8 @@ impl Postgres {
 
     /// Starts PgBouncer in transaction mode, and returns its URL.
     pub fn start_pooler(&mut self) -> String {
-        let (port, folder) = (free_port(), self.folder.display());
+        let port = free_port();
+        let folder = self.folder.display();
         let settings = format!(
             "[databases]\npostgres = host={folder} port={} user=postgres\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
              listen_port = {port}\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\n",

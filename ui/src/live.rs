@@ -73,7 +73,8 @@ impl Region {
     }
 
     fn changes(self) -> BoxStream<'static, Event> {
-        let (Region { id, contents }, mut last) = (self, String::new());
+        let Region { id, contents } = self;
+        let mut last = String::new();
         let changed = move |content| {
             let markup = shown(content).into_string();
             let event = (markup != last).then(|| Event::default().data(json!({"id": id, "html": markup}).to_string()));
@@ -88,7 +89,8 @@ impl Region {
 /// then made in one go, which costs a server much less than to wake for each.
 pub fn end_of(pause: Duration) -> Instant {
     static FIRST_SECOND: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let (first, end) = (*FIRST_SECOND, Instant::now() + pause);
+    let first = *FIRST_SECOND;
+    let end = Instant::now() + pause;
     if pause < FAST { end } else { first + Duration::from_secs((end - first).as_secs()) }
 }
 

@@ -27,7 +27,8 @@ pub fn run(command: &mut Command) -> Result<Cost, String> {
     let started = Instant::now();
     let spawned = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     let mut child = spawned.map_err(|error| format!("{name}: {error}"))?;
-    let (pid, running) = (child.id(), Arc::new(AtomicBool::new(true)));
+    let pid = child.id();
+    let running = Arc::new(AtomicBool::new(true));
     let watched = running.clone();
     let watch = thread::spawn(move || peak_while(pid, &watched));
     let used = child.wait4();

@@ -94,7 +94,8 @@ fn groups() -> Vec<(&'static str, Vec<Job>)> {
 
 /// Returns the CPU time per event of the fastest run, in ns.
 fn cost(rarog: &Path, job: &Job, folder: &Path) -> Result<f64, String> {
-    let (program, input) = (folder.join("job.vpl"), folder.join("job.jsonl"));
+    let program = folder.join("job.vpl");
+    let input = folder.join("job.jsonl");
     let lines: String =
         (0..job.events).map(|n| format!("{{\"ts\":{},{}}}\n", 1_767_225_600_000 + n, (job.fields)(n))).collect();
     std::fs::write(&program, &job.program)
@@ -107,7 +108,8 @@ fn cost(rarog: &Path, job: &Job, folder: &Path) -> Result<f64, String> {
 }
 
 pub fn compare(rarog: &Path, wanted: &[String]) -> Result<(), String> {
-    let (inputs, mut groups) = (crate::inputs::Inputs::new()?, groups());
+    let inputs = crate::inputs::Inputs::new()?;
+    let mut groups = groups();
     if let Some(unknown) = wanted.iter().find(|wanted| !groups.iter().any(|(name, _)| name == wanted)) {
         return Err(format!(
             "there is no group {unknown}; there are {:?}",

@@ -75,7 +75,9 @@ pub fn compare(options: &Options) -> Result<(), String> {
     let own = std::env::current_exe().unwrap_or_default();
     println!("rarog: {}, profile {}; anchors: profile {}", rarog.display(), profile(&rarog), profile(&own));
     println!("load at the start: {}", std::fs::read_to_string("/proc/loadavg").unwrap_or_default().trim());
-    let (small, large, repeats) = (options.small, options.large, options.repeats);
+    let small = options.small;
+    let large = options.large;
+    let repeats = options.repeats;
     println!("slope between {small} and {large} events, medians of {repeats} runs in turns\n");
     println!("| | program | CPU-s per million | x anchor | must | events/s | peak MB | spread | rows |");
     println!("|-|-|-|-|-|-|-|-|-|");

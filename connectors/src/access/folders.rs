@@ -13,7 +13,9 @@ const LINKS_LIMIT: usize = 40;
 pub fn resolved(path: &Path) -> io::Result<PathBuf> {
     let parts =
         |path: &Path| -> Vec<OsString> { path.components().rev().map(|part| part.as_os_str().to_owned()).collect() };
-    let (mut place, mut left, mut links) = (env::current_dir()?, parts(path), 0);
+    let mut place = env::current_dir()?;
+    let mut left = parts(path);
+    let mut links = 0;
     while let Some(part) = left.pop() {
         if part == "." {
             continue;

@@ -67,7 +67,8 @@ impl Journal {
             let is_allowed = |entry: &&Entry| policy.check(Resource::File(Path::new(&entry.1))).is_ok();
             undone.iter().rev().filter(is_allowed).try_for_each(undo)?;
         }
-        let (file, entries) = (rewrite(&path, kept)?, kept.to_vec());
+        let file = rewrite(&path, kept)?;
+        let entries = kept.to_vec();
         Ok(Journal {
             path,
             file,
@@ -107,7 +108,8 @@ impl Journal {
                 // Such a path cannot be appended to, or cannot be truncated.
                 _ => continue,
             };
-            let (length, inode) = (found.as_ref().map(MetadataExt::size), found.map_or(0, |found| found.ino()));
+            let length = found.as_ref().map(MetadataExt::size);
+            let inode = found.map_or(0, |found| found.ino());
             self.entries.push((self.since, path.to_string(), length, inode));
         }
         if first < self.entries.len() {

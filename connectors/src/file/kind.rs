@@ -128,7 +128,8 @@ impl ConnectorKind for FileKind {
         warnings: &mut Warnings,
     ) -> Result<Vec<PlannedSink>, ConfigError> {
         let mut sinks: Vec<(PathBuf, PlannedSink)> = Vec::new();
-        let (mut routed, mut of_routed) = (RoutedFiles::default(), Vec::new());
+        let mut routed = RoutedFiles::default();
+        let mut of_routed = Vec::new();
         for (number, settings) in uses.iter().enumerate() {
             let destination = (number, lines_destination(settings)?);
             if let Some(template) = paths(settings)? {
@@ -207,7 +208,8 @@ fn sources(
 ) -> Result<Vec<PlannedSource>, ConfigError> {
     let mut sources: Vec<(PathBuf, bool, PlannedSource)> = Vec::new();
     for (number, settings) in subscriptions.iter().enumerate() {
-        let (path, follows) = (path(settings)?, settings.flag("follow")?);
+        let path = path(settings)?;
+        let follows = settings.flag("follow")?;
         let format = if settings.flag(WHOLE_MESSAGES)? { None } else { line_format(settings)? };
         if let Some((_, other_follows, same)) = sources.iter_mut().find(|(other, ..)| *other == path) {
             if *other_follows != follows {

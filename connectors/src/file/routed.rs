@@ -242,7 +242,8 @@ impl RoutedWriter {
             }
             Err(error) => return Err(error),
         };
-        let (mut bytes, mut header) = (Vec::new(), FileHeader::default());
+        let mut bytes = Vec::new();
+        let mut header = FileHeader::default();
         for output in outputs {
             let Some(before) = header.before(path, output)? else {
                 outcomes.push(other_header(output));

@@ -73,7 +73,8 @@ pub(crate) fn plain(body: Bytes) -> Bytes {
 
 /// A text with percent signs for what it could not hold.
 pub(crate) fn decoded(value: &[u8]) -> String {
-    let (mut bytes, mut rest) = (Vec::with_capacity(value.len()), value);
+    let mut bytes = Vec::with_capacity(value.len());
+    let mut rest = value;
     while let Some((&first, behind)) = rest.split_first() {
         let digits = behind.get(..2).filter(|_| first == b'%').and_then(|digits| std::str::from_utf8(digits).ok());
         let escaped =

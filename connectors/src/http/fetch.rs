@@ -191,7 +191,8 @@ impl HttpTable {
     }
 
     async fn all_pages(&self, first: Bytes, mut next: Option<Url>) -> Result<Bytes, TransportError> {
-        let (mut text, mut seen) = (Vec::new(), HashSet::from([self.target.url.clone()]));
+        let mut text = Vec::new();
+        let mut seen = HashSet::from([self.target.url.clone()]);
         append_page(&mut text, &first);
         while let Some(url) = next {
             if !seen.insert(url.clone()) || seen.len() > PAGE_LIMIT {

@@ -455,7 +455,8 @@ mod tests {
 
     fn settings(own: &[(&str, SettingValue)], of_use: &[(&str, &str)]) -> ConnectorSettings {
         let of_use: Vec<(&str, SettingValue)> = of_use.iter().map(|(name, value)| (*name, text(value))).collect();
-        let (of_use, of_connector) = (named(&of_use), named(own));
+        let of_use = named(&of_use);
+        let of_connector = named(own);
         ConnectorSettings { connector: "C".into(), declaration: &DECLARATION, of_use, of_connector }
     }
 

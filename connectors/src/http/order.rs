@@ -38,10 +38,12 @@ impl KeyQueues {
     /// Takes the outputs of the next request of a ready key.
     pub fn take(&mut self, key: u64) -> Vec<PendingOutput> {
         let queue = self.0.get_mut(&key).expect("a ready key has outputs");
-        let (first, mut bytes) = (&queue[0].output, 0);
+        let first = &queue[0].output;
+        let mut bytes = 0;
         let joins = |PendingOutput { output, .. }: &&PendingOutput| {
             bytes += output.payload.len() + 1;
-            let (own, metadata) = (first.metadata(), output.metadata());
+            let own = first.metadata();
+            let metadata = output.metadata();
             metadata.is_batchable
                 && output.topic == first.topic
                 && metadata.headers == own.headers

@@ -103,7 +103,8 @@ impl HttpSink {
 
     /// Returns whether the unconfirmed outputs are below their limits.
     pub fn has_room(&self) -> bool {
-        let (open, config) = (self.shared.open.lock(), &self.shared.config);
+        let open = self.shared.open.lock();
+        let config = &self.shared.config;
         open.count < config.unconfirmed_limit && open.bytes < config.unconfirmed_limit_bytes
     }
 
@@ -171,7 +172,8 @@ struct SharedRequests {
 
 impl SharedRequests {
     fn report(&self, batch: Vec<PendingOutput>, refusal: Option<DeliveryError>) {
-        let (count, bytes) = (batch.len(), batch.iter().map(|slot| cost(&slot.output)).sum::<usize>());
+        let count = batch.len();
+        let bytes = batch.iter().map(|slot| cost(&slot.output)).sum::<usize>();
         let confirmed = refusal.is_none();
         let outcome = |PendingOutput { ticket, output }| match &refusal {
             None => Outcome::Confirmed { ticket, tag: output.tag },
@@ -214,7 +216,8 @@ impl Drop for EndNotice {
 /// Runs the lanes until the sink is closed.
 async fn deliver_all(shared: Arc<SharedRequests>, keys: UnboundedReceiver<u64>, guard: TaskGuard) {
     let _ending = EndNotice(shared.clone());
-    let (keys, target) = (Arc::new(AsyncMutex::new(keys)), Arc::new(shared.config.target.clone()));
+    let keys = Arc::new(AsyncMutex::new(keys));
+    let target = Arc::new(shared.config.target.clone());
     let mut lanes = JoinSet::new();
     for _ in 0..shared.config.lanes.max(1) {
         let lane = lane(shared.clone(), keys.clone(), TargetConnection::new(target.clone()));
@@ -273,14 +276,16 @@ async fn deliver(
     batch: &[PendingOutput],
     random: &mut SplitMix64,
 ) -> Result<(), DeliveryError> {
-    let (first, url) = (&batch[0].output, &shared.config.target.url);
+    let first = &batch[0].output;
+    let url = &shared.config.target.url;
     let own_url = shared.config.has_paths.then(|| url.join(&first.topic)).transpose()?;
     let (body, id) = match batch {
         [_] => (first.payload.clone(), &*first.rarog_id),
         _ => (batch.iter().map(|slot| &*slot.output.payload).collect::<Vec<_>>().join(&b'\n').into(), ""),
     };
     let request = PostRequest { uri: own_url.as_ref().unwrap_or(url).target(), body, id, metadata: first.metadata() };
-    let (mut attempts, mut waiting) = (0, Backoff::default());
+    let mut attempts = 0;
+    let mut waiting = Backoff::default();
     loop {
         let reply = client.send(&request).await;
         let (reason, asked) = match reply {

@@ -254,7 +254,8 @@ impl SharedRequestInbox {
             return Err(RequestRefusal::unavailable("the pipeline is overloaded; retry later"));
         }
         let (answer, told) = oneshot::channel();
-        let (first, empty) = (inner.last_receipt + 1, inner.inbox.is_empty());
+        let first = inner.last_receipt + 1;
+        let empty = inner.inbox.is_empty();
         let count = objects.len() as u64;
         inner.waiting.insert(first, PendingRequest { count, left: count, answer });
         inner.inbox_bytes += bytes;
@@ -282,7 +283,8 @@ fn message(payload: Bytes, topic: Arc<str>, receipt: Receipt) -> Message {
 async fn accept(shared: Arc<SharedRequestInbox>, listener: TcpListener, guard: TaskGuard) {
     // Fails only outside of a runtime; without a listener nobody can connect.
     let Ok(listener) = tokio::net::TcpListener::from_std(listener) else { return };
-    let (mut connections, mut closing) = (JoinSet::new(), shared.closing.subscribe());
+    let mut connections = JoinSet::new();
+    let mut closing = shared.closing.subscribe();
     tokio::select! {
         () = serve_all(&shared, &listener, &mut connections, &guard) => {}
         _ = closing.wait_for(|closing| *closing) => {}
@@ -305,7 +307,8 @@ async fn serve_all(
         };
         match accepted {
             Ok((stream, _)) => {
-                let (shared, guard) = (shared.clone(), guard.clone());
+                let shared = shared.clone();
+                let guard = guard.clone();
                 connections.spawn(async move {
                     let _guard = guard;
                     serve(shared, stream).await;

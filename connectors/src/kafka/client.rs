@@ -58,7 +58,8 @@ impl KafkaContext {
         let Some((broker, text)) = line.split_once(": ") else { return };
         let broker = broker.rsplit("://").next().unwrap_or(broker).split('/').next().unwrap_or(broker);
         let (text, state) = text.split_once(" (after ").unwrap_or((text, ""));
-        let (has_tls, has_login) = (self.config.tls.is_some(), self.config.has_login);
+        let has_tls = self.config.tls.is_some();
+        let has_login = self.config.has_login;
         let (step, why) = match text {
             // The access policy has refused it, and said why.
             _ if !broker.contains(':') || text.contains("Permission denied") && self.failures.lock().contains_key(broker) => return,
@@ -252,7 +253,8 @@ impl<R: KafkaRole> KafkaClient<R> {
         self: &Arc<Self>,
         call: impl FnOnce(&R) -> KafkaResult<T> + Send + 'static,
     ) -> KafkaResult<T> {
-        let (client, (sender, receiver)) = (self.clone(), tokio::sync::oneshot::channel());
+        let client = self.clone();
+        let (sender, receiver) = tokio::sync::oneshot::channel();
         _ = thread::Builder::new().name("kafka-request".into()).spawn(move || {
             let result = call(client.role());
             if result.is_err() {
@@ -274,7 +276,8 @@ impl<R: KafkaRole> KafkaClient<R> {
 
     /// Fetches the metadata of a topic, or of all. It gives up as soon as all bootstrap brokers have failed.
     pub async fn metadata(self: &Arc<Self>, topic: Option<&str>) -> Result<Metadata, StepFailure> {
-        let (topic, brokers) = (topic.map(str::to_owned), self.context().config.bootstrap().len());
+        let topic = topic.map(str::to_owned);
+        let brokers = self.context().config.bootstrap().len();
         let fetch = move |client: &R| {
             let mut limit = REQUEST_LIMIT / 16;
             loop {

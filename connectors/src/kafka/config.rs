@@ -82,7 +82,8 @@ impl KafkaConfig {
         let username = settings.text("sasl_username")?.or_else(|| of_url(|url| url.username.clone()));
         let password = settings.text("sasl_password")?.or(settings.text("password")?);
         let login = (username, password.or_else(|| of_url(|url| url.password.clone())));
-        let (has_login, files) = (login.0.is_some(), TlsFiles::of_settings(settings)?);
+        let has_login = login.0.is_some();
+        let files = TlsFiles::of_settings(settings)?;
         let needs_tls = files != TlsFiles::default() || urls.iter().any(|url| url.scheme == "kafkas");
         let protocol = protocol(settings, needs_tls, has_login)?;
         let mut common =
@@ -188,7 +189,8 @@ fn tls_settings(files: &TlsFiles) -> ClientSettings {
         None => pairs([("ssl.ca.location", &"probe")]),
     };
     if let Some(identity) = &files.identity {
-        let (certificates, key) = (identity.certificates.display(), identity.key.display());
+        let certificates = identity.certificates.display();
+        let key = identity.key.display();
         settings.extend(pairs([("ssl.certificate.location", &certificates), ("ssl.key.location", &key)]));
     }
     settings

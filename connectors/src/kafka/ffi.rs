@@ -140,7 +140,8 @@ impl EventQueue {
 
     /// Returns the high watermark that the last fetch has reported.
     pub fn high_watermark(&self, topic: &CStr, partition: i32) -> Option<u64> {
-        let (mut low, mut high) = (-1, -1);
+        let mut low = -1;
+        let mut high = -1;
         // SAFETY: the client is alive, and the other pointers are valid during the call.
         unsafe {
             sys::rd_kafka_get_watermark_offsets(self.client, topic.as_ptr(), partition, &raw mut low, &raw mut high)
@@ -205,7 +206,8 @@ impl FetchedRecord<'_> {
     /// Returns the headers that have a value.
     pub fn headers(&self) -> Vec<(&CStr, &[u8])> {
         const OK: RDKafkaRespErr = RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR;
-        let (mut all, mut headers) = (Vec::new(), null_mut());
+        let mut all = Vec::new();
+        let mut headers = null_mut();
         // SAFETY: the message owns its headers, and the results are only read after a success.
         unsafe {
             let count = if sys::rd_kafka_message_headers(self.0, &raw mut headers) == OK {
@@ -214,7 +216,9 @@ impl FetchedRecord<'_> {
                 0
             };
             for index in 0..count {
-                let (mut name, mut value, mut length) = (null(), null(), 0);
+                let mut name = null();
+                let mut value = null();
+                let mut length = 0;
                 if sys::rd_kafka_header_get_all(headers, index, &raw mut name, &raw mut value, &raw mut length) == OK {
                     all.extend(bytes(value, length).map(|value| (CStr::from_ptr(name), value)));
                 }

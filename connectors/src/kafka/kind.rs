@@ -137,7 +137,8 @@ impl Probe for KafkaProbe {
     }
 
     fn steps(&self) -> Vec<ProbeStep> {
-        let (config, has_topic) = (&self.server.config, !self.reader.filters.is_empty());
+        let config = &self.server.config;
+        let has_topic = !self.reader.filters.is_empty();
         ProbeStep::those([config.tls.is_some(), config.has_login, has_topic, has_topic])
     }
 

@@ -180,7 +180,8 @@ impl SinkSetup for KafkaSinkSetup {
     }
 
     fn open(mut self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
-        let (taken_over, connect_timeout) = (std::mem::take(&mut self.taken_over), self.connect_timeout);
+        let taken_over = std::mem::take(&mut self.taken_over);
+        let connect_timeout = self.connect_timeout;
         Ok(Box::new(QueuedSink::start(TopicWriter::new(*self, &taken_over), &taken_over, connect_timeout, hooks)?))
     }
 }

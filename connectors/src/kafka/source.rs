@@ -119,7 +119,8 @@ pub(super) fn partition_list(
 
 /// Returns the offsets in an answer, in the order of `partitions`.
 fn offsets_of(list: &TopicPartitionList, partitions: &[PartitionId]) -> KafkaResult<Vec<Option<u64>>> {
-    let (elements, mut found) = (list.elements(), HashMap::new());
+    let elements = list.elements();
+    let mut found = HashMap::new();
     for element in &elements {
         element.error()?;
         if let Offset::Offset(offset) = element.offset() {
@@ -155,7 +156,8 @@ impl PartitionLog for KafkaLog {
     const GROWS: bool = true;
 
     async fn list(&self) -> Result<Listing, StepFailure> {
-        let (mut counts, mut missing): (Vec<(Arc<str>, usize)>, _) = (Vec::new(), None);
+        let mut counts: Vec<(Arc<str>, usize)> = Vec::new();
+        let mut missing = None;
         let (patterns, topics): (Vec<_>, Vec<_>) = self.filters.iter().partition(|filter| filter.contains('*'));
         if !patterns.is_empty() {
             let metadata = self.consumer.metadata(None).await?;
@@ -191,7 +193,8 @@ impl PartitionLog for KafkaLog {
     }
 
     async fn committed(&self, group: &str, partitions: &[PartitionId]) -> Result<Vec<Option<u64>>, StepFailure> {
-        let (consumer, partitions) = (self.consumer_of(group)?, partitions.to_vec());
+        let consumer = self.consumer_of(group)?;
+        let partitions = partitions.to_vec();
         let action = format!("fetch the offsets of group {group}");
         let fetch = consumer.call(&action, move |consumer| {
             let wanted = partition_list(partitions.iter().map(|id| (id.clone(), Offset::Invalid)))?;
@@ -203,7 +206,8 @@ impl PartitionLog for KafkaLog {
     async fn commit(&mut self, group: &str, offsets: &[(PartitionId, u64)]) -> Result<(), StepFailure> {
         let offsets: Vec<_> =
             offsets.iter().map(|(id, offset)| (id.clone(), Offset::Offset(offset.cast_signed()))).collect();
-        let (consumer, action) = (self.consumer_of(group)?, format!("commit offsets to group {group}"));
+        let consumer = self.consumer_of(group)?;
+        let action = format!("commit offsets to group {group}");
         consumer.call(&action, move |consumer| consumer.commit(&partition_list(offsets)?, CommitMode::Sync)).await
     }
 
@@ -214,7 +218,8 @@ impl PartitionLog for KafkaLog {
         let invalid = || ProbeStep::Topic.fails(format_args!("cannot read {id}"));
         let topic = CString::new(&*id.topic).map_err(|_| invalid())?;
         let queue = EventQueue::of_partition(&self.consumer, (&topic, id.partition.cast_signed()), self.wake.clone());
-        let (queue, start) = (queue.ok_or_else(invalid)?, (id.clone(), Offset::Offset(next.cast_signed())));
+        let queue = queue.ok_or_else(invalid)?;
+        let start = (id.clone(), Offset::Offset(next.cast_signed()));
         self.consumer
             .call(&format!("read {id}"), move |consumer| consumer.incremental_assign(&partition_list([start])?))
             .await?;

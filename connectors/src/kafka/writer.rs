@@ -151,11 +151,13 @@ impl TopicWriter {
         if topics.is_empty() {
             return Ok(());
         }
-        let (writer, action) = (position.writer.clone(), format!("fetch the offsets of group {id}"));
+        let writer = position.writer.clone();
+        let action = format!("fetch the offsets of group {id}");
         let stored = group.call(&action, move |consumer| {
             let wanted =
                 partition_list(topics.into_iter().map(|topic| (PartitionId { topic, partition: 0 }, Offset::Invalid)))?;
-            let (found, mut stored) = (consumer.committed_offsets(wanted, TRANSACTION_LIMIT)?, 0);
+            let found = consumer.committed_offsets(wanted, TRANSACTION_LIMIT)?;
+            let mut stored = 0;
             for element in found.elements() {
                 match (element.error(), element.offset()) {
                     (Err(error), _) if code(&error) != Code::UnknownTopicOrPartition => return Err(error),
@@ -201,7 +203,8 @@ impl TopicWriter {
         queue: &SinkQueue,
     ) -> Result<Vec<Option<Vec<u8>>>, Interruption> {
         let Some(schemas) = &mut self.schemas else { return Ok(Vec::new()) };
-        let (mut results, mut framed) = (Vec::new(), Vec::new());
+        let mut results = Vec::new();
+        let mut framed = Vec::new();
         for output in &*batch {
             results.push(match self.setup.framing(output) {
                 Some(framing) => schemas.frame((&output.topic, framing), &output.payload).await?,
@@ -245,8 +248,10 @@ impl TopicWriter {
         }
         written.attempt(last);
         self.anchors.insert(last.topic.clone());
-        let (group, writer, topic, offset) =
-            (group.clone(), written.writer.clone(), last.topic.clone(), position(last));
+        let group = group.clone();
+        let writer = written.writer.clone();
+        let topic = last.topic.clone();
+        let offset = position(last);
         let commit = session.producer.call_raw(move |producer| {
             let mut offsets = TopicPartitionList::new();
             let mut element = offsets.add_partition(&topic, 0);
@@ -270,10 +275,13 @@ impl TopicWriter {
         undelivered: Undelivered,
         queue: &SinkQueue,
     ) -> Result<(), Interruption> {
-        let (mut codes, is_alone) = (vec![None; batch.len()], batch.len() == 1);
+        let mut codes = vec![None; batch.len()];
+        let is_alone = batch.len() == 1;
         undelivered.iter().for_each(|(index, code)| codes[*index] = Some(*code));
         let fixed: HashSet<&str> = self.setup.targets.iter().filter_map(|(topic, _)| topic.as_deref()).collect();
-        let (mut confirmed, mut trouble, mut is_explained) = (Vec::new(), None, false);
+        let mut confirmed = Vec::new();
+        let mut trouble = None;
+        let mut is_explained = false;
         for (output, code) in std::mem::take(batch).into_iter().zip(codes) {
             let is_of_own_topic = code.is_some_and(is_of_topic) && !fixed.contains(&*output.topic);
             is_explained |= is_of_own_topic || code.is_some_and(is_of_record);
@@ -369,7 +377,8 @@ impl ProducerSession {
 
     /// Sends outputs and waits for all delivery reports.
     async fn produce(&self, batch: &[Output], framed: &[Option<Vec<u8>>], queue: &SinkQueue) -> Undelivered {
-        let (context, mut undelivered) = (self.producer.context(), Vec::new());
+        let context = self.producer.context();
+        let mut undelivered = Vec::new();
         for (index, output) in batch.iter().enumerate() {
             let payload = framed.get(index).and_then(Option::as_deref).unwrap_or(&output.payload);
             let metadata = output.metadata();

@@ -98,7 +98,8 @@ mod tests {
     /// Simulates a broker with a window, a backlog and `live` new messages per sample. The client acknowledges
     /// everything at every `period`-th sample. Returns the sample at which the end is detected, and the queue length.
     fn detected(window: u32, backlog: u32, live: u32, period: u32) -> (u32, u32) {
-        let (mut watch, mut queued) = (BacklogWatch::default(), backlog);
+        let mut watch = BacklogWatch::default();
+        let mut queued = backlog;
         for sample in 1..100_000_u32 {
             if sample.is_multiple_of(period) {
                 (0..watch.unacknowledged).for_each(|_| watch.acknowledged());

@@ -324,7 +324,9 @@ mod tests {
     async fn publishing(buffer: usize) -> (Connection, DuplexStream) {
         let (own, broker) = duplex(buffer);
         let (requests, connection) = Connection::new(Box::new(own), &options(Address::new("localhost", 1883)), 3);
-        let (topic, payload, options) = ("t".into(), "payload".into(), SendOptions::default());
+        let topic = "t".into();
+        let payload = "payload".into();
+        let options = SendOptions::default();
         let output = Output { topic, payload, rarog_id: "id".into(), options, tag: 0, metadata: None };
         for _ in 0..3 {
             requests.publish(output.clone(), None).await.unwrap();

@@ -156,7 +156,8 @@ mod tests {
 
     #[test]
     fn an_output_is_the_cause_if_it_was_sent_alone_often_enough() {
-        let (mut watch, now) = (CloseWatch::new(3), Instant::now());
+        let mut watch = CloseWatch::new(3);
+        let now = Instant::now();
         assert!(!watch.closed(under_way(7, 9)) && !watch.is_limited());
         assert!(!watch.closed(under_way(7, 9)) && watch.is_limited());
         for _ in 0..2 {
@@ -173,7 +174,9 @@ mod tests {
     #[test]
     fn closes_that_cost_all_answers_lead_to_the_cause_in_few_steps() {
         const CAUSE: u64 = 1000;
-        let (mut watch, mut oldest, mut closes) = (CloseWatch::new(3), 1, 0);
+        let mut watch = CloseWatch::new(3);
+        let mut oldest = 1;
+        let mut closes = 0;
         loop {
             // In each round trip as many are answered as may be under way, or the cause is among them.
             let newest = |watch: &CloseWatch| oldest + (watch.limit.min(1024) as u64) - 1;
@@ -218,7 +221,8 @@ mod tests {
 
     #[test]
     fn what_is_smaller_or_comes_later_gets_a_trial() {
-        let (mut watch, now) = (CloseWatch::new(3), Instant::now());
+        let mut watch = CloseWatch::new(3);
+        let now = Instant::now();
         watch.remember("t".into(), 100, now);
         watch.remember("t".into(), 90, now);
         assert!(watch.is_refused("t", 90, now) && watch.is_refused("t", 1000, now));

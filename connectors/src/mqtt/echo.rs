@@ -100,7 +100,8 @@ pub(super) async fn open(
         return Err(end);
     }
     if let Some(kept) = accepted.session_expiry.filter(|kept| *kept < config.session_expiry) {
-        let (kept, asked) = (kept.as_secs(), config.session_expiry.as_secs());
+        let kept = kept.as_secs();
+        let asked = config.session_expiry.as_secs();
         status.note(format!(
             "the broker keeps the session {} for {kept} s instead of the requested {asked} s (session_expiry): \
              outputs may be duplicated if the pipeline is disconnected for longer",
@@ -148,7 +149,8 @@ impl EchoRequests {
             send_marker(client, marker, signals).await;
         };
         let late = |_| {
-            let (topic, limit) = (&marker.topic, CATCH_UP_LIMIT.as_secs());
+            let topic = &marker.topic;
+            let limit = CATCH_UP_LIMIT.as_secs();
             ConnectionLoss::other(format!(
                 "a message to {topic} was not echoed within {limit} s: allow the pipeline to use this topic, or raise \
                  the broker's limit on unacknowledged messages (RabbitMQ: mqtt.prefetch)"
@@ -202,7 +204,8 @@ impl EchoRequests {
 
 /// Confirms outputs as their echoes arrive before the marker, so that the echoes can be acknowledged. Never returns.
 pub(super) async fn confirm_early(shared: &SharedOutputQueue, status: &LinkWatch) {
-    let (mut last_echo, mut patience) = (Instant::now(), STALL_LIMIT);
+    let mut last_echo = Instant::now();
+    let mut patience = STALL_LIMIT;
     loop {
         tokio::time::sleep(CATCH_UP_STEP).await;
         let confirmed = shared.inner.lock().confirm_new_echoes();

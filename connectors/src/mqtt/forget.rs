@@ -31,8 +31,10 @@ pub fn forget(config: &MqttConfig, timeout: Duration) -> Result<(), MqttError> {
 }
 
 async fn try_until(config: &MqttConfig, timeout: Duration) -> Result<(), MqttError> {
-    let (deadline, mut random) = (Instant::now() + timeout, SplitMix64::from_process());
-    let (mut backoff, mut reason) = (Backoff::default(), "no answer".to_owned());
+    let deadline = Instant::now() + timeout;
+    let mut random = SplitMix64::from_process();
+    let mut backoff = Backoff::default();
+    let mut reason = "no answer".to_owned();
     for address in config.addresses.iter().cycle() {
         let left = deadline.saturating_duration_since(Instant::now());
         match tokio::time::timeout(left, visit(config, address)).await {

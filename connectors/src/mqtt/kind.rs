@@ -222,7 +222,8 @@ impl ConnectorKind for MqttKind {
             let mqtt = connection(client, settings, end)?;
             let place = connections.iter().position(|known| known.config.mqtt.client_id == mqtt.client_id);
             let place = place.unwrap_or_else(|| {
-                let (connector, config) = (settings.connector.clone(), SinkConfig::new(mqtt));
+                let connector = settings.connector.clone();
+                let config = SinkConfig::new(mqtt);
                 connections.push(PublishingConnection { connector, config, destinations: Vec::new() });
                 connections.len() - 1
             });
@@ -289,7 +290,8 @@ fn subscribed_connections<'s>(
 ) -> Result<Vec<SubscribedConnection<'s>>, ConfigError> {
     let mut connections: Vec<SubscribedConnection<'s>> = Vec::new();
     // By client id, and in each connection by filter.
-    let (mut known, mut known_routes) = (HashMap::new(), HashMap::new());
+    let mut known = HashMap::new();
+    let mut known_routes = HashMap::new();
     let session_use =
         |settings| Ok(SessionUse { settings, filter: filter(client, settings)?, prefix: prefix(settings)? });
     let uses = subscriptions.iter().map(session_use).collect::<Result<Vec<_>, ConfigError>>()?;
@@ -480,7 +482,9 @@ fn leave_out_covered(config: &mut SourceConfig, routes: &[Route], warnings: &mut
 }
 
 fn warn_of_overlaps(topics: &[(String, Qos)], warnings: &mut Warnings) {
-    let (mut earlier, mut visits, mut said) = (FilterTree::default(), OVERLAP_VISITS, 0);
+    let mut earlier = FilterTree::default();
+    let mut visits = OVERLAP_VISITS;
+    let mut said = 0;
     for (number, (filter, _)) in topics.iter().enumerate() {
         for other in earlier.overlapping(filter, &mut visits) {
             if said == OVERLAPS {

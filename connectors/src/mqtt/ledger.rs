@@ -249,7 +249,8 @@ mod tests {
     fn a_redelivered_open_message_waits_for_its_first_delivery() {
         let mut ledger = Ledger::default();
         ledger.begin(false);
-        let (a, b) = (deliver(&mut ledger, 1, false), deliver(&mut ledger, 2, false));
+        let a = deliver(&mut ledger, 1, false);
+        let b = deliver(&mut ledger, 2, false);
         ledger.begin(true);
         redeliver(&mut ledger, 1);
         redeliver(&mut ledger, 2);

@@ -55,7 +55,8 @@ impl Marking {
     /// Creates the markings of `all` connections. `marks` is true for the replica that publishes the start marker.
     pub fn of_connections(topic: &str, all: usize, marks: bool) -> impl Iterator<Item = Marking> {
         let state = MarkingState { marks, ..MarkingState::default() };
-        let (topic, state) = (topic.to_owned(), Arc::new(watch::Sender::new(state)));
+        let topic = topic.to_owned();
+        let state = Arc::new(watch::Sender::new(state));
         (0..all).map(move |connection| Marking { topic: topic.clone(), connection, all, state: state.clone() })
     }
 

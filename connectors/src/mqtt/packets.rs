@@ -92,7 +92,8 @@ impl PacketCodec {
 
     pub(super) fn connect(&self, options: &ClientOptions, output: &mut BytesMut) -> Result<(), ConnectionLoss> {
         let ClientOptions { config, terms, .. } = options;
-        let (client_id, keep_alive) = (config.client_id.clone(), options.keep_alive().as_secs() as u16);
+        let client_id = config.client_id.clone();
+        let keep_alive = options.keep_alive().as_secs() as u16;
         let login = config.username.as_deref().map(|name| (name, config.password.as_deref().unwrap_or_default()));
         if self.protocol == Protocol::V311 {
             let login = login.map(|(name, password)| rumqttc::Login::new(name, password));
@@ -141,7 +142,8 @@ impl PacketCodec {
     /// rumqttc's type for this packet would take four allocations.
     fn publish(&self, message: &Output, mark: Option<&str>, id: u16, out: &mut BytesMut) -> Result<(), ConnectionLoss> {
         let PublishOptions { qos, retain } = message.options.into();
-        let (has_id, has_properties) = (qos == Qos::AtLeastOnce, self.protocol == Protocol::V5);
+        let has_id = qos == Qos::AtLeastOnce;
+        let has_properties = self.protocol == Protocol::V5;
         let rarog_id = Some(&*message.rarog_id).filter(|id| !id.is_empty());
         let properties = [(ID_PROPERTY, rarog_id), (ECHO_PROPERTY, mark)];
         let properties = properties.iter().filter_map(|(name, value)| Some((*name, value.filter(|_| has_properties)?)));
@@ -152,7 +154,8 @@ impl PacketCodec {
         if texts.map(str::len).any(|bytes| bytes > u16::MAX.into()) {
             return Err(ConnectionLoss::other("cannot send a topic or a property of more than 65535 bytes"));
         }
-        let (bytes, limit) = (1 + varint_bytes(length) + length, self.limit);
+        let bytes = 1 + varint_bytes(length) + length;
+        let limit = self.limit;
         if bytes > limit as usize {
             return Err(ConnectionLoss::other(format!("cannot send a packet of {bytes} bytes: the limit is {limit}")));
         }
@@ -221,7 +224,8 @@ mod tests {
     use super::*;
 
     fn output(qos: Qos, retain: bool, rarog_id: &str, bytes: usize) -> Output {
-        let (options, payload) = (PublishOptions { qos, retain }.into(), vec![7; bytes].into());
+        let options = PublishOptions { qos, retain }.into();
+        let payload = vec![7; bytes].into();
         Output { topic: "a/b".into(), payload, rarog_id: rarog_id.into(), options, tag: 0, metadata: None }
     }
 
@@ -232,8 +236,10 @@ mod tests {
         for protocol in [Protocol::V5, Protocol::V311] {
             for (qos, retain, id, mark) in variants {
                 for bytes in (0..140).chain(16_200..16_390).chain([2_097_152]) {
-                    let (sent, mut buffer) = (output(qos, retain, id, bytes), BytesMut::new());
-                    let (mut codec, packet_id) = (PacketCodec::new(protocol), 258 * u16::from(qos == Qos::AtLeastOnce));
+                    let sent = output(qos, retain, id, bytes);
+                    let mut buffer = BytesMut::new();
+                    let mut codec = PacketCodec::new(protocol);
+                    let packet_id = 258 * u16::from(qos == Qos::AtLeastOnce);
                     codec.publish(&sent, mark, packet_id, &mut buffer).expect("it is small");
                     let Ok(Some(LinkEvent::Arrived(got))) = codec.parse(&mut buffer) else { panic!("{bytes} bytes") };
                     assert_eq!((got.qos, got.retain, got.packet_id), (qos, retain, packet_id));
@@ -249,7 +255,8 @@ mod tests {
 
     #[test]
     fn a_publish_over_the_brokers_limit_writes_nothing() {
-        let (codec, mut buffer) = (PacketCodec { limit: 20, ..PacketCodec::new(Protocol::V5) }, BytesMut::new());
+        let codec = PacketCodec { limit: 20, ..PacketCodec::new(Protocol::V5) };
+        let mut buffer = BytesMut::new();
         assert!(codec.publish(&output(Qos::AtMostOnce, false, "", 13), None, 0, &mut buffer).is_err());
         assert!(buffer.is_empty());
         codec.publish(&output(Qos::AtMostOnce, false, "", 12), None, 0, &mut buffer).expect("it fits");

@@ -284,7 +284,8 @@ impl Sink for OpenMqttSink {
                 // The pipeline ends with this. Who takes over gets the messages that caused the outputs.
                 SendError::Closed | SendError::Ended(_) => {}
                 refused => {
-                    let (output, reason) = (output.clone(), refused.to_string());
+                    let output = output.clone();
+                    let reason = refused.to_string();
                     (self.outcomes)(&[Outcome::Failed(Box::new(RefusedOutput { ticket: Ticket(0), output, reason }))]);
                 }
             }

@@ -469,7 +469,8 @@ impl SinkSession {
             },
         }
         let (mut present, maybe_repeated) = {
-            let (mut inner, limit) = (shared.inner.lock(), accepted.limits.packet_bytes);
+            let mut inner = shared.inner.lock();
+            let limit = accepted.limits.packet_bytes;
             let before = inner.counters.maybe_repeated;
             let limit = limit.map(|limit| limit.saturating_sub(MARK_BYTES));
             (inner.caught_up(echo.session_present, limit), inner.counters.maybe_repeated - before)
@@ -535,7 +536,8 @@ fn permitted(output: Output, limits: PublishLimits, status: &LinkWatch) -> Outpu
 async fn feed(shared: &SharedOutputQueue, client: &Requests, packet: impl Fn(Output) -> (Output, Option<String>)) {
     loop {
         let (next, due, disconnect) = {
-            let (mut inner, now) = (shared.inner.lock(), Instant::now());
+            let mut inner = shared.inner.lock();
+            let now = Instant::now();
             let next = inner.window.next(now);
             (next, inner.window.next_due(now), inner.disconnect)
         };

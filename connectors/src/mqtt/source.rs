@@ -431,7 +431,8 @@ impl SharedInbox {
             return;
         }
         inner.counters.lost += 1;
-        let (lost, now) = (inner.counters.lost, Instant::now());
+        let lost = inner.counters.lost;
+        let now = Instant::now();
         if inner.loss_said.is_some_and(|said| now.duration_since(said) < LOSS_REPORT_PAUSE) {
             return;
         }
@@ -621,8 +622,11 @@ impl SourceSession {
         if let Some(topic) = self.config.begins_behind.clone() {
             let Output { payload, options, .. } = marker(topic.clone());
             let PublishOptions { retain, .. } = options.into();
-            let (topic, qos) = (Bytes::from(topic), Qos::AtMostOnce);
-            let (packet_id, dup, user_properties) = (0, false, Vec::new());
+            let topic = Bytes::from(topic);
+            let qos = Qos::AtMostOnce;
+            let packet_id = 0;
+            let dup = false;
+            let user_properties = Vec::new();
             self.take_in(ReceivedMessage {
                 topic,
                 payload,
@@ -802,7 +806,8 @@ impl SourceSession {
                 self.doubt_rows("there are more retained messages than the broker may send at once");
             }
         }
-        let (topic, is_redelivered) = (self.topic(&arrival.topic), arrival.dup);
+        let topic = self.topic(&arrival.topic);
+        let is_redelivered = arrival.dup;
         let has_room = self.shared.take_in(arrival, topic, &self.config);
         if let Some(fault) = is_redelivered.then(|| self.shared.inner.lock().ledger.take_fault()).flatten() {
             self.status.note(format!("warning: {fault}"));
@@ -860,7 +865,8 @@ async fn send_replies(shared: &SharedInbox, client: &Requests) {
 
 /// The message that separates what replicas take from what others do. It has nothing in it, for whoever reads all topics.
 fn marker(topic: String) -> Output {
-    let (topic, payload) = (topic.into(), Bytes::from_static(b"[]"));
+    let topic = topic.into();
+    let payload = Bytes::from_static(b"[]");
     Output { topic, payload, rarog_id: "".into(), options: SendOptions::default(), tag: 0, metadata: None }
 }
 

@@ -96,7 +96,8 @@ mod tests {
     use super::*;
 
     fn watch(ends: &[(EndKind, u64)]) -> (bool, Option<Duration>) {
-        let (mut watch, start) = (TakeoverWatch::default(), Instant::now());
+        let mut watch = TakeoverWatch::default();
+        let start = Instant::now();
         let mut verdict = false;
         for (kind, millis) in ends {
             verdict = watch.ended(*kind, Duration::ZERO, start + Duration::from_millis(*millis));
@@ -133,7 +134,8 @@ mod tests {
 
     #[test]
     fn a_connection_that_held_ends_the_pauses() {
-        let (mut watch, now) = (TakeoverWatch::default(), Instant::now());
+        let mut watch = TakeoverWatch::default();
+        let now = Instant::now();
         for _ in 0..5 {
             watch.ended(EndKind::Silent, Duration::ZERO, now);
         }

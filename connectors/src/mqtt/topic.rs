@@ -15,7 +15,8 @@ pub fn matches(filter: &str, topic: &str) -> bool {
     if topic.starts_with('$') && filter.starts_with(['+', '#']) {
         return false;
     }
-    let (mut filter, mut topic) = (filter.split('/'), topic.split('/'));
+    let mut filter = filter.split('/');
+    let mut topic = topic.split('/');
     loop {
         match (filter.next(), topic.next()) {
             (Some("#"), _) => return true,
@@ -40,7 +41,8 @@ pub(super) fn covers(wide: &str, narrow: &str) -> bool {
     if narrow.starts_with('$') && wide.starts_with(['+', '#']) {
         return false;
     }
-    let (mut wide, mut narrow) = (wide.split('/'), narrow.split('/'));
+    let mut wide = wide.split('/');
+    let mut narrow = narrow.split('/');
     loop {
         match (wide.next(), narrow.next()) {
             (Some("#"), _) => return true,
@@ -54,12 +56,14 @@ pub(super) fn covers(wide: &str, narrow: &str) -> bool {
 
 /// Returns whether any topic matches both filters. The filter tree implements the same rule.
 pub fn overlap(a: &str, b: &str) -> bool {
-    let (a, b) = (plain(a), plain(b));
+    let a = plain(a);
+    let b = plain(b);
     let reaches = |wild: &str, other: &str| !(other.starts_with('$') && wild.starts_with(['+', '#']));
     if !reaches(a, b) || !reaches(b, a) {
         return false;
     }
-    let (mut a, mut b) = (a.split('/'), b.split('/'));
+    let mut a = a.split('/');
+    let mut b = b.split('/');
     loop {
         match (a.next(), b.next()) {
             (Some("#"), _) | (_, Some("#")) | (None, None) => return true,

@@ -184,7 +184,8 @@ impl OutputWindow {
     fn append(&mut self, output: Output, maybe_sent: bool) -> Ticket {
         self.bytes += output.cost();
         let ticket = self.base + self.slots.len() as u64;
-        let (output, state) = (Some(output), OutputState::Waiting);
+        let output = Some(output);
+        let state = OutputState::Waiting;
         self.slots.push_back(WindowEntry { output, state, refusals: 0, maybe_sent });
         Ticket(ticket)
     }
@@ -396,7 +397,8 @@ mod tests {
 
     #[test]
     fn unconfirmed_outputs_come_again_in_order() {
-        let (mut window, now) = (window(&["a", "b", "c"]), Instant::now());
+        let mut window = window(&["a", "b", "c"]);
+        let now = Instant::now();
         assert_eq!(ids(&mut window, now), ["a", "b", "c"]);
         for pkid in 1..=3 {
             assert_eq!(window.written(pkid), None);
@@ -411,7 +413,8 @@ mod tests {
 
     #[test]
     fn a_refused_output_is_tried_again_and_then_fails() {
-        let (mut window, now) = (window(&["a"]), Instant::now());
+        let mut window = window(&["a"]);
+        let now = Instant::now();
         assert_eq!(ids(&mut window, now), ["a"]);
         window.written(1);
         assert_eq!(window.answered(1, Some("no".into()), now), None);

@@ -145,7 +145,8 @@ impl NatsConfig {
     }
 
     async fn connect_to(&self, host: &str, addresses: Vec<SocketAddr>) -> Result<NatsConnection, StepFailure> {
-        let ((end, ended), dropped) = (watch::channel(None), Arc::new(AtomicU64::new(0)));
+        let (end, ended) = watch::channel(None);
+        let dropped = Arc::new(AtomicU64::new(0));
         let count = dropped.clone();
         let on_event = move |event| {
             count.fetch_add(matches!(event, Event::SlowConsumer(_)).into(), Ordering::Relaxed);

@@ -148,8 +148,8 @@ impl JetStreamLog {
 
     async fn offset(&self, filter: &str, at: StartPosition) -> Result<u64, StepFailure> {
         let stream = stream_of(&self.connection, filter).await?;
-        let (first, end) =
-            (stream.cached_info().state.first_sequence.max(1), stream.cached_info().state.last_sequence + 1);
+        let first = stream.cached_info().state.first_sequence.max(1);
+        let end = stream.cached_info().state.last_sequence + 1;
         Ok(match at {
             StartPosition::Earliest => first,
             StartPosition::Latest => end,
@@ -209,7 +209,8 @@ impl PartitionLog for JetStreamLog {
     async fn committed(&self, group: &str, partitions: &[PartitionId]) -> Result<Vec<Option<u64>>, StepFailure> {
         let mut offsets = Vec::new();
         for id in partitions {
-            let (stream, mut own) = (stream_of(&self.connection, &id.topic).await?, Vec::new());
+            let stream = stream_of(&self.connection, &id.topic).await?;
+            let mut own = Vec::new();
             for name in self.consumer_names(&stream, &consumer_prefix(group, &id.topic)).await? {
                 let info = self
                     .connection
@@ -291,7 +292,8 @@ async fn check_only_stream(connection: &NatsConnection, stream: &Stream, filter:
     struct StreamNames {
         streams: Option<Vec<String>>,
     }
-    let (context, config) = (context(connection), &stream.cached_info().config);
+    let context = context(connection);
+    let config = &stream.cached_info().config;
     let query = serde_json::json!({ "subject": filter });
     let names = async {
         context.request::<_, _, StreamNames>("STREAM.NAMES", &query).await.map_err(failed("list the streams"))

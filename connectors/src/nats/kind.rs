@@ -121,7 +121,8 @@ fn config(
     if settings.of_connector.iter().any(|(name, _)| &**name == "headers") {
         return Err(settings.invalid("headers depends on the record; set it in .to"));
     }
-    let (is_jetstream, is_given) = (settings.flag("jetstream")?, |name: &&str| settings.get(name).is_some());
+    let is_jetstream = settings.flag("jetstream")?;
+    let is_given = |name: &&str| settings.get(name).is_some();
     if let Some(name) =
         ["group_id", "start", "out_of_range", "delivery"].into_iter().filter(|_| !is_jetstream).find(is_given)
     {
@@ -232,7 +233,8 @@ impl ConnectorKind for NatsKind {
         client: &ClientIdentity,
         warnings: &mut Warnings,
     ) -> Result<Vec<PlannedSource>, ConfigError> {
-        let (mut core, mut stored) = (Vec::new(), Vec::new());
+        let mut core = Vec::new();
+        let mut stored = Vec::new();
         for (number, settings) in uses.iter().enumerate() {
             settings.warn_of_unused(&OF_OTHER_KINDS, warnings);
             let list = if settings.flag("jetstream")? { &mut stored } else { &mut core };
@@ -256,16 +258,16 @@ impl ConnectorKind for NatsKind {
         let mut sinks: Vec<(Arc<str>, NatsSinkSetup, Vec<_>)> = Vec::new();
         for (number, settings) in uses.iter().enumerate() {
             settings.warn_of_unused(&OF_OTHER_KINDS, warnings);
-            let (is_once, config) = (
-                settings.text("delivery")?.as_deref() == Some("exactly_once"),
-                config(settings, client, ConnectionEnd::Sink)?,
-            );
+            let is_once = settings.text("delivery")?.as_deref() == Some("exactly_once");
+            let config = config(settings, client, ConnectionEnd::Sink)?;
             let place = sinks
                 .iter()
                 .position(|(name, setup, _)| *name == settings.connector && setup.is_once == is_once)
                 .unwrap_or(sinks.len());
             if place == sinks.len() {
-                let (is_jetstream, subjects, taken_over) = (settings.flag("jetstream")?, Vec::new(), Vec::new());
+                let is_jetstream = settings.flag("jetstream")?;
+                let subjects = Vec::new();
+                let taken_over = Vec::new();
                 let setup =
                     NatsSinkSetup { config, is_jetstream, is_once, subjects, taken_over, connect_timeout: None };
                 sinks.push((settings.connector.clone(), setup, Vec::new()));
@@ -288,7 +290,8 @@ impl ConnectorKind for NatsKind {
     fn probe(&self, settings: &ConnectorSettings) -> Result<Box<dyn Probe>, ConfigError> {
         let mut setup = subscriber(settings, &ClientIdentity::of_observer())?;
         setup.filters.extend(subject(settings, "read").ok());
-        let (is_jetstream, has_subject) = (settings.flag("jetstream")?, !setup.filters.is_empty());
+        let is_jetstream = settings.flag("jetstream")?;
+        let has_subject = !setup.filters.is_empty();
         Ok(Box::new(ConnectProbe {
             steps: ProbeStep::those([
                 setup.config.requires_tls,

@@ -139,7 +139,8 @@ impl Puller {
     /// expected, or if `is_due`.
     fn first_jump<'i>(&self, mut infos: impl Iterator<Item = &'i DeliveryInfo>, is_due: bool) -> Option<u64> {
         let state = self.state.lock();
-        let (mut next, mut pending) = (state.next, state.pending);
+        let mut next = state.next;
+        let mut pending = state.pending;
         infos.find_map(|info| {
             let is_suspect = info.sequence > next && pending > 0 && (is_due || info.pending + 1 < pending);
             let from = next;

@@ -73,7 +73,8 @@ impl SinkSetup for NatsSinkSetup {
     }
 
     fn open(mut self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
-        let (taken_over, connect_timeout) = (std::mem::take(&mut self.taken_over), self.connect_timeout);
+        let taken_over = std::mem::take(&mut self.taken_over);
+        let connect_timeout = self.connect_timeout;
         Ok(Box::new(QueuedSink::start(*self, &taken_over, connect_timeout, hooks)?))
     }
 }
@@ -119,8 +120,9 @@ impl OutputWriter for NatsSinkSetup {
                 Ok(())
             };
             let mut failure = connection.guard(publish).await.err();
-            let (mut results, mut confirmed, mut again) =
-                (results.into_iter(), Vec::with_capacity(batch.len()), Vec::new());
+            let mut results = results.into_iter();
+            let mut confirmed = Vec::with_capacity(batch.len());
+            let mut again = Vec::new();
             for output in batch {
                 match results.next() {
                     Some(Published::Confirmed) => confirmed.push(output),
@@ -155,9 +157,12 @@ fn headers(output: &Output) -> HeaderMap {
 
 impl NatsSinkSetup {
     async fn publish(&self, connection: &NatsConnection, batch: &[Output]) -> Result<Vec<Published>, StepFailure> {
-        let (client, mut last, mut results) = (&connection.client, None, Vec::with_capacity(batch.len()));
+        let client = &connection.client;
+        let mut last = None;
+        let mut results = Vec::with_capacity(batch.len());
         for output in batch {
-            let (subject, payload) = (subject(output, &mut last), output.payload.clone());
+            let subject = subject(output, &mut last);
+            let payload = output.payload.clone();
             let result = match output.metadata().headers.is_empty() {
                 true => client.publish(subject, payload).await,
                 false => client.publish_with_headers(subject, headers(output), payload).await,
@@ -174,7 +179,8 @@ impl NatsSinkSetup {
 
     /// Publishes to streams, and appends the results as they arrive, up to the first failure.
     async fn store(&self, context: &Context, batch: &[Output], results: &mut Vec<Published>) {
-        let (mut last, mut acknowledgements) = (None, Vec::with_capacity(batch.len()));
+        let mut last = None;
+        let mut acknowledgements = Vec::with_capacity(batch.len());
         for output in batch {
             let mut headers = headers(output);
             // Different outputs can share an id, such as those of a file that was edited, and must not be dropped.

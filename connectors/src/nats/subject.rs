@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 /// Returns whether some subject matches both filters. A subject is a filter, too.
 pub(super) fn overlaps(filter: &str, other: &str) -> bool {
-    let (mut tokens, mut others) = (filter.split('.'), other.split('.'));
+    let mut tokens = filter.split('.');
+    let mut others = other.split('.');
     loop {
         match (tokens.next(), others.next()) {
             (None, None) | (Some(">"), Some(_)) | (Some(_), Some(">")) => return true,

@@ -109,7 +109,8 @@ impl SourceSetup for SubscriberSetup {
 
 impl SubscriberSetup {
     pub async fn subscribe(&self) -> Result<(NatsConnection, Vec<async_nats::Subscriber>), StepFailure> {
-        let (connection, mut subscriptions) = (self.config.connect().await?, Vec::new());
+        let connection = self.config.connect().await?;
+        let mut subscriptions = Vec::new();
         for filter in self.filters.iter().filter(|_| !self.stands_by).cloned() {
             let subscription = match self.queue_group.clone() {
                 Some(group) => connection.client.queue_subscribe(filter, group).await,
@@ -135,7 +136,8 @@ impl SubscriberSetup {
             .into_iter()
             .enumerate()
             .map(|(index, subscription)| subscription.ready_chunks(READ_MESSAGES).map(move |batch| (index, batch)));
-        let (mut batches, mut reported) = (select_all(batches), None);
+        let mut batches = select_all(batches);
+        let mut reported = None;
         loop {
             let (index, batch) = tokio::select! {
                 biased;
@@ -156,7 +158,8 @@ impl SharedSubscriber {
     /// Buffers messages. Returns the total of lost messages if it has grown.
     fn push(&self, messages: impl Iterator<Item = Message>, mut lost: u64) -> Option<LostMessages> {
         let mut buffer = self.buffer.lock();
-        let (was_empty, is_stopped) = (buffer.messages.is_empty(), buffer.is_stopped);
+        let was_empty = buffer.messages.is_empty();
+        let is_stopped = buffer.is_stopped;
         for message in messages.filter(|_| !is_stopped) {
             if buffer.messages.len() >= BUFFER_LIMIT || buffer.bytes >= BUFFER_LIMIT_BYTES {
                 lost += 1;

@@ -98,7 +98,8 @@ impl Partition {
 
     pub fn status(&self) -> PartitionStatus {
         let lag = self.reader.as_ref().map_or(self.progress.lag, |reader| reader.progress().lag);
-        let (id, lag) = (self.id.clone(), lag + self.records.len() as u64);
+        let id = self.id.clone();
+        let lag = lag + self.records.len() as u64;
         PartitionStatus { id, offset: self.position(), lag, skipped: self.skipped }
     }
 

@@ -178,7 +178,8 @@ pub(crate) fn plan_sources<S: LogServer>(
         let place = planned.iter().position(|(_, setup, _)| setup.name == name).unwrap_or(planned.len());
         if place == planned.len() {
             let mut config = ReaderConfig::new(settings, client)?;
-            let (server, registry) = (server(settings, &mut config)?, RegistryConfig::of(settings)?);
+            let server = server(settings, &mut config)?;
+            let registry = RegistryConfig::of(settings)?;
             planned.push((settings, PartitionedSetup { config, server, name, registry }, Vec::new()));
         }
         let (_, setup, routes) = &mut planned[place];

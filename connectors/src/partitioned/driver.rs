@@ -59,7 +59,8 @@ impl<S: LogServer> Driver<S> {
 
     /// Uses a connection until it has to be replaced, or the source is closed.
     async fn serve(&mut self, log: &mut S::Log, attempts: &mut Attempts) -> Result<(), Interruption> {
-        let (shared, mut readers) = (self.shared.clone(), 0);
+        let shared = self.shared.clone();
+        let mut readers = 0;
         self.listed_at = None;
         loop {
             if shared.is_closing.load(Ordering::Acquire) {
@@ -132,7 +133,8 @@ impl<S: LogServer> Driver<S> {
 
     /// Adds the listed partitions that are new and belong to this replica.
     async fn discover(&mut self, log: &mut S::Log, listed: &[PartitionId]) -> Result<(), Interruption> {
-        let (shared, mut known) = (self.shared.clone(), HashSet::new());
+        let shared = self.shared.clone();
+        let mut known = HashSet::new();
         let config = &shared.config;
         for partition in &mut shared.buffers.lock().partitions {
             partition.is_gone = listed.binary_search(&partition.id).is_err();
@@ -208,7 +210,8 @@ impl<S: LogServer> Driver<S> {
         if ids.is_empty() {
             return Ok(());
         }
-        let (firsts, ends) = (log.retained_from(&ids).await?, log.offsets(&ids, StartPosition::Latest).await?);
+        let firsts = log.retained_from(&ids).await?;
+        let ends = log.offsets(&ids, StartPosition::Latest).await?;
         for ((index, id), (first, end)) in indices.into_iter().zip(ids).zip(firsts.into_iter().zip(ends)) {
             let next = self.shared.buffers.lock().partitions[index].progress.next;
             if !(first..=end).contains(&next) {
@@ -266,7 +269,8 @@ impl<S: LogServer> Driver<S> {
             let partitions = &shared.buffers.lock().partitions;
             partitions.iter().filter(|of| !of.is_gone).map(|of| (of.id.clone(), of.limit)).collect()
         };
-        let (own, mut limits) = (&handover.groups[handover.replica], paused(&self.shared));
+        let own = &handover.groups[handover.replica];
+        let mut limits = paused(&self.shared);
         let ids: Vec<PartitionId> = limits.iter().map(|(id, _)| id.clone()).collect();
         // After a restart, the others may have acted on what this replica published before.
         if !ids.is_empty() && log.committed(own, &ids).await?.iter().all(Option::is_none) {

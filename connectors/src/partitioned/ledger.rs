@@ -75,7 +75,8 @@ mod tests {
     #[test]
     fn positions_never_pass_an_unacknowledged_record() {
         let mut ledger = OffsetLedger { acknowledged: vec![(0, 0), (10, 0)], ..OffsetLedger::default() };
-        let (first, second) = (ledger.record(0, (1, 5)), ledger.record(1, (11, 6)));
+        let first = ledger.record(0, (1, 5));
+        let second = ledger.record(1, (11, 6));
         ledger.advance(0, (2, 5));
         let third = ledger.record(0, (3, 7));
         ledger.advance(1, (12, 6));

@@ -65,7 +65,8 @@ impl PartitionedSource {
         let schemas = registry.map(|registry| Arc::new(SchemaCache::new(registry, urgent.clone())));
         let mut buffers = PartitionBuffers::default();
         if let Some(schemas) = schemas.clone() {
-            let (filters, reads_key) = (config.filters.clone(), config.reads_key);
+            let filters = config.filters.clone();
+            let reads_key = config.reads_key;
             buffers.transcoder = Some(Box::new(move |message| {
                 let is_framed = filters.iter().any(|of| !of.is_verbatim && S::overlaps(&of.text, &message.topic));
                 !is_framed || schemas.transcode(message, reads_key)

@@ -75,7 +75,8 @@ async fn repeat(
     latest: Arc<Mutex<LatestFetch>>,
     hooks: SourceHooks,
 ) {
-    let (mut retry, mut random) = (FIRST_RETRY, SplitMix64::from_process());
+    let mut retry = FIRST_RETRY;
+    let mut random = SplitMix64::from_process();
     let late = |_| Err(TransportError::Timeout { awaited: "complete answer", limit: time_limit });
     loop {
         match timeout(time_limit, origin.fetch()).await.unwrap_or_else(late) {
@@ -100,7 +101,8 @@ fn publish(latest: &Mutex<LatestFetch>, hooks: &SourceHooks, text: Option<Polled
     if latest.state.is_final() {
         return;
     }
-    let (has_text, has_changed) = (text.is_some(), latest.state != state);
+    let has_text = text.is_some();
+    let has_changed = latest.state != state;
     *latest = LatestFetch { text: text.or(latest.text.take()), state: state.clone() };
     drop(latest);
     if has_changed {

@@ -41,8 +41,12 @@ impl PostgresConfig {
     pub(super) fn new(settings: &ConnectorSettings) -> Result<PostgresConfig, ConfigError> {
         let url = postgres_url(&settings.text("url")?.unwrap_or_default()).map_err(|why| settings.invalid(why))?;
         let mut login = ServerLogin::new(settings, &url, DEFAULT_PORT)?;
-        let (mut mode, mut application_name, mut options) = (None, "rarog".to_owned(), String::new());
-        let (mut requires_channel_binding, mut connect_timeout, mut session_condition) = (false, None, None);
+        let mut mode = None;
+        let mut application_name = "rarog".to_owned();
+        let mut options = String::new();
+        let mut requires_channel_binding = false;
+        let mut connect_timeout = None;
+        let mut session_condition = None;
         for (name, value) in url.options {
             match &*name {
                 "sslmode" => mode = Some(value),

@@ -132,7 +132,8 @@ impl PostgresConnection {
         frontend::sync(&mut messages);
         self.is_busy = true;
         self.send_bytes(&messages).await?;
-        let (mut statement, mut rejected) = (0, None);
+        let mut statement = 0;
+        let mut rejected = None;
         loop {
             match self.receive().await {
                 Ok(Message::CommandComplete(_)) => statement += 1,
@@ -176,8 +177,10 @@ impl PostgresConnection {
         frontend::describe(b'P', "", &mut transaction.0)?;
         // At most so many rows; 0: all.
         frontend::execute("", key.map_or(0, |_| 1), &mut transaction.0)?;
-        let (mut writer, mut lines, mut has_rows, limit_bytes) =
-            (RowWriter::default(), Vec::new(), true, self.limit_bytes);
+        let mut writer = RowWriter::default();
+        let mut lines = Vec::new();
+        let mut has_rows = true;
+        let limit_bytes = self.limit_bytes;
         let answer = |message| {
             match message {
                 Message::RowDescription(columns) => writer = RowWriter::new(&columns, key.is_none())?,
@@ -210,7 +213,8 @@ impl PostgresConnection {
 impl Drop for PostgresConnection {
     fn drop(&mut self) {
         if let (true, Some((process, secret)), Ok(runtime)) = (self.is_busy, self.cancel_key, Handle::try_current()) {
-            let (address, mut request) = (self.address, BytesMut::new());
+            let address = self.address;
+            let mut request = BytesMut::new();
             frontend::cancel_request(process, secret, &mut request);
             let stream = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
             // PgBouncer cancels only for a client that is still connected, and only while the request's connection is open.

@@ -129,7 +129,8 @@ fn rfc3339(text: &str) -> Option<String> {
 
 /// Of `{{1,NULL},{"a \"b\"",c}}`; bounds may stand before it, as in `[0:1]={1,2}`.
 fn array(item: JsonForm, text: &str) -> Option<Vec<u8>> {
-    let (mut rest, mut out) = (text[text.find('{')?..].chars(), Vec::new());
+    let mut rest = text[text.find('{')?..].chars();
+    let mut out = Vec::new();
     loop {
         let ahead = rest.as_str();
         match rest.next() {

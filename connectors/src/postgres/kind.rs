@@ -133,8 +133,8 @@ impl ConnectorKind for PostgresKind {
                 sinks.iter().position(|(first, ..)| first.connector == settings.connector).unwrap_or(sinks.len());
             if place == sinks.len() {
                 let client_id = (client.client_id)("", &settings.connector, ConnectionEnd::OnceSink);
-                let (config, limit) =
-                    (PostgresConfig::new(settings)?, settings.duration("timeout")?.unwrap_or(FETCH_TIMEOUT));
+                let config = PostgresConfig::new(settings)?;
+                let limit = settings.duration("timeout")?.unwrap_or(FETCH_TIMEOUT);
                 sinks.push((settings, PostgresSetup::new(config, limit, delivery(settings)?, &client_id), Vec::new()));
             }
             let (first, setup, destinations) = &mut sinks[place];

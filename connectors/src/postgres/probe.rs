@@ -12,7 +12,8 @@ use postgres_protocol::escape::escape_literal;
 use serde::Deserialize;
 
 pub(super) fn probe(settings: &ConnectorSettings) -> Result<Box<dyn Probe>, ConfigError> {
-    let (config, creates) = (PostgresConfig::new(settings)?, settings.flag("create")?);
+    let config = PostgresConfig::new(settings)?;
+    let creates = settings.flag("create")?;
     let table = settings.text("table")?.filter(|_| !creates);
     Ok(Box::new(ConnectProbe {
         steps: ProbeStep::those([config.ssl_mode == SslMode::Require, true, table.is_some(), table.is_some()]),

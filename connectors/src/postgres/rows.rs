@@ -54,7 +54,8 @@ fn unquoted(json: &str) -> Cow<'_, str> {
 
 fn cells<'o>(table: &OpenTable, object: &'o str) -> Result<Cells<'o>, String> {
     let mut cells: Cells<'o> = table.columns.iter().map(|column| column.is_always_written.then_some(NULL)).collect();
-    let (mut unknown, mut next) = (None, 0);
+    let mut unknown = None;
+    let mut next = 0;
     members(object, |name, value| {
         // Fields are often in the order of the columns.
         let guess = table.columns.get(next).filter(|column| column.name == name).map(|_| next);
@@ -86,7 +87,8 @@ impl<'o> RowChange<'o> {
             let written = cells(table, object)?;
             return key(&written).map(|_| RowChange { deleted: None, written: Some(written) });
         }
-        let (mut before, mut after) = (None, None);
+        let mut before = None;
+        let mut after = None;
         members(object, |name, value| match name {
             "before" if value != NULL => before = Some(value),
             "after" if value != NULL => after = Some(value),

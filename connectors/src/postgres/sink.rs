@@ -48,7 +48,8 @@ pub(super) struct PostgresSetup {
 impl PostgresSetup {
     pub(super) fn new(config: PostgresConfig, time_limit: Duration, delivery: Delivery, client_id: &str) -> Self {
         let writer = WriterName::new(client_id);
-        let (targets, taken_over) = (Vec::new(), Vec::new());
+        let targets = Vec::new();
+        let taken_over = Vec::new();
         PostgresSetup { config, time_limit, targets, delivery, writer, taken_over, connect_timeout: None }
     }
 }
@@ -95,7 +96,8 @@ impl SinkSetup for PostgresSetup {
 
     fn open(mut self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
         self.config.check()?;
-        let (taken_over, connect_timeout) = (std::mem::take(&mut self.taken_over), self.connect_timeout);
+        let taken_over = std::mem::take(&mut self.taken_over);
+        let connect_timeout = self.connect_timeout;
         let position = self.delivers_once().then(|| WrittenPosition::new(self.writer.clone(), &taken_over));
         let writer = TableWriter { setup: *self, position, has_connected: false };
         Ok(Box::new(QueuedSink::start(writer, &taken_over, connect_timeout, hooks)?))
@@ -228,7 +230,8 @@ fn statements(
     tables: &[OpenTable],
     batch: &[Output],
 ) -> io::Result<(Transaction, Vec<(usize, String)>)> {
-    let (mut rows, mut unfit) = (RowBatch::new(transaction), Vec::new());
+    let mut rows = RowBatch::new(transaction);
+    let mut unfit = Vec::new();
     for (index, output) in batch.iter().enumerate() {
         // Several `.to` can write different fields to one table. The options say which, unless the program has changed.
         let numbered = tables.get(usize::from(u16::from_le_bytes(output.options.to_bytes())));

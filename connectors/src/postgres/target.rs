@@ -87,7 +87,8 @@ impl TableTarget {
             settings.list("key")?.iter().flat_map(|key| key.split(',')).map(|name| name.trim().into()).collect();
         let fields =
             if let Some(SettingValue::Fields(fields)) = settings.get(FIELDS) { fields.clone() } else { Vec::new() };
-        let (is_changes, creates) = (settings.flag(CHANGES)?, settings.flag("create")?);
+        let is_changes = settings.flag(CHANGES)?;
+        let creates = settings.flag("create")?;
         if is_changes && key.is_empty() {
             return Err(settings.invalid("changes need the columns that identify a row: key: [id]"));
         }
@@ -129,7 +130,8 @@ impl TableTarget {
             table.columns.iter_mut().for_each(|column| column.is_always_written |= !column.has_default);
             return Ok(table);
         }
-        let (name, key) = (quoted_table(&self.name), table.names(&table.key));
+        let name = quoted_table(&self.name);
+        let key = table.names(&table.key);
         let probe = format!("EXPLAIN INSERT INTO {name} DEFAULT VALUES ON CONFLICT ({key}) DO NOTHING");
         match execute(connection, &probe).await? {
             Err(rejected) if rejected.sqlstate == NO_UNIQUE_INDEX => {
@@ -186,7 +188,8 @@ impl OpenTable {
 
     /// Returns the statement that inserts or upserts these columns.
     pub(super) fn write_statement(&self, columns: &[usize]) -> String {
-        let (table, names) = (quoted_table(&self.target.name), self.names(columns));
+        let table = quoted_table(&self.target.name);
+        let names = self.names(columns);
         if self.copies() {
             return format!("COPY {table} ({names}) FROM STDIN");
         }

@@ -165,7 +165,8 @@ impl RegistryConfig {
 
     /// Fetches the references of a schema, and compiles it.
     async fn compile(&self, root: RegisteredSchema) -> Result<CompiledSchema, StepFailure> {
-        let (mut references, mut wanted): (Vec<(String, String)>, _) = (Vec::new(), root.references);
+        let mut references: Vec<(String, String)> = Vec::new();
+        let mut wanted = root.references;
         while let Some(SchemaReference { name, subject, version }) = wanted.pop() {
             if references.iter().any(|(known, _)| *known == name) {
                 continue;

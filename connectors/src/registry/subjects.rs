@@ -70,7 +70,8 @@ impl SubjectSchemas {
     }
 
     async fn fetch(&self, topic: &str, framing: &OutputFraming) -> Result<SubjectVersion, StepFailure> {
-        let (subject, registry) = (format!("{topic}-value"), &self.registry);
+        let subject = format!("{topic}-value");
+        let registry = &self.registry;
         let path = subject_path(&subject);
         let mut latest = registry.request::<RegisteredSchema>(&format!("{path}/latest"), None).await?;
         if latest.is_none() && framing.format == Some(SchemaFormat::Avro) && !framing.fields.is_empty() {

@@ -49,7 +49,8 @@ async fn write_lines(queue: &SinkQueue, stream: &TcpStream) -> TransportError {
             _ = stream.ready(Interest::ERROR), if is_half_closed => return TransportError::Closed,
             outputs = queue.take(WRITE_BYTES, WRITE_BYTES) => outputs,
         };
-        let (mut bytes, mut ends) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut ends = Vec::new();
         for output in &outputs {
             bytes.extend_from_slice(&output.payload);
             bytes.extend_from_slice(output.terminator());

@@ -148,7 +148,8 @@ impl LineInbox {
 async fn accept(inbox: Arc<LineInbox>, listener: TcpListener, notice: NoticeHook, guard: TaskGuard) {
     // Fails only outside of a runtime; without a listener nobody can connect.
     let Ok(listener) = tokio::net::TcpListener::from_std(listener) else { return };
-    let (mut connections, mut warned) = (JoinSet::new(), None::<Instant>);
+    let mut connections = JoinSet::new();
+    let mut warned = None::<Instant>;
     loop {
         while connections.try_join_next().is_some() {}
         if connections.len() == CONNECTION_LIMIT && warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
@@ -166,7 +167,8 @@ async fn accept(inbox: Arc<LineInbox>, listener: TcpListener, notice: NoticeHook
         match accepted {
             Ok((stream, _)) => {
                 keep_alive(&stream);
-                let (inbox, guard) = (inbox.clone(), guard.clone());
+                let inbox = inbox.clone();
+                let guard = guard.clone();
                 connections.spawn(async move {
                     let _guard = guard;
                     read_lines(&inbox, &stream).await;

@@ -16,13 +16,15 @@ use std::time::{Duration, Instant};
 
 /// The URL of a server with a thread for each connection, which answers the heads of requests.
 fn serve(answer: impl Fn(&str) -> String + Send + Sync + 'static) -> String {
-    let (listener, answer) = (TcpListener::bind("127.0.0.1:0").expect("there is a port"), Arc::new(answer));
+    let listener = TcpListener::bind("127.0.0.1:0").expect("there is a port");
+    let answer = Arc::new(answer);
     let url = format!("http://{}", listener.local_addr().expect("it has one"));
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let answer = answer.clone();
             thread::spawn(move || {
-                let (mut reader, mut head) = (BufReader::new(&stream), String::new());
+                let mut reader = BufReader::new(&stream);
+                let mut head = String::new();
                 while reader.read_line(&mut head).is_ok_and(|bytes| bytes > 0) {
                     if head.ends_with("\r\n\r\n") {
                         _ = (&stream).write_all(answer(&std::mem::take(&mut head)).as_bytes());
@@ -71,7 +73,8 @@ fn requests_are_under_way_together_over_connections_that_are_kept() {
 
 #[test]
 fn a_silent_server_does_not_cost_a_timeout_for_each_key() {
-    let (url, began) = (serve(|_| String::new()), Instant::now());
+    let url = serve(|_| String::new());
+    let began = Instant::now();
     let answers = Client::within(Duration::from_millis(200), "http", &[("url", &url)]).ask_all(8000);
     assert!(answers.iter().all(|answer| *answer == Err(RequestError::Timeout)));
     assert!(began.elapsed() < Duration::from_secs(10), "one after the other they take 25 s");

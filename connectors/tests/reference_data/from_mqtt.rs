@@ -30,7 +30,8 @@ impl Broker {
     fn retain(&self, topics: impl IntoIterator<Item = impl Into<Arc<str>>>, payload: &'static str) {
         let sink = MqttSink::start(SinkConfig::new(self.client("rows")), |_| {}, None).expect("it starts");
         for topic in topics {
-            let (topic, payload) = (topic.into(), payload.into());
+            let topic = topic.into();
+            let payload = payload.into();
             let options = PublishOptions { qos: Qos::AtLeastOnce, retain: true }.into();
             assert!(
                 sink.send_over(&[Output { topic, payload, rarog_id: "".into(), options, tag: 0, metadata: None }])

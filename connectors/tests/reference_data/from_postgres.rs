@@ -101,7 +101,8 @@ fn logins_follow_sslmode() {
     let mut server = Postgres::start();
     let port = server.port;
     let login = |user: &str, options: &str, ca: &str| {
-        let (url, ca) = (format!("postgres://{user}@127.0.0.1:{port}/postgres?{options}"), format!("{TLS}/{ca}.pem"));
+        let url = format!("postgres://{user}@127.0.0.1:{port}/postgres?{options}");
+        let ca = format!("{TLS}/{ca}.pem");
         let query = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid() AND $1";
         Client::new("postgres", &[("url", &url), ("query", query), ("ca_file", &ca)])
     };
@@ -138,7 +139,8 @@ fn certificates_without_the_host_name_need_verify_ca_or_pinning() {
     server.sql("ALTER SYSTEM SET ssl = on");
     let url = server.url();
     let login = |mode: &str, ca: &str| {
-        let (url, ca) = (format!("{url}?sslmode={mode}"), format!("{TLS}/{ca}.pem"));
+        let url = format!("{url}?sslmode={mode}");
+        let ca = format!("{TLS}/{ca}.pem");
         Client::new("postgres", &[("url", &url), ("query", "SELECT $1"), ("ca_file", &ca)])
     };
     let mut serve = |certificate: &str| {

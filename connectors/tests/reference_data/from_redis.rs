@@ -34,7 +34,8 @@ fn the_url_says_user_database_and_tls() {
     let server =
         Redis::with_settings(&format!("tls-port {port}\n{files}\ntls-auth-clients no\nuser ann on >a/b ~* +@all"));
     server.command(&["-n", "3", "SET", "k", "{}"]);
-    let (url, ca) = (format!("rediss://ann:a%2Fb@127.0.0.1:{port}/3"), format!("{TLS}/ca.pem"));
+    let url = format!("rediss://ann:a%2Fb@127.0.0.1:{port}/3");
+    let ca = format!("{TLS}/ca.pem");
     assert_eq!(Client::new("redis", &[("url", &url), ("ca_file", &ca)]).ask("k").as_deref(), Ok("{}"));
     Client::new("redis", &[("url", &url), ("ca_file", &format!("{TLS}/stranger.pem"))]).assert_fails("k", "TLS");
     Client::new("redis", &[("url", &server.url()), ("password", "hush")]).assert_fails("k", "WRONGPASS");

@@ -31,7 +31,8 @@ pub fn polled(kind: &str, parameters: &[(&str, &str)]) -> Option<Box<dyn PollSet
 }
 
 pub fn hooks() -> SourceHooks {
-    let (state, notice) = (Box::new(|_: &_| {}), Arc::new(|_: &_| {}));
+    let state = Box::new(|_: &_| {});
+    let notice = Arc::new(|_: &_| {});
     SourceHooks { wake: Arc::new(|| {}), state, failed: Box::new(drop), lost: Box::new(drop), notice }
 }
 
@@ -87,7 +88,8 @@ pub struct Table {
 
 impl Table {
     pub fn new(kind: &str, parameters: &[(&str, &str)]) -> Table {
-        let ((wake, wakes), (state, states)) = (channel(), channel());
+        let (wake, wakes) = channel();
+        let (state, states) = channel();
         let state = Box::new(move |new: &ConnectionState| _ = state.send(new.clone()));
         let hooks = SourceHooks { wake: Arc::new(move || _ = wake.send(())), state, ..hooks() };
         let source = polled(kind, parameters).expect("it is polled").open(Some(Duration::from_millis(20)), hooks);

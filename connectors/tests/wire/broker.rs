@@ -87,7 +87,8 @@ impl Wire {
         }
         let first = byte[0];
         self.0.set_read_timeout(Some(PATIENCE)).expect("the time is not zero");
-        let (mut length, mut shift) = (0_usize, 0);
+        let mut length = 0_usize;
+        let mut shift = 0;
         loop {
             self.0.read_exact(&mut byte).expect("the packet goes on");
             length |= usize::from(byte[0] & 0x7F) << shift;
@@ -109,7 +110,8 @@ impl Wire {
 
     pub fn write(&mut self, kind: u8, flags: u8, body: &[u8]) {
         assert!(body.len() < 128 * 128);
-        let (low, high) = (body.len() as u8 & 0x7F, (body.len() >> 7) as u8);
+        let low = body.len() as u8 & 0x7F;
+        let high = (body.len() >> 7) as u8;
         let length = if high == 0 { &[low][..] } else { &[low | 0x80, high] };
         self.0.write_all(&[&[kind << 4 | flags], length, body].concat()).expect("the client reads");
     }
@@ -149,7 +151,8 @@ pub fn source(config: MqttConfig) -> MqttSource {
 }
 
 pub fn receive(source: &MqttSource, count: usize) -> Vec<Message> {
-    let (mut messages, deadline) = (Vec::new(), Instant::now() + PATIENCE);
+    let mut messages = Vec::new();
+    let deadline = Instant::now() + PATIENCE;
     while messages.len() < count {
         assert!(Instant::now() < deadline, "{} of {count} messages came", messages.len());
         messages.extend(source.receive(count, Duration::from_millis(50)).expect("the source runs"));

@@ -122,7 +122,8 @@ fn shared_subscriptions_are_probed_with_protocol_311() {
         let mut probe = answer_connect(&listener, &CONNACK_311);
         let subscribe = probe.read();
         probe.write(SUBACK, 0, &[subscribe.body[0], subscribe.body[1], 0]);
-        let (plain, literal) = (probe.read(), probe.read());
+        let plain = probe.read();
+        let literal = probe.read();
         assert!(plain.body[2..].starts_with(b"rarog/marker/") && literal.body[2..].starts_with(b"$share/"));
         if let Some(is_supported) = is_supported {
             probe.write(PUBLISH, 0, if is_supported { &plain.body } else { &literal.body });
@@ -148,10 +149,12 @@ fn exactly_once_catches_up_with_one_echo_in_flight() {
     let (listener, config) = listen();
     let (config, notices) = noting(config);
     let output = |tag: u64| {
-        let (payload, options) = (format!("output {tag}").into(), SendOptions::default());
+        let payload = format!("output {tag}").into();
+        let options = SendOptions::default();
         (Output { topic: "o".into(), payload, rarog_id: "id".into(), options, tag, metadata: None }, true)
     };
-    let (client_id, filters) = ("echo".into(), vec!["o".into()]);
+    let client_id = "echo".into();
+    let filters = vec!["o".into()];
     let of_echo = EchoConfig { client_id, filters, unwanted: Vec::new(), session_expiry: PATIENCE };
     let config =
         SinkConfig { echo: Some(of_echo), taken_over: (1..=3).map(output).collect(), ..SinkConfig::new(config) };

@@ -243,7 +243,8 @@ fn watched(hook: impl Fn(&LinkState) + Send + Sync + 'static) -> (TcpListener, M
 #[test]
 fn a_callback_can_close_its_own_connection() {
     let own = Arc::new(OnceLock::<MqttSource>::new());
-    let (of_hook, (sender, closed)) = (own.clone(), channel());
+    let of_hook = own.clone();
+    let (sender, closed) = channel();
     let (listener, source) = watched(move |state| {
         if matches!(state, LinkState::Disconnected { .. }) {
             sender.send(of_hook.wait().close(PATIENCE)).expect("the test waits");
@@ -323,7 +324,8 @@ fn messages_of_qos_0_that_find_no_room_are_counted_and_said() {
     assert_eq!(wire.read().kind, PINGREQ);
     assert_eq!(losses.recv_timeout(PATIENCE), Ok(1));
     // The ping was written: what is still unread waits for room and is not lost.
-    let (mut received, deadline) = (0, Instant::now() + PATIENCE);
+    let mut received = 0;
+    let deadline = Instant::now() + PATIENCE;
     while received + source.counters().lost < u64::from(COUNT) {
         assert!(Instant::now() < deadline, "{received} received, {:?}", source.counters());
         received += source.receive(10, Duration::from_millis(20)).expect("the source runs").len() as u64;

@@ -22,7 +22,8 @@ fn accept(listener: &TcpListener, properties: &[u8]) -> Wire {
 /// The filters of a SUBSCRIBE, with their options.
 fn filters(subscribe: &Packet) -> Vec<String> {
     assert_eq!((subscribe.kind, subscribe.body[2]), (SUBSCRIBE, 0));
-    let (mut filters, mut rest) = (Vec::new(), &subscribe.body[3..]);
+    let mut filters = Vec::new();
+    let mut rest = &subscribe.body[3..];
     while let [high, low, more @ ..] = rest {
         let length = usize::from(u16::from_be_bytes([*high, *low]));
         filters.push(String::from_utf8_lossy(&more[..length]).into_owned());
@@ -130,7 +131,8 @@ fn a_broker_that_takes_one_connect_a_second_is_connected_to() {
     let (listener, config) = listen();
     let (sink, _outcomes) = sink(config);
     let broker = thread::spawn(move || {
-        let (mut last, mut accepted) = (None::<Instant>, 0);
+        let mut last = None::<Instant>;
+        let mut accepted = 0;
         while accepted < 3 {
             let (stream, _) = listener.accept().expect("somebody connects");
             let mut wire = Wire(stream);

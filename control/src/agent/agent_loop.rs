@@ -225,7 +225,8 @@ impl AgentLoop {
 
     /// Is it time to end, because nothing runs here any more or nobody takes it?
     fn has_left(&mut self) -> bool {
-        let ((now, _), count) = (self.now(), self.assignments.count());
+        let (now, _) = self.now();
+        let count = self.assignments.count();
         let Some(leaving) = &mut self.leaving else { return false };
         if count < leaving.left.0 {
             leaving.left = (count, now);
@@ -269,7 +270,8 @@ impl AgentLoop {
         self.assignments.take_restores().into_iter().for_each(|request| self.restore(request));
         self.assignments.take_moves().into_iter().for_each(|planned| self.prepare(planned));
         for handover in self.assignments.take_handovers() {
-            let (http, delivered) = (self.parts.http.clone(), self.delivered.0.clone());
+            let http = self.parts.http.clone();
+            let delivered = self.delivered.0.clone();
             tokio::spawn(async move {
                 let result = handover::deliver(&http, &handover).await;
                 // The agent loop has gone with the process.
@@ -281,15 +283,19 @@ impl AgentLoop {
     /// Looks for the checkpoint of a pipeline that is to begin here.
     fn restore(&self, request: WaitingPlacement) {
         let engine = self.assignments.engine.clone();
-        let (sources, replicator) = (self.parts.copies.clone(), self.parts.replicator.clone());
-        let (told, prepared) = (self.restored.0.clone(), self.parts.prepared.clone());
+        let sources = self.parts.copies.clone();
+        let replicator = self.parts.replicator.clone();
+        let told = self.restored.0.clone();
+        let prepared = self.parts.prepared.clone();
         tokio::spawn(async move { restore(request, (&sources, &prepared, &*engine), &replicator, &told).await });
     }
 
     /// Has the successor of a pipeline get ready.
     fn prepare(&self, planned: PlannedMove) {
-        let (sources, replicator) = (self.parts.copies.clone(), self.parts.replicator.clone());
-        let (http, prepared) = (self.parts.http.clone(), self.prepared.0.clone());
+        let sources = self.parts.copies.clone();
+        let replicator = self.parts.replicator.clone();
+        let http = self.parts.http.clone();
+        let prepared = self.prepared.0.clone();
         tokio::spawn(async move {
             let result = preparations::prepare(&planned, (&http, &sources, &replicator)).await;
             // The agent loop has gone with the process.

@@ -217,7 +217,8 @@ impl AssignmentStore {
         let epochs: Vec<_> = lines.clone().filter_map(epoch_of).collect();
         let count = lines.count();
         if count > epochs.len() {
-            let (place, broken) = (self.disk.place(), count - epochs.len());
+            let place = self.disk.place();
+            let broken = count - epochs.len();
             tracing::warn!(broken, "{place}/{EPOCHS} has incomplete lines: ignoring them");
         }
         self.epoch_lines.store(count, Ordering::Relaxed);
@@ -237,7 +238,8 @@ impl AssignmentStore {
 
     /// Leaves the newest line of each pipeline, and of them the latest.
     fn shorten_epochs(&self) -> io::Result<()> {
-        let (mut seen, mut lines) = (BTreeSet::new(), Vec::new());
+        let mut seen = BTreeSet::new();
+        let mut lines = Vec::new();
         for (pipeline, epoch) in self.epochs()?.into_iter().rev() {
             if seen.len() < EPOCHS_REMEMBERED && seen.insert(pipeline.clone()) {
                 lines.push(epoch_line(&pipeline, epoch));

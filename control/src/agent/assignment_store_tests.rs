@@ -123,7 +123,8 @@ fn damage_is_set_aside_and_the_other_pipelines_count() {
     for name in disk().list().expect("it reads") {
         let bytes = disk().read(&name).expect("it reads").expect("it is listed");
         for at in 0..bytes.len() {
-            let (disk, mut damaged) = (disk(), bytes.clone());
+            let disk = disk();
+            let mut damaged = bytes.clone();
             damaged[at] ^= 1;
             disk.replace(&name, &damaged).expect("memory takes it");
             let stored = load(&disk);

@@ -323,7 +323,8 @@ impl Assignments {
     }
 
     fn install(&mut self, order: Arc<InstallOrder>, now: Duration, now_ms: u64) {
-        let (key, epoch) = (order.pipeline.clone(), order.epoch);
+        let key = order.pipeline.clone();
+        let epoch = order.epoch;
         if !self.admit(&key, epoch) {
             return self.report_outdated(key, epoch);
         }
@@ -407,7 +408,8 @@ impl Assignments {
             assignment.stage = AssignmentStage::Restoring(Arc::default());
             return self.set_phase(key, Phase::Degraded { reason: UNKNOWN_STATE.into() }, now_ms);
         }
-        let (epoch, last_run) = (assignment.order.epoch, assignment.order.last_run.as_ref());
+        let epoch = assignment.order.epoch;
+        let last_run = assignment.order.last_run.as_ref();
         let left = self.committed.get(key).map(|id| CheckpointSource { id: *id, copies: Vec::new() });
         let ordered = assignment.order.checkpoint.clone().map(|ordered| CheckpointSource {
             // The order may be from before the last checkpoint of the placement that has ended here.
@@ -421,7 +423,8 @@ impl Assignments {
         let replicas = || assignment.order.takes_over.as_ref()?.states.clone().map(StateSource::Replicas);
         let source = source.map(StateSource::Own).or_else(replicas);
         if let Some(source) = source.filter(|_| state.is_none()) {
-            let (waiting, order) = (Arc::new(()), assignment.order.clone());
+            let waiting = Arc::new(());
+            let order = assignment.order.clone();
             self.restores.push(WaitingPlacement { order, source, waiting: Arc::downgrade(&waiting) });
             assignment.stage = AssignmentStage::Restoring(waiting);
             assignment.restore = Some(TimedRestore::begin(now_ms));
@@ -469,7 +472,8 @@ impl Assignments {
     /// Gives it to the engine with its state.
     fn give(&mut self, key: &PipelineKey, state: Option<(CheckpointContent, Option<PreparedPlacement>)>, now_ms: u64) {
         let Some(assignment) = self.assignments.get_mut(key) else { return };
-        let (epoch, last_run) = (assignment.order.epoch, assignment.order.last_run.as_ref());
+        let epoch = assignment.order.epoch;
+        let last_run = assignment.order.last_run.as_ref();
         if let Some(run) = last_run.filter(|_| state.is_none() && keeps_state(&assignment.order)) {
             if run.keeps_state {
                 let reason = format!("its state was not received from {}", run.worker);
@@ -481,10 +485,12 @@ impl Assignments {
                 assignment.note = Some(note);
             }
         }
-        let (order, ownership) = (assignment.order.clone(), self.ownership.clone());
+        let order = assignment.order.clone();
+        let ownership = self.ownership.clone();
         let (state, prepared) = state.unzip();
         // Of one that stands by there is nothing to store.
-        let (prepared, checkpoints) = (prepared.flatten(), self.keeper.clone().filter(|_| !order.stands_by()));
+        let prepared = prepared.flatten();
+        let checkpoints = self.keeper.clone().filter(|_| !order.stands_by());
         let installation = Assignment { order, state, prepared, ownership, checkpoints };
         match self.engine.install(installation) {
             Ok(()) => assignment.stage = AssignmentStage::Installed,

@@ -97,7 +97,8 @@ type CallResult = Result<LinkChange, (String, NoSocket)>;
 impl CoordinatorLink {
     pub async fn run(mut self) {
         let mut candidates = CoordinatorList::new(self.config.coordinators.clone());
-        let (mut attempts, mut without): (u32, u32) = (0, 0);
+        let mut attempts: u32 = 0;
+        let mut without: u32 = 0;
         loop {
             if self.ends() {
                 return;
@@ -257,10 +258,13 @@ impl CoordinatorLink {
         candidates: &mut CoordinatorList,
     ) -> LinkEnd {
         let began = Instant::now();
-        let (mut pings, mut ask_home) = (interval(ping), interval(ASK_HOME));
+        let mut pings = interval(ping);
+        let mut ask_home = interval(ASK_HOME);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ask_home.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut heard, mut looked, mut number) = (began, began, 0_u64);
+        let mut heard = began;
+        let mut looked = began;
+        let mut number = 0_u64;
         let mut end = self.end.subscribe();
         let mut beside = BackgroundCalls::default();
         loop {
@@ -364,7 +368,9 @@ impl CoordinatorLink {
 
     /// Calls another coordinator, if there is one.
     fn call(&self, url: Option<String>, reason: &'static str) -> Option<Pending<'static, CallResult>> {
-        let (net, hello, url) = (self.seams.net.clone(), self.config.hello(&self.status, &self.copies), url?);
+        let net = self.seams.net.clone();
+        let hello = self.config.hello(&self.status, &self.copies);
+        let url = url?;
         Some(Box::pin(async move {
             match connect(&*net, &url, hello).await {
                 Ok(socket) => Ok(LinkChange { reason: reason.into(), socket, url }),

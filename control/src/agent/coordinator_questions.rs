@@ -110,7 +110,8 @@ impl CoordinatorQuestions {
 
 impl OwnershipCheck for CoordinatorQuestions {
     fn owner(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> Pending<'static, OwnershipVerdict> {
-        let (questions, pipeline) = (self.clone(), pipeline.clone());
+        let questions = self.clone();
+        let pipeline = pipeline.clone();
         Box::pin(async move {
             let question = |request| ToCoordinator::Owner { request, pipeline, epoch };
             match questions.ask(question, OWNER_PATIENCE).await {
@@ -128,7 +129,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_question_is_answered_once_or_unknown() {
-        let (questions, key) = (CoordinatorQuestions::default(), PipelineKey::new(Uuid::nil(), "p", 0));
+        let questions = CoordinatorQuestions::default();
+        let key = PipelineKey::new(Uuid::nil(), "p", 0);
         assert_eq!(questions.owner(&key, 1).await, OwnershipVerdict::Unknown, "nobody is there");
         let (sender, mut receiver) = mpsc::channel(8);
         questions.connect(Some(sender), true);

@@ -106,7 +106,8 @@ impl FakeEngine {
     }
 
     async fn begin(self, assignment: Assignment, delay: Duration) {
-        let (pipeline, epoch) = (assignment.order.pipeline.clone(), assignment.order.epoch);
+        let pipeline = assignment.order.pipeline.clone();
+        let epoch = assignment.order.epoch;
         tokio::time::sleep(delay).await;
         while self.has(&pipeline, epoch) {
             match assignment.ownership.owner(&pipeline, epoch).await {
@@ -135,7 +136,8 @@ impl Engine for FakeEngine {
     }
 
     fn install(&self, assignment: Assignment) -> Result<(), Refused> {
-        let (pipeline, given) = (assignment.order.pipeline.clone(), assignment.order.epoch);
+        let pipeline = assignment.order.pipeline.clone();
+        let given = assignment.order.epoch;
         let mut inner = self.0.lock();
         inner.newest.admit(&pipeline, given, |_| true)?;
         match inner.running.insert(pipeline.clone(), given) {

@@ -170,7 +170,8 @@ impl Agent {
         });
         let of_others = copies.clone();
         stored.cluster.into_iter().for_each(|cluster| objects.join(cluster));
-        let (worker, http_of_copies) = (config.worker.clone(), http.clone());
+        let worker = config.worker.clone();
+        let http_of_copies = http.clone();
         let copies = RestoreSources {
             worker,
             store: copies,

@@ -53,8 +53,8 @@ mod tests {
 
     #[test]
     fn only_the_newest_epoch_counts_and_those_that_are_gone_are_forgotten_first() {
-        let (mut epochs, key) =
-            (NewestEpochs::default(), |number: usize| PipelineKey::new(Uuid::nil(), &number.to_string(), 0));
+        let mut epochs = NewestEpochs::default();
+        let key = |number: usize| PipelineKey::new(Uuid::nil(), &number.to_string(), 0);
         let is_here = |pipeline: &PipelineKey| *pipeline == key(0);
         assert_eq!([2, 2, 3].map(|epoch| epochs.admit(&key(0), epoch, is_here)), [Ok(true), Ok(false), Ok(true)]);
         assert_eq!(epochs.admit(&key(0), 2, is_here), Err(Refused::OldEpoch { given: 2, newest: 3 }));

@@ -77,9 +77,11 @@ impl PreparedPlacements {
     }
 
     async fn prepare(&self, PreparationRequest { order, source }: PreparationRequest) -> Result<(), ApiError> {
-        let (order, began) = (Arc::new(order), Instant::now());
+        let order = Arc::new(order);
+        let began = Instant::now();
         let is_wanted = || began.elapsed() < PREPARATION_LIMIT;
-        let (pipeline, epoch) = (&order.pipeline, order.epoch);
+        let pipeline = &order.pipeline;
+        let epoch = order.epoch;
         let gone = |why: String| ApiError::new(StatusCode::CONFLICT, "conflict", why);
         let found = newest_checkpoint(&self.sources, pipeline, epoch, &source, None, (&is_wanted, &|_| ())).await;
         let found = found.ok_or_else(|| gone("its checkpoint was not found in time".into()))?;

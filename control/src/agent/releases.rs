@@ -81,7 +81,8 @@ impl Assignments {
     /// The successor of a pipeline is ready, or cannot be reached: then that is for the coordinators to decide, and the pipeline runs
     /// on meanwhile.
     pub fn prepared(&mut self, planned: PlannedMove, result: Result<(), String>, now: Duration) {
-        let (key, epoch) = (&planned.order.pipeline, planned.order.epoch);
+        let key = &planned.order.pipeline;
+        let epoch = planned.order.epoch;
         let is_it = |release: &RequestedState| {
             release.again_at.is_some() && release.successor.as_ref().is_some_and(|it| it.url == planned.successor.url)
         };

@@ -70,7 +70,9 @@ pub async fn restore(
             return redistribute((&order, replicas, &waiting), (sources, engine), replicator, told).await;
         }
     };
-    let (pipeline, epoch, prepared) = (order.pipeline.clone(), order.epoch, prepared.take(&order));
+    let pipeline = order.pipeline.clone();
+    let epoch = order.epoch;
+    let prepared = prepared.take(&order);
     if source.copies.is_empty() {
         // The placement that has ended here stored it last, and perhaps not on this worker so far.
         let committed = replicator.committed(&pipeline).await;
@@ -132,7 +134,8 @@ async fn redistribute(
     replicator: &CheckpointReplicator,
     told: &mpsc::Sender<RestoreProgress>,
 ) {
-    let (pipeline, epoch) = (order.pipeline.clone(), order.epoch);
+    let pipeline = order.pipeline.clone();
+    let epoch = order.epoch;
     let is_wanted = || waiting.strong_count() > 0 && !told.is_closed();
     let progress = |news| RestoreProgress { pipeline: pipeline.clone(), epoch, news };
     let is_stuck = Notify::new();
@@ -143,7 +146,8 @@ async fn redistribute(
     let (redistributed, notes) = loop {
         // Each takes the memory of all these states, and once more of those that it divides. Fails only for a closed semaphore.
         let turn = sources.redistributing.acquire().await;
-        let (mut states, mut notes) = (BTreeMap::new(), Vec::new());
+        let mut states = BTreeMap::new();
+        let mut notes = Vec::new();
         let read = async {
             for ReplicaCheckpoint { pipeline: before, epoch, checkpoint } in &replicas {
                 let found = newest_checkpoint(sources, before, *epoch, checkpoint, None, (&is_wanted, &waits)).await;

@@ -96,7 +96,8 @@ mod tests {
 
     #[test]
     fn it_is_tried_again_with_longer_pauses_and_given_up_in_the_end() {
-        let (mut cleanups, mut now) = (SessionCleanups::default(), Duration::ZERO);
+        let mut cleanups = SessionCleanups::default();
+        let mut now = Duration::ZERO;
         cleanups.add(now, "a".into(), tombstone());
         let mut pauses = Vec::new();
         for _ in 0..ATTEMPTS {
@@ -117,7 +118,8 @@ mod tests {
 
     #[test]
     fn an_id_in_use_is_left_alone() {
-        let (mut cleanups, now) = (SessionCleanups::default(), Duration::ZERO);
+        let mut cleanups = SessionCleanups::default();
+        let now = Duration::ZERO;
         cleanups.add(now, "a".into(), tombstone());
         assert!(cleanups.begin(now, true).is_empty());
         let later = cleanups.due().expect("it is to be tried later");

@@ -117,7 +117,8 @@ async fn let_in(socket: WebSocketStream<BoxStream>, hello: Hello) -> Result<Sock
     let unreachable = NoSocket::Unreachable;
     let said = hello.held.clone();
     let (writer, reader) = socket.split();
-    let (mut writer, mut reader) = (SocketWriter(writer), SocketReader(reader));
+    let mut writer = SocketWriter(writer);
+    let mut reader = SocketReader(reader);
     writer.send(&ToCoordinator::Hello(hello)).await.map_err(unreachable)?;
     match reader.next().await.map_err(unreachable)? {
         ToAgent::Refused { code, message } => Err(NoSocket::Refused { code, message }),

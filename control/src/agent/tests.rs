@@ -127,7 +127,8 @@ async fn it_goes_home_with_the_new_socket_first() {
 #[tokio::test(start_paused = true)]
 async fn it_leaves_one_without_a_majority_and_does_not_run_about_when_all_are() {
     let pipes = Pipes::new();
-    let (first, second) = (pipes.coordinator(A), pipes.coordinator(B));
+    let first = pipes.coordinator(A);
+    let second = pipes.coordinator(B);
     let (_agent, _) = start(&pipes, &[A, B]);
     until("it is there", || first.sockets() > 0).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
@@ -235,7 +236,8 @@ async fn another_cluster_ends_only_a_worker_that_runs_nothing() {
 #[tokio::test(start_paused = true)]
 async fn one_that_refuses_does_not_delay_the_way_back_to_another() {
     let pipes = Pipes::new();
-    let (home, foreign) = (pipes.coordinator(A), pipes.coordinator(B));
+    let home = pipes.coordinator(A);
+    let foreign = pipes.coordinator(B);
     foreign.refuse("foreign_cluster");
     let (_agent, _) = start(&pipes, &[A, B]);
     run_one(&home).await;

@@ -103,7 +103,9 @@ impl TrackedAssignment {
 
     /// As others may see it.
     pub fn placed(&self) -> AgentPipeline {
-        let (order, phase, note) = (self.order.clone(), self.phase.clone(), self.note.clone());
+        let order = self.order.clone();
+        let phase = self.phase.clone();
+        let note = self.note.clone();
         let restored = self.restore.as_ref().and_then(TimedRestore::restored);
         AgentPipeline { order, phase, note, since_ms: self.since_ms, restored }
     }

@@ -75,7 +75,8 @@ fn object(document: &Value, schema: &Value, members: &Map<String, Value>) -> Res
     if let Some(missing) = required.find(|name| !members.contains_key(*name)) {
         return Err(format!("{missing} is missing"));
     }
-    let (known, others) = (schema.get("properties"), schema.get("additionalProperties"));
+    let known = schema.get("properties");
+    let others = schema.get("additionalProperties");
     if known.is_none() && others.is_none() {
         return Ok(());
     }

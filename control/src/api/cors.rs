@@ -204,7 +204,8 @@ mod tests {
         };
         let named = |allowed: &str| PageOrigins { allowed: vec![allowed.into()], ..PageOrigins::default() };
         let advertised = PageOrigins { advertised: Some("http://plant.example:9100".into()), ..PageOrigins::default() };
-        let (none, some) = (ApiKeys::none(), ApiKeys::none().with_admin("k").expect("it is a key"));
+        let none = ApiKeys::none();
+        let some = ApiKeys::none().with_admin("k").expect("it is a key");
         let viewer = Access::Role(Role::Viewer);
         for (origins, host, expected) in [
             (PageOrigins::default(), "127.0.0.1:9100", true),

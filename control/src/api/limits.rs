@@ -98,7 +98,8 @@ impl RateLimit {
         if self.per_second == 0 {
             return Ok(());
         }
-        let (rate, burst) = (f64::from(self.per_second), 2.0 * f64::from(self.per_second));
+        let rate = f64::from(self.per_second);
+        let burst = 2.0 * f64::from(self.per_second);
         let mut buckets = self.buckets.lock();
         if buckets.len() >= RATED_ADDRESSES && !buckets.contains_key(address) {
             // A bucket that is full again says nothing. If all are in use, one is forgotten.

@@ -23,7 +23,8 @@ impl Page {
         all: impl ExactSizeIterator<Item = T>,
         entry: impl FnMut(T) -> E,
     ) -> Result<(Vec<E>, Pagination), ApiError> {
-        let (limit, offset) = (self.limit.unwrap_or(PAGE_DEFAULT), self.offset.unwrap_or(0));
+        let limit = self.limit.unwrap_or(PAGE_DEFAULT);
+        let offset = self.offset.unwrap_or(0);
         if limit == 0 || limit > PAGE_ENTRIES {
             return Err(ApiError::bad_request(format!("limit is {limit}; it must be between 1 and {PAGE_ENTRIES}")));
         }

@@ -112,7 +112,8 @@ mod tests {
             let allowance = ReadAllowance::default();
             let mut reads = AllowedReads::new(tokio::io::join(&sent[..], tokio::io::sink()), allowance.clone());
             limit.into_iter().for_each(|limit| allowance.limit(limit));
-            let (mut read, mut buffer) = (0, [0; 10]);
+            let mut read = 0;
+            let mut buffer = [0; 10];
             let ended = loop {
                 if lifted_after.is_some_and(|after| read >= after) {
                     allowance.lift();

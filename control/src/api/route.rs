@@ -88,7 +88,9 @@ pub fn below<S>(base: &str, routes: Vec<ApiRoute<S>>) -> Vec<ApiRoute<S>> {
 
 impl<S: Clone + Send + Sync + 'static> ApiRoute<S> {
     fn new(method: Option<Method>, path: &str, access: Access, handler: MethodRouter<S>) -> ApiRoute<S> {
-        let (path, answers, errors) = (path.to_owned(), Vec::new(), Vec::new());
+        let path = path.to_owned();
+        let answers = Vec::new();
+        let errors = Vec::new();
         let call = Operation {
             method,
             path,

@@ -24,7 +24,8 @@ pub struct AccessRules(HashMap<String, Vec<(Option<Method>, Access)>>);
 impl RouteTable {
     /// These routes, with this state.
     pub fn new<S: Clone + Send + Sync + 'static>(routes: Vec<ApiRoute<S>>, state: S) -> RouteTable {
-        let (mut router, mut calls) = (Router::new(), Vec::new());
+        let mut router = Router::new();
+        let mut calls = Vec::new();
         for ApiRoute { call, handler } in routes {
             router = router.route(&call.path, handler);
             calls.push(call);

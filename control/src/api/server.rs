@@ -54,7 +54,8 @@ pub async fn serve(mut listener: Box<dyn Listener>, router: Router, mut stop: wa
         };
         match accepted {
             Ok((stream, peer)) => {
-                let (router, stop) = (router.clone(), stop.clone());
+                let router = router.clone();
+                let stop = stop.clone();
                 connections.spawn(async move {
                     connection(stream, ClientAddress::new(&peer), router, stop).await;
                     drop(permit);

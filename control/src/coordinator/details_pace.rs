@@ -31,7 +31,8 @@ mod tests {
         for (pipelines, expected) in
             [(FEW_PIPELINES, vec![0, 1, 2, 3, 4, 5, 6, 7, 8]), (FEW_PIPELINES + 1, vec![0, 4, 8])]
         {
-            let (mut pace, began) = (DetailsPace { pipelines, last: None }, Instant::now());
+            let mut pace = DetailsPace { pipelines, last: None };
+            let began = Instant::now();
             let detailed: Vec<u32> =
                 (0..9).filter(|ping| !pace.may_be_brief(began + DETAILS_INTERVAL * *ping / 4)).collect();
             assert_eq!(detailed, expected);

@@ -125,7 +125,8 @@ impl LivenessReporter {
     }
 
     async fn send(&self, leading: &Leadership, report: &LivenessReport) -> Option<ClusterHealth> {
-        let (leader, url) = (leading.leader?, leading.url.as_ref()?);
+        let leader = leading.leader?;
+        let url = leading.url.as_ref()?;
         let body = serde_json::to_vec(report).expect("reports hold nothing that cannot be written as JSON");
         let mut headers = vec![("content-type", "application/json")];
         if let Some(key) = &self.key {

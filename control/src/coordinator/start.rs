@@ -158,8 +158,8 @@ impl Coordinator {
         let coordinator_key = config.keys.admin().cloned();
         let deadlines = Deadlines { ping: config.ping_deadline, heartbeat: config.heartbeat_timeout };
         let origins = config.origins();
-        let (compiler, http) =
-            (Arc::new(ProgramCompiler::new(config.connector_rules)), HttpClient::new(seams.net.clone()));
+        let compiler = Arc::new(ProgramCompiler::new(config.connector_rules));
+        let http = HttpClient::new(seams.net.clone());
         let gateway = gateway(&config, &seams, &consensus, compiler.clone(), deadlines);
         let detector = Arc::new(FailureDetector::new(config.node, deadlines, Instant::now()));
         let peer_keys = config.keys.clone();
@@ -180,7 +180,8 @@ impl Coordinator {
         };
         let counters = Arc::new(OperationCounters::default());
         config.keys.warn_if_open("coordinator", &address);
-        let (rules, trials) = (config.connector_rules, config.trials);
+        let rules = config.connector_rules;
+        let trials = config.trials;
         let others = consensus.routes().and(gateway.routes()).and(reporter.routes());
         let rest = Arc::new(RestContext {
             consensus: Arc::new(consensus.clone()),

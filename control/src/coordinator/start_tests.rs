@@ -82,7 +82,8 @@ async fn start(config: &CoordinatorConfig, folder: &Folder) -> Coordinator {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_alone_keeps_what_it_was_told() {
-    let (folder, config) = (Folder::new(), CoordinatorConfig::alone("127.0.0.1:0"));
+    let folder = Folder::new();
+    let config = CoordinatorConfig::alone("127.0.0.1:0");
     let coordinator = start(&config, &folder).await;
     let client = Client::of(coordinator.address(), None);
     client.until_ready().await;
@@ -105,7 +106,8 @@ async fn one_alone_keeps_what_it_was_told() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_whose_disk_fails_gives_up_and_says_so() {
-    let (folder, disk) = (Folder::new(), Arc::new(MemoryDisk::new()));
+    let folder = Folder::new();
+    let disk = Arc::new(MemoryDisk::new());
     let seams = Seams { disk: disk.clone(), ..seams(&folder.0).expect("it is new") };
     let coordinator = Coordinator::start(CoordinatorConfig::alone("127.0.0.1:0"), seams).await.expect("it starts");
     let client = Client::of(coordinator.address(), None);
@@ -248,7 +250,8 @@ async fn health_does_not_wait_for_a_compiler() {
     let program: String = (0..40_000).map(|at| format!("let a{at} = {at} + 1\n")).collect();
     let compiling: Vec<_> = (0..4)
         .map(|_| {
-            let (client, body) = (Client::of(&address, None), json!({"source": program}));
+            let client = Client::of(&address, None);
+            let body = json!({"source": program});
             tokio::spawn(async move { client.call(Method::POST, "/api/v1/cluster/validate", Some(body)).await.status })
         })
         .collect();

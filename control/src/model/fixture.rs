@@ -136,7 +136,8 @@ impl Fixture {
     #[track_caller]
     pub fn report(&mut self, key: &PipelineKey, phase: Phase) {
         let placement = self.placement(key);
-        let (epoch, worker) = (placement.epoch, placement.worker.clone());
+        let epoch = placement.epoch;
+        let worker = placement.worker.clone();
         self.done(Change::Report { pipeline: key.clone(), epoch, worker, phase, note: None });
     }
 

@@ -84,7 +84,8 @@ mod tests {
 
     #[test]
     fn revisions_and_audit_records_are_bounded() {
-        let (mut state, id) = (Fixture::with_workers(1).state, Uuid::from_u128(7));
+        let mut state = Fixture::with_workers(1).state;
+        let id = Uuid::from_u128(7);
         let mut deploy = |source: String| {
             let pipelines = vec![PipelineSpec { source: source.into(), ..pipeline("p") }];
             let spec = GroupSpec { name: "g".into(), pipelines, routes: Vec::new() };

@@ -130,14 +130,16 @@ impl<'de> Deserialize<'de> for PipelineKey {
 
 /// Compares texts with numbers in them as people do: runs of digits by their value, all else by characters.
 pub fn natural(a: &str, b: &str) -> Ordering {
-    let (mut a, mut b) = (a, b);
+    let mut a = a;
+    let mut b = b;
     loop {
         match (a.chars().next(), b.chars().next()) {
             (None, None) => return Ordering::Equal,
             (None, Some(_)) => return Ordering::Less,
             (Some(_), None) => return Ordering::Greater,
             (Some(x), Some(y)) if x.is_ascii_digit() && y.is_ascii_digit() => {
-                let ((number_a, rest_a), (number_b, rest_b)) = (digits(a), digits(b));
+                let (number_a, rest_a) = digits(a);
+                let (number_b, rest_b) = digits(b);
                 let order = number_a.len().cmp(&number_b.len()).then_with(|| number_a.cmp(number_b));
                 if order != Ordering::Equal {
                     return order;

@@ -166,7 +166,8 @@ impl CommandHistory {
             let pipelines = spec.pipelines.iter().map(|it| it.name.clone()).collect();
             return Change::Rescale { id: self.draw(), spec, facts, pipelines };
         }
-        let (id, replace) = (self.draw(), c & 4 != 0);
+        let id = self.draw();
+        let replace = c & 4 != 0;
         if a & 32 == 0 {
             return Change::Deploy { id, spec, replace, facts };
         }
@@ -194,7 +195,8 @@ impl CommandHistory {
             3 => {
                 let status =
                     [WorkerStatus::Ready, WorkerStatus::Unhealthy, WorkerStatus::Draining, WorkerStatus::Registering];
-                let (status, instance) = (status[usize::from(b % 4)], id(u128::from(c % 3)));
+                let status = status[usize::from(b % 4)];
+                let instance = id(u128::from(c % 3));
                 let moves = self.moves(c % 4, b, c);
                 Change::WorkerStatus { worker: worker_a, instance, status, reason: None, moves }
             }
@@ -208,8 +210,10 @@ impl CommandHistory {
             9 => Change::Retire { pipelines: vec![self.key(a), self.key(b)] },
             10 => Change::Place { moves: self.moves(1 + c % 4, a, b) },
             11 => {
-                let (pipeline, to) = (self.key(a), worker(1 + u32::from(b % WORKERS)));
-                let (seen, migration) = (self.epoch(&pipeline, c), self.draw());
+                let pipeline = self.key(a);
+                let to = worker(1 + u32::from(b % WORKERS));
+                let seen = self.epoch(&pipeline, c);
+                let migration = self.draw();
                 Change::Release { pipeline, seen, to, migration, reason: MigrationReason::Drain }
             }
             12 => {

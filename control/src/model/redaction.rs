@@ -23,7 +23,8 @@ pub fn without_url_secrets(text: &str) -> String {
 
 /// Writes every URL of a text anew: without user and password, and with its path as it is to be shown.
 fn each_url(text: &str, path: impl Fn(&str) -> String) -> String {
-    let (mut shown, mut rest) = (String::with_capacity(text.len()), text);
+    let mut shown = String::with_capacity(text.len());
+    let mut rest = text;
     while let Some(at) = rest.find("://") {
         let (before, after) = rest.split_at(at + 3);
         shown += before;
@@ -60,7 +61,8 @@ pub fn program(source: &str) -> String {
     let TokenStream { tokens, lines } = lex(source, &OriginMap::identity(0, length), &mut Vec::new());
     let text = |token: &Token| &source[token.start as usize..token.end as usize];
     let secret = secret_tokens(&tokens, &lines, text);
-    let (mut shown, mut from) = (String::with_capacity(source.len()), 0);
+    let mut shown = String::with_capacity(source.len());
+    let mut from = 0;
     for (index, token) in tokens.iter().enumerate() {
         let written = text(token);
         shown += &comments(source.get(from..token.start as usize).unwrap_or_default());
@@ -95,7 +97,8 @@ fn comments(between: &str) -> String {
 /// The tokens of all expressions that are given to secret parameters or are added to URLs, and of the constants and functions that these name.
 fn secret_tokens<'t>(tokens: &[Token], lines: &[SourceLine], text: impl Fn(&Token) -> &'t str) -> BTreeSet<usize> {
     let indent = |token: &Token| lines.get(token.line as usize).map_or(0, |line| line.indent);
-    let (mut secret, mut names) = (BTreeSet::new(), BTreeSet::new());
+    let mut secret = BTreeSet::new();
+    let mut names = BTreeSet::new();
     let is_file = |declared: &&[Token]| text(&declared[1]) == "=" && text(&declared[2]) == "file";
     let files: BTreeSet<&str> = tokens.windows(3).filter(is_file).map(|declared| text(&declared[0])).collect();
     // For each bracket that is open: is `path` a part of a URL there?
@@ -127,7 +130,8 @@ fn secret_tokens<'t>(tokens: &[Token], lines: &[SourceLine], text: impl Fn(&Toke
             return secret;
         }
         for (index, pair) in tokens.windows(2).enumerate() {
-            let (word, line) = (text(&pair[0]), pair[1].line);
+            let word = text(&pair[0]);
+            let line = pair[1].line;
             if !new.contains(text(&pair[1])) {
                 continue;
             }

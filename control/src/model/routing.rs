@@ -52,7 +52,9 @@ mod tests {
 
     fn deploy(fixture: &mut Fixture, spec: GroupSpec) {
         let seen = fixture.state.group_named("g").map_or(0, |(_, group)| group.revision);
-        let (facts, settings, rescaled) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+        let facts = BTreeMap::new();
+        let settings = BTreeMap::new();
+        let rescaled = BTreeSet::new();
         fixture.done(Change::DeployWithRecordRouting {
             id: id(1),
             spec,

@@ -89,7 +89,9 @@ impl ScalingPolicy {
     /// Returns the number of workers for this load, and why.
     pub fn wanted(&self, load: &ClusterLoad) -> (usize, String) {
         let ClusterLoad { workers, pipelines, busy_workers, .. } = *load;
-        let (average, up, down) = (pipelines as f64 / workers.max(1) as f64, self.up_threshold, self.down_threshold);
+        let average = pipelines as f64 / workers.max(1) as f64;
+        let up = self.up_threshold;
+        let down = self.down_threshold;
         let for_pipelines = (pipelines as f64 / up).ceil() as usize;
         let floor = ((busy_workers / CPU_LOW).ceil() as usize).max(for_pipelines).max(load.widest);
         let (wanted, why) = if workers == 0 {

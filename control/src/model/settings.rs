@@ -172,7 +172,8 @@ impl TryFrom<String> for CheckpointInterval {
         interval.filter(|interval| possible.contains(interval)).map(CheckpointInterval).ok_or_else(|| {
             let [least, most] =
                 [CHECKPOINT_INTERVAL_MIN, CHECKPOINT_INTERVAL_MAX].map(|it| CheckpointInterval(it).into());
-            let (least, most): (String, String) = (least, most);
+            let least: String = least;
+            let most: String = most;
             format!("{text:?} is not a valid checkpoint interval: use a duration from {least} to {most}, such as 5s")
         })
     }

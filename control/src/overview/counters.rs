@@ -62,7 +62,8 @@ impl CounterWindow {
 
     /// How fast a counter grows; `None` without two readings, the last of them new.
     fn rate(&self, now_ms: u64, counter: impl Fn(&CounterReading) -> u64) -> Option<f64> {
-        let (first, last) = (self.readings.front()?, self.readings.back()?);
+        let first = self.readings.front()?;
+        let last = self.readings.back()?;
         let pace_ms = last.at_ms - self.readings.iter().nth_back(1)?.at_ms;
         let is_known = now_ms.saturating_sub(self.came_ms) < STALE_MS.max(pace_ms.saturating_mul(2));
         is_known.then(|| counter(last).saturating_sub(counter(first)) as f64 * 1e3 / (last.at_ms - first.at_ms) as f64)

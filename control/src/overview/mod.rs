@@ -72,14 +72,16 @@ impl Overview {
 
     /// Observes until it is dropped.
     pub async fn keep_observing(self: Arc<Overview>) {
-        let (mut ticks, mut stored) = (interval_at(Instant::now() + INTERVAL, INTERVAL), Timeline::default());
+        let mut ticks = interval_at(Instant::now() + INTERVAL, INTERVAL);
+        let mut stored = Timeline::default();
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
             self.observe();
             let Some(disk) = self.disk.clone().filter(|_| self.tracker.lock().timeline != stored) else { continue };
             let timeline = self.tracker.lock().timeline.clone();
-            let (blocks, bytes) = (disk.blocks(), serde_json::to_vec(&timeline).expect("its keys are strings"));
+            let blocks = disk.blocks();
+            let bytes = serde_json::to_vec(&timeline).expect("its keys are strings");
             let write = move || disk.replace(TIMELINE_FILE, &bytes).is_ok();
             // A disk that fails is reported by consensus.
             if if blocks { tokio::task::spawn_blocking(write).await.unwrap_or(false) } else { write() } {

@@ -71,7 +71,8 @@ impl Overview {
     }
 
     fn summary(&self, kind: ServerKind, of: &PipelineSnapshot) -> PipelineSummary {
-        let (observed, outline) = (&of.observed, self.outline(of));
+        let observed = &of.observed;
+        let outline = self.outline(of);
         PipelineSummary {
             id: observed.id,
             name: observed.full_name(),
@@ -197,7 +198,8 @@ async fn pipelines(
     QueryParams(page): QueryParams<Page>,
     QueryParams(PipelineQuery { sort, filter, worker }): QueryParams<PipelineQuery>,
 ) -> Result<Json<PipelineList>, ApiError> {
-    let (snapshot, filter) = (overview.snapshot(), filter.trim().to_lowercase());
+    let snapshot = overview.snapshot();
+    let filter = filter.trim().to_lowercase();
     let is_meant = |PipelineSnapshot { observed, .. }: &&PipelineSnapshot| {
         (filter.is_empty() || observed.full_name().to_lowercase().contains(&filter))
             && (worker.is_none() || observed.worker == worker)
@@ -227,7 +229,8 @@ async fn pipeline(
     PathParams(id): PathParams<String>,
 ) -> Result<Json<PipelineDetail>, ApiError> {
     let snapshot = overview.snapshot();
-    let (of, kind) = (find(&snapshot, &id)?, snapshot.server.kind);
+    let of = find(&snapshot, &id)?;
+    let kind = snapshot.server.kind;
     let outline = overview.outline(of);
     Ok(Json(PipelineDetail {
         at: snapshot.at,

@@ -86,7 +86,8 @@ impl Series {
 
     /// Makes one step of each two.
     fn halve(&mut self) {
-        let (steps, first) = (std::mem::take(&mut self.steps), self.first);
+        let steps = std::mem::take(&mut self.steps);
+        let first = self.first;
         (self.first, self.step_ms) = (first / 2, self.step_ms * 2);
         for (number, step) in (first..).zip(steps) {
             match self.steps.back_mut() {

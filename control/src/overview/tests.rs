@@ -95,7 +95,8 @@ fn work(observation: &mut Observation, ms: u64) {
 
 impl Watched {
     fn new(pipelines: u128) -> Watched {
-        let (id, address) = ("w".to_owned(), "http://w".to_owned());
+        let id = "w".to_owned();
+        let address = "http://w".to_owned();
         let worker = WorkerSummary {
             id,
             address: address.clone(),

@@ -105,7 +105,9 @@ impl Tracker {
         self.follow_problems(&mut server.problems, now);
         self.follow_leader(&server, now);
         let mut before = std::mem::take(&mut self.pipelines);
-        let (mut pipelines, mut all, mut dead_letters) = (Vec::new(), None::<Activity>, 0);
+        let mut pipelines = Vec::new();
+        let mut all = None::<Activity>;
+        let mut dead_letters = 0;
         for mut observed in std::mem::take(&mut server.pipelines) {
             let mut tracked = before.remove(&observed.id).unwrap_or_else(|| self.meet(&observed, server.kind, now));
             tracked.follow(&mut observed, &mut self.timeline, now);

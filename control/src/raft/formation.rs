@@ -167,7 +167,8 @@ impl FormationRound {
 
 /// Founds a cluster with those that answered.
 async fn try_found(inner: &RaftNode, answers: &BTreeMap<CoordinatorId, NodeStatus>) -> Result<(), String> {
-    let (cluster, initiator) = (draw(inner), inner.config.node);
+    let cluster = draw(inner);
+    let initiator = inner.config.node;
     let own = FoundRequest { cluster, initiator, boot: inner.boot };
     if !inner.identity.bind(&own).map_err(|error| error.to_string())? {
         return Err("this node has become a member of another cluster".into());
@@ -291,6 +292,7 @@ fn majority(inner: &RaftNode) -> usize {
 }
 
 fn draw(inner: &RaftNode) -> Uuid {
-    let (high, low) = (inner.seams.entropy.next_u64(), inner.seams.entropy.next_u64());
+    let high = inner.seams.entropy.next_u64();
+    let low = inner.seams.entropy.next_u64();
     uuid::Builder::from_random_bytes(((u128::from(high) << 64) | u128::from(low)).to_be_bytes()).into_uuid()
 }

@@ -47,7 +47,8 @@ pub(super) async fn watch_leadership(inner: Arc<RaftNode>) {
                 () = sleep(Duration::from_millis(LOOK_MS)) => continue,
             }
         };
-        let (mut metrics, mut heartbeat_due) = (raft.metrics(), Instant::now());
+        let mut metrics = raft.metrics();
+        let mut heartbeat_due = Instant::now();
         loop {
             let duty = {
                 let metrics = metrics.borrow_watched();
@@ -55,7 +56,8 @@ pub(super) async fn watch_leadership(inner: Arc<RaftNode>) {
                 TimerDuty::of(&inner, &metrics)
             };
             raft.runtime_config().tick(duty == TimerDuty::Tick);
-            let (now, interval) = (Instant::now(), Duration::from_millis(inner.config.timings.heartbeat_ms));
+            let now = Instant::now();
+            let interval = Duration::from_millis(inner.config.timings.heartbeat_ms);
             if duty == TimerDuty::SendHeartbeats && heartbeat_due <= now {
                 heartbeat_due = now + interval;
                 // The metrics show it if Raft has failed.
@@ -96,7 +98,8 @@ impl TimerDuty {
     fn of(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) -> TimerDuty {
         let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
         let is_alone = memberships.iter().all(|members| members.nodes().map(|(id, _)| *id).eq([metrics.id]));
-        let (now, patience) = (Instant::now(), Duration::from_millis(inner.config.timings.election_min_ms));
+        let now = Instant::now();
+        let patience = Duration::from_millis(inner.config.timings.election_min_ms);
         let earliest_election = inner.contact().map(|(contact, _)| contact + patience).filter(|at| *at > now);
         match metrics.state {
             _ if metrics.running_state.is_err() => TimerDuty::Tick,

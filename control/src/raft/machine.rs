@@ -99,7 +99,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         // At a restart this is the stored one.
         let stored = snapshot::load(&*self.disk).map_err(io::Error::other)?;
         if stored.is_none_or(|(stored, _)| stored != *meta) {
-            let (disk, meta) = (self.disk.clone(), meta.clone());
+            let disk = self.disk.clone();
+            let meta = meta.clone();
             aside(self.flush, move || snapshot::store(&*disk, &meta, &data)).await?;
         }
         self.state = Arc::new(state);
@@ -139,7 +140,9 @@ impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotWriter {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
-        let (disk, meta, state) = (self.disk.clone(), self.meta.clone(), self.state.clone());
+        let disk = self.disk.clone();
+        let meta = self.meta.clone();
+        let state = self.state.clone();
         aside(self.flush, move || {
             // A newer one may have come from the leader meanwhile.
             if let Some((stored, snapshot)) = snapshot::load(&*disk).map_err(io::Error::other)?

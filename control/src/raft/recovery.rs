@@ -67,7 +67,8 @@ async fn rewrite(
     node: CoordinatorId,
     url: &str,
 ) -> Result<Recovery, RaftStartError> {
-    let (disk, now_ms) = (&*seams.disk, seams.clock.now_ms());
+    let disk = &*seams.disk;
+    let now_ms = seams.clock.now_ms();
     let failed = |source| JournalError::Io { place: format!("{}/{SNAPSHOT}", disk.place()), source };
     let mut state = Arc::<ClusterState>::default();
     let mut last = None;

@@ -19,7 +19,9 @@ pub(super) async fn dial(address: &str) -> io::Result<TcpStream> {
 }
 
 async fn first_of(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let (mut left, mut attempts, mut refusal) = (addresses.into_iter(), FuturesUnordered::new(), None);
+    let mut left = addresses.into_iter();
+    let mut attempts = FuturesUnordered::new();
+    let mut refusal = None;
     loop {
         attempts.extend(left.next().map(TcpStream::connect));
         tokio::select! {

@@ -165,7 +165,8 @@ mod tests {
 
     #[test]
     fn a_crash_keeps_what_was_synced_and_a_beginning_of_the_rest() {
-        let (mut lost, mut torn) = (0, 0);
+        let mut lost = 0;
+        let mut torn = 0;
         for seed in 0..200 {
             let disk = MemoryDisk::new();
             disk.append("log", b"durable").expect("works");

@@ -61,7 +61,8 @@ impl Net for TlsNet {
             let connector = TlsConnector::from(self.0.client()?);
             let connected = connector.connect(name, connect(address).await?).await;
             let stream = connected.map_err(|error| self.0.explain(address, error))?.into();
-            let (state, with) = (HandshakeState::Open(Box::new(stream)), address.to_owned());
+            let state = HandshakeState::Open(Box::new(stream));
+            let with = address.to_owned();
             Ok(Box::new(Secured { state, with, certificates: self.0.clone() }) as BoxStream)
         })
     }
@@ -92,7 +93,8 @@ impl Listener for Acceptor {
         Box::pin(async move {
             let (stream, peer) = accept(&self.listener).await?;
             let handshake = Box::pin(answer(stream, TlsAcceptor::from(self.certificates.server()?)));
-            let (state, with) = (HandshakeState::Opening(handshake), peer.to_string());
+            let state = HandshakeState::Opening(handshake);
+            let with = peer.to_string();
             let stream = Secured { state, with, certificates: self.certificates.clone() };
             Ok((Box::new(stream) as BoxStream, peer.to_string()))
         })

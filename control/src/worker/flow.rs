@@ -134,7 +134,8 @@ pub(super) async fn why(
 ) -> Result<Json<Explanation>, ApiError> {
     /// A replay takes a core and memory from the pipelines.
     static REPLAYS: Semaphore = Semaphore::const_new(1);
-    let (key, permit) = (local.key(&id)?, REPLAYS.acquire().await);
+    let key = local.key(&id)?;
+    let permit = REPLAYS.acquire().await;
     let stopped =
         || ApiError::new(StatusCode::CONFLICT, "not_running", "the pipeline is not running, so its input is gone");
     let task = local.insight().why(&key, query).ok_or_else(stopped)?;

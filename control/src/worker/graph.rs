@@ -155,7 +155,8 @@ fn operation(plan: &Plan, node: &Node) -> String {
 
 /// Returns an operator as it was written. An implicit one is described.
 pub fn operator_place(plan: &Plan, id: NodeId) -> OperatorPlace {
-    let (node, written) = (&plan.nodes[id as usize], plan.written.get(id as usize).and_then(Option::as_ref));
+    let node = &plan.nodes[id as usize];
+    let written = plan.written.get(id as usize).and_then(Option::as_ref);
     OperatorPlace {
         stream: plan.streams.get(node.stream as usize).map_or_else(String::new, |stream| stream.name.to_string()),
         line: written.map(|written| written.line),
@@ -206,7 +207,8 @@ mod tests {
     #[test]
     fn graphs_of_earlier_workers_lose_their_secrets() {
         let said = |secret: &str| {
-            let (alert, to) = (format!(".alert(https://h/{secret}, \"hot\")"), format!(".to(c, token: \"{secret}\")"));
+            let alert = format!(".alert(https://h/{secret}, \"hot\")");
+            let to = format!(".to(c, token: \"{secret}\")");
             json!({"operators": [{"operation": alert}], "nodes": [{"operation_summary": to}]})
         };
         let mut graph = said("S");

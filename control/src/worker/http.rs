@@ -120,7 +120,8 @@ impl LocalPipelines for WorkerApi {
 }
 
 fn managed(placed: &PlacedPipeline) -> ApiError {
-    let (name, group) = (&placed.pipeline.name, &placed.group_name);
+    let name = &placed.pipeline.name;
+    let group = &placed.group_name;
     let message = format!("pipeline {name} belongs to group {group}: change it at a coordinator");
     ApiError::new(StatusCode::CONFLICT, "managed_by_cluster", message)
 }
@@ -262,7 +263,8 @@ pub(super) async fn events(
     JsonBody(batch): JsonBody<InjectedEvents, BATCH_BODY_BYTES>,
 ) -> Result<Json<EventsAccepted>, ApiError> {
     let key = worker.find(&id)?.key();
-    let (count, began) = (batch.events.len(), Instant::now());
+    let count = batch.events.len();
+    let began = Instant::now();
     let outputs = inject(&worker, &key, batch.events).await?;
     let flat = |output: InjectedRecord| {
         let mut fields = Map::from_iter([("event_type".to_owned(), Value::String(output.event_type))]);
@@ -347,7 +349,8 @@ pub(super) async fn ready(State(worker): WorkerState) -> Response {
 }
 
 pub(super) async fn prometheus(State(worker): WorkerState) -> impl IntoResponse {
-    let (metrics, placed) = (worker.engine.metrics(), worker.membership.placed());
+    let metrics = worker.engine.metrics();
+    let placed = worker.membership.placed();
     let running = metrics.pipelines.iter().filter_map(|of| {
         let flow = worker.insight.counts(&of.pipeline)?;
         Some(RunningPipeline { group: metrics::group(&placed, &of.pipeline), name: &of.pipeline.name, flow })

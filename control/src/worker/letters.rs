@@ -239,7 +239,8 @@ pub(super) async fn list(
     QueryParams(selection): QueryParams<Selection>,
 ) -> Result<Json<LetterList>, ApiError> {
     selection.check()?;
-    let (id, limit) = (id_of(&id)?, selection.limit.unwrap_or(PAGE_DEFAULT));
+    let id = id_of(&id)?;
+    let limit = selection.limit.unwrap_or(PAGE_DEFAULT);
     let selection = Selection { limit: Some(limit), ..selection };
     let LetterPage { total, last_id, reasons, dropped, entries, has_more } =
         on_disk(&local, move |letters| letters.find(id, &selection)).await?;
@@ -281,14 +282,18 @@ pub(super) async fn replay(
     PathParams(id): PathParams<String>,
     OptionalJsonBody(again): OptionalJsonBody<WorkerReplayBody, BATCH_BODY_BYTES>,
 ) -> Result<Json<Replayed>, ApiError> {
-    let (key, request) = (local.key(&id)?, again.unwrap_or_default().request);
+    let key = local.key(&id)?;
+    let request = again.unwrap_or_default().request;
     if let Some(entries) = request.entries {
-        let (replayed, last_id) = (entries.len() as u64, entries.last().map_or(0, |letter| letter.id));
+        let replayed = entries.len() as u64;
+        let last_id = entries.last().map_or(0, |letter| letter.id);
         let dead_again = send(&*local, &key, entries, request.to_all_replicas).await?;
         return Ok(Json(Replayed { replayed, dead_again, last_id, has_more: false }));
     }
-    let (id, selection) = (id_of(&id)?, request.selection());
-    let (wanted, _turn) = (selection.clone(), turn_to_send(id).await);
+    let id = id_of(&id)?;
+    let selection = request.selection();
+    let wanted = selection.clone();
+    let _turn = turn_to_send(id).await;
     let LetterPage { entries, has_more, .. } = on_disk(&local, move |letters| letters.find(id, &wanted)).await?;
     let Some(last_id) = entries.last().map(|letter| letter.id) else { return Ok(Json(Replayed::default())) };
     let replayed = entries.len() as u64;

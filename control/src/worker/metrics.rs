@@ -47,7 +47,8 @@ pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) ->
         let samples = metrics.pipelines.iter().filter_map(|of| Some((labels(&[], of), value(&of.load)?)));
         samples.collect::<Vec<_>>()
     };
-    let (lag, state) = (of_load(|of| Some(of.lag_ms? as f64 / 1e3)), of_load(|of| Some(of.state_bytes? as f64)));
+    let lag = of_load(|of| Some(of.lag_ms? as f64 / 1e3));
+    let state = of_load(|of| Some(of.state_bytes? as f64));
     let running = alone(u64::from(metrics.pipelines_running));
     let letters = "Dead letters: events that were unreadable, late or rejected.";
     let connected = by_connector(|of| of.connected.into());

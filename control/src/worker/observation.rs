@@ -22,7 +22,8 @@ pub(super) fn status(phase: Option<&Phase>) -> (PipelineStatus, Option<String>) 
 
 impl OverviewSource for WorkerApi {
     fn observe(&self) -> Observation {
-        let (mut measured, mut pipelines) = (self.measured(), Vec::new());
+        let mut measured = self.measured();
+        let mut pipelines = Vec::new();
         for (id, deployed) in self.standalone.all() {
             let key = key(id, &deployed);
             let (status, reason) = status(self.engine.phase(&key).as_ref());

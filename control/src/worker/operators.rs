@@ -108,7 +108,8 @@ impl RunningPipeline<'_> {
     fn ages(&self) -> Vec<(String, CallDurations)> {
         let plan = &self.flow.plan;
         let age = |stream: &Stream| {
-            let (last, of) = (plan.nodes.get(stream.node as usize)?, self.flow.operators.get(stream.node as usize)?);
+            let last = plan.nodes.get(stream.node as usize)?;
+            let of = self.flow.operators.get(stream.node as usize)?;
             let spent = CallDurations { times: of.batches, ns: of.queue_time_ns + of.processing_time_ns };
             // How long a batch waits to be decoded is not measured.
             let is_measured = is_timed(last) && !matches!(last.op, Op::Input(_));

@@ -64,7 +64,8 @@ mod tests {
 
     #[test]
     fn each_pipeline_has_room_until_its_events_are_through() {
-        let (queues, keys) = (Queues::new(3), ["a", "b"].map(|name| PipelineKey::new(Uuid::nil(), name, 0)));
+        let queues = Queues::new(3);
+        let keys = ["a", "b"].map(|name| PipelineKey::new(Uuid::nil(), name, 0));
         let two = queues.enter(&keys[0], 2).expect("there is room");
         assert_eq!(queues.enter(&keys[0], 2).err(), Some(3));
         assert!((queues.pressure() - 2.0 / 3.0).abs() < 1e-9);

@@ -217,7 +217,8 @@ impl Standalone {
         // From here on the one before it acknowledges nothing any more.
         let state = self.copies.newest_now(&order.pipeline, order.epoch)?;
         let state = state.map(|state| CheckpointContent { segments: Vec::new(), rest: state.into() });
-        let (checkpoints, ownership) = (Arc::new(LocalCheckpoints(self.copies.clone())), Arc::new(AlwaysOwner));
+        let checkpoints = Arc::new(LocalCheckpoints(self.copies.clone()));
+        let ownership = Arc::new(AlwaysOwner);
         let checkpoints = Some(checkpoints as Arc<_>);
         self.engine.install(Assignment { order, state, prepared: None, ownership, checkpoints })?;
         Ok(())

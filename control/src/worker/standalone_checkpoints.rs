@@ -15,7 +15,8 @@ impl CheckpointKeeper for LocalCheckpoints {
         id: CheckpointId,
         content: CheckpointContent,
     ) -> Pending<'static, CheckpointOutcome> {
-        let (store, pipeline) = (self.0.clone(), pipeline.clone());
+        let store = self.0.clone();
+        let pipeline = pipeline.clone();
         Box::pin(async move {
             let CheckpointContent { segments, rest } = content;
             let copy =

@@ -136,7 +136,8 @@ mod tests {
     #[test]
     fn a_damaged_file_is_set_aside_and_the_others_count() {
         let all: BTreeMap<Uuid, StandalonePipeline> = serde_json::from_str(OLD).expect("it is JSON");
-        let (first, second) = (Uuid::from_u64_pair(1, 1), Uuid::from_u64_pair(2, 2));
+        let first = Uuid::from_u64_pair(1, 1);
+        let second = Uuid::from_u64_pair(2, 2);
         let whole = content(&all[&first]).expect("it can be written");
         let text = String::from_utf8(whole.clone()).expect("it is JSON");
         for damaged in [

@@ -87,7 +87,8 @@ pub(super) async fn rows(
     PathParams((id, name)): PathParams<(String, String)>,
     QueryParams(query): QueryParams<RowQuery>,
 ) -> Result<Json<RowPage>, ApiError> {
-    let (pipeline, known) = (local.key(&id)?, tables(&*local, &id)?);
+    let pipeline = local.key(&id)?;
+    let known = tables(&*local, &id)?;
     let table = known.iter().find(|known| *known.table == name).ok_or_else(|| no_table(&name, &known))?;
     let limit = query.limit.unwrap_or(DEFAULT_ROWS);
     if !(1..=MAX_ROWS).contains(&limit) {

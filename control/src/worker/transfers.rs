@@ -136,7 +136,8 @@ mod tests {
 
     #[tokio::test]
     async fn uploads_take_parts_in_order_and_again() {
-        let (transfers, id) = (Transfers::default(), Uuid::nil());
+        let transfers = Transfers::default();
+        let id = Uuid::nil();
         for (number, part) in [(0, "a"), (1, "x"), (1, "b"), (2, "c")] {
             transfers.add(id, number, part.into()).expect("it is in order");
         }

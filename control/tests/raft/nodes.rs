@@ -70,7 +70,8 @@ impl Nodes {
     }
 
     pub fn config(&self, node: CoordinatorId) -> RaftConfig {
-        let (timings, key) = (self.timings, self.key.clone());
+        let timings = self.timings;
+        let key = self.key.clone();
         RaftConfig { node, peers: self.peers(), key, timings, flush: Flush::Thread }
     }
 
@@ -86,7 +87,8 @@ impl Nodes {
 
     /// Starts a node, once the one that was killed has left its folder.
     pub fn start_as(&mut self, config: RaftConfig) -> Result<(), RaftStartError> {
-        let (node, address) = (config.node, self.addresses[&config.node]);
+        let node = config.node;
+        let address = self.addresses[&config.node];
         let seams = await_some("the folder is free", || match real::seams(&self.folder(node)) {
             Err(FolderError::InUse(_)) => None,
             other => Some(other.expect("the folder can be used")),

@@ -120,7 +120,8 @@ impl History {
     /// How many were decided, refused, and nobody knows.
     pub fn summary(&self) -> String {
         let inner = self.inner();
-        let (decided, refused) = (inner.decided.len(), inner.refused.len());
+        let decided = inner.decided.len();
+        let refused = inner.refused.len();
         let unknown = inner.next as usize - decided - refused;
         format!("{decided} decided, {refused} refused, {unknown} unknown")
     }

@@ -50,7 +50,9 @@ impl Run {
         for node in nodes.clone() {
             let host = Host::new(draw.next_u64());
             hosts.insert(node, host.clone());
-            let (nodes, history, delay_ms) = (nodes.clone(), history.clone(), draw.below(3_000));
+            let nodes = nodes.clone();
+            let history = history.clone();
+            let delay_ms = draw.below(3_000);
             sim.host(name(node), move || serve(node, nodes.clone(), host.clone(), history.clone(), delay_ms));
         }
         Run { seed, sim, hosts, history, draw, down: BTreeSet::new(), cut: BTreeSet::new() }
@@ -207,7 +209,9 @@ async fn serve(node: u64, nodes: Vec<u64>, host: Host, history: History, delay_m
 
 /// Records what a node shows.
 async fn watch(consensus: Consensus, history: History) {
-    let (node, mut states, mut leaders) = (consensus.node(), consensus.watch(), consensus.watch_leadership());
+    let node = consensus.node();
+    let mut states = consensus.watch();
+    let mut leaders = consensus.watch_leadership();
     let mut last = String::new();
     loop {
         let state = states.borrow_and_update().clone();

@@ -99,7 +99,8 @@ async fn without_overruling(answer: Response) -> Response {
 /// The routes of a worker with this disk: while that is slow, so are all answers.
 fn over(disk: Arc<CopiesDisk>, routes: Router) -> Router {
     let answer = move |mut request: Request| {
-        let (delay, routes) = (disk.delay(), routes.clone());
+        let delay = disk.delay();
+        let routes = routes.clone();
         async move {
             if Defect::IgnoresEpoch.is_planted() && request.method() == Method::POST {
                 // The newest checkpoint is looked for on behalf of nobody.

@@ -277,7 +277,8 @@ impl Broker {
         let link = {
             let mut state = self.state.lock();
             state.next_connection += 1;
-            let (number, changed) = (state.next_connection, Arc::new(Notify::new()));
+            let number = state.next_connection;
+            let changed = Arc::new(Notify::new());
             let connection = Connection {
                 number,
                 worker: worker.into(),
@@ -304,7 +305,8 @@ impl BrokerState {
     }
 
     fn accept(&mut self) {
-        let (accepts, now_ms) = (self.accepts, self.now_ms);
+        let accepts = self.accepts;
+        let now_ms = self.now_ms;
         let held = &self.held;
         // Who has given up is not let in.
         self.attempts.retain(|attempt| !attempt.accepted.is_closed());
@@ -339,7 +341,9 @@ impl BrokerLink {
         let mut broker = self.broker.state.lock();
         let session = broker.sessions.get_mut(&self.pipeline).expect("it was made with the connection");
         let Some(connection) = session.connection.as_ref().filter(|it| it.number == self.number) else { return };
-        let (worker, epoch, last) = (&connection.worker, connection.epoch, state.last);
+        let worker = &connection.worker;
+        let epoch = connection.epoch;
+        let last = state.last;
         let wrong = if epoch < session.begun {
             Some(format!("it begins after epoch {} has", session.begun))
         } else if session.keeps_state && last < session.acknowledged {

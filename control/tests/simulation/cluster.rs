@@ -76,7 +76,8 @@ impl Cluster {
         let broker = Arc::new(Broker::new(world.clone(), Seeded::new(draw.next_u64()), pace_ms));
         let mut coordinators = BTreeMap::new();
         for node in nodes.iter().copied() {
-            let (host, world) = (Host::new(draw.next_u64()), world.clone());
+            let host = Host::new(draw.next_u64());
+            let world = world.clone();
             coordinators.insert(coordinator::name(node), host.clone());
             sim.host(coordinator::name(node), move || {
                 coordinator::run(node, nodes.to_vec(), host.clone(), world.clone())
@@ -84,15 +85,19 @@ impl Cluster {
         }
         let mut of_workers = BTreeMap::new();
         for (place, name) in workers.iter().copied().enumerate() {
-            let (host, objects) = (Host::new(draw.next_u64()), objects.clone());
+            let host = Host::new(draw.next_u64());
+            let objects = objects.clone();
             let host = WorkerHost { host, copies: Arc::default(), objects, leave: Arc::default() };
             of_workers.insert(name, host.clone());
-            let (broker, mut homes) = (broker.clone(), nodes.to_vec());
+            let broker = broker.clone();
+            let mut homes = nodes.to_vec();
             homes.rotate_left(place % nodes.len());
             sim.host(name, move || agent::run(name.into(), homes.clone(), host.clone(), broker.clone()));
         }
         let wishes = Wishes::default();
-        let (user, wanted, noted) = (Host::new(draw.next_u64()), wishes.clone(), world.clone());
+        let user = Host::new(draw.next_u64());
+        let wanted = wishes.clone();
+        let noted = world.clone();
         sim.host(USER, move || user::run(wanted.clone(), user.clone(), noted.clone()));
         Cluster { sim, world, broker, nodes, coordinators, workers: of_workers, objects, wishes, draw }
     }

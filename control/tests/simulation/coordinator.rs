@@ -47,7 +47,9 @@ async fn watch(node: CoordinatorId, consensus: &Consensus, world: &World) {
         let state = states.borrow_and_update().clone();
         let leading = leaders.borrow_and_update().clone();
         let json = serde_json::to_vec(&*state).expect("states can be written");
-        let (version, hash, leader) = (state.version, crc32fast::hash(&json), leading.leader.unwrap_or(0));
+        let version = state.version;
+        let hash = crc32fast::hash(&json);
+        let leader = leading.leader.unwrap_or(0);
         let shown = brief(&state);
         world.note(format_args!("{} term {} of {leader}, {version} {hash:08x}: {shown}", name(node), leading.term));
         world.shows(node, state, leading.leader.filter(|_| leading.is_self || leading.leader != Some(node)));

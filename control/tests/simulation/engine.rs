@@ -92,7 +92,9 @@ impl EngineShared {
 
 impl ModelEngine {
     pub fn new(worker: &str, broker: Arc<Broker>, copies: CopyStore, seed: u64) -> ModelEngine {
-        let (worker, world, draw) = (worker.into(), broker.world.clone(), Seeded::new(seed));
+        let worker = worker.into();
+        let world = broker.world.clone();
+        let draw = Seeded::new(seed);
         let (hook, peers, held) = Default::default();
         ModelEngine(Arc::new(EngineShared { worker, world, broker, draw, copies, hook, peers, held }))
     }
@@ -125,7 +127,8 @@ impl Engine for ModelEngine {
     }
 
     fn install(&self, assignment: Assignment) -> Result<(), Refused> {
-        let (pipeline, epoch) = (assignment.order.pipeline.clone(), assignment.order.epoch);
+        let pipeline = assignment.order.pipeline.clone();
+        let epoch = assignment.order.epoch;
         let HeldPlacements { placements, newest, .. } = &mut *self.0.held.lock();
         newest.admit(&pipeline, epoch, |key| placements.contains_key(key))?;
         let before = placements.get(&pipeline);
@@ -138,7 +141,8 @@ impl Engine for ModelEngine {
             before.gone.clone()
         });
         self.0.note("installs", &pipeline, epoch);
-        let ((orders, of_placement), (told, gone)) = (mpsc::unbounded_channel(), watch::channel(false));
+        let (orders, of_placement) = mpsc::unbounded_channel();
+        let (told, gone) = watch::channel(false);
         let engine = self.0.clone();
         tokio::spawn(async move {
             if let Some(mut before) = before {

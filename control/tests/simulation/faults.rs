@@ -192,7 +192,8 @@ impl Fault {
         if it.objects.is_some() && it.draw.below(3) == 0 {
             return Fault::Store(some(it, &[StoreCondition::Well, StoreCondition::Away, StoreCondition::Mute]));
         }
-        let (worker, node) = (some(it, &WORKERS), it.some_node());
+        let worker = some(it, &WORKERS);
+        let node = it.some_node();
         match it.draw.below(18) {
             0 => Fault::WorkerDies(worker),
             1 => Fault::WorkerLeaves(worker),
@@ -258,7 +259,8 @@ impl Fault {
 
     /// Can both be begun and ended in any order?
     fn goes_with(self, other: Fault) -> bool {
-        let (power, workers) = (Fault::PowerFails, [self.worker(), other.worker()]);
+        let power = Fault::PowerFails;
+        let workers = [self.worker(), other.worker()];
         let is_same_worker = workers[0].is_some() && workers[0] == workers[1];
         let is_power = (self == power && workers[1].is_some()) || (other == power && workers[0].is_some());
         let are_of_coordinators = self.has_coordinators() && other.has_coordinators();

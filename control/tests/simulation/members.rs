@@ -37,10 +37,12 @@ pub async fn until_lost(engine: &EngineShared, pipeline: &PipelineKey, epoch: Ep
 
 /// Answers heartbeats, unless the coordinators deny the primary's epoch.
 pub async fn serve(engine: Arc<EngineShared>, link: BoxStream) -> io::Result<()> {
-    let (mut link, mut hello) = (BufReader::new(link), String::new());
+    let mut link = BufReader::new(link);
+    let mut hello = String::new();
     link.read_line(&mut hello).await?;
     let (pipeline, epoch) = hello.trim_end().rsplit_once(' ').ok_or(io::ErrorKind::UnexpectedEof)?;
-    let (pipeline, epoch) = (pipeline.parse().expect("it is a key"), epoch.parse().expect("it is a number"));
+    let pipeline = pipeline.parse().expect("it is a key");
+    let epoch = epoch.parse().expect("it is a number");
     let before = engine.world.granted(&pipeline);
     match engine.peers().ownership.owner(&pipeline, epoch).await {
         OwnershipVerdict::Owner => engine.world.grant(&pipeline, epoch, before),

@@ -103,7 +103,8 @@ fn planted_defects_are_found_within_so_many_seeds() {
 #[test]
 fn a_seed_gives_the_same_run_every_time() {
     let run = Run { test: FAULTS, seed: seeds("RAROG_FAULT_SEEDS", FAULT_SEEDS)[0], defect: None };
-    let (first, second) = (run.record("first"), run.record("second"));
+    let first = run.record("first");
+    let second = run.record("second");
     if let Some(at) = first.iter().zip(&second).position(|(a, b)| a != b) {
         panic!("seed {} gave two runs, which differ at line {at}:\n{}\n{}", run.seed, first[at], second[at]);
     }

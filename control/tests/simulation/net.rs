@@ -20,7 +20,8 @@ impl Host {
     }
 
     pub fn seams(&self) -> Seams {
-        let (disk, entropy) = (self.disk.clone(), self.entropy.clone());
+        let disk = self.disk.clone();
+        let entropy = self.entropy.clone();
         Seams { net: Arc::new(SimulatedNet), disk, clock: Arc::new(SimulatedClock), entropy }
     }
 }

@@ -113,7 +113,8 @@ impl Placement {
         assignment: Assignment,
         orders: mpsc::UnboundedReceiver<PlacementOrder>,
     ) -> Placement {
-        let (pipeline, epoch) = (assignment.order.pipeline.clone(), assignment.order.epoch);
+        let pipeline = assignment.order.pipeline.clone();
+        let epoch = assignment.order.epoch;
         let keeps_state = assignment.order.plan.remembers_records();
         let keeper = assignment.checkpoints.clone().filter(|_| keeps_state);
         assert_eq!(keeper.is_some(), keeps_state, "coordinators commit checkpoints");
@@ -138,7 +139,9 @@ impl Placement {
     /// Until it is gone.
     pub async fn live(mut self) {
         let Owner { engine, pipeline, epoch, .. } = &self.owner;
-        let (engine, pipeline, epoch) = (engine.clone(), pipeline.clone(), *epoch);
+        let engine = engine.clone();
+        let pipeline = pipeline.clone();
+        let epoch = *epoch;
         sleep(Duration::from_millis(1 + engine.draw.below(START_MS))).await;
         let has_secondary = self.owner.assignment.order.parallelism.is_distributed();
         loop {
@@ -164,7 +167,9 @@ impl Placement {
     }
 
     async fn run(&mut self) {
-        let (engine, pipeline, epoch) = (self.owner.engine.clone(), self.owner.pipeline.clone(), self.owner.epoch);
+        let engine = self.owner.engine.clone();
+        let pipeline = self.owner.pipeline.clone();
+        let epoch = self.owner.epoch;
         while let Some(link) = self.connect().await {
             engine.note("runs", &pipeline, epoch);
             link.begin(&self.progress.state);

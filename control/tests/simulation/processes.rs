@@ -125,7 +125,8 @@ impl Run {
 
 /// Plays all of these seeds, and fails with those in which something does not hold.
 pub fn play_all(test: &'static str, seeds: &[u64]) {
-    let (next, failures) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let next = AtomicUsize::new(0);
+    let failures = Mutex::new(Vec::new());
     let play = || {
         while let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
             if let Played::Judged(why) | Played::Broken(why) = (Run { test, seed: *seed, defect: None }).play("once") {

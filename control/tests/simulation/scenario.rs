@@ -147,7 +147,8 @@ fn hold_a_worker(it: &mut Cluster) {
 fn split_off_a_coordinator_with_a_worker(it: &mut Cluster) {
     let place = it.draw.below(WORKERS.len() as u64) as usize;
     // Its home, as hosts are set up.
-    let (node, name) = (NODES[place], WORKERS[place]);
+    let node = NODES[place];
+    let name = WORKERS[place];
     it.split_off(node, name);
     lose_within(it, name, 2 * PING_DEADLINE);
     it.run(QUIET_MS);

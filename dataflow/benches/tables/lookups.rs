@@ -88,7 +88,8 @@ impl<K: ExchangeData + Hash + Sync> Data<K> {
 
     /// At its best: one batch, rows as types of Rust, and the keys of a chunk in order.
     fn arrangement(&self) -> (f64, usize) {
-        let (key, readings) = (self.key, self.readings.clone());
+        let key = self.key;
+        let readings = self.readings.clone();
         timely::execute_directly(move |worker| {
             let rows = (0..ROWS).map(move |device| (key(device), row(device)));
             let mut trace =
@@ -127,7 +128,8 @@ impl<K: ExchangeData + Hash + Sync> Data<K> {
 
 fn compare<K: ExchangeData + Hash + Sync>(ty: &str, key: fn(usize) -> K) {
     let data = Data { key, readings: (0..EVENTS).map(|event| (key(scattered(event, ROWS)), event % 100)).collect() };
-    let (plain, [rarog, with_past]) = (data.hash_map::<RandomState>(), data.rarog(ty));
+    let plain = data.hash_map::<RandomState>();
+    let [rarog, with_past] = data.rarog(ty);
     let all = [
         ("rarog", Some(rarog)),
         ("rarog, 1 % of the rows have a past", Some(with_past)),

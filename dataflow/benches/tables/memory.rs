@@ -17,7 +17,8 @@ fn resident_mb() -> f64 {
 }
 
 pub fn child([pipelines, groups]: [usize; 2]) {
-    let (before, thread) = (resident_mb(), thread());
+    let before = resident_mb();
+    let thread = thread();
     let mut all: Vec<_> =
         (0..pipelines).map(|number| Pipeline::start(&thread, number % groups, &program("str"))).collect();
     for pipeline in &mut all {

@@ -82,7 +82,8 @@ impl Pipeline {
 
     /// The next chunks, of JSON lines.
     pub fn decode(&mut self, lines: impl Iterator<Item = String>) -> Vec<DecodedChunk> {
-        let (mut lines, mut chunks) = (lines.peekable(), Vec::new());
+        let mut lines = lines.peekable();
+        let mut chunks = Vec::new();
         while lines.peek().is_some() {
             let text = lines.by_ref().take(CHUNK).collect::<Vec<_>>().join("\n");
             chunks.push(self.decoder.lines(

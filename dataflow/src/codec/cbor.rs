@@ -197,8 +197,8 @@ impl<'p> CborReader<'p, '_> {
         }
         self.read(Decoder::skip)?;
         let bytes = &self.input.input()[self.input.position() - 2..];
-        let (exponent, fraction) =
-            (i32::from(bytes[0] >> 2 & 0x1f), f64::from(u16::from(bytes[0] & 3) << 8 | u16::from(bytes[1])));
+        let exponent = i32::from(bytes[0] >> 2 & 0x1f);
+        let fraction = f64::from(u16::from(bytes[0] & 3) << 8 | u16::from(bytes[1]));
         let magnitude = match exponent {
             0 => fraction * 2_f64.powi(-24),
             31 => f64::NAN,

@@ -35,7 +35,8 @@ impl PayloadDecoder for InfluxDecoder {
             reason: Reason::BadText,
             detail: format!("not UTF-8: invalid byte at position {}", error.valid_up_to() + 1),
         };
-        let (mut rest, mut number) = (str::from_utf8(payload).map_err(not_text)?, 0);
+        let mut rest = str::from_utf8(payload).map_err(not_text)?;
+        let mut number = 0;
         while !rest.is_empty() {
             number += 1;
             let mut line = LineReader { text: rest, at: 0 };
@@ -124,7 +125,8 @@ impl<'t> LineReader<'t> {
 
     /// Reads up to the first unescaped byte that `ends`. A backslash escapes only the characters in `escaped`.
     fn until(&mut self, ends: impl Fn(u8) -> bool, escaped: &[u8]) -> Cow<'t, str> {
-        let (mut unescaped, mut start) = (String::new(), self.at);
+        let mut unescaped = String::new();
+        let mut start = self.at;
         while let Some(byte) = self.peek().filter(|byte| !ends(*byte)) {
             if byte == b'\\' && self.text.as_bytes().get(self.at + 1).is_some_and(|next| escaped.contains(next)) {
                 unescaped += &self.text[start..self.at];

@@ -70,7 +70,8 @@ fn item<'p>(input: &mut &'p [u8]) -> Option<Item<'p>> {
 }
 
 fn frame(stream: &[u8]) -> Frame {
-    let (mut rest, mut open) = (stream, 1_u64);
+    let mut rest = stream;
+    let mut open = 1_u64;
     while open > 0 {
         open = match item(&mut rest) {
             None => return Frame::Incomplete,

@@ -158,7 +158,8 @@ fn key_text(key: &MapKey) -> String {
 fn write_well_known(message: &DynamicMessage, out: &mut DecodedPayload) -> Result<(), Rejection> {
     let descriptor = message.descriptor();
     let ns = || {
-        let (seconds, ns) = (message.get_field_by_number(1)?.as_i64()?, message.get_field_by_number(2)?.as_i32()?);
+        let seconds = message.get_field_by_number(1)?.as_i64()?;
+        let ns = message.get_field_by_number(2)?.as_i32()?;
         Some(i128::from(seconds) * 1_000_000_000 + i128::from(ns))
     };
     match (descriptor.name(), ns(), descriptor.get_field(1)) {

@@ -59,7 +59,9 @@ impl RowBuilder<'_> {
             let mut json = String::new();
             write_json(&mut json, &value);
             let inputs: Vec<String> = texts().map(shown).collect();
-            let (event, inputs, why) = (&table.event, inputs.join(" and "), times.explain(problem));
+            let event = &table.event;
+            let inputs = inputs.join(" and ");
+            let why = times.explain(problem);
             decode_error(
                 Reason::BadEventTime,
                 format!("timestamp: of {event} computes {} from {inputs}: {why}", shown(&json)),

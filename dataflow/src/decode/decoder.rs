@@ -110,7 +110,8 @@ pub(super) fn utf8(bytes: &[u8], parts: impl FnOnce(&[u8]) -> Vec<(usize, usize)
     if let Ok(text) = simdutf8::basic::from_utf8(bytes) {
         return (shared(text), InvalidUtf8::new());
     }
-    let (mut bytes, mut invalid) = (bytes.to_vec(), InvalidUtf8::new());
+    let mut bytes = bytes.to_vec();
+    let mut invalid = InvalidUtf8::new();
     for (start, end) in parts(&bytes) {
         let part = &mut bytes[start..end];
         if std::str::from_utf8(part).is_err() {
@@ -281,11 +282,13 @@ impl Decoder {
         part: &TextChunk,
         times: (DefaultTime, Option<&TimeCarry>),
     ) -> DecodedChunk {
-        let (seq, spans) = (chunk.seq, record_spans(&part.text, &part.ends, &part.syntax));
+        let seq = chunk.seq;
+        let spans = record_spans(&part.text, &part.ends, &part.syntax);
         let payload = |index: usize| &part.text[spans[index].0..spans[index].1];
         let messages = (0..spans.len()).map(|index| (index, IncomingMessage::new(payload(index), reading), None));
         let dead = |refused: InvalidRecord, raw: Option<Vec<u8>>| {
-            let (span, whole) = (spans[refused.index], payload(refused.index));
+            let span = spans[refused.index];
+            let whole = payload(refused.index);
             InvalidRecord { span, ..refused }.into_dead(seq, raw.as_deref().unwrap_or(whole), None)
         };
         self.take_apart(chunk, &messages.collect::<Vec<_>>(), times, dead).chunk
@@ -400,7 +403,8 @@ impl Decoder {
 
     /// Decodes messages that arrived at `chunk.now`, which defaults to the Unix epoch.
     pub fn messages(&self, chunk: Chunk, messages: &[IncomingMessage<'_>]) -> DecodedMessages {
-        let (seq, arrival) = (chunk.seq, DefaultTime::At(chunk.now.unwrap_or_default()));
+        let seq = chunk.seq;
+        let arrival = DefaultTime::At(chunk.now.unwrap_or_default());
         let dead = |refused: InvalidRecord, part: Option<Vec<u8>>| {
             let raw = part.unwrap_or_else(|| messages[refused.index].payload.to_vec());
             DeadRecord { position: None, ..refused.into_dead(seq, &raw, None) }

@@ -96,7 +96,8 @@ impl<'t> RowBuilder<'t> {
     /// The field that the program names for the time, if the record has it.
     #[cold]
     fn declared_time(&self, record: ScannedRecord<'_>) -> Option<TimeField<'t>> {
-        let (text, table) = (self.texts.text, self.table(record)?);
+        let text = self.texts.text;
+        let table = self.table(record)?;
         let name = table.time_name.as_deref()?;
         let json = |index: u32| record.tokens[index as usize].json(text);
         let json = match record.recipe.nested_time {
@@ -122,8 +123,8 @@ impl<'t> RowBuilder<'t> {
 
     /// Why a field tells no time.
     fn complaint(&self, record: ScannedRecord<'_>, field: &TimeField<'_>) -> String {
-        let (event, times) =
-            (self.table(record).map_or("", |table| &table.event), self.tables.times(record.recipe.input));
+        let event = self.table(record).map_or("", |table| &table.event);
+        let times = self.tables.times(record.recipe.input);
         let why = read_time(field.json, times).err().map(|problem| times.explain(problem)).unwrap_or_default();
         format!("field {} of {event} has the invalid timestamp {}: {why}", field.name, shown(field.json))
     }

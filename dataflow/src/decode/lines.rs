@@ -23,7 +23,8 @@ pub(super) fn each_line(
 ) -> Result<Vec<InvalidRecord>, HasMessages> {
     let bytes = text.as_bytes();
     let mut refused = Vec::new();
-    let (mut start, mut index) = (0, 0);
+    let mut start = 0;
+    let mut index = 0;
     while start < bytes.len() {
         if let Some(after) = follow::<true>(scanner, (start, None), bytes, offset(index), untyped, builder) {
             (start, index) = (after + 1, index + 1);
@@ -86,7 +87,8 @@ pub(super) fn follow<const LINES: bool>(
     untyped: UntypedRecord,
     builder: &mut RowBuilder<'_>,
 ) -> Option<usize> {
-    let (rest, instructions) = (&bytes[start..], builder.tables.instructions);
+    let rest = &bytes[start..];
+    let instructions = builder.tables.instructions;
     for rank in scanner.order.tries() {
         let template = &scanner.templates[scanner.order.at(rank)];
         let input = template.recipe.input;
@@ -105,7 +107,8 @@ pub(super) fn follow<const LINES: bool>(
             let closed = bytes.len() - behind.len();
             let stop = bytes.len() - after.len();
             let ends = end.map_or(after.is_empty() || after[0] == b'\n', |end| stop == end);
-            let (recipe, tokens) = (&template.recipe, &scanner.tokens);
+            let recipe = &template.recipe;
+            let tokens = &scanner.tokens;
             let record = ScannedRecord { recipe, tokens, span: (start, closed), offset, told: time };
             if ends && (!LINES || stop - start <= MESSAGE_BYTES) && builder.take_followed(record, template.rest) {
                 scanner.order.followed(rank);
@@ -196,7 +199,8 @@ fn why_not_json(bytes: &[u8]) -> String {
 
 /// How deep brackets nest, those in texts aside.
 fn depth(bytes: &[u8]) -> usize {
-    let (mut open, mut deepest) = (0_usize, 0);
+    let mut open = 0_usize;
+    let mut deepest = 0;
     let mut rest = bytes.iter();
     while let Some(byte) = rest.next() {
         match byte {

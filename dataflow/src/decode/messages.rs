@@ -168,10 +168,12 @@ pub(super) fn each_record<'m>(
     tables: &InputTables,
     builder: &mut RowBuilder<'m>,
 ) -> (Vec<InvalidRecord>, Vec<u32>) {
-    let (mut refused, mut messages) = (Vec::new(), Vec::with_capacity(buffer.len()));
+    let mut refused = Vec::new();
+    let mut messages = Vec::with_capacity(buffer.len());
     for (index, record) in buffer.iter().enumerate() {
         let (start, end) = record.span;
-        let (untyped, offset) = (record.reading.untyped, record.offset);
+        let untyped = record.reading.untyped;
+        let offset = record.offset;
         builder.came_by(record.reading);
         builder.came_in(record.envelope);
         if follow::<false>(scanner, (start, Some(end)), text.as_bytes(), offset, untyped, builder).is_none() {

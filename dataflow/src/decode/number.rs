@@ -66,7 +66,8 @@ fn digits_of(word: u64) -> (usize, u64) {
 /// not hold).
 #[inline(always)]
 fn digits(mut bytes: &[u8], before: u64) -> (usize, u64) {
-    let (mut total, mut length) = (before, 0);
+    let mut total = before;
+    let mut length = 0;
     loop {
         let (count, value) = digits_of(word(bytes));
         total = total.wrapping_mul(TENS[count]).wrapping_add(value);

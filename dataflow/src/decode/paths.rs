@@ -207,7 +207,8 @@ impl Paths {
                 let of_key = |(_, token): &(u32, &PathToken)| token.key == key && token.inside.is_none();
                 (0..).zip(&tokens).filter(of_key).last().map(|(index, _)| index)
             };
-            let (event_type, kind) = (last(EVENT_TYPE), last(TYPE));
+            let event_type = last(EVENT_TYPE);
+            let kind = last(TYPE);
             let recorded = last(TOPIC).or(last(PAYLOAD)).is_some();
             self.ends.push(PathEnd { node: at, event_type, kind, recorded, recipes: Vec::new() });
         }

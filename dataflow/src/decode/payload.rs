@@ -231,7 +231,8 @@ pub(super) fn object<'m>(
     let told = |key: &str| top.get(key).and_then(|value| serde_json::from_str::<String>(value.get()).ok());
     let told_type = || told("type").filter(|_| !reading.untyped.type_is_field);
     let is_other = |event: String| !reading.stands_on(&event);
-    let (of_event, of_type) = (told("event_type"), told_type().filter(|event| !reading.knows(event)));
+    let of_event = told("event_type");
+    let of_type = told_type().filter(|event| !reading.knows(event));
     if of_event.or_else(|| told_type().filter(|_| of_type.is_none())).is_some_and(is_other) {
         as_it_is(buffer);
         return Ok(());

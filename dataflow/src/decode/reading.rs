@@ -185,7 +185,8 @@ impl TopicReadings {
             subscribed_only: input.subscribed_only,
         });
         let single_keys = plan.tables().filter(|(.., table)| table.key.len() == 1);
-        let (subscriptions, known) = (plan.subscriptions.clone(), known.collect());
+        let subscriptions = plan.subscriptions.clone();
+        let known = known.collect();
         TopicReadings {
             subscriptions,
             known,

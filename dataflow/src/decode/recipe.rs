@@ -91,7 +91,8 @@ impl Recipe {
         let data = (0..).zip(tokens).filter(|(_, token)| token.key == DATA && token.inside.is_none()).last();
         let envelope = data.filter(|(_, token)| token.opens).map(|(index, _)| index);
         // Of a double key the last counts.
-        let (mut inner, mut outer) = (vec![None; tables.key_count()], vec![None; tables.key_count()]);
+        let mut inner = vec![None; tables.key_count()];
+        let mut outer = vec![None; tables.key_count()];
         for (index, token) in (0_u32..).zip(tokens).filter(|(_, token)| token.key != OTHER) {
             if token.inside == envelope {
                 inner[token.key as usize] = Some(index);
@@ -150,7 +151,8 @@ impl Recipe {
 
     fn fill(&mut self, tables: &InputTables, input: u32, tokens: &[Option<u32>]) {
         let table = &tables.inputs[input as usize];
-        let (mut steps, mut missing) = (Vec::new(), Vec::new());
+        let mut steps = Vec::new();
+        let mut missing = Vec::new();
         for (index, field) in (0..).zip(&table.fields) {
             let token = tokens[field.key as usize];
             if table.time == Some(index) {

@@ -98,7 +98,8 @@ impl RecordedMessage {
         let [topic, retained, payload, hex] = KEYS.map(&mut take);
         let envelope = members.get(ENVELOPE).and_then(|json| serde_json::from_str(json.get()).ok());
         members.retain(|key, _| envelope.is_none() || key != ENVELOPE);
-        let (topic, payload) = (text(topic), text(payload).map(String::into_bytes).or_else(|| bytes(&text(hex)?)));
+        let topic = text(topic);
+        let payload = text(payload).map(String::into_bytes).or_else(|| bytes(&text(hex)?));
         if topic.is_none() && payload.is_none() {
             return None;
         }

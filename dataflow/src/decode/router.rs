@@ -73,7 +73,8 @@ pub struct RecordRouter {
 
 impl RecordRouter {
     pub fn new(plan: &Plan, partition: &ReplicaPartition) -> RecordRouter {
-        let (field, mut with_key) = (&partition.field, plan.clone());
+        let field = &partition.field;
+        let mut with_key = plan.clone();
         let routed = |input: &Input| {
             let columns = &mut with_key.layouts[input.layout as usize].columns;
             let key = (!input.tables_only).then(|| key_column(columns, field));

@@ -379,7 +379,8 @@ impl<'t> RowBuilder<'t> {
     fn bad_field(&self, input: u32, step: RecipeStep, token: JsonToken) -> Box<DecodeError> {
         let table = &self.tables.inputs[input as usize];
         let field = &table.fields[step.field as usize];
-        let (ty, json) = (rarog_lang::check::types::name(&field.ty), token.json(self.texts.text));
+        let ty = rarog_lang::check::types::name(&field.ty);
+        let json = token.json(self.texts.text);
         let mut detail = format!("{} of {} is declared {ty} but received {}", field.name, table.event, shown(json));
         let times = self.tables.times(Some(input));
         if let (Type::Time, Err(problem)) = (&field.ty, read_time(json, times)) {
@@ -433,7 +434,8 @@ impl<'t> RowBuilder<'t> {
             rows: Arc::new(self.places),
             declared: self.tables.declared.clone(),
         });
-        let (no_reader, remarks) = (self.no_reader, self.remarks);
+        let no_reader = self.no_reader;
+        let remarks = self.remarks;
         ChunkRows { inputs, clocks: self.clocks, records, no_reader, unread, remarks }
     }
 }
@@ -466,7 +468,8 @@ fn push_of_envelope(
 /// Where a record stands, with an object in its `data` that holds the fields.
 #[inline(always)]
 fn place(record: ScannedRecord<'_>) -> RawRow {
-    let (start, end) = (record.span.0 as u32, record.span.1 as u32);
+    let start = record.span.0 as u32;
+    let end = record.span.1 as u32;
     let type_key = if record.recipe.object.is_some() { IN_DATA } else { record.recipe.left_out };
     RawRow { start, len: end - start, input: record.recipe.input.unwrap_or(u32::MAX), type_key }
 }

@@ -66,7 +66,9 @@ impl ScanCursor<'_> {
     /// Follows what is known.
     #[inline(always)]
     fn walk<const LINES: bool>(&mut self, known: PathsView<'_>, tokens: &mut [JsonToken]) -> ScanStop {
-        let (mut rest, mut here, mut count) = (self.rest, self.here, self.count);
+        let mut rest = self.rest;
+        let mut here = self.here;
+        let mut count = self.count;
         let stop = loop {
             let Some((at, node)) = known.find(here, rest) else { break ScanStop::Unknown };
             let mut ahead = behind(rest, node.len as usize);

@@ -148,7 +148,8 @@ impl InputTables {
             .zip(&plan.inputs)
             .any(|(table, input)| table.read && plan.layouts[input.layout as usize].open);
         let places = open && plan.nodes.iter().any(|node| node.op.has_late_records());
-        let (unknown_times, advice) = (TimeReader::default(), Advice::default());
+        let unknown_times = TimeReader::default();
+        let advice = Advice::default();
         InputTables {
             inputs,
             declared,

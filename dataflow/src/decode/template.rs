@@ -155,8 +155,11 @@ impl RecordTemplate {
         }
         let mut left = recipe.clone();
         let teller = left.settle_time(tokens);
-        let (mut takes, mut constants, mut constant) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut at, mut depth) = (0_u32, 1);
+        let mut takes = Vec::new();
+        let mut constants = Vec::new();
+        let mut constant = Vec::new();
+        let mut at = 0_u32;
+        let mut depth = 1;
         for (what, bytes) in &path.nodes {
             constant.extend_from_slice(bytes);
             match what {

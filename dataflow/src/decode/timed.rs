@@ -27,7 +27,8 @@ pub struct TimedRecord {
 impl TimedRecord {
     /// Joins records into a chunk that covers the positions from `offset` on, one for each record.
     pub fn chunk(records: Vec<TimedRecord>, offset: u64) -> TextChunk {
-        let (mut text, mut ends) = (Vec::new(), Vec::with_capacity(records.len()));
+        let mut text = Vec::new();
+        let mut ends = Vec::with_capacity(records.len());
         for record in &records {
             text.extend_from_slice(&record.bytes);
             ends.push(text.len() as u32);
@@ -86,7 +87,8 @@ impl RecordTimer {
             buffer.add((translation.lines[line].index, message, translation.lines[line].offset));
         }
         let (text, _) = super::decoder::utf8(&buffer.bytes, |_| buffer.records.iter().map(|of| of.span).collect());
-        let (tables, expected) = (&self.decoder.tables, vec![0; self.decoder.tables.inputs.len()]);
+        let expected = vec![0; self.decoder.tables.inputs.len()];
+        let tables = &self.decoder.tables;
         let mut builder = RowBuilder::new(tables, &text, &expected, DefaultTime::Before(Some(time)), None);
         let mut objects = buffer.records.chunk_by(|one, next| one.message == next.message).peekable();
         for (index, record) in records.iter_mut().enumerate() {
@@ -106,7 +108,8 @@ impl Decoder {
         records: impl Iterator<Item = (&'r RecordSource, &'r [u8])>,
     ) -> Translation {
         let mut fitted: HashMap<*const SourceFile, TextSyntax> = HashMap::new();
-        let (mut to, mut end) = (Translation::with_capacity(0), 0);
+        let mut to = Translation::with_capacity(0);
+        let mut end = 0;
         for (index, (source, bytes)) in records.enumerate() {
             end += bytes.len();
             let place = (index, (end - bytes.len(), end));
@@ -114,7 +117,8 @@ impl Decoder {
                 TextSyntax::JsonLines => to.push_payload(place, bytes, true),
                 TextSyntax::Frames(_) | TextSyntax::Mixed(_) => to.push_payload(place, bytes, false),
                 TextSyntax::Evt => {
-                    let (line, is_invalid) = (String::from_utf8_lossy(bytes), |_| str::from_utf8(bytes).is_err());
+                    let line = String::from_utf8_lossy(bytes);
+                    let is_invalid = |_| str::from_utf8(bytes).is_err();
                     to.append(
                         place,
                         evt::translate(&line, source.batch, is_invalid, |event| self.declares_data(event)),

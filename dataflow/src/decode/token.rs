@@ -54,7 +54,8 @@ impl JsonToken {
     /// The JSON that it was read from, in the text of its record.
     pub fn json(self, text: &str) -> &str {
         let (start, length) = self.span();
-        let (start, length) = (start as usize, length as usize);
+        let start = start as usize;
+        let length = length as usize;
         match self.kind {
             JsonKind::Null => "null",
             JsonKind::False => "false",

@@ -76,7 +76,8 @@ impl PayloadEncoder {
     pub fn payloads(&self, rows: &Rows) -> Vec<Result<EncodedPayload, EncodeError>> {
         let Some(body) = &self.body else { return (0..rows.len()).map(|row| self.of_record(rows, row)).collect() };
         let mut body = body.lock();
-        let (bodies, limit_hits) = (body.eval(rows), body.limit_hits());
+        let bodies = body.eval(rows);
+        let limit_hits = body.limit_hits();
         let payload = |row: usize| match limit_hits.binary_search(&(row as u32)) {
             // Its value is null, which would be sent as an empty message.
             Ok(_) => Err(EncodeError("the body exceeds an evaluation limit".into())),
@@ -119,7 +120,8 @@ impl PayloadEncoder {
     }
 
     fn of_value(&self, value: &Value, is_body: bool, rows: &Rows, row: usize) -> Result<EncodedPayload, EncodeError> {
-        let (mut bytes, mut is_batchable) = (Vec::new(), false);
+        let mut bytes = Vec::new();
+        let mut is_batchable = false;
         let mut content_type = match (&self.format, value) {
             (Some(PayloadFormat::Json), _) | (None, Value::Array(_) | Value::Map(_)) => JSON,
             (Some(PayloadFormat::Csv { .. }), _) => CSV,

@@ -22,7 +22,8 @@ pub fn arithmetic(op: BinOp, a: &Operand, b: &Operand, rows: usize) -> Column {
         (a, b) => times(op, &a, &b, rows),
     };
     done.unwrap_or_else(|| {
-        let (mut left, mut right) = (Value::Null, Value::Null);
+        let mut left = Value::Null;
+        let mut right = Value::Null;
         from_values((0..rows).map(|row| ops::binary(op, a.at(row, &mut left), b.at(row, &mut right))).collect())
     })
 }

@@ -176,7 +176,8 @@ fn texts(op: BinOp, a: &TextOperand, b: &TextOperand, rows: usize) -> Answer {
         (TextOperand::Each(column), TextOperand::One(text)) | (TextOperand::One(text), TextOperand::Each(column))
             if equality =>
         {
-            let (text, want) = (text.as_bytes(), op == BinOp::Eq);
+            let text = text.as_bytes();
+            let want = op == BinOp::Eq;
             answers(rows, |row| Some((column.bytes(row)? == text) == want))
         }
         _ => {
@@ -198,7 +199,8 @@ fn values(op: BinOp, a: &Operand, b: &Operand, rows: usize) -> Answer {
         }
         _ => {}
     }
-    let (mut left, mut right) = (Value::Null, Value::Null);
+    let mut left = Value::Null;
+    let mut right = Value::Null;
     answers(rows, |row| match ops::binary(op, a.at(row, &mut left), b.at(row, &mut right)) {
         Value::Bool(answer) => Some(answer),
         _ => None,

@@ -142,7 +142,9 @@ pub fn within([x, from, to]: &[Operand; 3], included: bool, rows: usize) -> Oper
             return Answer::Rows(values, ints.valid.clone()).into_operand(rows);
         }
     }
-    let (mut a, mut b, mut c) = (Value::Null, Value::Null, Value::Null);
+    let mut a = Value::Null;
+    let mut b = Value::Null;
+    let mut c = Value::Null;
     let answer = |row| {
         let bounds = range(from.at(row, &mut b), to.at(row, &mut c), included);
         flag(range_contains(x.at(row, &mut a), bounds))
@@ -151,7 +153,8 @@ pub fn within([x, from, to]: &[Operand; 3], included: bool, rows: usize) -> Oper
 }
 
 fn one_by_one(a: &Operand, b: &Operand, rows: usize) -> Operand {
-    let (mut left, mut right) = (Value::Null, Value::Null);
+    let mut left = Value::Null;
+    let mut right = Value::Null;
     answers(rows, |row| flag(ops::contains(a.at(row, &mut left), b.at(row, &mut right)))).into_operand(rows)
 }
 

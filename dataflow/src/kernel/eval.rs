@@ -56,7 +56,8 @@ impl Evaluation<'_> {
             KernelNode::IsNull(a) => return is_null(&self.eval(a, scope), rows),
             KernelNode::In(sides) => {
                 let [a, b] = &**sides;
-                let (a, b) = (self.eval(a, scope), self.eval(b, scope));
+                let a = self.eval(a, scope);
+                let b = self.eval(b, scope);
                 return contains::contains(&a, &b, rows);
             }
             KernelNode::Among(a, set) => {
@@ -78,7 +79,8 @@ impl Evaluation<'_> {
             }
             KernelNode::Index(sides) => {
                 let [a, b] = &**sides;
-                let (a, b) = (self.eval(a, scope), self.eval(b, scope));
+                let a = self.eval(a, scope);
+                let b = self.eval(b, scope);
                 let mut index = Value::Null;
                 each(rows, |row, scratch| access::index(a.at(row, scratch), b.at(row, &mut index)))
             }
@@ -97,7 +99,8 @@ impl Evaluation<'_> {
             KernelNode::Unary(UnOp::Not, a) => self.holds(a, !want, scope),
             KernelNode::Binary(op, sides) if is_comparison(*op) => {
                 let [a, b] = &**sides;
-                let (a, b) = (self.eval(a, scope), self.eval(b, scope));
+                let a = self.eval(a, scope);
+                let b = self.eval(b, scope);
                 if let (Operand::Const(a), Operand::Const(b)) = (&a, &b) {
                     return Mask::All(ops::binary(*op, a, b) == Value::Bool(want));
                 }
@@ -224,7 +227,8 @@ impl Evaluation<'_> {
 
     fn binary(&mut self, op: BinOp, sides: &[KernelNode; 2], scope: &RowScope) -> Operand {
         let [a, b] = sides;
-        let (a, b) = (self.eval(a, scope), self.eval(b, scope));
+        let a = self.eval(a, scope);
+        let b = self.eval(b, scope);
         if let (Operand::Const(a), Operand::Const(b)) = (&a, &b) {
             return Operand::Const(ops::binary(op, a, b));
         }

@@ -24,7 +24,8 @@ pub fn truth(operand: &Operand, rows: usize) -> Prim<bool> {
 
 /// Three-valued `and` (`absorbing` false) or `or` (`absorbing` true): the absorbing value wins over null.
 pub fn connect(absorbing: bool, a: &Prim<bool>, b: &Prim<bool>) -> Prim<bool> {
-    let (left, right) = (a.values.iter(), b.values.iter());
+    let left = a.values.iter();
+    let right = b.values.iter();
     let values = match absorbing {
         false => left.zip(right).map(|(a, b)| a & b).collect(),
         true => left.zip(right).map(|(a, b)| a | b).collect(),
@@ -35,8 +36,10 @@ pub fn connect(absorbing: bool, a: &Prim<bool>, b: &Prim<bool>) -> Prim<bool> {
     let known = |prim: &Prim<bool>, row: usize| prim.valid.as_ref().is_none_or(|valid| valid[row]);
     let rows = 0..values.len();
     let flags = rows.map(|row| {
-        let (left, right) = (known(a, row), known(b, row));
-        let (wins, also) = (left & (a.values[row] == absorbing), right & (b.values[row] == absorbing));
+        let left = known(a, row);
+        let right = known(b, row);
+        let wins = left & (a.values[row] == absorbing);
+        let also = right & (b.values[row] == absorbing);
         (wins | also, (left & right) | wins | also)
     });
     // Where one absorbs that is the value, whatever stands in a null row beside it; else both are the other value.
@@ -124,7 +127,8 @@ fn blend_texts(mask: &[bool], a: &Operand, b: &Operand) -> Option<StrColumn> {
         Operand::Const(Value::Null) | Operand::Column(Column::Null(_)) => Some((empty.clone(), empty.clone())),
         _ => None,
     };
-    let ((text, extra), (other, more)) = (buffers(a)?, buffers(b)?);
+    let (text, extra) = buffers(a)?;
+    let (other, more) = buffers(b)?;
     let shared = Arc::ptr_eq(&text, &other) && Arc::ptr_eq(&extra, &more);
     let free = extra.is_empty() && more.is_empty();
     if !(shared || free) {

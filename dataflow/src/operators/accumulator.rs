@@ -408,7 +408,8 @@ impl Accumulators {
         let mut ordered: Vec<&(Rank, Value)> = all[slot].iter().collect();
         ordered.sort_by_key(|(rank, _)| *rank);
         let time = |place: usize| ordered.get(place).map_or(end, |(rank, _)| rank.0.min(end).max(start));
-        let (mut sum, total) = (Compensated::default(), end.abs_diff(time(0)) as f64);
+        let mut sum = Compensated::default();
+        let total = end.abs_diff(time(0)) as f64;
         let numbers = ordered.iter().filter_map(|(_, value)| number(value));
         if total == 0.0 {
             return numbers.into_iter().next_back().map_or(Value::Null, finite);

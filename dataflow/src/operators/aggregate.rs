@@ -120,8 +120,8 @@ impl AggregateCalls {
     }
 
     fn partial_arguments(&self, states: &[u8], rows: usize) -> Option<Arguments> {
-        let (saved, mut groups): (Vec<Vec<SavedAccumulator<'_>>>, _) =
-            (postcard::from_bytes(states).ok()?, self.groups());
+        let saved: Vec<Vec<SavedAccumulator<'_>>> = postcard::from_bytes(states).ok()?;
+        let mut groups = self.groups();
         groups.grow(rows);
         let mut restore = |(row, saved): (usize, Vec<SavedAccumulator<'_>>)| {
             groups.states.iter_mut().zip(saved).all(|(states, saved)| states.restore(row, saved))

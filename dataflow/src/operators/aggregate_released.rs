@@ -43,7 +43,8 @@ impl StatelessOperator for AggregateReleased {
             let mut groups = self.calls.groups();
             groups.grow(table.slots());
             groups.add_rows(&slots, content, &arguments, &|row| (0, 0, row as u64));
-            let (pos, time) = (rows.pos[first], window.end);
+            let pos = rows.pos[first];
+            let time = window.end;
             let rank = ResultRank::of(&rows, first);
             for slot in 0..table.slots() {
                 let window = Some(Released { instance: 0, ..window });

@@ -79,8 +79,10 @@ impl Slots {
         let mut before = changes.first().map_or(0, |change| change.ahead);
         for (index, ClockChange { at, ahead }) in changes.iter().copied().enumerate() {
             let until = changes.get(index + 1).map_or(i128::from(i64::MAX) + 1, |next| next.at.into());
-            let (at, ahead) = (i128::from(at), i128::from(ahead));
-            let (would_show, shows) = (at + i128::from(before), at + ahead);
+            let at = i128::from(at);
+            let ahead = i128::from(ahead);
+            let would_show = at + i128::from(before);
+            let shows = at + ahead;
             // What the clocks show again begins a slot only if a whole one fits into it.
             let comes_again = would_show - shows >= width.into();
             let next = beginnings.from(if comes_again { shows } else { shows.max(would_show) });
@@ -141,7 +143,8 @@ impl Beginnings {
     fn from(&self, shown: i128) -> Option<i128> {
         match self {
             Beginnings::Every { width, offset } => {
-                let (width, offset) = (i128::from(*width), i128::from(*offset));
+                let width = i128::from(*width);
+                let offset = i128::from(*offset);
                 Some(offset - (offset - shown).div_euclid(width) * width)
             }
             Beginnings::Listed(listed) => listed.get(listed.partition_point(|listed| *listed < shown)).copied(),
@@ -238,7 +241,8 @@ mod tests {
                 let changes = slots.runs.iter().map(|run| i128::from(run.begin));
                 for time in changes.chain([i64::MIN.into(), 0, i64::MAX.into()]).flat_map(|time| [time - 1, time]) {
                     let number = slots.number(time);
-                    let (begin, end) = (slots.begin(number), slots.begin(number + 1));
+                    let begin = slots.begin(number);
+                    let end = slots.begin(number + 1);
                     assert!(begin <= time && time < end, "{zone} {period:?}: {time} is not in {begin}..{end}");
                     assert_eq!((slots.number(begin), slots.number(end)), (number, number + 1), "{zone} {period:?}");
                 }

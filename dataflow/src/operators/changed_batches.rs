@@ -21,7 +21,8 @@ pub fn take_changed(mut batches: Vec<WrittenBatch<'_>>, into: &mut SnapshotWrite
     let all: usize = batches.iter().map(|batch| batch.records).sum();
     let mut order: Vec<usize> = (0..batches.len()).collect();
     order.sort_by_key(|place| *batches[*place].written);
-    let (mut left, mut count) = (new + share(all, new), 0);
+    let mut left = new + share(all, new);
+    let mut count = 0;
     while left > 0 && count < order.len() {
         left = left.saturating_sub(batches[order[count]].records);
         count += 1;

@@ -97,7 +97,8 @@ impl ChangedKeys {
         let round = changes.round.advance(0..slots, changes.slots.len(), into);
         let is_listed = |slot: usize| changes.is_listed.get(slot).copied().unwrap_or_default();
         let mut written: Vec<usize> = round.filter(|slot| !is_listed(*slot)).collect();
-        let (looked_at, all) = (written.len(), slots.saturating_sub(changes.slots.len()));
+        let looked_at = written.len();
+        let all = slots.saturating_sub(changes.slots.len());
         written.retain(|slot| is_used(*slot));
         into.samples(EntrySample { entries: written.len(), looked_at, all });
         written.extend(changes.slots.iter().map(|slot| *slot as usize));

@@ -39,7 +39,8 @@ impl TableChanges {
         let Op::Table(table) = &context.plan().nodes[context.node().inputs[0] as usize].op else {
             unreachable!("changes are those of a table")
         };
-        let (format, watermark) = (RowFormat::of(table), context.watermark());
+        let format = RowFormat::of(table);
+        let watermark = context.watermark();
         TableChanges {
             plan: plan.clone(),
             table: Table::clone(table),
@@ -65,7 +66,8 @@ impl TableChanges {
             self.intervals.first_entry().filter(|first| i128::from(*first.key()) <= progress.reached())
         {
             let (time, mut net) = over.remove_entry();
-            let (pos, first) = ((progress.reaches(time) as u64) << phase::BITS | phase::FIRED, results.len());
+            let pos = (progress.reaches(time) as u64) << phase::BITS | phase::FIRED;
+            let first = results.len();
             net.retain(|_, [before, after]| before != after);
             if self.plan.snapshots && !net.is_empty() {
                 net.into_iter().for_each(|(key, [_, after])| set(&mut self.rows, key, after));

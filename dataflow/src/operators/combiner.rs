@@ -100,10 +100,15 @@ impl Combiner {
         if !self.calls.kinds().zip(&arguments).all(is_exact) {
             return None;
         }
-        let (keys, progress, mut table) = (self.keys.of(rows), watermark.over(chunk), KeyTable::default());
-        let (mut leading, mut kept, mut slots) = (Vec::<Option<LeadingRow>>::new(), Vec::new(), Vec::new());
+        let keys = self.keys.of(rows);
+        let progress = watermark.over(chunk);
+        let mut table = KeyTable::default();
+        let mut leading = Vec::<Option<LeadingRow>>::new();
+        let mut kept = Vec::new();
+        let mut slots = Vec::new();
         for (row, &time) in rows.time.iter().enumerate() {
-            let (key, pane) = (table.slot(&keys, row).0, self.grid.pane(time));
+            let key = table.slot(&keys, row).0;
+            let pane = self.grid.pane(time);
             leading.resize(table.slots(), None);
             let is_on_time =
                 self.grid.first_end(pane) > progress.before((rows.pos[row] >> phase::BITS) as usize).into();
@@ -118,7 +123,8 @@ impl Combiner {
         if kept.len() * 3 > rows.len() * 2 {
             return None;
         }
-        let (mut groups, mut sizes) = (self.calls.groups(), vec![0; kept.len()]);
+        let mut groups = self.calls.groups();
+        let mut sizes = vec![0; kept.len()];
         groups.grow(kept.len());
         groups.add_rows(&slots, 0..rows.len(), &arguments, &|row| (rows.time[row], chunk.order(), rows.pos[row]));
         slots.iter().for_each(|group| sizes[*group as usize] += 1);

@@ -50,7 +50,9 @@ impl Continuity {
     pub fn new(grid: &Grid, empty: Option<i64>, aggregate: &Aggregate, calls: &AggregateCalls) -> Option<Continuity> {
         let empty = empty.zip(aggregate.calls.iter().position(|call| *call == AggregateCall::LATEST_TIME));
         (empty.is_some() || aggregate.holds_values()).then(|| {
-            let (held, mut combined, (table, keys, due)) = (calls.groups(), calls.groups(), Default::default());
+            let held = calls.groups();
+            let mut combined = calls.groups();
+            let (table, keys, due) = Default::default();
             combined.grow(1);
             Continuity { grid: grid.clone(), empty, table, keys, held, combined, due }
         })
@@ -94,7 +96,8 @@ impl Continuity {
         calls: &AggregateCalls,
         results: &mut AggregateResults,
     ) {
-        let (start, time) = (self.grid.start(end), clamp(end));
+        let start = self.grid.start(end);
+        let time = clamp(end);
         for slot in self.due.remove(&end).unwrap_or_default() {
             let ReportedKey { key, rank, end: reported, .. } = &mut self.keys[slot];
             if *reported < end && start <= horizon.into() {
@@ -109,7 +112,8 @@ impl Continuity {
     /// Notes the key's next window, or forgets the key if nothing of it is needed any more.
     fn schedule(&mut self, slot: usize) {
         self.table.touch(slot);
-        let (next, key) = (self.grid.first_end(self.keys[slot].end), &mut self.keys[slot]);
+        let next = self.grid.first_end(self.keys[slot].end);
+        let key = &mut self.keys[slot];
         if next <= key.last_end {
             self.due.entry(next).or_default().push(slot);
         } else if !key.has_values {

@@ -97,7 +97,8 @@ impl CountWindow {
         aggregate: Option<&Aggregate>,
         context: &OperatorContext,
     ) -> CountWindow {
-        let (mut pane, mut rest) = (size, slide);
+        let mut pane = size;
+        let mut rest = slide;
         while rest != 0 {
             (pane, rest) = (rest, pane % rest);
         }
@@ -322,7 +323,8 @@ impl Operator for CountWindow {
         // The ranks of rows with different times say nothing about their order, but they can complete windows with the same end.
         let mut fired_ranks = foldhash::HashMap::default();
         for row in 0..rows.len() {
-            let (pos, time) = (rows.pos[row], rows.time[row]);
+            let pos = rows.pos[row];
+            let time = rows.time[row];
             let arrival = (0, chunk.seq, pos);
             let mut rank_at = |end: i64| {
                 let rank = ResultRank::of(&rows, row);
@@ -348,7 +350,8 @@ impl Operator for CountWindow {
                 (Some(calls), Some(results)) => {
                     let PartialAggregate { min, max, groups } = content.merged(calls, self.pane);
                     let key = content.panes.front().map_or(self.table.key(slot), |pane| &pane.key);
-                    let (window, rank) = (Some(Released::first(min, max)), rank_at(max));
+                    let window = Some(Released::first(min, max));
+                    let rank = rank_at(max);
                     results.push(calls, pos, &GroupResult { key, groups: &groups, slot: 0, window, time: max, rank });
                 }
                 _ => {

@@ -128,7 +128,8 @@ fn key_text(key: &Value) -> Option<Arc<str>> {
 impl StatelessOperator for Enrich {
     fn request(&mut self, chunk: &Chunk, ports: &[Option<Rows>], context: &OperatorContext) {
         let Some(rows) = &ports[0] else { return self.answers.push_back(Arc::new(Vec::new().into())) };
-        let (answers, shared) = (Arc::new(OnceLock::new()), Arc::downgrade(&context.shared));
+        let answers = Arc::new(OnceLock::new());
+        let shared = Arc::downgrade(&context.shared);
         self.answers.push_back(answers.clone());
         let keys = context.eval(&mut self.key, chunk, rows);
         let keys = (0..rows.len()).map(|row| key_text(&keys.get(row)));
@@ -145,7 +146,8 @@ impl StatelessOperator for Enrich {
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let answers = self.answers.pop_front().expect("a chunk is announced before it is applied");
-        let (rows, answers) = (ports.pop().flatten()?, answers.get().expect("it is applied when it is ready"));
+        let rows = ports.pop().flatten()?;
+        let answers = answers.get().expect("it is applied when it is ready");
         context.shared.counters.retention.iter().for_each(|of| of.add_answers(chunk.seq, context.node, answers));
         let fallback = self.fallback.as_mut().map(|fallback| context.eval(fallback, chunk, &rows));
         let failed = answers.iter().filter(|answer| answer.fields.is_err()).count();

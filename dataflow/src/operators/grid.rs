@@ -22,7 +22,8 @@ pub struct Grid {
 impl Grid {
     /// Sizes in ns, `0 < slide <= size`.
     pub fn new(size: i64, slide: i64) -> Grid {
-        let (mut a, mut b) = (i128::from(size), i128::from(slide));
+        let mut a = i128::from(size);
+        let mut b = i128::from(slide);
         while b != 0 {
             (a, b) = (b, a % b);
         }

@@ -282,7 +282,8 @@ impl KeyTable {
 
     #[inline(always)]
     pub fn find(&self, columns: &KeyColumns, row: usize) -> Option<usize> {
-        let (hash, short) = (columns.hashes[row], columns.short(row));
+        let hash = columns.hashes[row];
+        let short = columns.short(row);
         let same = |slot: &u32| {
             let entry = &self.entries[*slot as usize];
             entry.short.matches(short) || entry.hash == hash && columns.is(row, &entry.key)

@@ -138,7 +138,8 @@ impl OperatorContext {
         let mut letters: Vec<_> = (0..parts.len()).flat_map(rows_of).collect();
         letters.sort_unstable();
         for (pos, _, part, row) in letters {
-            let (mut raw, index) = (Vec::new(), pos >> phase::BITS);
+            let mut raw = Vec::new();
+            let index = pos >> phase::BITS;
             encoders[part].flat(&mut raw, &parts[part].1, row);
             self.shared.dead(DeadRecord {
                 reason: "late",

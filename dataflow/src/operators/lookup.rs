@@ -139,7 +139,8 @@ impl Lookup {
         let horizon = horizon.min(self.watermark.now());
         let Some(time) = rows.time.iter().min().filter(|time| **time < horizon && !self.has_warned) else { return };
         self.has_warned = true;
-        let (stream, time) = (context.stream(), Value::Time(*time));
+        let stream = context.stream();
+        let time = Value::Time(*time);
         let text = format!(
             "stream {stream}: an event of {} is older than its table's history, and gets the oldest remaining row; \
              .history(d) on the table keeps more",
@@ -183,7 +184,8 @@ fn warn_of_key_kind([missed, stored]: &[Packed; 2], table: &plan::Table, context
         Value::Str(text) => format!("the text {text:?}"),
         number => format!("the number {}", to_text(&number)),
     });
-    let (plan, part) = (context.plan(), &part.name);
+    let plan = context.plan();
+    let part = &part.name;
     let name = &plan.streams[plan.nodes[context.node().inputs[1] as usize].stream as usize].name;
     let text = format!(
         "stream {}: a lookup of {missed} finds no row, because {name} has {stored} as its {part}, and a number never \
@@ -216,7 +218,8 @@ impl Operator for Lookup {
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        let ((watermark, columns), layout) = (from.common()?, context.input_layout(0));
+        let (watermark, columns) = from.common()?;
+        let layout = context.input_layout(0);
         self.watermark.restore(watermark);
         self.waiting.restore(from, &ColumnAlignment::new(&columns, layout), columns == held_columns(layout))
     }

@@ -183,7 +183,8 @@ impl<P> Panes<P> {
             }
             Err(place) => {
                 let key = columns.like(row, self.keys.key(slot));
-                let (began, is_overtaken) = (record.began, place < panes.len());
+                let began = record.began;
+                let is_overtaken = place < panes.len();
                 panes.insert(place, Pane { start, key, earliest: came, began, is_overtaken, state: state() });
                 self.expect(slot, start, w);
                 place
@@ -242,7 +243,8 @@ impl<P> Panes<P> {
         let waiting = std::mem::take(&mut self.waiting);
         for slot in waiting {
             let content = &mut self.contents[slot as usize];
-            let (grid, lateness) = (&self.grid, self.lateness);
+            let grid = &self.grid;
+            let lateness = self.lateness;
             let closed = |pane: &Pane<P>, at: i128| grid.last_end(pane.start) <= at;
             let done = content.panes.partition_point(|pane| closed(pane, end - lateness));
             content.panes.drain(..done).for_each(|pane| gone(slot as usize, pane.state));
@@ -325,8 +327,8 @@ impl<P> Panes<P> {
         for slot in 0..self.contents.len() {
             let panes = &self.contents[slot].panes;
             let (Some(first), Some(last)) = (panes.front(), panes.back()) else { continue };
-            let (until, mut end) =
-                (w.min(self.grid.last_end(last.start)), self.grid.first_end(lowest.max(first.start)));
+            let until = w.min(self.grid.last_end(last.start));
+            let mut end = self.grid.first_end(lowest.max(first.start));
             while end <= until {
                 if !self.contents[slot].between(self.grid.start(end), end).is_empty() {
                     let times = self.times_fired(slot, end, true);

@@ -22,7 +22,8 @@ pub struct Placing {
 
 impl Placing {
     pub fn of(plan: &Plan, node: NodeId) -> Placing {
-        let (own, before) = (&plan.nodes[node as usize], &plan.nodes[..node as usize]);
+        let own = &plan.nodes[node as usize];
+        let before = &plan.nodes[..node as usize];
         let window = match own.op {
             // It must remember values for as long as its window accepts late records.
             Op::Distinct { corrected: Some(_), .. } => {
@@ -73,7 +74,8 @@ impl OperatorContext {
 
 /// Returns the time and session windows that the records of a node derive from, other than through a looked-up table.
 fn upstream_windows(plan: &Plan, node: NodeId) -> impl Iterator<Item = NodeId> {
-    let (mut open, mut upstream) = (vec![node], BTreeSet::new());
+    let mut open = vec![node];
+    let mut upstream = BTreeSet::new();
     while let Some(id) = open.pop() {
         open.extend(plan.nodes[id as usize].record_inputs().iter().filter(|input| upstream.insert(**input)));
     }

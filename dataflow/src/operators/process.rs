@@ -45,7 +45,9 @@ impl StatelessOperator for Process {
         for arg in &mut self.args {
             context.limit_hits(chunk, &rows, &arg.limit_hits());
         }
-        let (mut pos, mut time, mut from) = (Vec::new(), Vec::new(), Vec::new());
+        let mut pos = Vec::new();
+        let mut time = Vec::new();
+        let mut from = Vec::new();
         let mut rank: Vec<ResultRank> = Vec::new();
         let mut records: Vec<Map> = Vec::new();
         let mut hits = Vec::new();

@@ -36,9 +36,13 @@ impl Remember {
 
     /// Returns a column for each item.
     fn items(&mut self, chunk: &Chunk, rows: &Rows, context: &OperatorContext) -> Vec<Column> {
-        let (keys, layout, progress) = (self.keys.of(rows), context.input_layout(0), self.watermark.over(chunk));
+        let keys = self.keys.of(rows);
+        let layout = context.input_layout(0);
+        let progress = self.watermark.over(chunk);
         let mut columns: Vec<Vec<Value>> = self.plan.items.iter().map(|_| Vec::with_capacity(rows.len())).collect();
-        let (mut items, mut next, mut hits) = (Vec::new(), Vec::new(), Vec::new());
+        let mut items = Vec::new();
+        let mut next = Vec::new();
+        let mut hits = Vec::new();
         for row in 0..rows.len() {
             // A key whose own timestamps lag behind the stream is not silent.
             let time = rows.time[row].max(progress.before((rows.pos[row] >> phase::BITS) as usize));

@@ -19,7 +19,8 @@ pub struct Reorder {
 
 impl Reorder {
     pub fn new(key: &[Key], context: &OperatorContext) -> Reorder {
-        let (keys, is_keyed) = (KeyEvaluator::new(key, context), !key.is_empty());
+        let keys = KeyEvaluator::new(key, context);
+        let is_keyed = !key.is_empty();
         Reorder { keys, is_keyed, waiting: WaitingRecords::default(), watermark: context.watermark() }
     }
 
@@ -56,7 +57,8 @@ impl Operator for Reorder {
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        let ((watermark, columns), layout) = (from.common()?, context.input_layout(0));
+        let (watermark, columns) = from.common()?;
+        let layout = context.input_layout(0);
         self.watermark.restore(watermark);
         self.waiting.restore(from, &ColumnAlignment::new(&columns, layout), columns == held_columns(layout))
     }

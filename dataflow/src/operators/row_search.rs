@@ -40,7 +40,8 @@ impl RowSearch<'_> {
             keys.entry(hash).or_insert_with(|| self.table.keys_with(fields, hash));
         }
         let of_record = |(row, hash): (u32, &u64)| keys[hash].iter().map(move |key| (row, Some(key)));
-        let (mut pairs, mut matched) = ((0..).zip(&values.hashes).flat_map(of_record).peekable(), Vec::new());
+        let mut pairs = (0..).zip(&values.hashes).flat_map(of_record).peekable();
+        let mut matched = Vec::new();
         while pairs.peek().is_some() {
             let block: Vec<RecordAndKey> = pairs.by_ref().take(BLOCK_PAIRS).collect();
             matched.extend(self.matching(rows, &block, condition.as_deref_mut()));
@@ -83,7 +84,8 @@ impl RowSearch<'_> {
 
     /// Returns a record for each pair, and which of them have a row.
     fn joined(&self, rows: &Rows, pairs: &[RecordAndKey], columns: &ColumnSources) -> (Rows, Vec<u32>) {
-        let (records, no_key) = (rows.take(&pairs.iter().map(|(row, _)| *row).collect::<Vec<_>>()), Packed::join(&[]));
+        let records = rows.take(&pairs.iter().map(|(row, _)| *row).collect::<Vec<_>>());
+        let no_key = Packed::join(&[]);
         let keys = PackedRows::of_packed(pairs.iter().map(|(_, key)| key.unwrap_or(&no_key)));
         self.table.look_up(&keys, moments(self.chunk, &records, self.table), |mut found| {
             found.iter_mut().zip(pairs).for_each(|(row, (_, key))| *row = key.and(*row));

@@ -44,7 +44,8 @@ impl StatelessOperator for Score {
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let rows = ports.pop().flatten()?;
         let inputs: Vec<Column> = self.inputs.iter_mut().map(|input| context.eval(input, chunk, &rows)).collect();
-        let (mut valid, mut outputs) = (vec![true; rows.len()], vec![Vec::new(); self.model.outputs]);
+        let mut valid = vec![true; rows.len()];
+        let mut outputs = vec![Vec::new(); self.model.outputs];
         let check = |valid: &mut [bool], numbers: &[f32]| {
             for column in numbers.chunks_exact(valid.len()) {
                 valid.iter_mut().zip(column).for_each(|(valid, number)| *valid &= number.is_finite());

@@ -173,7 +173,8 @@ impl SegmentWindow {
         let Some(mut segment) = self.segments[slot].open.take() else { return };
         self.segments[slot].closed = self.bounds.gap.and(Some(due));
         self.table.touch(slot);
-        let (pos, rank) = ((index as u64) << phase::BITS | phase::FIRED, segment.began.rank(self.table.hash(slot)));
+        let pos = (index as u64) << phase::BITS | phase::FIRED;
+        let rank = segment.began.rank(self.table.hash(slot));
         let window = Released::first(segment.first, end);
         if let Some(((calls, groups), results)) = self.aggregate.as_mut().zip(turn.results.as_mut()) {
             results.push(
@@ -191,8 +192,11 @@ impl SegmentWindow {
     }
 
     fn add(&mut self, input: &SegmentRows, row: usize, turn: &mut SegmentChunk, context: &OperatorContext) {
-        let (rows, time, pos) = (input.rows, input.rows.time[row], input.rows.pos[row]);
-        let (index, is_session) = ((pos >> phase::BITS) as usize, self.bounds.gap.is_some());
+        let rows = input.rows;
+        let time = input.rows.time[row];
+        let pos = input.rows.pos[row];
+        let index = (pos >> phase::BITS) as usize;
+        let is_session = self.bounds.gap.is_some();
         let w = turn.progress.before(index);
         self.fire(w.into(), turn);
         if is_session && self.bounds.is_late(self.table.find(&input.keys, row).map(|of| &self.segments[of]), time, w) {
@@ -209,7 +213,8 @@ impl SegmentWindow {
         }
         self.segments[slot].touched = (turn.chunk.seq, index);
         let segment = self.segments[slot].open.get_or_insert_with(|| {
-            let (began, key) = (Arrival::of(turn.chunk.seq, rows, row), input.keys.like(row, self.table.key(slot)));
+            let began = Arrival::of(turn.chunk.seq, rows, row);
+            let key = input.keys.like(row, self.table.key(slot));
             Segment { first: time, last: time, began, key, value, records: Vec::new() }
         });
         if is_session && time < segment.first {
@@ -271,7 +276,8 @@ impl Operator for SegmentWindow {
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let rows = ports.pop().flatten();
         let results = self.aggregate.as_ref().map(|(calls, _)| AggregateResults::new(calls));
-        let (progress, releases) = (self.watermark.over(chunk), ReleasedRows::new(context));
+        let progress = self.watermark.over(chunk);
+        let releases = ReleasedRows::new(context);
         let mut turn = SegmentChunk { chunk, progress, results, releases };
         if let Some(rows) = &rows {
             let values = self.value.as_mut().map(|value| context.eval(value, chunk, rows));

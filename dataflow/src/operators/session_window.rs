@@ -118,7 +118,8 @@ impl SessionWindow {
     #[inline(never)]
     fn close(&mut self, (w, next): (i128, usize), progress: &Progress, closed: &mut Vec<ClosedSession>) {
         while let Some(bound) = self.next_end().filter(|end| i128::from(*end) < w) {
-            let (first, mut met) = (closed.len(), None);
+            let first = closed.len();
+            let mut met = None;
             while let Some(mut earliest) = self.ends.peek_mut().filter(|earliest| earliest.0.0 == bound) {
                 let slot = earliest.0.1;
                 match self.open[slot].front().map(|session| session.last.saturating_add(self.gap)) {
@@ -162,7 +163,9 @@ impl SessionWindow {
 
     /// Prefetches the sessions that [`SessionWindow::close`] will look at until w.
     fn prefetch_due(&self, w: i64) {
-        let (heap, mut due, mut next) = (self.ends.as_slice(), Vec::new(), 0);
+        let heap = self.ends.as_slice();
+        let mut due = Vec::new();
+        let mut next = 0;
         let is_due = |index: &usize| heap.get(*index).is_some_and(|Reverse((end, _))| *end < w);
         due.extend(Some(0).filter(is_due));
         // Breadth first through the heap's array. Another layout would only make this useless.
@@ -199,9 +202,11 @@ impl SessionWindow {
         closed.iter().take(MOST_PREFETCHED).for_each(|of| prefetch_shared(&of.session.key));
         closed.iter().take(MOST_PREFETCHED).for_each(|of| prefetch_texts(&of.session.key));
         for ClosedSession { mut session, slot, end, pos } in closed {
-            let (rank, window) = (session.began.rank(self.table.hash(slot)), Released::first(session.first, end));
+            let rank = session.began.rank(self.table.hash(slot));
+            let window = Released::first(session.first, end);
             if let Some((SessionStates { calls, groups }, results)) = self.states.as_mut().zip(results.as_mut()) {
-                let (key, id) = (&session.key, session.id as usize);
+                let key = &session.key;
+                let id = session.id as usize;
                 results.push(calls, pos, &GroupResult { key, groups, slot: id, window: Some(window), time: end, rank });
                 groups.reset(id);
             } else {
@@ -228,7 +233,8 @@ impl SessionWindow {
     #[inline(never)]
     fn session(&mut self, input: &mut SessionInput, (row, slot): (usize, usize), time: i64, w: i64) -> Option<usize> {
         let began = Arrival::of(input.chunk.seq, input.rows, row);
-        let (low, high) = (time.saturating_sub(self.gap), time.saturating_add(self.gap));
+        let low = time.saturating_sub(self.gap);
+        let high = time.saturating_add(self.gap);
         let index = self.open[slot].partition_point(|session| session.last < low);
         let touches = |session: &OpenSession| session.first <= high;
         if self.open[slot].get(index).is_some_and(|session| touches(session) && time <= session.before) {
@@ -316,7 +322,8 @@ impl SessionWindow {
 
     /// Adds the rows of a chunk to their sessions, and closes those that end meanwhile.
     fn add(&mut self, input: &mut SessionInput, closed: &mut Vec<ClosedSession>, context: &OperatorContext) {
-        let (rows, order) = (input.rows, input.chunk.order());
+        let rows = input.rows;
+        let order = input.chunk.order();
         let mut slots = Vec::new();
         self.table.slots_of(&input.columns, 0..rows.len(), |_| (0, Arrival::default()), None, &mut slots);
         self.table.touch_all(&slots);
@@ -325,7 +332,8 @@ impl SessionWindow {
         for (row, ((&slot, &time), &pos)) in slots.iter().zip(&*rows.time).zip(&*rows.pos).enumerate() {
             slots.get(row + 2 * AHEAD).into_iter().for_each(|slot| prefetch(&self.open[*slot as usize]));
             slots.get(row + AHEAD).and_then(|slot| self.open[*slot as usize].back()).into_iter().for_each(prefetch_all);
-            let (slot, record) = (slot as usize, (pos >> phase::BITS) as usize);
+            let slot = slot as usize;
+            let record = (pos >> phase::BITS) as usize;
             let w = input.progress.before(record);
             if self.is_due(w.into()) {
                 self.close((w.into(), record), input.progress, closed);
@@ -358,7 +366,8 @@ impl SessionWindow {
     /// Aggregates the rows that are pending before `end`.
     fn aggregate(&mut self, input: &mut SessionInput, end: usize) {
         if let Some((states, arguments)) = self.states.as_mut().zip(input.arguments.as_ref()) {
-            let (rows, order) = (input.rows, input.chunk.order());
+            let rows = input.rows;
+            let order = input.chunk.order();
             let rank = |row: usize| (rows.time[row], order, rows.pos[row]);
             states.groups.add_rows(&input.ids, end - input.ids.len()..end, arguments, &rank);
             input.ids.clear();
@@ -489,9 +498,11 @@ impl Operator for SessionWindow {
         let rows = ports.pop().flatten();
         let watermark = self.watermark.clone();
         let progress = watermark.over(chunk);
-        let (mut closed, mut late_slots) = (Vec::new(), Vec::new());
+        let mut closed = Vec::new();
+        let mut late_slots = Vec::new();
         if let Some(rows) = &rows {
-            let (columns, ids) = (self.keys.of(rows), Vec::with_capacity(rows.len()));
+            let columns = self.keys.of(rows);
+            let ids = Vec::with_capacity(rows.len());
             let arguments = self.states.as_mut().map(|states| states.calls.arguments(chunk, rows, context));
             let mut input = SessionInput { chunk, progress: &progress, rows, columns, arguments, ids, late_slots };
             self.add(&mut input, &mut closed, context);

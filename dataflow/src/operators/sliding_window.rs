@@ -130,8 +130,8 @@ impl SlidingWindow {
     fn fire_panes(&mut self, end: i128, pos: u64, results: &mut AggregateResults) {
         let reported = self.panes.reported(end);
         for (index, &slot) in reported.iter().enumerate() {
-            let (slot, key) =
-                (slot as usize, |ahead| Some(self.panes.keys.key(*reported.get(index + ahead)? as usize)));
+            let slot = slot as usize;
+            let key = |ahead| Some(self.panes.keys.key(*reported.get(index + ahead)? as usize));
             key(2 * AHEAD).into_iter().for_each(prefetch_shared);
             key(AHEAD).into_iter().for_each(|key| prefetch_texts(key));
             if self.prepares {
@@ -218,7 +218,8 @@ impl SlidingWindow {
         } else if cause.prepared {
             let prefix = self.prefixes[slot].as_ref().expect("it has been prepared").slot;
             let boundary = self.grid.block_end(self.grid.block(start));
-            let (alone, last) = (start == self.grid.block(start), &content.panes[window.end - 1]);
+            let alone = start == self.grid.block(start);
+            let last = &content.panes[window.end - 1];
             match first.state.rest.filter(|_| !alone && first.start < boundary) {
                 None => (self.merged.groups(), prefix),
                 Some(rest) if last.start < boundary => (self.merged.groups(), rest),
@@ -291,7 +292,8 @@ impl SlidingWindow {
             let part = self.panes.pane((key, start, w), &pane_record(input, row), (&input.columns, row), new);
             self.slots[index] = part.slot as u32;
         }
-        let (rows, seq) = (input.rows, input.chunk.order());
+        let rows = input.rows;
+        let seq = input.chunk.order();
         let rank = |row: usize| (input.instants[row], seq, rows.pos[row]);
         self.parts.groups_mut().add_rows(&self.slots, run, &input.arguments, &rank);
     }
@@ -316,7 +318,8 @@ impl SlidingWindow {
             self.amend(input, (key, row), start);
         }
         for ((end, revision), number) in corrected.into_iter().zip(times).zip(0..) {
-            let (pos, rank) = (input.rows.pos[row], result_rank::corrected(input.rows, row, number));
+            let pos = input.rows.pos[row];
+            let rank = result_rank::corrected(input.rows, row, number);
             self.report((key, end), &FiringCause { pos, rank, revision, prepared: false }, results);
             self.panes.note_fired(key, end, revision + 1);
         }
@@ -340,7 +343,8 @@ impl SlidingWindow {
 
     /// Keeps what was made ready right when a row has come into a pane that is in it.
     fn amend(&mut self, input: &WindowInput, (key, row): (usize, usize), start: i128) {
-        let (rows, seq) = (input.rows, input.chunk.order());
+        let rows = input.rows;
+        let seq = input.chunk.order();
         if let Some(prefix) = self.prefixes.get(key).and_then(Option::as_ref)
             && prefix.block <= start
             && start < prefix.until

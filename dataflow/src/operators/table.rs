@@ -76,7 +76,8 @@ struct RowRequest {
 impl Table {
     /// Without rows.
     pub fn new(table: &plan::Table, context: &OperatorContext) -> Table {
-        let (plan, null) = (context.plan(), Expr::Const(Value::Null));
+        let plan = context.plan();
+        let null = Expr::Const(Value::Null);
         let kernel = |expr: &Expr| context.kernel(expr, context.input_layout(0));
         let lookups =
             plan.nodes.iter().filter(|node| matches!(node.op, Op::Lookup(_)) && node.inputs[1] == context.node);
@@ -124,7 +125,8 @@ impl Table {
         self.undeclared.iter().for_each(|(index, name)| self.warnings.check_digits(name, &fields[*index], context));
         let [addressees, names, deletes] = self.meaning.each_mut().map(eval);
         let [counts, clears] = [&mut self.condition, &mut self.clears].map(|kernel| kernel.as_mut().map(eval));
-        let (table, mut requests) = (context.stream(), Vec::with_capacity(records.len()));
+        let table = context.stream();
+        let mut requests = Vec::with_capacity(records.len());
         for record in 0..records.len() {
             let is_fetched = match addressees.get(record) {
                 Value::Str(name) if name == table => true,
@@ -183,11 +185,13 @@ impl Updates {
         context: &OperatorContext,
     ) {
         for &RowRequest { record, command, deletes, has_key, is_ignored, is_fetched } in &self.requests {
-            let (pos, time) = (self.records.pos[record], self.records.time[record]);
+            let pos = self.records.pos[record];
+            let time = self.records.time[record];
             // The advance that has fired a result must not expire it, or its predecessor, before its time.
             let limit = if pos & ((1 << phase::BITS) - 1) == phase::FIRED { time } else { FOREVER };
             clocks.advance(writer, (pos >> phase::BITS) as usize, limit);
-            let (key, row) = (self.keys.get(record), self.rows.get(record));
+            let key = self.keys.get(record);
+            let row = self.rows.get(record);
             if let Some(OpenRefresh { has_keys }) = refresh.as_mut().filter(|_| is_fetched && command.is_none()) {
                 *has_keys.get_or_insert(false) |= has_key;
             }
@@ -280,7 +284,8 @@ impl Operator for Table {
         self.warnings.check_load(chunk, context);
         let updates = ports.pop().flatten().map(|records| self.updates(chunk, records, context));
         let own = self.watermark.over(chunk);
-        let (records, last) = (own.records(), if chunk.end { own.before(own.records()) } else { own.last() });
+        let records = own.records();
+        let last = if chunk.end { own.before(own.records()) } else { own.last() };
         let mut clocks = TableClocks { own, of_lookups: self.of_lookups.over(chunk), last, record: 0 };
         self.watermark.pass(chunk);
         self.of_lookups.pass(chunk);

@@ -30,7 +30,8 @@ impl TableWarnings {
         if chunk.loading || std::mem::replace(&mut self.has_checked_load, true) {
             return;
         }
-        let (shared, node) = (&context.shared, context.node);
+        let shared = &context.shared;
+        let node = context.node;
         if shared.start.new_tables.contains(&node) && shared.counters.tables.count(node) == Some(0) {
             let has_topic = context.plan().subscriptions_of_table(node).any(|(_, of)| of.topic.is_some());
             let advice = match has_topic {

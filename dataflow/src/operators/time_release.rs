@@ -64,7 +64,8 @@ impl TimeRelease {
         releases: &mut ReleasedRows,
     ) {
         self.instances += 1;
-        let (start, time) = (self.grid.start(end), clamp(end));
+        let start = self.grid.start(end);
+        let time = clamp(end);
         let released = Released { instance: self.instances, revision, ..Released::first(clamp(start), time) };
         let content = self.panes.content(slot);
         let window = content.between(start, end);

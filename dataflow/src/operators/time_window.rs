@@ -115,7 +115,8 @@ impl TimeWindow {
         let mut around = self.windows.range_mut(..=start).rev();
         let Some((_, content)) = around.next() else { return };
         let known = around.next().map(|(_, content)| &content.keys);
-        let (rows, seq) = (input.rows, input.chunk.order());
+        let rows = input.rows;
+        let seq = input.chunk.order();
         let at = |row: usize| (input.instants[row], Arrival::of(seq, rows, row));
         content.keys.slots_of(&input.columns, run.clone(), at, known, &mut self.slots);
         content.keys.touch_all(&self.slots);

@@ -60,7 +60,8 @@ impl Operator for Timer {
         let first = clocks.first().copied().filter(|clock| *clock != crate::clock::NEVER)?;
         let start = || first.saturating_add(self.initial_delay);
         let mut next = self.next.unwrap_or_else(start);
-        let (mut pos, mut time) = (Vec::new(), Vec::new());
+        let mut pos = Vec::new();
+        let mut time = Vec::new();
         let first_tick = self.ticks;
         let last = clocks.last().copied().unwrap_or(first).max(self.clock);
         while next <= last && next < i64::MAX {

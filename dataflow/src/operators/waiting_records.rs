@@ -86,7 +86,10 @@ impl<T: TieBreaker> WaitingRecords<T> {
 
     /// Releases the earliest records while `pos` returns a position for their time, number and tie breaker.
     pub fn release(&mut self, columns: usize, pos: impl Fn((i64, u64, u64)) -> Option<u64>) -> Option<Rows> {
-        let (mut records, mut positions, mut released, mut ranks) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut positions = Vec::new();
+        let mut released = Vec::new();
+        let mut ranks = Vec::new();
         while let Some(&Reverse((time, number, tie, slot))) = self.order.peek()
             && let Some(pos) = pos((time, number, tie))
         {

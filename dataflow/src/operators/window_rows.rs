@@ -17,7 +17,8 @@ const WINDOW_RESULT: u64 = (1 << phase::BITS) - 1;
 
 /// Returns whether `node` is a window that releases its records to an aggregate.
 pub fn feeds_aggregate(plan: &Plan, node: NodeId) -> bool {
-    let (window, later) = (&plan.nodes[node as usize], &plan.nodes[node as usize..]);
+    let window = &plan.nodes[node as usize];
+    let later = &plan.nodes[node as usize..];
     matches!(window.op, Op::Window { aggregate: None, .. })
         && later.iter().any(|node| node.stream == window.stream && matches!(node.op, Op::AggregateReleased { .. }))
 }

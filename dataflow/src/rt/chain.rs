@@ -110,7 +110,8 @@ fn retain_state(operator: &mut dyn Operator, chunk: u64, context: &OperatorConte
     if let Some(retention) = context.shared.counters.retention.as_ref().filter(|of| of.wants_snapshot(chunk))
         && let Some(version) = operator.state_version()
     {
-        let (began, mut snapshot) = (Instant::now(), SnapshotWriter::for_replay(version));
+        let began = Instant::now();
+        let mut snapshot = SnapshotWriter::for_replay(version);
         operator.snapshot(&mut snapshot, context);
         retention.add_snapshot(chunk, context.node, snapshot, began.elapsed());
     }

@@ -46,7 +46,8 @@ impl<'scope> CollectorInputs<'scope> {
 
     /// Applies rules to an edge, and leads their outputs to the collector of the same process.
     pub fn add_rules(&mut self, edge: BatchStream<'scope>, spread: Spread, mut rules: RuleSet) {
-        let (to, shared) = (self.shared.layout.first_peer(), self.shared.clone());
+        let to = self.shared.layout.first_peer();
+        let shared = self.shared.clone();
         self.edges.push(flat_map(edge, "rules", move |batch: Batch, give| {
             let outputs = shared.guard(|| "the index of filters".into(), || rules.apply(&batch)).unwrap_or_default();
             give(Envelope::local(0, to, batch.chunk, SentRows { outputs, ..SentRows::default() }));
@@ -70,7 +71,8 @@ impl<'scope> CollectorInputs<'scope> {
     pub fn render(self, scope: Scope<'scope, Tick>) {
         let CollectorInputs { shared, edges, nodes, expected, expected_of_own } = self;
         let align = ChunkAligner::new(nodes.len(), expected, true, shared.start.chunk);
-        let (layout, mail) = (shared.layout, scope.concatenate(edges));
+        let layout = shared.layout;
+        let mail = scope.concatenate(edges);
         let collector = Collector { align: align.with_own(layout.process, expected_of_own), nodes, shared };
         match layout.peers() {
             1 => collector.render(mail, Pipeline),
@@ -87,7 +89,8 @@ struct Collector {
 
 impl Collector {
     fn render(mut self, mail: EnvelopeStream<'_>, pact: impl ParallelizationContract<Tick, Vec<Envelope>>) {
-        let (mut open, shared) = (true, self.shared.clone());
+        let mut open = true;
+        let shared = self.shared.clone();
         mail.unary_frontier::<Batches, _, _, _>(pact, "collect", move |_, _| {
             move |(from, frontier), _| {
                 from.for_each(|_, data| {

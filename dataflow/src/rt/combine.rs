@@ -45,12 +45,15 @@ pub struct CombiningExchange {
 impl CombiningExchange {
     /// Returns `None` if the node's rows cannot be combined.
     pub fn new(take: InputRouting, context: &OperatorContext) -> Option<CombiningExchange> {
-        let (combiner, shared, mut watermark) = (Combiner::new(context)?, context.shared.clone(), context.watermark());
+        let combiner = Combiner::new(context)?;
+        let shared = context.shared.clone();
+        let mut watermark = context.watermark();
         if let Some(state) = shared.start.states.get(&context.node) {
             watermark.restore(SnapshotReader::new(state, 0, 1).front().ok()?);
         }
         let scatter = (take == InputRouting::Keyed).then(|| KeyScatter::new(0, context));
-        let (next, (chunks, earlier, waiting)) = (shared.start.chunk, Default::default());
+        let next = shared.start.chunk;
+        let (chunks, earlier, waiting) = Default::default();
         Some(CombiningExchange { combiner, scatter, shared, watermark, next, chunks, earlier, waiting })
     }
 

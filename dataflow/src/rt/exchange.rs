@@ -92,7 +92,8 @@ pub fn address<'scope>(
             }
         }),
         InputRouting::Keyed => {
-            let (mut scatter, shared) = (KeyScatter::new(port as usize, context), context.shared.clone());
+            let mut scatter = KeyScatter::new(port as usize, context);
+            let shared = context.shared.clone();
             flat_map(edge, "address", move |Batch { chunk, rows, .. }, give| {
                 scatter.envelopes(&chunk, rows, None, &shared).for_each(give);
             })
@@ -125,14 +126,17 @@ impl KeyScatter {
         shared: &RunState,
     ) -> impl Iterator<Item = Envelope> {
         let parts = shared.guard(|| "the exchange".into(), || self.split(rows, groups, shared));
-        let (mut parts, layout, port) = (parts.unwrap_or_default().into_iter(), shared.layout, self.port as u32);
+        let mut parts = parts.unwrap_or_default().into_iter();
+        let layout = shared.layout;
+        let port = self.port as u32;
         (0..layout.peers()).map(move |to| seal(layout, port, to, chunk, parts.next().unwrap_or_default()))
     }
 
     fn split(&mut self, rows: Option<Rows>, groups: Option<&CombinedGroups>, shared: &RunState) -> Vec<SentRows> {
         let Some(rows) = rows else { return Vec::new() };
         let places = self.numbering.as_ref().map(|order| Arc::new(arrival::places(order, self.port, &rows)));
-        let (columns, peers) = (self.keys.of(&rows), shared.layout.peers());
+        let columns = self.keys.of(&rows);
+        let peers = shared.layout.peers();
         let mut parts = vec![Vec::with_capacity(rows.len() / peers + rows.len() / 8); peers];
         for (row, hash) in columns.hashes.iter().enumerate() {
             parts[snapshot::peer(snapshot::bin(*hash), peers)].push(row as u32);
@@ -156,7 +160,9 @@ pub fn broadcast_chunks<'scope>(
     source: Stream<'scope, Tick, Vec<SourceBatch>>,
     shared: &Arc<RunState>,
 ) -> BatchStream<'scope> {
-    let (layout, packer, shared) = (shared.layout, ChunkPacker::new(&shared.plan), shared.clone());
+    let layout = shared.layout;
+    let packer = ChunkPacker::new(&shared.plan);
+    let shared = shared.clone();
     let sent = flat_map(source, "broadcast", move |SourceBatch { chunk, inputs }, give| {
         let packed = packer.pack(&chunk, &inputs);
         for to in 0..layout.peers() {

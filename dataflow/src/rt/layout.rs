@@ -47,7 +47,8 @@ impl PeerLayout {
             let bins = state.bins.iter().filter(|(bin, _)| is_own(**bin)).map(|(bin, bytes)| (*bin, bytes.clone()));
             // A copy takes no snapshots, so it must not track changes for the next one.
             let since = state.since.filter(|_| take != InputRouting::Replicated || self.process == 0);
-            let (common, accumulators) = (state.common.clone(), state.accumulators.clone());
+            let common = state.common.clone();
+            let accumulators = state.accumulators.clone();
             (*node, OperatorState { common, bins: bins.collect(), since, accumulators, ..*state })
         };
         states.iter().map(select).collect()

@@ -19,7 +19,8 @@ pub fn outputs_in_order(plan: &Plan, outputs: &[&OutputRows]) -> Vec<(usize, usi
         let rows = &output.rows;
         places.extend((0..rows.len()).map(|row| {
             let phase = rows.pos[row] & ((1 << phase::BITS) - 1);
-            let (ticked, timed) = (phase == phase::TIMER, phase != phase::DIRECT);
+            let ticked = phase == phase::TIMER;
+            let timed = phase != phase::DIRECT;
             let time = |counts: bool| if counts { rows.time[row] } else { 0 };
             // Each tick is a cause of its own.
             (rows.pos[row], time(ticked), stream, time(timed), ResultRank::of(rows, row), index, row)

@@ -56,7 +56,8 @@ pub fn render<'scope>(
 ) -> Result<(), String> {
     let source = source::render(scope, shared.clone(), intake.clone());
     let chunks = (shared.layout.processes > 1).then(|| broadcast_chunks(source.clone(), shared));
-    let (readers, rendered) = (Readers::of(&shared.plan), vec![None; shared.plan.nodes.len()]);
+    let readers = Readers::of(&shared.plan);
+    let rendered = vec![None; shared.plan.nodes.len()];
     let mut graph = GraphBuilder { scope, shared, clock_mode, readers, source, chunks, rendered };
     let mut collected = CollectorInputs::new(shared.clone());
     let mut done = vec![false; shared.plan.nodes.len()];
@@ -100,7 +101,8 @@ impl<'scope> GraphBuilder<'scope, '_> {
 
     /// The inputs of a node. Of replicated ones it gets only the first copy, unless it works with each.
     fn inputs(&self, id: NodeId) -> Result<Vec<RenderedNode<'scope>>, String> {
-        let (node, layout) = (&self.shared.plan.nodes[id as usize], self.shared.layout);
+        let node = &self.shared.plan.nodes[id as usize];
+        let layout = self.shared.layout;
         if node.inputs.is_empty() {
             return Ok(vec![self.input(None)]);
         }
@@ -121,8 +123,10 @@ impl<'scope> GraphBuilder<'scope, '_> {
 
     /// The node that takes its inputs like this, those that follow it without an exchange, and where their output is.
     fn chain(&self, id: NodeId, take: InputRouting, spreads: &[Spread]) -> Result<(OperatorChain, Spread), String> {
-        let (plan, layout) = (&self.shared.plan, self.shared.layout);
-        let (mut last, mut runners) = (id, vec![self.runner(id, take)?]);
+        let plan = &self.shared.plan;
+        let layout = self.shared.layout;
+        let mut last = id;
+        let mut runners = vec![self.runner(id, take)?];
         let mut spread = route::spread(take, spreads);
         while let Some(next) = self.readers.next(plan, last) {
             let take = route::take(&plan.nodes[next as usize], &[spread], layout);
@@ -142,7 +146,9 @@ impl<'scope> GraphBuilder<'scope, '_> {
 
     /// The operator of a node, with the state that the run begins with.
     fn runner(&self, id: NodeId, take: InputRouting) -> Result<OperatorRunner, String> {
-        let (start, layout, peer) = (&self.shared.start, self.shared.layout, self.scope.index());
+        let start = &self.shared.start;
+        let layout = self.shared.layout;
+        let peer = self.scope.index();
         let context = OperatorContext::new(self.shared.clone(), id, self.clock_mode);
         let numbering = context.numbering().filter(|_| layout.peers() == 1);
         let sharing = take.sharing(peer, layout);
@@ -167,12 +173,15 @@ impl<'scope> GraphBuilder<'scope, '_> {
 
     /// Builds the operator of a node and of the successors that are fused with it, and returns which these are.
     fn operator(&self, id: NodeId) -> Result<(Vec<NodeId>, RenderedNode<'scope>), String> {
-        let (node, layout, peer) = (&self.shared.plan.nodes[id as usize], self.shared.layout, self.scope.index());
+        let node = &self.shared.plan.nodes[id as usize];
+        let layout = self.shared.layout;
+        let peer = self.scope.index();
         let inputs = self.inputs(id)?;
         let spreads: Vec<Spread> = inputs.iter().map(|(_, spread)| *spread).collect();
         let take = route::take(node, &spreads, layout);
         let (chain, spread) = self.chain(id, take, &spreads)?;
-        let (ids, waits) = (chain.nodes().collect(), matches!(node.op, Op::Enrich(_)));
+        let ids = chain.nodes().collect();
+        let waits = matches!(node.op, Op::Enrich(_));
         let is_exchanged = take != InputRouting::InPlace && layout.peers() > 1;
         if let ([(edge, _)], false) = (inputs.as_slice(), waits || is_exchanged) {
             return Ok((ids, (direct(edge.clone(), chain), spread)));
@@ -258,7 +267,8 @@ impl<'scope> GraphBuilder<'scope, '_> {
         inputs.add(chunks, spread, None);
         for (id, node) in (0..).zip(self.rendered) {
             let Some((edge, spread)) = node else { continue };
-            let (is_output, is_gathered) = (self.shared.plan.nodes[id as usize].op.is_sink(), gathered.contains(&id));
+            let is_output = self.shared.plan.nodes[id as usize].op.is_sink();
+            let is_gathered = gathered.contains(&id);
             if is_gathered {
                 inputs.gather(edge.clone(), spread, id);
             }

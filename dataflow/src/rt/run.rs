@@ -77,7 +77,8 @@ impl ProcessMesh {
 
     /// Returns the allocators of the peers, and what joins the network threads when it is dropped.
     fn allocators(&self, shared: &Arc<RunState>) -> Result<(Vec<AllocatorBuilder>, Box<dyn Any + Send>), String> {
-        let (PeerLayout { process, processes, threads }, hooks) = (shared.layout, Hooks::default());
+        let PeerLayout { process, processes, threads } = shared.layout;
+        let hooks = Hooks::default();
         if processes == 1 {
             return Config::Process(threads).try_build();
         }
@@ -99,7 +100,8 @@ pub fn run_wide(job: PipelineJob, threads: usize, mesh: ProcessMesh, end: &RunOu
     }
     let shared = Arc::new(job.begin(Arc::default(), end).with_layout(mesh.layout(threads)));
     let (builders, network) = mesh.allocators(&shared).map_err(RunError::Threads)?;
-    let (of_peers, PipelineJob { intake, clock_mode, .. }) = (shared.clone(), job);
+    let of_peers = shared.clone();
+    let PipelineJob { intake, clock_mode, .. } = job;
     let peer = move |allocator| {
         let mut worker = Worker::new(WorkerConfig::default(), allocator, Some(Instant::now()));
         // A worker that is dropped by a panic poisons its queues, and that panics in the network threads.

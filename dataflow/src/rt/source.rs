@@ -109,7 +109,8 @@ fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> Sou
         shared.host.dead(dead);
     }
     let key_times = key_times(&shared.plan, &decoded.inputs);
-    let (chunk, inputs) = (Arc::new(Chunk { key_times, ..decoded.chunk }), Arc::new(decoded.inputs));
+    let chunk = Arc::new(Chunk { key_times, ..decoded.chunk });
+    let inputs = Arc::new(decoded.inputs);
     let Counters { tracer, retention, gauges, .. } = &*shared.counters;
     tracer.iter().for_each(|tracer| tracer.begin_chunk(&shared.plan, &chunk, &inputs));
     retention.iter().for_each(|retention| retention.add_chunk(&chunk, &inputs, gauges));
@@ -129,7 +130,8 @@ pub fn render<'scope>(
         let waker = sync_activator(&scope, &info.address);
         intake.on_data(Box::new(move || _ = wake.activate()));
         shared.on_credit(Box::new(move || _ = waker.activate()));
-        let (mut capability, mut timer) = (Some(capability), None::<Instant>);
+        let mut capability = Some(capability);
+        let mut timer = None::<Instant>;
         move |output| {
             let Some(current) = capability.as_mut() else { return };
             if shared.failed() {

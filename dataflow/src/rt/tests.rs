@@ -211,7 +211,9 @@ fn readings() -> Vec<Reading> {
 /// What the pipeline must give, record by record and straight from the definition.
 fn expected(readings: &[Reading], out_of_order: i64) -> (Vec<String>, u64) {
     let mut windows: BTreeMap<i64, Vec<(u8, i64, i64)>> = BTreeMap::new();
-    let (mut lines, mut late, mut w) = (Vec::new(), 0, i64::MIN);
+    let mut lines = Vec::new();
+    let mut late = 0;
+    let mut w = i64::MIN;
     let mut fire = |windows: &mut BTreeMap<i64, Vec<(u8, i64, i64)>>, w: i64| {
         while let Some(entry) = windows.first_entry().filter(|entry| *entry.key() <= w) {
             let (end, groups) = entry.remove_entry();
@@ -365,15 +367,16 @@ fn what_passes_each_operator_is_counted_and_shown() {
     for workers in [1, 2] {
         let (job, _) = job(plan(0), Chunks::of(&readings, 64));
         let counters = job.counters.clone();
-        let (all, some) =
-            (Arc::new(Seen { limit: u64::MAX, ..Seen::default() }), Arc::new(Seen { limit: 100, ..Seen::default() }));
+        let all = Arc::new(Seen { limit: u64::MAX, ..Seen::default() });
+        let some = Arc::new(Seen { limit: 100, ..Seen::default() });
         counters.gauges.watch(all.clone());
         counters.gauges.watch(some.clone());
         assert!(counters.gauges.read().iter().all(|passed| *passed == OperatorCounts::default()));
         run(job, workers).unwrap();
         let passed = counters.gauges.read();
         let flow: Vec<(u64, u64)> = passed.iter().map(|it| (it.taken, it.given)).collect();
-        let (total, results) = (readings.len() as u64, lines.len() as u64);
+        let total = readings.len() as u64;
+        let results = lines.len() as u64;
         assert_eq!(flow, [(total, total), (total, above), (above, results), (results, results)], "{workers} workers");
         assert!(passed.iter().all(|it| it.chunks > 0 && it.busy_ns > 0), "{passed:?}");
         let weighed: Vec<bool> = passed.iter().map(|it| it.state_bytes > Some(0)).collect();

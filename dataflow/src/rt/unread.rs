@@ -32,7 +32,8 @@ pub fn explain_unread(plan: &Plan, record: Option<&UnreadRecord>) -> String {
         (TypeOrigin::Type, Some(of)) => format!("; if \"type\" is a field, declare it in the event {}", of.event),
         _ => String::new(),
     };
-    let (event, topic) = (shown(event), shown(topic));
+    let event = shown(event);
+    let topic = shown(topic);
     format!(
         "a message at {topic} has the type \"{event}\", which no stream reads from there; the streams read {names}{way_out}"
     )

@@ -187,7 +187,8 @@ mod tests {
     fn decoded(times: impl Iterator<Item = i64>, clock_bound: i64) -> (Plan, DecodedChunk) {
         let plan = compile(PROGRAM, &Default::default()).plan.unwrap();
         let line = |ms: i64| {
-            let (time, unread) = (1_700_000_000_000 + ms, "x".repeat(200));
+            let time = 1_700_000_000_000 + ms;
+            let unread = "x".repeat(200);
             format!(
                 "{{\"event_type\":\"R\",\"timestamp\":{time},\"k\":\"k{}\",\"v\":{ms}.5,\"unread\":\"{unread}\"}}\n",
                 ms % 7
@@ -195,7 +196,8 @@ mod tests {
         };
         let text = TextChunk::lines(TextSyntax::JsonLines, times.map(line).collect::<String>().into_bytes(), 0);
         let sender = ChunkSender { clock_bound: Some(clock_bound), ..ChunkSender::default() };
-        let (decoder, chunk) = (Decoder::new(&plan), Chunk { sender, ..Chunk::default() });
+        let decoder = Decoder::new(&plan);
+        let chunk = Chunk { sender, ..Chunk::default() };
         let decoded = decoder.text_of(&decoder.readings().of_lines(None), chunk, &text, (0, &TimeCarry::arrival(0)));
         (plan, decoded)
     }

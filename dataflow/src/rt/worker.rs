@@ -51,7 +51,9 @@ impl PipelineJob {
 
     /// What the peers of its run will share; `changes` is counted up when it fails or comes through.
     pub(crate) fn begin(&self, changes: Arc<AtomicU64>, end: &RunOutcome) -> RunState {
-        let (plan, host, counters) = (self.plan.clone(), self.host.clone(), self.counters.clone());
+        let plan = self.plan.clone();
+        let host = self.host.clone();
+        let counters = self.counters.clone();
         RunState::new(plan, host, counters, self.start.clone(), changes, end.given_up.clone())
     }
 }

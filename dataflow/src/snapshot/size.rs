@@ -54,7 +54,8 @@ impl SizeEstimate {
     pub fn bytes(&self) -> u64 {
         let EntrySample { looked_at, all, .. } = self.sample;
         let alone = if self.entries > 1 && all > looked_at { 1 } else { 0 };
-        let (like_others, places) = (self.sample_bytes - alone * self.largest, looked_at.saturating_sub(alone).max(1));
+        let like_others = self.sample_bytes - alone * self.largest;
+        let places = looked_at.saturating_sub(alone).max(1);
         let estimate = like_others as u128 * (all - alone.min(all)) as u128 / places as u128;
         self.others + (alone * self.largest) as u64 + estimate as u64
     }

@@ -204,7 +204,8 @@ impl TableRows {
         let store = self.store.read();
         let insertion = |slot| {
             let Version { time, row } = self.versions.current(slot)?;
-            let (key, after) = (store.keys.get(slot).clone(), Some(store.rows.get(row).clone()));
+            let key = store.keys.get(slot).clone();
+            let after = Some(store.rows.get(row).clone());
             Some(RowChange { pos: 0, time: shown_time(time), key, before: None, after, is_first: true })
         };
         self.versions.slots().filter_map(insertion).collect()

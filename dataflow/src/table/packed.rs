@@ -283,7 +283,8 @@ pub fn unpack_key(cell: &[u8], ty: &Type) -> Value {
 }
 
 fn unpack_within(cell: &[u8], depth: u32) -> Value {
-    let (int, inner) = (|| i64::from_le_bytes(number(cell)), |cell| unpack_within(cell, depth - 1));
+    let int = || i64::from_le_bytes(number(cell));
+    let inner = |cell| unpack_within(cell, depth - 1);
     let shared = |text: &[u8]| Arc::<str>::from(std::str::from_utf8(text).unwrap_or_default());
     match cell[0] {
         FALSE | TRUE => Value::Bool(cell[0] == TRUE),
@@ -348,7 +349,8 @@ pub struct PackedRows {
 impl PackedRows {
     /// Of columns with so many rows.
     pub fn of(columns: &[Column], rows: usize, form: CellForm) -> PackedRows {
-        let (mut bytes, mut bounds) = (Vec::with_capacity(rows * columns.len() * 16), Vec::with_capacity(rows + 1));
+        let mut bytes = Vec::with_capacity(rows * columns.len() * 16);
+        let mut bounds = Vec::with_capacity(rows + 1);
         bounds.push(0);
         for row in 0..rows {
             columns.iter().for_each(|column| pack_at(&mut bytes, column, row, form));
@@ -359,7 +361,8 @@ impl PackedRows {
 
     /// Of rows that are already packed.
     pub fn of_packed<'r>(rows: impl Iterator<Item = &'r Packed>) -> PackedRows {
-        let (mut bytes, mut bounds) = (Vec::new(), vec![0]);
+        let mut bytes = Vec::new();
+        let mut bounds = vec![0];
         for row in rows {
             bytes.extend_from_slice(row);
             bounds.push(bytes.len());

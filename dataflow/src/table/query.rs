@@ -77,7 +77,8 @@ impl Tables {
         };
         // The pipeline does not wait while they are sorted.
         Some(found.map(|mut found| {
-            let (total, end) = (found.len(), offset.saturating_add(limit));
+            let total = found.len();
+            let end = offset.saturating_add(limit);
             if end < total {
                 found.select_nth_unstable_by(end, |a, b| compare_cells(&a.0, &b.0));
                 found.truncate(end);

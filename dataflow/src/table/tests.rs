@@ -59,8 +59,8 @@ fn pipelines_of_a_group_hold_a_row_once_and_each_sees_its_own() {
 #[test]
 fn a_removal_is_exported_with_what_its_key_is_made_of_and_at_its_own_time() {
     let text = "event R { name: str, at: timestamp }\ntable T = R.key(k: lower(name))\nstream S = E.lookup(T as t, on: k == t.k).emit(k)";
-    let (mut rows, cells) =
-        (table_of("export", text), [Value::Str("a".into()), Value::Str("A".into()), Value::Time(1)]);
+    let mut rows = table_of("export", text);
+    let cells = [Value::Str("a".into()), Value::Str("A".into()), Value::Time(1)];
     let [key, name, at] = cells.map(|value| Packed::of(&value, CellForm::Exact));
     rows.write(0, |writer| {
         writer.put(1, &key, 1, Some(&Packed::join(&[&key, &name, &at])));
@@ -91,7 +91,8 @@ fn the_past_is_kept_until_there_is_much_of_it() {
 #[test]
 fn exports_keep_clears_and_fields_with_envelope_names() {
     let text = "event R { k: int, data: int }\ntable T = R.key(k).clear_when(k == 0)\nstream S = T.changes().emit(key)";
-    let (mut rows, one) = (table_of("clears", text), Packed::of(&Value::Int(1), CellForm::Exact));
+    let mut rows = table_of("clears", text);
+    let one = Packed::of(&Value::Int(1), CellForm::Exact);
     rows.write(0, |writer| {
         writer.clear(1, 1);
         writer.put(1, &one, 2, Some(&Packed::join(&[&one, &one])));

@@ -79,7 +79,8 @@ impl TableRows {
             writer.changes.append(&mut writer.overdue);
             writer.changes.sort_by_key(|change| (change.pos, change.time));
         }
-        let (changes, has_written): (Arc<Vec<RowChange>>, _) = (writer.changes.into(), writer.has_written);
+        let changes: Arc<Vec<RowChange>> = writer.changes.into();
+        let has_written = writer.has_written;
         if is_shared {
             self.versions.share(&mut store);
         }
@@ -154,7 +155,8 @@ impl TableWriter<'_> {
 
     /// Deletes the row that each key has at `time`, in key order. Later versions stay, unless rows go by arrival.
     pub fn clear(&mut self, pos: u64, time: i64) -> Option<Superseded> {
-        let (versions, by_arrival) = (&self.rows.versions, self.rows.by_arrival);
+        let versions = &self.rows.versions;
+        let by_arrival = self.rows.by_arrival;
         let is_affected = |slot: &u32| {
             versions.at_or_before(*slot, time).is_some_and(|version| version.row != DELETED)
                 || by_arrival && versions.newest(*slot).is_some_and(|newest| newest.time > time)
@@ -220,7 +222,8 @@ impl TableWriter<'_> {
         if newest.is_none() {
             self.rows.key_kinds.note(key);
         }
-        let (is_view, has_lookups) = (self.rows.table.is_view, self.rows.has_lookups);
+        let is_view = self.rows.table.is_view;
+        let has_lookups = self.rows.has_lookups;
         let since = newest.filter(|_| is_view).map_or(time, |newest| newest.time.max(time));
         let waited = self.backlog.filter(|waited| waited.arrival == time);
         let is_newest = newest.is_none_or(|newest| newest.time <= since || waited.is_some() || gives_way(newest));
@@ -240,7 +243,8 @@ impl TableWriter<'_> {
         }
         let after = self.current(slot);
         if before != after {
-            let (time, key) = (not_ahead(shown_time(time), self.now), self.store.keys.get(slot).clone());
+            let time = not_ahead(shown_time(time), self.now);
+            let key = self.store.keys.get(slot).clone();
             self.changed(RowChange { pos, time, key, before, after, is_first: newest.is_none() });
         }
     }
@@ -323,8 +327,8 @@ impl TableWriter<'_> {
         let newest = self.rows.versions.newest(slot).unwrap_or(Version { time: TIMELESS, row: NONE });
         let key = self.store.keys.get(slot).clone();
         let is_due = |(_, version): &(u32, Version)| not_ahead(version.time, Some(time)) == version.time;
-        let (due, is_new) =
-            (versions.partition_point(is_due), latest.row != newest.row || self.rows.table.ttl.is_some());
+        let due = versions.partition_point(is_due);
+        let is_new = latest.row != newest.row || self.rows.table.ttl.is_some();
         if due < versions.len() && (is_new || versions.len() > 1) {
             self.refresh_scheduled(&key, versions.split_at(due.max(1)), pos, time);
         } else if latest.time < newest.time && latest.row != newest.row {
@@ -355,7 +359,8 @@ impl TableWriter<'_> {
         let keys = &self.store.keys;
         expired.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| compare_cells(keys.get(a.1), keys.get(b.1))));
         for (time, slot) in expired {
-            let (key, before) = (self.store.keys.get(slot), self.store.rows.get(self.rows.versions.newest_row(slot)));
+            let key = self.store.keys.get(slot);
+            let before = self.store.rows.get(self.rows.versions.newest_row(slot));
             let pos = (record as u64) << phase::BITS | phase::TIMER;
             let pos = self.changes.last().map_or(pos, |last| last.pos.max(pos));
             self.changed(RowChange {

@@ -129,7 +129,8 @@ impl TextCutter {
         rest.extend_from_slice(&self.text[end..]);
         let mut text = std::mem::replace(&mut self.text, rest);
         text.truncate(end);
-        let (offset, encoding) = (self.offset, self.decoder.encoding());
+        let offset = self.offset;
+        let encoding = self.decoder.encoding();
         self.offset += encoding.width(&text) + std::mem::take(&mut self.gap);
         self.scanned -= end;
         self.plain_until = self.plain_until.saturating_sub(end);
@@ -150,7 +151,8 @@ impl TextCutter {
 
     /// Looks for the end of the next record; false: more bytes are needed.
     fn find_end(&mut self) -> bool {
-        let (begin, from) = (self.behind_records(), self.scanned);
+        let begin = self.behind_records();
+        let from = self.scanned;
         if begin == self.text.len() {
             return false;
         }

@@ -9,7 +9,8 @@ fn records(bytes: &[u8], format: TextFormat, piece: usize, rows: Option<usize>) 
     let FormGuess::Form { form, begin, .. } = guess(bytes, true, Some(format), &WantedColumns::default()) else {
         panic!("it has a form")
     };
-    let (mut cutter, mut records) = (TextCutter::new(&form, begin, rows), Vec::new());
+    let mut cutter = TextCutter::new(&form, begin, rows);
+    let mut records = Vec::new();
     let mut pieces = bytes[begin as usize..].chunks(piece);
     while !cutter.is_empty() {
         let position = cutter.position();
@@ -21,7 +22,8 @@ fn records(bytes: &[u8], format: TextFormat, piece: usize, rows: Option<usize>) 
             continue;
         };
         assert_eq!((chunk.offset, chunk.behind), (position, cutter.position()));
-        let (mut start, mut places) = (0, chunk.places());
+        let mut start = 0;
+        let mut places = chunk.places();
         for end in &chunk.ends {
             let record = &chunk.text[start..*end as usize];
             let (from, behind) = match format {
@@ -56,7 +58,8 @@ fn rows_are_the_same_in_all_encodings_and_pieces() {
         assert_eq!(texts(&whole), expected);
         // A place of the original is where the record begins there.
         for (place, record) in &whole {
-            let (encoding, rest) = (TextEncoding::of(bytes).0, &bytes[*place as usize..]);
+            let encoding = TextEncoding::of(bytes).0;
+            let rest = &bytes[*place as usize..];
             let begins = if encoding == TextEncoding::Utf16Le {
                 rest.starts_with(&units(record))
             } else {

@@ -46,7 +46,8 @@ impl TextEncoding {
             Err(error) if error.error_len().is_none() => &head[..error.valid_up_to()],
             _ => head,
         };
-        let (mut characters, mut bytes) = (0, 0);
+        let mut characters = 0;
+        let mut bytes = 0;
         for chunk in whole.utf8_chunks() {
             characters += chunk.valid().chars().filter(|character| !character.is_ascii()).count();
             bytes += chunk.invalid().len();
@@ -157,7 +158,8 @@ mod tests {
     /// What comes of a text in pieces of this size, and the encoding in the end.
     fn read(bytes: &[u8], size: usize) -> (String, TextEncoding) {
         let (encoding, mark) = TextEncoding::of(bytes);
-        let (mut decoder, mut text) = (TextDecoder::new(encoding), Vec::new());
+        let mut decoder = TextDecoder::new(encoding);
+        let mut text = Vec::new();
         bytes[mark..].chunks(size).for_each(|piece| decoder.push(piece, false, &mut text));
         decoder.push(&[], true, &mut text);
         assert_eq!(decoder.encoding().width(&text), (bytes.len() - mark) as u64, "{size}");

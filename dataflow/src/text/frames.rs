@@ -46,7 +46,8 @@ impl FrameCutter {
 
     /// Returns up to `most` complete payloads. The last chunk may be empty.
     pub fn cut(&mut self, most: usize) -> Option<TextChunk> {
-        let (mut ends, mut end) = (Vec::new(), 0);
+        let mut ends = Vec::new();
+        let mut end = 0;
         while end < self.bytes.len() && ends.len() < most.max(1) && !self.is_waiting {
             let rest = &self.bytes[end..];
             end += match self.codec.frame(rest) {

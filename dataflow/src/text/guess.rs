@@ -63,7 +63,8 @@ pub fn guess(head: &[u8], is_whole: bool, format: Option<TextFormat>, wanted: &W
         return FormGuess::Open;
     }
     let (encoding, mark) = TextEncoding::of(head);
-    let (mut decoder, mut text) = (TextDecoder::new(encoding), Vec::new());
+    let mut decoder = TextDecoder::new(encoding);
+    let mut text = Vec::new();
     decoder.push(&head[mark..], is_whole, &mut text);
     let encoding = decoder.encoding();
     let text = of_same_length(text);

@@ -84,7 +84,9 @@ pub(crate) fn value_span(record: &[u8]) -> (usize, usize) {
 
 /// Appends a value as a line: line breaks between its parts become blanks. One in a text is not JSON, and stays wrong.
 pub(crate) fn push_line(line: &mut String, value: &str) {
-    let (mut in_text, mut is_escaped, mut from) = (false, false, 0);
+    let mut in_text = false;
+    let mut is_escaped = false;
+    let mut from = 0;
     for (at, byte) in value.bytes().enumerate() {
         match byte {
             _ if is_escaped => is_escaped = false,
@@ -108,7 +110,10 @@ mod tests {
 
     /// The values of a text that comes in pieces.
     fn values(text: &str, size: usize) -> Vec<String> {
-        let (mut scanner, mut values, mut start, mut at) = (JsonScanner::default(), Vec::new(), 0, 0);
+        let mut scanner = JsonScanner::default();
+        let mut values = Vec::new();
+        let mut start = 0;
+        let mut at = 0;
         for piece in text.as_bytes().chunks(size) {
             let behind = at + piece.len();
             while let Some(length) = scanner.scan(&text.as_bytes()[at..behind]) {

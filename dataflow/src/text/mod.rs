@@ -91,7 +91,9 @@ pub struct PlaceFinder<'c> {
 impl PlaceFinder<'_> {
     /// Returns the offset in the original of the byte at `at`.
     pub fn place(&mut self, at: u64) -> u64 {
-        let (text, encoding, at) = (&self.chunk.text, self.chunk.encoding, at as usize);
+        let text = &self.chunk.text;
+        let encoding = self.chunk.encoding;
+        let at = at as usize;
         let (from, place) = if self.known.0 <= at { self.known } else { (0, self.chunk.offset) };
         self.known = (at, place + encoding.width(&text[from..at]));
         self.known.1

@@ -163,7 +163,8 @@ impl Tracer {
 
     pub(crate) fn begin_chunk(&self, plan: &Plan, chunk: &Arc<Chunk>, inputs: &[Option<Rows>]) {
         let mut trace = self.trace();
-        let (clock_before, bytes) = (trace.clock.unwrap_or(NEVER), size::of_chunk(chunk, inputs));
+        let clock_before = trace.clock.unwrap_or(NEVER);
+        let bytes = size::of_chunk(chunk, inputs);
         let records_before = (!chunk.loading || chunk.now.is_some()).then_some(trace.records);
         // A chunk that only advances a clock repeats the records of another one.
         let has_records = records_before.is_some() && (chunk.now.is_none() || inputs.iter().any(Option::is_some));
@@ -196,7 +197,8 @@ impl Tracer {
 
     /// Stores the records of results, and returns a column that refers to them while the results are sorted and merged.
     pub(crate) fn parts_column(&self, at: (u64, NodeId), parts: Vec<Vec<RowPart>>) -> Column {
-        let (count, bytes) = (parts.len(), parts.iter().map(|parts| size_of_val(&parts[..]) + 32).sum());
+        let count = parts.len();
+        let bytes = parts.iter().map(|parts| size_of_val(&parts[..]) + 32).sum();
         let first = self.trace().add(at, bytes).map_or(0, |of_node| {
             of_node.parts.extend(parts);
             of_node.parts.len() - count

@@ -67,7 +67,8 @@ impl RetentionBudget {
         if self.used.load(Relaxed) == 0 {
             return;
         }
-        let (pipelines, now) = (self.pipelines.lock().clone(), Instant::now());
+        let pipelines = self.pipelines.lock().clone();
+        let now = Instant::now();
         for pipeline in pipelines.iter().filter_map(Weak::upgrade) {
             let mut state = pipeline.state.lock();
             pipeline.trim(&mut state, now, if all { 0 } else { self.share() });
@@ -148,7 +149,8 @@ pub enum RetentionGap {
 
 impl Retention {
     pub(crate) fn add_chunk(&self, chunk: &Arc<Chunk>, inputs: &Arc<Vec<Option<Rows>>>, gauges: &Gauges) {
-        let (mut state, now) = (self.state.lock(), Instant::now());
+        let mut state = self.state.lock();
+        let now = Instant::now();
         let is_newest = chunk.seq >= state.next;
         state.next = state.next.max(chunk.seq + 1);
         if is_newest && inputs.iter().any(Option::is_some) && self.wants_segment(&mut state, now, gauges) {
@@ -254,7 +256,9 @@ impl Retention {
 
     /// Returns the oldest snapshot and all completed chunks since.
     pub fn input(&self) -> Result<RetainedInput, RetentionGap> {
-        let (mut state, now, share) = (self.state.lock(), Instant::now(), self.budget.share());
+        let mut state = self.state.lock();
+        let now = Instant::now();
+        let share = self.budget.share();
         self.trim(&mut state, now, share);
         let chunks: Vec<_> =
             state.chunks.range(..self.completed.load(Relaxed)).map(|(_, of)| of.without_ids()).collect();

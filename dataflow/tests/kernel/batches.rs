@@ -126,14 +126,16 @@ fn floats(random: &mut Random, rows: usize) -> Prim<f64> {
 
 /// Texts in two buffers.
 fn texts(random: &mut Random, rows: usize) -> StrColumn {
-    let (mut buffers, two) = ([String::new(), String::new()], random.once_in(2));
+    let mut buffers = [String::new(), String::new()];
+    let two = random.once_in(2);
     let nulls = random.once_in(2);
     let spans = (0..rows).map(|_| {
         if nulls && random.once_in(4) {
             return (NULL_SPAN, random.below(3) as u32);
         }
         let extra = two && random.once_in(3);
-        let (buffer, text) = (&mut buffers[usize::from(extra)], text(random));
+        let buffer = &mut buffers[usize::from(extra)];
+        let text = text(random);
         let start = buffer.len() as u32 | if extra { EXTRA_BIT } else { 0 };
         buffer.push_str(text);
         (start, text.len() as u32)

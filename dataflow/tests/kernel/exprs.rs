@@ -162,7 +162,8 @@ impl Exprs<'_> {
             return self.leaf(kind);
         }
         let depth = depth - 1;
-        let (first, second) = (b(self.plain(kind, depth)), b(self.plain(kind, depth)));
+        let first = b(self.plain(kind, depth));
+        let second = b(self.plain(kind, depth));
         if self.random.once_in(5) {
             return Expr::If(b(self.plain(Kind::Bool, depth)), first, second);
         }
@@ -172,7 +173,8 @@ impl Exprs<'_> {
                 1 => Expr::Or(first, second),
                 2 => Expr::IsNull(b(self.plain(Kind::Int, depth))),
                 _ => {
-                    let (left, right) = (self.plain(Kind::Int, depth), self.plain(Kind::Float, depth));
+                    let left = self.plain(Kind::Int, depth);
+                    let right = self.plain(Kind::Float, depth);
                     binary(self.random.pick(&[BinOp::Lt, BinOp::Ge, BinOp::Eq]), left, right)
                 }
             },
@@ -225,7 +227,8 @@ impl Exprs<'_> {
                 _ => Expr::Column(self.random.pick(&[0, 9])),
             };
         }
-        let (first, second) = (b(self.logic(depth - 1)), b(self.logic(depth - 1)));
+        let first = b(self.logic(depth - 1));
+        let second = b(self.logic(depth - 1));
         match self.random.below(8) {
             0 | 1 => Expr::And(first, second),
             2 | 3 => Expr::Or(first, second),
@@ -405,7 +408,8 @@ impl Exprs<'_> {
                 Expr::In(b(self.number(depth)), b(Expr::Range(self.random.once_in(2), from, to)))
             }
             2 => {
-                let (from, to) = (int(self.random.below(5) as i64 - 2), int(self.random.below(200_000) as i64));
+                let from = int(self.random.below(5) as i64 - 2);
+                let to = int(self.random.below(200_000) as i64);
                 Expr::In(b(self.number(depth)), b(Expr::Range(self.random.once_in(2), b(from), b(to))))
             }
             3 => Expr::In(b(self.any(depth)), b(self.expr(Kind::Array, depth))),

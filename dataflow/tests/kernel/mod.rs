@@ -68,7 +68,8 @@ fn layout() -> Layout {
 /// Compares one kernel with the interpreter: how many rows have a value, or where they differ.
 fn check(expr: &Expr, rows: &Rows, functions: &Arc<[Function]>) -> Result<usize, String> {
     let mut evaluator = Evaluator::new(functions.clone());
-    let (mut values, mut hits) = (Vec::new(), Vec::new());
+    let mut values = Vec::new();
+    let mut hits = Vec::new();
     for row in 0..rows.len() {
         evaluator.reset();
         values.push(evaluator.eval(expr, &Row(rows, row)));

@@ -167,7 +167,8 @@ pub fn edges() -> Vec<(Expr, Rows)> {
     let mut cases = Vec::new();
     for (values, rows) in kinds.iter().flat_map(|values| columns.iter().map(move |rows| (values, rows))) {
         for value in values {
-            let (column, constant) = (|| Expr::Column(0), || Expr::Const(value.clone()));
+            let column = || Expr::Column(0);
+            let constant = || Expr::Const(value.clone());
             let constants = Expr::Const(Value::Array(Arc::new(vec![value.clone()])));
             cases.push((Expr::In(Box::new(column()), Box::new(constants)), rows.clone()));
             for [left, right] in [[column(), constant()], [constant(), column()]] {
@@ -186,7 +187,8 @@ pub fn edges() -> Vec<(Expr, Rows)> {
         let (lefts, rights): (Vec<Value>, Vec<Value>) = pairs.into_iter().unzip();
         let mut rows = rows_of(&lefts);
         rows.columns[1] = from_values(rights);
-        let (a, b) = (Expr::Column(0), Expr::Column(1));
+        let a = Expr::Column(0);
+        let b = Expr::Column(1);
         let operators = OPERATORS.map(|op| Expr::Binary(op, Box::new(a.clone()), Box::new(b.clone())));
         let functions = [Builtin::Min, Builtin::Max].map(|function| Expr::Call(function, vec![a.clone(), b.clone()]));
         cases.extend(operators.into_iter().chain(functions).map(|expr| (expr, rows.clone())));

@@ -144,7 +144,8 @@ fn legs() -> impl Strategy<Value = Vec<(usize, usize)>> {
 
 /// The same to the letter, but for the last digits of a standard deviation (`sd`): it is rounded as its parts were merged.
 fn alike(a: &str, b: &str) -> bool {
-    let (a, b) = (without_spread(a), without_spread(b));
+    let a = without_spread(a);
+    let b = without_spread(b);
     let is_near = match (a.1, b.1) {
         (Some(a), Some(b)) => (a - b).abs() <= 1e-12 * (1.0 + a.abs()),
         (a, b) => a == b,
@@ -200,7 +201,9 @@ fn check(name: &str) {
     };
     for seed in seeds {
         // Changes upon changes, from many keys of which most are not heard any more.
-        let (input, rows, every) = (waves(seed, 400), 3 + seed as usize % 7, 1 + seed as usize % 3);
+        let input = waves(seed, 400);
+        let rows = 3 + seed as usize % 7;
+        let every = 1 + seed as usize % 3;
         holds(text, &input, rows, &many_legs(seed), Some(every)).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
 }
@@ -314,7 +317,9 @@ fn what_replicas_hold_goes_on_in_one_whose_time_is_that_of_the_last() {
     for (name, text) in BY_KEY {
         let plan = run::plan(text);
         for seed in 0..number("RAROG_PROGRAMS").unwrap_or(2) {
-            let (rows, replicas, place) = (1 + seed as usize % 7, 2 + seed as usize % 3, 40 + seed as usize * 37 % 320);
+            let rows = 1 + seed as usize % 7;
+            let replicas = 2 + seed as usize % 3;
+            let place = 40 + seed as usize * 37 % 320;
             // Times that fall are late for some of the replicas only.
             let input =
                 if name.starts_with("disorder") { waves(seed, 400) } else { random::in_order(waves(seed, 400)) };

@@ -49,8 +49,11 @@ pub fn waves(seed: u64, count: usize) -> Lines {
     let record = |index: usize| {
         seconds += [0, 0, 0, 0, 0, 1, 1, 2][below(8) as usize] + if below(100) == 0 { 40 } else { 0 };
         let age = if below(12) == 0 { below(60) } else { below(8) };
-        let (event, key) = (if below(4) == 0 { "B" } else { "A" }, (index as u64 / 8).saturating_sub(age));
-        let (late, value, text) = (below(4), below(20), ["x", "y", "z"][below(3) as usize]);
+        let event = if below(4) == 0 { "B" } else { "A" };
+        let key = (index as u64 / 8).saturating_sub(age);
+        let late = below(4);
+        let value = below(20);
+        let text = ["x", "y", "z"][below(3) as usize];
         let time = (seconds - late) * 1000;
         format!("{{\"type\":\"{event}\",\"ts\":{time},\"k\":\"k{key}\",\"v\":{value},\"s\":\"{text}\"}}")
     };

@@ -29,7 +29,8 @@ pub struct Part<'i> {
 
 impl<'i> Part<'i> {
     pub fn whole(input: &'i [String], rows: usize) -> Part<'i> {
-        let (last, states) = (input.len().div_ceil(rows), OperatorStates::new());
+        let last = input.len().div_ceil(rows);
+        let states = OperatorStates::new();
         Part { input, rows, first: 0, last, states, operators: None, changes: None }
     }
 
@@ -105,7 +106,8 @@ pub fn run(plan: &Arc<Plan>, part: Part<'_>, workers: usize) -> Ran {
     for seq in part.first..=part.last {
         let lines = part.input.chunks(part.rows).nth(seq).unwrap_or_default().join("\n");
         let chunk = Chunk { seq: seq as u64, end: seq == end, barrier: part.barrier(seq), ..Chunk::default() };
-        let (decoder, carry) = (decoder.clone(), carry_chain.carry());
+        let decoder = decoder.clone();
+        let carry = carry_chain.carry();
         chunks.push(Box::new(move || decoder.lines(chunk, lines.as_bytes(), &carry)));
     }
     let encoder = |node: &rarog_lang::plan::Node| {

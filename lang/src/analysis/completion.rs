@@ -82,7 +82,8 @@ pub fn complete(text: &str, cursor: usize, options: &CompileOptions) -> Vec<Comp
     let mut add = |kind, names: &mut dyn Iterator<Item = &str>| {
         found.extend(names.map(|name| Completion { kind, name: name.into() }));
     };
-    let (previous, is_nested) = (tokens.last().map(|token| token.kind), !probe.closers.is_empty());
+    let previous = tokens.last().map(|token| token.kind);
+    let is_nested = !probe.closers.is_empty();
     let is_declaration = |keywords: &[&str]| keywords.contains(&own.split(' ').next().unwrap_or_default());
     if !is_nested && (before.is_empty() || before.ends_with('\n')) {
         add(CompletionKind::Keyword, &mut DECLARATIONS.iter().chain(SOFT_DECLARATIONS).copied());

@@ -151,7 +151,8 @@ impl<'a> Resolver<'a> {
     /// Resolves a word that is not part of an expression, or is called.
     fn of_word(&self, around: &[Token]) -> Option<Span> {
         let [before, word, after] = around else { return None };
-        let (name, keyword) = (self.analysis.text(word.span), self.analysis.text(before.span));
+        let name = self.analysis.text(word.span);
+        let keyword = self.analysis.text(before.span);
         let is_callable = matches!(self.by_name.get(name)?, Item::Fn(_) | Item::Global(_));
         let is_reference = match after.kind {
             TokenKind::OpenParen => {
@@ -164,7 +165,8 @@ impl<'a> Resolver<'a> {
     }
 
     fn definitions(&self, name: &NameUse) -> Vec<Span> {
-        let (text, item) = (self.analysis.text(name.span), self.item_at(name.span));
+        let text = self.analysis.text(name.span);
+        let item = self.item_at(name.span);
         let sources = item.map(|item| self.sources(item)).unwrap_or_default();
         let aliased = |wanted: &str| {
             let aliases = sources.iter().filter_map(|(source, alias)| Some((&*source.name, (*alias)?)));

@@ -16,7 +16,8 @@ fn offered(marked: &str, kind: CompletionKind) -> Vec<String> {
 }
 
 fn renamed(marked: &str, name: &str) -> Result<String, RenameError> {
-    let ((mut text, cursor), options) = (split(marked), CompileOptions::default());
+    let (mut text, cursor) = split(marked);
+    let options = CompileOptions::default();
     for place in analyze(&text, &options).rename(cursor as u32, name, &options)?.iter().rev() {
         text.replace_range(place.start as usize..place.end as usize, name);
     }

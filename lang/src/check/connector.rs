@@ -63,7 +63,8 @@ pub fn registered<'t>(
         let state = if UNSUPPORTED_KINDS.contains(&kind) { "is not supported yet" } else { "is unknown" };
         return Err(vec![format!("connector kind {kind} {state}; the kinds are {kinds}")]);
     };
-    let (mut read, mut wrong) = (Vec::new(), Vec::new());
+    let mut read = Vec::new();
+    let mut wrong = Vec::new();
     for (param, text) in params {
         match registered_param(known, param, text) {
             Ok(value) => read.push((param.into(), value)),
@@ -148,7 +149,8 @@ impl Expressions<'_> {
     }
 
     fn lower_connector(&mut self, declared: &ast::ConnectorDecl) -> plan::Connector {
-        let (name, kind) = (&declared.name.name, &declared.kind.name);
+        let name = &declared.name.name;
+        let kind = &declared.kind.name;
         let known = self.known.overrides.iter().find(|known| known.connector.name == *name);
         let params = match known {
             // Nothing of the declaration holds. A URL of PostgreSQL fits both names of its kind.

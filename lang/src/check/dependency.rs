@@ -141,7 +141,9 @@ pub(super) fn components(uses: &[Vec<DeclarationId>]) -> Vec<Vec<DeclarationId>>
     let mut index = vec![UNSEEN; uses.len()];
     let mut low = vec![0; uses.len()];
     let mut open = vec![false; uses.len()];
-    let (mut next, mut stack, mut components) = (0, Vec::new(), Vec::new());
+    let mut next = 0;
+    let mut stack = Vec::new();
+    let mut components = Vec::new();
     for root in 0..uses.len() {
         if index[root] != UNSEEN {
             continue;

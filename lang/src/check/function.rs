@@ -41,7 +41,8 @@ impl Expressions<'_> {
         let mut frame = Frame::of_function(result);
         for ((name, ty), written) in params.iter().zip(&function.params) {
             let slot = frame.slot();
-            let (ty, declared) = (ty.clone(), ty.clone());
+            let declared = ty.clone();
+            let ty = ty.clone();
             if frame.find(name).is_some() {
                 continue;
             }
@@ -84,7 +85,8 @@ impl Expressions<'_> {
             };
             let params = params.iter().map(|param| (param.name.clone(), Type::Any)).collect();
             let ty = FnType { params, ret: Type::Any };
-            let (params, slots) = (ty.params.clone(), frame.slots());
+            let params = ty.params.clone();
+            let slots = frame.slots();
             self.functions[id] = plan::Function { name: name.clone(), params, ret: Type::Any, slots, body };
             Global::Lambda(u32::try_from(id).expect("a program has fewer than 2^32 functions"), Arc::new(ty))
         } else {
@@ -126,7 +128,8 @@ impl Expressions<'_> {
         if let Some(declared) = declared
             && !types::converts(found, declared)
         {
-            let (declared, found) = (types::name(declared), types::name(found));
+            let declared = types::name(declared);
+            let found = types::name(found);
             let message = format!("{} is declared {declared}, the value is {found}", name.name);
             self.report(Diagnostic::new("E0301", name.span, message));
         }
@@ -218,7 +221,8 @@ impl Expressions<'_> {
         };
         let slot = self.frame.slot();
         let declared = declared.unwrap_or(Type::Any);
-        let (name, stored) = (binding.name.name.clone(), declared.clone());
+        let name = binding.name.name.clone();
+        let stored = declared.clone();
         self.frame.declare(Local { name, span: binding.name.span, slot, ty, declared, reassignment, lambda: None });
         Stmt::Set(slot, stored, value.expr)
     }

@@ -186,7 +186,8 @@ mod tests {
 
     #[test]
     fn slices_clamp() {
-        let (items, word) = (ints([10, 20, 30]), text("bébé"));
+        let items = ints([10, 20, 30]);
+        let word = text("bébé");
         let of = |value: &Value, from: Option<i64>, to: Option<i64>| {
             slice(value, from.map(Value::Int).as_ref(), to.map(Value::Int).as_ref())
         };

@@ -36,7 +36,8 @@ pub fn convert_written(ty: &Type, value: Value) -> Option<Value> {
         (Type::Bool, Value::Str(text)) => {
             let is = |words: [&str; 4]| words.iter().any(|word| text.trim().eq_ignore_ascii_case(word));
             // One letter is what databases export.
-            let (on, off) = (is(["true", "on", "1", "t"]), is(["false", "off", "0", "f"]));
+            let on = is(["true", "on", "1", "t"]);
+            let off = is(["false", "off", "0", "f"]);
             (on || off).then_some(Value::Bool(on))
         }
         (Type::Bool, Value::Int(int @ (0 | 1))) => Some(Value::Bool(*int == 1)),

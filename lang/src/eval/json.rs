@@ -89,7 +89,8 @@ mod tests {
     use std::sync::Arc;
 
     fn json(value: &Value) -> String {
-        let (mut text, mut bytes) = (String::new(), Vec::new());
+        let mut text = String::new();
+        let mut bytes = Vec::new();
         write_json(&mut text, value);
         write_json(&mut bytes, value);
         assert_eq!(text.as_bytes(), bytes);

@@ -77,7 +77,8 @@ fn hash(value: &Value) -> u64 {
 /// An int against a float as fractions: a float is m·2^e with whole m.
 fn exact_order(int: i64, float: f64) -> Ordering {
     let bits = float.to_bits();
-    let (exponent, fraction) = ((bits >> 52) as i32 & 0x7ff, (bits & ((1 << 52) - 1)) as i128);
+    let exponent = (bits >> 52) as i32 & 0x7ff;
+    let fraction = (bits & ((1 << 52) - 1)) as i128;
     let mantissa = if exponent == 0 { fraction } else { fraction | 1 << 52 };
     let mantissa = if float.is_sign_negative() { -mantissa } else { mantissa };
     let exponent = exponent.max(1) - 1075;
@@ -105,7 +106,9 @@ proptest! {
 
     #[test]
     fn numbers_are_in_a_total_order(a in floats(), b in ints(), c in floats()) {
-        let (a, b, c) = (Value::Float(a), Value::Int(b), Value::Float(c));
+        let a = Value::Float(a);
+        let b = Value::Int(b);
+        let c = Value::Float(c);
         let mut sorted = [&a, &b, &c];
         sorted.sort_by(|a, b| compare(a, b));
         prop_assert!(compare(sorted[0], sorted[2]).is_le());
@@ -154,7 +157,8 @@ proptest! {
     #[test]
     fn int_arithmetic_is_exact_or_null(a in ints(), b in ints()) {
         let wide = |op| {
-            let (a, b) = (i128::from(a), i128::from(b));
+            let a = i128::from(a);
+            let b = i128::from(b);
             match op {
                 BinOp::Add => Some(a + b),
                 BinOp::Sub => Some(a - b),
@@ -180,9 +184,13 @@ proptest! {
 
     #[test]
     fn times_and_durations_are_counted_in_wide_integers(a in ints(), b in ints()) {
-        let (t, u, d, e) = (Value::Time(a), Value::Time(b), Value::Duration(a), Value::Duration(b));
+        let t = Value::Time(a);
+        let u = Value::Time(b);
+        let d = Value::Duration(a);
+        let e = Value::Duration(b);
         let fits = |wide: i128, kind: fn(i64) -> Value| i64::try_from(wide).map_or(Value::Null, kind);
-        let (x, y) = (i128::from(a), i128::from(b));
+        let x = i128::from(a);
+        let y = i128::from(b);
         prop_assert_eq!(binary(BinOp::Add, &t, &e), fits(x + y, Value::Time));
         prop_assert_eq!(binary(BinOp::Add, &d, &u), fits(x + y, Value::Time));
         prop_assert_eq!(binary(BinOp::Sub, &t, &e), fits(x - y, Value::Time));
@@ -239,7 +247,8 @@ proptest! {
 
     #[test]
     fn texts_of_times_and_durations_sort_and_read_back(a in 0_i64..4_102_444_800, b in 0_i64..4_102_444_800) {
-        let (a, b) = (Value::Time(a * 1_000_000_000), Value::Time(b * 1_000_000_000));
+        let a = Value::Time(a * 1_000_000_000);
+        let b = Value::Time(b * 1_000_000_000);
         prop_assert_eq!(to_text(&a).cmp(&to_text(&b)), compare(&a, &b));
         prop_assert_eq!(time::readable_time(&Value::Str(to_text(&a).into())), time::readable_time(&a));
     }

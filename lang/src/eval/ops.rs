@@ -221,7 +221,8 @@ mod tests {
 
     #[test]
     fn logic_has_three_values() {
-        let (yes, no) = (Value::Bool(true), Value::Bool(false));
+        let yes = Value::Bool(true);
+        let no = Value::Bool(false);
         assert_eq!(and(&no, &Value::Null), no);
         assert_eq!(and(&yes, &Value::Null), Value::Null);
         assert_eq!(or(&Value::Null, &yes), yes);
@@ -240,7 +241,8 @@ mod tests {
 
     #[test]
     fn times_and_durations_combine() {
-        let (t, d) = (Value::Time(10), Value::Duration(4));
+        let t = Value::Time(10);
+        let d = Value::Duration(4);
         assert_eq!(binary(BinOp::Sub, &t, &d), Value::Time(6));
         assert_eq!(binary(BinOp::Sub, &t, &Value::Time(3)), Value::Duration(7));
         assert_eq!(binary(BinOp::Div, &d, &Value::Duration(8)), Value::Float(0.5));

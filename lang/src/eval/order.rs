@@ -62,7 +62,8 @@ pub fn compare(a: &Value, b: &Value) -> Ordering {
 /// Maps compare as their entries sorted by key: the order of entries makes no difference.
 fn compare_maps(a: &Map, b: &Map) -> Ordering {
     count(a.len() + b.len());
-    let (a, b) = (sorted(a), sorted(b));
+    let a = sorted(a);
+    let b = sorted(b);
     let entry = |((ka, va), (kb, vb)): (&(&str, &Value), &(&str, &Value))| ka.cmp(kb).then_with(|| compare(va, vb));
     let differing = a.iter().zip(&b).map(entry).find(|order| order.is_ne());
     differing.unwrap_or_else(|| a.len().cmp(&b.len()))
@@ -159,7 +160,8 @@ mod tests {
         let map = |pairs: &[(&str, i64)]| {
             Value::Map(Arc::new(pairs.iter().map(|(k, v)| (Arc::from(*k), Value::Int(*v))).collect()))
         };
-        let (a, b) = (map(&[("v", 1), ("k", 2)]), map(&[("k", 2), ("v", 1)]));
+        let a = map(&[("v", 1), ("k", 2)]);
+        let b = map(&[("k", 2), ("v", 1)]);
         assert!(same_key(&a, &b));
         assert_eq!(hash(&a), hash(&b));
         assert!(!same_key(&a, &map(&[("k", 2)])));

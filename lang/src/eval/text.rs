@@ -117,7 +117,8 @@ fn write_decimal(out: &mut impl TextSink, float: f64) -> bool {
             return false;
         }
         if scaled / power == size {
-            let (whole, fraction) = (scaled as u64 / power as u64, scaled as u64 % power as u64);
+            let whole = scaled as u64 / power as u64;
+            let fraction = scaled as u64 % power as u64;
             write_digits(out, float < 0.0, whole, 1);
             out.push_str(".");
             write_digits(out, false, fraction, places);
@@ -163,8 +164,10 @@ impl fmt::Write for FloatText {
 
 /// Appends a timestamp as RFC 3339 in UTC, with 0, 3, 6 or 9 fractional digits.
 pub fn write_time(out: &mut impl TextSink, ns: i64) {
-    let (seconds, fraction) = (ns.div_euclid(NS_PER_SECOND), ns.rem_euclid(NS_PER_SECOND) as u32);
-    let (days, second) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400) as u32);
+    let seconds = ns.div_euclid(NS_PER_SECOND);
+    let fraction = ns.rem_euclid(NS_PER_SECOND) as u32;
+    let days = seconds.div_euclid(86_400);
+    let second = seconds.rem_euclid(86_400) as u32;
     let (year, month, day) = civil(days);
     // A day within i64 nanoseconds is in a year of four digits.
     let mut text = *b"0000-00-00T00:00:00.000000000Z";
@@ -174,7 +177,8 @@ pub fn write_time(out: &mut impl TextSink, ns: i64) {
     put_pairs(&mut text, 13, second / 3600, 1);
     put_pairs(&mut text, 16, second / 60 % 60, 1);
     put_pairs(&mut text, 19, second % 60, 1);
-    let (micros, nanos) = (fraction / 1_000, fraction % 1_000);
+    let micros = fraction / 1_000;
+    let nanos = fraction % 1_000;
     let end = match (micros % 1_000, nanos) {
         (0, 0) if micros == 0 => 19,
         (0, 0) => 23,
@@ -269,7 +273,8 @@ mod tests {
             let int = if random() % 2 == 0 { int } else { -int };
             assert_eq!(to_text(&Value::Int(int)), int.to_string());
             let float = int as f64 / 10_f64.powi((random() % 12) as i32);
-            let (mut text, mut shortest) = (String::new(), String::new());
+            let mut text = String::new();
+            let mut shortest = String::new();
             write_float(&mut text, float);
             write_shortest(&mut shortest, float);
             assert_eq!(text, shortest);

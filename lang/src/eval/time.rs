@@ -41,7 +41,8 @@ struct TimeOfDay {
 }
 
 fn two_digits(text: &[u8], at: usize) -> Option<i64> {
-    let (tens, ones) = (text.get(at)?.wrapping_sub(b'0'), text.get(at + 1)?.wrapping_sub(b'0'));
+    let tens = text.get(at)?.wrapping_sub(b'0');
+    let ones = text.get(at + 1)?.wrapping_sub(b'0');
     (tens < 10 && ones < 10).then(|| i64::from(tens) * 10 + i64::from(ones))
 }
 
@@ -51,7 +52,8 @@ fn parse_date(text: &[u8]) -> Option<i64> {
         return None;
     }
     let year = two_digits(text, 0)? * 100 + two_digits(text, 2)?;
-    let (month, day) = (two_digits(text, 5)?, two_digits(text, 8)?);
+    let month = two_digits(text, 5)?;
+    let day = two_digits(text, 8)?;
     ((1..=12).contains(&month) && (1..=days_in_month(year, month)).contains(&day))
         .then(|| days_from_civil(year, month, day))
 }
@@ -78,11 +80,14 @@ fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
 /// `hh:mm:ss[.f+]` and what follows it.
 fn parse_clock(text: &[u8]) -> Option<(TimeOfDay, &[u8])> {
     let (clock, mut rest) = text.split_at_checked(8)?;
-    let (hour, minute, second) = (two_digits(clock, 0)?, two_digits(clock, 3)?, two_digits(clock, 6)?);
+    let hour = two_digits(clock, 0)?;
+    let minute = two_digits(clock, 3)?;
+    let second = two_digits(clock, 6)?;
     if clock[2] != b':' || clock[5] != b':' || hour > 23 || minute > 59 || second > 60 {
         return None;
     }
-    let (mut ns, mut digits) = (0, 0);
+    let mut ns = 0;
+    let mut digits = 0;
     if let Some((b'.', fraction)) = rest.split_first() {
         digits = fraction.iter().take_while(|byte| byte.is_ascii_digit()).count();
         if digits == 0 {
@@ -101,7 +106,8 @@ fn parse_zone(text: &[u8]) -> Option<i64> {
     if matches!(sign, b'Z' | b'z') {
         return offset.is_empty().then_some(0);
     }
-    let (hour, minute) = (two_digits(offset, 0)?, two_digits(offset, 3)?);
+    let hour = two_digits(offset, 0)?;
+    let minute = two_digits(offset, 3)?;
     if offset.len() != 5 || offset[2] != b':' || hour > 23 || minute > 59 {
         return None;
     }

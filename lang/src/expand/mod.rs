@@ -215,7 +215,9 @@ impl<'a> Expander<'a> {
 
 /// Appends a range of the program with every `{v}` replaced.
 fn substitute(text: &str, range: Range<usize>, variables: &Variables, out: &mut String, origin: &mut OriginMap) {
-    let (mut copied, mut at, end) = (range.start, range.start, range.end);
+    let mut copied = range.start;
+    let mut at = range.start;
+    let end = range.end;
     while !variables.is_empty() {
         let Some(open) = text[at..end].find('{').map(|found| at + found) else { break };
         at = open + 1;

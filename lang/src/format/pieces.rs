@@ -57,7 +57,8 @@ pub(super) fn split<'a>(text: &'a str, annotated: &Annotated) -> Vec<Piece<'a>> 
     let mut splitter = Splitter { text, pos, breaks: 0, spaced: true, column: 0, pieces: Vec::new() };
     splitter.measure();
     for (at, token) in annotated.tokens.iter().enumerate() {
-        let (start, end) = (token.span.start as usize, token.span.end as usize);
+        let start = token.span.start as usize;
+        let end = token.span.end as usize;
         // The value of a placeholder can be several tokens; it is written once.
         if start < splitter.pos {
             continue;
@@ -124,7 +125,10 @@ impl Splitter<'_> {
 
     fn push(&mut self, form: PieceKind, end: usize, token: usize, glue: Glue, begins: Begins) {
         let text = self.text[self.pos..end].trim_end();
-        let (breaks, spaced, column, start) = (self.breaks, self.spaced, self.column, self.pos);
+        let breaks = self.breaks;
+        let spaced = self.spaced;
+        let column = self.column;
+        let start = self.pos;
         self.pieces.push(Piece { text, form, token, glue, begins, breaks, spaced, column, start });
         self.pos = end;
         self.breaks = 0;

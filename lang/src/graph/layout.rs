@@ -32,7 +32,8 @@ pub fn rightwards(sizes: &[(f64, f64)], arrows: &[(usize, usize)], room: f64) ->
         let mut wishes: Vec<(f64, usize)> =
             here.map(|index| (height_of_inputs(&places, arrows, index), index)).collect();
         wishes.sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
-        let (mut top, mut widest) = (EDGE, 0.0_f64);
+        let mut top = EDGE;
+        let mut widest = 0.0_f64;
         for (middle, index) in wishes {
             let (width, height) = sizes[index];
             let y = top.max(middle - height / 2.0);

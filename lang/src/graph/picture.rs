@@ -25,7 +25,8 @@ pub(super) fn svg(drawing: &Drawing) -> String {
     let texts: Vec<Vec<String>> = drawing.boxes.iter().map(fold).collect();
     let places = places(&texts, drawing);
     let end = |of: fn(&Rectangle) -> f64| places.iter().map(of).fold(0.0, f64::max) + EDGE;
-    let (width, height) = (end(|it| it.x + it.width), end(|it| it.y + it.height));
+    let width = end(|it| it.x + it.width);
+    let height = end(|it| it.y + it.height);
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width:.0} {height:.0}\" width=\"{width:.0}\" \
          height=\"{height:.0}\"><style>{STYLE}</style>\n<defs><marker id=\"tip\" viewBox=\"0 0 8 8\" refX=\"8\" refY=\"4\" \
@@ -47,7 +48,10 @@ pub(super) fn svg(drawing: &Drawing) -> String {
 }
 
 fn arrow(svg: &mut String, from: &Rectangle, to: &Rectangle, note: &str) {
-    let (x, y, to_x, to_y) = (from.x + from.width, from.middle(), to.x, to.middle());
+    let x = from.x + from.width;
+    let y = from.middle();
+    let to_x = to.x;
+    let to_y = to.middle();
     let half = (x + to_x) / 2.0;
     _ = writeln!(
         svg,

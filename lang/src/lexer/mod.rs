@@ -75,7 +75,8 @@ impl Lexer<'_> {
     }
 
     fn push(&mut self, kind: TokenKind, end: usize) {
-        let (start, line) = (self.pos, self.lexed.lines.len() as u32 - 1);
+        let start = self.pos;
+        let line = self.lexed.lines.len() as u32 - 1;
         let span = self.span(start, end);
         self.lexed.tokens.push(Token { kind, start: start as u32, end: end as u32, line, span });
         self.pos = end;
@@ -118,7 +119,8 @@ impl Lexer<'_> {
         let quoted = quoted::scan(&self.text[self.pos..]);
         let end = self.pos + quoted.end;
         for escape in &quoted.bad_escapes {
-            let (start, end) = (self.pos + escape.start, self.pos + escape.end);
+            let start = self.pos + escape.start;
+            let end = self.pos + escape.end;
             if quoted.closed {
                 let message = format!("unknown escape {}", &self.text[start..end]);
                 self.report("E0106", start, end, message, quoted::ESCAPES);
@@ -207,7 +209,8 @@ impl Lexer<'_> {
         };
         let rest = &self.text[self.pos..];
         let length = rest.find(begins_token).unwrap_or(rest.len());
-        let (end, run) = (self.pos + length, &rest[..length]);
+        let end = self.pos + length;
+        let run = &rest[..length];
         let several = run.chars().nth(1).is_some();
         let shown: String = run.chars().take(20).flat_map(char::escape_debug).collect();
         let message = format!("unexpected character{} {shown}", if several { "s" } else { "" });

@@ -37,7 +37,9 @@ pub fn scan(text: &str) -> Result<(Vec<TemplatePiece>, usize), TemplateError> {
 
 fn scan_nested(text: &str, depth: u32) -> Result<(Vec<TemplatePiece>, usize), TemplateError> {
     let quote = char::from(text.as_bytes()[1]);
-    let (mut pieces, mut literal, mut at) = (Vec::new(), String::new(), 2);
+    let mut pieces = Vec::new();
+    let mut literal = String::new();
+    let mut at = 2;
     loop {
         let error = |code, message, help| Err(TemplateError { at, code, message, help });
         let rest = &text[at..];
@@ -78,7 +80,9 @@ fn scan_nested(text: &str, depth: u32) -> Result<(Vec<TemplatePiece>, usize), Te
 
 /// Returns the offset of the `}` that ends an expression. Braces in maps and strings do not end it.
 fn expression_length(text: &str, depth: u32) -> Option<usize> {
-    let (bytes, mut open, mut at) = (text.as_bytes(), 0_usize, 0);
+    let bytes = text.as_bytes();
+    let mut open = 0_usize;
+    let mut at = 0;
     loop {
         at += match *bytes.get(at)? {
             b'\n' => return None,

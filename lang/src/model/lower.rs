@@ -33,7 +33,8 @@ struct ModelLowering<'g> {
 
 pub fn lower(graph: &OnnxGraph) -> Result<Model, String> {
     let output = graph.outputs.iter().find(|output| output.is_float).ok_or("it has no output of 32-bit floats")?;
-    let (mut names, mut needed) = (HashSet::from([output.name]), Vec::new());
+    let mut names = HashSet::from([output.name]);
+    let mut needed = Vec::new();
     for node in graph.nodes.iter().rev() {
         if node.outputs.iter().any(|output| names.contains(output)) {
             names.extend(&node.inputs);
@@ -234,17 +235,20 @@ impl ModelLowering<'_> {
     }
 
     fn multiply(&mut self, x: Matrix, weights: Vec<f32>) -> Option<Matrix> {
-        let (outputs, fits) = (weights.len() / x.width, weights.len().is_multiple_of(x.width));
+        let outputs = weights.len() / x.width;
+        let fits = weights.len().is_multiple_of(x.width);
         self.push(ModelStep::Linear { input: x.register, weights }, outputs).filter(|_| fits)
     }
 
     fn gemm(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
-        let (tensor, is_transposed) = (self.tensor(node.inputs.get(1)?)?, node.int("transB", 0) != 0);
+        let tensor = self.tensor(node.inputs.get(1)?)?;
+        let is_transposed = node.int("transB", 0) != 0;
         let inner = *tensor.dims.get(usize::from(is_transposed))?;
         if tensor.dims.len() > 2 || inner != x.width as i64 || node.int("transA", 0) != 0 {
             return None;
         }
-        let (outputs, alpha) = (tensor.values.len() / x.width, node.float("alpha", 1.0));
+        let outputs = tensor.values.len() / x.width;
+        let alpha = node.float("alpha", 1.0);
         let weight =
             |at: usize| alpha * tensor.values[if is_transposed { at } else { at % x.width * outputs + at / x.width }];
         let product = self.multiply(x, (0..tensor.values.len()).map(weight).collect())?;
@@ -284,7 +288,8 @@ impl ModelLowering<'_> {
     }
 
     fn encode(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
-        let (keys, values) = (node.ints("keys_int64s"), node.floats("values_floats"));
+        let keys = node.ints("keys_int64s");
+        let values = node.floats("values_floats");
         let fits = keys.len() == values.len() && !keys.is_empty();
         let step =
             ModelStep::Encode(x.register, keys.into_iter().zip(values).collect(), node.float("default_float", -0.0));

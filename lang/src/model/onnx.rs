@@ -156,7 +156,8 @@ fn port(of: ProtoMessage<'_>) -> GraphPort<'_> {
 impl OnnxTensor {
     /// Returns `None` for other element types, and for data in an external file.
     pub fn read(of: ProtoMessage) -> Option<OnnxTensor> {
-        let (ty, raw) = (of.ints(2).next()?, of.bytes(9).next().unwrap_or_default());
+        let ty = of.ints(2).next()?;
+        let raw = of.bytes(9).next().unwrap_or_default();
         let values: Vec<f32> = match ty {
             FLOAT => of.floats(4).chain(le_floats(raw)).collect(),
             INT32 => of

@@ -55,7 +55,8 @@ impl TreeEnsemble {
         for root in &self.roots {
             for first in (0..rows).step_by(LANES) {
                 let lanes = LANES.min(rows - first);
-                let (mut at, mut moved) = ([*root; LANES], 1);
+                let mut at = [*root; LANES];
+                let mut moved = 1;
                 while moved != 0 {
                     moved = 0;
                     for (lane, at) in at[..lanes].iter_mut().enumerate() {
@@ -76,7 +77,9 @@ impl TreeEnsemble {
 fn read_nodes(of: &OnnxNode, trees: &[i64], index: &NodeIndex, features: usize) -> Option<Vec<TreeNode>> {
     let [columns, if_true, if_false] =
         ["nodes_featureids", "nodes_truenodeids", "nodes_falsenodeids"].map(|name| of.ints(name));
-    let (values, mut nodes, mut extra) = (of.floats("nodes_values"), Vec::new(), Vec::new());
+    let values = of.floats("nodes_values");
+    let mut nodes = Vec::new();
+    let mut extra = Vec::new();
     for (id, mode) in of.texts("nodes_modes").enumerate() {
         let tree = *trees.get(id)?;
         if mode == "LEAF" {
@@ -84,7 +87,9 @@ fn read_nodes(of: &OnnxNode, trees: &[i64], index: &NodeIndex, features: usize) 
             continue;
         }
         let child = |ids: &[i64]| index.get(&(tree, *ids.get(id)?)).copied().filter(|child| *child != id as u32);
-        let (yes, no, value) = (child(&if_true)?, child(&if_false)?, *values.get(id)?);
+        let yes = child(&if_true)?;
+        let no = child(&if_false)?;
+        let value = *values.get(id)?;
         let feature = u32::try_from(*columns.get(id)?).ok().filter(|feature| (*feature as usize) < features)?;
         let mut equality = |equal, other| {
             extra.push(TreeNode { feature, threshold: value, next: [equal, other] });

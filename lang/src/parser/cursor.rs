@@ -222,7 +222,8 @@ impl<'a> Parser<'a> {
         if self.kind() != TokenKind::End && !self.begins_declaration() {
             return;
         }
-        let (bracket, before) = (self.written(&self.tokens[open]), self.tokens[..open].last());
+        let bracket = self.written(&self.tokens[open]);
+        let before = self.tokens[..open].last();
         let owner = before.filter(|before| before.kind == TokenKind::Word).map(|before| self.written(before));
         let help = match owner {
             Some(owner) => format!("the {bracket} after {owner} is not closed"),

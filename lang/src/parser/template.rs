@@ -13,7 +13,9 @@ impl Parser<'_> {
         let token = self.bump();
         let (pieces, _) = template::scan(self.written(&token)).expect("the lexer has accepted it");
         self.enter(token.span)?;
-        let (mut parts, mut highest, mut chain) = (Vec::new(), 0, ChainLength::new());
+        let mut parts = Vec::new();
+        let mut highest = 0;
+        let mut chain = ChainLength::new();
         for piece in pieces {
             self.link(&mut chain, token.span)?;
             let tree = match piece {

@@ -38,7 +38,8 @@ impl Plan {
     /// upstream operators buffer the backlog's records. `None` unless the node detects an absence or depends on one.
     pub fn backlog_delay(&self, node: NodeId) -> Option<i64> {
         let out_of_order = |node: &Node| self.streams[node.stream as usize].clock.iter().map(|term| term.delay).max();
-        let (mut buffered, mut held) = (Vec::<i64>::new(), Vec::<Option<i64>>::new());
+        let mut buffered = Vec::<i64>::new();
+        let mut held = Vec::<Option<i64>>::new();
         for node in &self.nodes[..=node as usize] {
             let inputs = || node.inputs.iter().map(|input| *input as usize);
             let upstream = inputs().filter_map(|input| buffered.get(input).copied()).max().unwrap_or(0);

@@ -37,7 +37,8 @@ impl EmissionBounds {
     fn of_stmt(&self, stmt: &Stmt) -> Option<u64> {
         match stmt {
             Stmt::For(_, over, body) => {
-                let (own, each) = (self.of_expr(over)?, self.of_block(body)?);
+                let own = self.of_expr(over)?;
+                let each = self.of_block(body)?;
                 // A body that emits nothing may run as often as it likes.
                 let all = if each == 0 { 0 } else { each.checked_mul(most_turns(over)?)? };
                 own.checked_add(all)
@@ -57,7 +58,8 @@ impl EmissionBounds {
 
     /// By the functions that an expression calls. A block in it may be evaluated any number of times.
     fn of_expr(&self, expr: &Expr) -> Option<u64> {
-        let (called, has_block) = (Cell::new(Vec::new()), Cell::new(false));
+        let called = Cell::new(Vec::new());
+        let has_block = Cell::new(false);
         // The copy that `map` makes is not needed; this runs once per program.
         _ = expr.map(&|part| {
             match part {

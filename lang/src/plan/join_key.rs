@@ -11,7 +11,8 @@ pub type EquivalenceClass = Vec<Option<Expr>>;
 /// Returns the equivalence classes of a join, and the remaining equalities within one input as `(input, value, value)`.
 pub fn equivalence_classes(join: &Join) -> (Vec<EquivalenceClass>, Vec<(u32, Expr, Expr)>) {
     let inputs = join.names.len();
-    let (mut classes, mut within) = (Vec::<EquivalenceClass>::new(), Vec::new());
+    let mut classes = Vec::<EquivalenceClass>::new();
+    let mut within = Vec::new();
     for equality in &join.equalities {
         let mut class: EquivalenceClass = vec![None; inputs];
         for (input, value) in equality {

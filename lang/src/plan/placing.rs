@@ -51,7 +51,8 @@ impl Node {
 /// Returns the operators that the window results in the output of `node` have waited in: the windows that produced
 /// them, directly or through other time windows, and the lookups that buffer them. Empty if there are no such results.
 pub fn result_producers(nodes: &[Node], node: NodeId) -> Vec<NodeId> {
-    let (mut open, mut upstream) = (vec![node], BTreeSet::from([node]));
+    let mut open = vec![node];
+    let mut upstream = BTreeSet::from([node]);
     while let Some(id) = open.pop() {
         open.extend(nodes[id as usize].placing_inputs().iter().filter(|input| upstream.insert(**input)));
     }

@@ -28,7 +28,8 @@ pub type OperatorIdentity = (StableId, Option<Lineage>);
 /// Returns the identity of each node of a plan.
 pub fn identities(plan: &Plan) -> Vec<OperatorIdentity> {
     let mut known = IdTable { plan, is_loose: true, nodes: Vec::new(), columns: Vec::new() };
-    let (mut conditions, mut lineages) = (Vec::<StableId>::new(), Vec::new());
+    let mut conditions = Vec::<StableId>::new();
+    let mut lineages = Vec::new();
     for (id, node) in (0..).zip(&plan.nodes) {
         let condition = known.condition(node);
         let mut passed: Vec<StableId> = node.inputs.iter().map(|input| conditions[*input as usize]).collect();
@@ -131,7 +132,8 @@ pub fn inherit(old: &[OperatorIdentity], new: &[OperatorIdentity]) -> Vec<Option
         |of: &OperatorIdentity| related(of).filter(|found| found.notes.is_empty() && found.dropped.is_empty());
     let same =
         |(id, _): &OperatorIdentity| by_id.get(id).map(|from| Inheritance { from: *from, ..Inheritance::default() });
-    let (mut found, mut is_taken) = (vec![None; new.len()], vec![false; old.len()]);
+    let mut found = vec![None; new.len()];
+    let mut is_taken = vec![false; old.len()];
     for pass in [&in_place as &dyn Fn(&OperatorIdentity) -> Option<Inheritance>, &same, &related] {
         for (identity, found) in new.iter().zip(&mut found).filter(|(_, found)| found.is_none()) {
             *found = pass(identity).filter(|found| !std::mem::replace(&mut is_taken[found.from], true));

@@ -42,7 +42,8 @@ pub fn stable_ids(plan: &Plan) -> Vec<StableId> {
     let mut seen: HashMap<StableId, u32> = HashMap::new();
     for node in 0..plan.nodes.len() as NodeId {
         if let Some(input) = known.takes_all_subscribed(node) {
-            let (id, columns) = (known.nodes[input as usize], known.columns[input as usize].clone());
+            let id = known.nodes[input as usize];
+            let columns = known.columns[input as usize].clone();
             known.nodes.push(id);
             known.columns.push(columns);
             continue;

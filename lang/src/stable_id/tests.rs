@@ -152,7 +152,8 @@ fn what_others_subscribe_to_matters_where_it_differs() {
         let other = from(second).replace("stream S", "stream T");
         program(&format!("{}\n{other}", from(first)))
     };
-    let (x, y) = (id(&two("x", "y"), "S Window"), id(&two("x", "y"), "T Window"));
+    let x = id(&two("x", "y"), "S Window");
+    let y = id(&two("x", "y"), "T Window");
     assert_ne!(x, y);
     assert_eq!((id(&two("y", "x"), "S Window"), id(&two("y", "x"), "T Window")), (y, x), "the order does not matter");
 }

@@ -35,7 +35,8 @@ fn field(line: &str, key: &str) -> String {
 #[test]
 fn golden_cases_have_the_errors_that_they_state() {
     let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/cases");
-    let (mut wrong, mut count) = (Vec::new(), 0);
+    let mut wrong = Vec::new();
+    let mut count = 0;
     for case in std::fs::read_dir(cases).expect("the cases are there").flatten() {
         let Ok(program) = std::fs::read_to_string(case.path().join("program.vpl")) else { continue };
         let expected = std::fs::read_to_string(case.path().join("expected_errors.jsonl")).unwrap_or_default();

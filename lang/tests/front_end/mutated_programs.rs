@@ -86,7 +86,8 @@ fn check(name: &str, text: &str) {
     assert!(compiled.diagnostics.is_sorted_by_key(|problem| problem.span.start), "{name}\n{text}");
     let mut seen = HashSet::new();
     for problem in &compiled.diagnostics {
-        let (start, end) = (problem.span.start as usize, problem.span.end as usize);
+        let start = problem.span.start as usize;
+        let end = problem.span.end as usize;
         assert!(start <= end && text.get(start..end).is_some(), "{name}: {problem:?}\n{text}");
         assert!(seen.insert((problem.code, start, end)), "{name}: twice {problem:?}\n{text}");
         assert!(!problem.message.is_empty() && problem.message != "?", "{name}: {problem:?}");

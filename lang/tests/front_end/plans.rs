@@ -172,7 +172,8 @@ fn plan(program: &str) -> Plan {
 
 #[test]
 fn plans_of_all_cases_are_well_formed() {
-    let (mut count, mut wrong) = (0, String::new());
+    let mut count = 0;
+    let mut wrong = String::new();
     for case in std::fs::read_dir(tests().join("../../tests/cases")).expect("the cases are there").flatten() {
         let Ok(program) = std::fs::read_to_string(case.path().join("program.vpl")) else { continue };
         let compiled = compile(&program, &CompileOptions::default());

@@ -118,7 +118,8 @@ impl Texts {
     }
 
     fn of_any_kind(&mut self, kind: Kind, depth: u32) -> String {
-        let (a, b) = (self.expr(kind, depth), self.expr(kind, depth));
+        let a = self.expr(kind, depth);
+        let b = self.expr(kind, depth);
         match self.below(5) {
             0 => format!("(if {} then {a} else {b})", self.expr(Kind::Bool, depth)),
             1 => format!("({a} ?? {b})"),
@@ -129,7 +130,8 @@ impl Texts {
     }
 
     fn of_int(&mut self, depth: u32) -> String {
-        let (a, b) = (self.expr(Kind::Int, depth), self.expr(Kind::Int, depth));
+        let a = self.expr(Kind::Int, depth);
+        let b = self.expr(Kind::Int, depth);
         match self.below(10) {
             0..=2 => format!("({a} {} {b})", self.pick(&["+", "-", "*", "/", "%"])),
             3 => format!("({a} {} {b})", self.pick(&["&", "|", "^", "<<", ">>", "**"])),
@@ -149,7 +151,8 @@ impl Texts {
     }
 
     fn of_number(&mut self, depth: u32) -> String {
-        let (a, b) = (self.expr(Kind::Number, depth), self.expr(Kind::Number, depth));
+        let a = self.expr(Kind::Number, depth);
+        let b = self.expr(Kind::Number, depth);
         match self.below(7) {
             0..=2 => format!("({a} {} {b})", self.pick(&["+", "-", "*", "/", "%", "**"])),
             3 => format!("{}({a}, {b})", self.pick(&["min", "max", "pow"])),
@@ -161,7 +164,8 @@ impl Texts {
 
     fn of_bool(&mut self, depth: u32) -> String {
         let kind = self.pick(&KINDS);
-        let (a, b) = (self.expr(kind, depth), self.expr(kind, depth));
+        let a = self.expr(kind, depth);
+        let b = self.expr(kind, depth);
         match self.below(9) {
             0 => format!("({a} {} {b})", self.pick(&["==", "!="])),
             1 | 2 => {
@@ -198,7 +202,8 @@ impl Texts {
     }
 
     fn of_str(&mut self, depth: u32) -> String {
-        let (a, b) = (self.expr(Kind::Str, depth), self.expr(Kind::Str, depth));
+        let a = self.expr(Kind::Str, depth);
+        let b = self.expr(Kind::Str, depth);
         let kind = self.pick(&KINDS);
         match self.below(7) {
             0 => format!("({a} + {b})"),
@@ -375,7 +380,9 @@ fn with_literals(template: &str, operands: &[Value]) -> String {
 
 #[test]
 fn an_expression_is_worth_the_same_however_its_operands_come() {
-    let (mut literals, mut known, mut present) = (0, 0, 0);
+    let mut literals = 0;
+    let mut known = 0;
+    let mut present = 0;
     for seed in 0..6_000 {
         let mut texts = Texts { state: seed, operands: Vec::new(), params: Vec::new() };
         let kind = texts.pick(&KINDS);

@@ -77,7 +77,8 @@ pub struct CheckpointChain {
 
 impl ChainLink {
     fn new(chunk: u64, bytes: Bytes) -> ChainLink {
-        let (length, crc) = (bytes.len(), crc32fast::hash(&bytes));
+        let length = bytes.len();
+        let crc = crc32fast::hash(&bytes);
         ChainLink { chunk, length, crc, bytes: Some(bytes), blocks: Vec::new() }
     }
 
@@ -188,13 +189,16 @@ fn open_chain(content: &SharedContent) -> Result<OpenedChain<'_>, CheckpointForm
     let word = |bytes: &[u8]| bytes.iter().rev().fold(0_u64, |word, byte| word << 8 | u64::from(*byte));
     let at = content.rest.len().checked_sub(TRAILER).ok_or_else(cut_off)?;
     let (before, trailer) = content.rest.split_at(at);
-    let (links, head, crc) = (word(&trailer[..4]) as usize, word(&trailer[4..8]) as usize, word(&trailer[8..12]));
+    let links = word(&trailer[..4]) as usize;
+    let head = word(&trailer[4..8]) as usize;
+    let crc = word(&trailer[8..12]);
     let entries_at = links.checked_mul(LINK_ENTRY).and_then(|length| before.len().checked_sub(length));
     let (before, entries) = before.split_at(entries_at.ok_or_else(cut_off)?);
     let mut chain = CheckpointChain::default();
     for entry in entries.chunks_exact(LINK_ENTRY) {
         let length = usize::try_from(word(&entry[8..16])).map_err(|_| cut_off())?;
-        let (chunk, crc) = (word(&entry[..8]), word(&entry[16..]) as u32);
+        let chunk = word(&entry[..8]);
+        let crc = word(&entry[16..]) as u32;
         chain.links.push_back(ChainLink { chunk, length, crc, bytes: None, blocks: Vec::new() });
     }
     let is_shared = !content.blocks.is_empty();
@@ -364,7 +368,8 @@ mod tests {
             ..OperatorState::default()
         };
         let id = StableId(1, 2);
-        let (stream, does) = ("S".into(), "window".into());
+        let stream = "S".into();
+        let does = "window".into();
         let operator = OperatorManifest { id, lineage: None, stream, does, version: 1, parts: format::parts(&state) };
         let manifest = Manifest {
             format: crate::checkpoint::manifest::FORMAT,
@@ -415,7 +420,8 @@ mod tests {
 
     #[test]
     fn what_is_stored_is_not_sent_again() {
-        let (mut chain, mut stored) = (CheckpointChain::default(), BTreeMap::new());
+        let mut chain = CheckpointChain::default();
+        let mut stored = BTreeMap::new();
         let large = TOGETHER_BYTES + 1;
         let first = chain.extend(checkpoint(4, large));
         assert!(first.blocks.iter().all(|block| block.bytes.is_some()) && first.blocks.len() == 1);

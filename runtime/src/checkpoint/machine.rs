@@ -214,8 +214,10 @@ pub struct CheckpointMachine {
 impl CheckpointMachine {
     /// `chain`: what the next checkpoint extends, if the storage is incremental.
     pub fn new(pipeline: &str, schedule: Option<CheckpointSchedule>, chain: Option<CheckpointChain>) -> Self {
-        let (is_incremental, chain) = (chain.is_some(), chain.unwrap_or_default());
-        let (pipeline, size) = (pipeline.into(), chain.bytes());
+        let is_incremental = chain.is_some();
+        let chain = chain.unwrap_or_default();
+        let pipeline = pipeline.into();
+        let size = chain.bytes();
         CheckpointMachine {
             pipeline,
             is_incremental,

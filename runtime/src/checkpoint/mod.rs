@@ -218,7 +218,8 @@ impl Checkpoints {
         let program = StatefulProgram::of(plan);
         let (storage, interval) = shared.unzip();
         let storage = storage.unwrap_or_else(|| Arc::new(MemoryStorage::default()));
-        let (mut resumed, mut chain) = (None, CheckpointChain::default());
+        let mut resumed = None;
+        let mut chain = CheckpointChain::default();
         if let Some(state) = state {
             let read = state.read(plan, &program).map_err(|error| CheckpointError::concerning("its state", error))?;
             let ReadState { mut checkpoint, chain: resumed_chain, operators } = read;
@@ -336,7 +337,8 @@ impl Checkpoints {
     pub fn store(self: &Arc<Checkpoints>, chunk: u64, completed: CompletedState) {
         let mut next = self.next_job(CheckpointInput::Completed { chunk, state: Box::new(completed) });
         while let Some(job) = next {
-            let (this, chunk) = (self.clone(), job.chunk);
+            let this = self.clone();
+            let chunk = job.chunk;
             let Err(error) = self.storage.spawn(Box::new(move || this.write_all(job))) else { return };
             // The chain is gone with the task; see `CheckpointStorage::spawn`.
             self.apply(CheckpointInput::Encoded { chunk, chain: CheckpointChain::default(), result: Err(error) });
@@ -559,7 +561,8 @@ mod tests {
     #[test]
     fn checkpoints_are_put_together_in_the_order_of_their_chunks() {
         let shared = Arc::new(Backwards::default());
-        let (target, reporter) = ((shared.clone() as _, Duration::ZERO), Reporter::new(|_| {}));
+        let target = (shared.clone() as _, Duration::ZERO);
+        let reporter = Reporter::new(|_| {});
         let begun = Checkpoints::of_cluster(("p", 0), &Plan::default(), None, Some(target), &reporter);
         let checkpoints = begun.expect("there is nothing to go on from").0;
         for (chunk, is_last, kind) in [(5, false, Barrier::Changes), (9, true, Barrier::AllChanges)] {
@@ -631,7 +634,8 @@ mod tests {
     fn callbacks_may_call_back_into_the_checkpoints() {
         let begun = Checkpoints::of_cluster(("p", 0), &Plan::default(), None, None, &Reporter::new(|_| {}));
         let checkpoints = begun.expect("there is nothing to resume").0;
-        let (weak, seen) = (Arc::downgrade(&checkpoints), Arc::new(Mutex::new(Vec::new())));
+        let weak = Arc::downgrade(&checkpoints);
+        let seen = Arc::new(Mutex::new(Vec::new()));
         let of_callback = seen.clone();
         checkpoints.on_stored(Box::new(move |chunk| {
             let checkpoints = weak.upgrade().expect("the test holds them");

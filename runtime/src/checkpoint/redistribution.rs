@@ -97,7 +97,8 @@ pub(super) fn divide(
     let is_put_together =
         |node: &NodeId| !matches!(divided(*node), StateDivision::Replica { .. } | StateDivision::Copy);
     put_at_one_time(&mut old, plan, new, nodes.iter().filter(|(node, _)| is_put_together(node)))?;
-    let (mut states, mut lost) = (Vec::new(), BTreeSet::new());
+    let mut states = Vec::new();
+    let mut lost = BTreeSet::new();
     for (node, operator) in nodes {
         let found: BTreeMap<usize, _> =
             old.iter().filter_map(|(replica, checkpoint)| Some((*replica, found(checkpoint, operator)?))).collect();
@@ -127,7 +128,8 @@ pub(super) fn divide(
                 }
             }
         }
-        let (version, parts) = (state.version, format::parts(&state));
+        let version = state.version;
+        let parts = format::parts(&state);
         // An operator that was moved to another time has written its state anew, with its present accumulators.
         let is_rewritten = state.accumulators.take().is_none() && edited.contains(&node);
         let description = if is_rewritten { &program.operators[&node] } else { description };
@@ -152,7 +154,8 @@ pub(super) fn divide(
 
 /// Returns the id under which the state of each operator is stored, and the operators whose accumulators were edited.
 fn stored_ids(program: &StatefulProgram, old: &mut OldReplicas) -> (BTreeMap<NodeId, StableId>, BTreeSet<NodeId>) {
-    let (mut ids, mut edited) = (BTreeMap::new(), BTreeSet::new());
+    let mut ids = BTreeMap::new();
+    let mut edited = BTreeSet::new();
     for Checkpoint { manifest, states, .. } in old.values_mut() {
         for (node, heir) in program.heirs(&manifest.operators) {
             ids.insert(node, manifest.operators[heir.from].id);
@@ -196,11 +199,13 @@ fn put_at_one_time<'n>(
     new: &NewReplica<'_>,
     operators: impl Iterator<Item = (&'n NodeId, &'n StableId)> + Clone,
 ) -> Result<(), CheckpointError> {
-    let (mut replicas, mut taken) = (Vec::new(), Vec::new());
+    let mut replicas = Vec::new();
+    let mut taken = Vec::new();
     for checkpoint in old.values_mut() {
         let InputPosition::Live(position) = &checkpoint.manifest.input else { return Err(CheckpointError::NotLive) };
         let sources = places(&position.sources, new.sources).into_iter().map(|place| place.map(|it| it as u32));
-        let (mut states, mut from) = (BTreeMap::new(), Vec::new());
+        let mut states = BTreeMap::new();
+        let mut from = Vec::new();
         for (node, id) in operators.clone() {
             let Some(place) = checkpoint.manifest.operators.iter().position(|of| of.id == *id) else { continue };
             states.insert(*node, std::mem::take(&mut checkpoint.states[place]));
@@ -303,7 +308,8 @@ mod tests {
     /// What a replica has left that has seen this time: sums in these bins, and how many records are left to its limit.
     fn left(plan: &Plan, clock: i64, bins: &[u8], left: u8) -> SharedContent {
         let program = StatefulProgram::of(plan);
-        let (mut operators, mut states) = (Vec::new(), Vec::new());
+        let mut operators = Vec::new();
+        let mut states = Vec::new();
         for (node, mut operator) in program.operators {
             let is_keyed = matches!(plan.nodes[node as usize].op, rarog_lang::plan::Op::AggregateRunning { .. });
             let (common, bins) = if is_keyed { (vec![clock as u8], bins) } else { (vec![left], &[][..]) };
@@ -356,7 +362,8 @@ mod tests {
     fn bins_go_where_their_records_go_and_the_rest_stays() {
         let plan = Arc::new(compile(PROGRAM, &CompileOptions::default()).plan.expect("it compiles"));
         let old = || BTreeMap::from([(0, left(&plan, 7, &[0, 2], 3)), (1, left(&plan, 8, &[1, 3], 4))]);
-        let (sources, markers) = (["new in".to_owned()], BTreeMap::from([("new".to_owned(), "marker".to_owned())]));
+        let sources = ["new in".to_owned()];
+        let markers = BTreeMap::from([("new".to_owned(), "marker".to_owned())]);
         let part = |replica, replicas, field_before| {
             let division = ReplicaDivision { replicas, field: Some("k") };
             let new = NewReplica { replica, division, field_before, sources: &sources, markers: &markers };

@@ -45,7 +45,8 @@ impl StatefulProgram {
         let mut sorted: Vec<String> = ids.iter().map(|(id, _)| id.to_string()).collect();
         let with_state = (0..).zip(&plan.nodes).zip(ids).filter(|((_, node), _)| node.op.has_state());
         let operators = with_state.map(|((number, node), (id, lineage))| {
-            let (stream, does) = (plan.streams[node.stream as usize].name.to_string(), describe::operator(plan, node));
+            let stream = plan.streams[node.stream as usize].name.to_string();
+            let does = describe::operator(plan, node);
             (number, OperatorManifest { id, lineage, stream, does, version: 0, parts: Vec::new() })
         });
         let operators = operators.collect();
@@ -57,14 +58,15 @@ impl StatefulProgram {
     /// Returns the operators that continue with the state of a stored one.
     pub fn heirs(&self, stored: &[OperatorManifest]) -> BTreeMap<NodeId, Inheritance> {
         let identity = |operator: &OperatorManifest| (operator.id, operator.lineage.clone());
-        let (old, new): (Vec<_>, Vec<_>) =
-            (stored.iter().map(identity).collect(), self.operators.values().map(identity).collect());
+        let old: Vec<_> = stored.iter().map(identity).collect();
+        let new: Vec<_> = self.operators.values().map(identity).collect();
         self.operators.keys().zip(inherit(&old, &new)).filter_map(|(node, found)| Some((*node, found?))).collect()
     }
 
     /// Compares this program with the operators of a checkpoint.
     pub fn fit(&self, stored: &[OperatorManifest]) -> StateFit {
-        let (heirs, mut fit) = (self.heirs(stored), StateFit::default());
+        let heirs = self.heirs(stored);
+        let mut fit = StateFit::default();
         let mut orphans: BTreeMap<usize, &OperatorManifest> = stored.iter().enumerate().collect();
         for (node, operator) in &self.operators {
             let Some(Inheritance { from, notes, dropped, .. }) = heirs.get(node) else {
@@ -89,7 +91,8 @@ impl StatefulProgram {
             Some((node, OperatorState { accumulators, ..std::mem::take(states.get_mut(from)?) }))
         };
         let taken = self.heirs(&manifest.operators).into_iter().filter_map(take).collect();
-        let (StateFit { kept, new, dropped }, changed) = (self.fit(&manifest.operators), manifest.program != self.id);
+        let StateFit { kept, new, dropped } = self.fit(&manifest.operators);
+        let changed = manifest.program != self.id;
         let mut lines: Vec<String> = kept.iter().filter(|_| changed).map(|what| format!("kept: {what}")).collect();
         lines.extend(new.iter().map(|what| format!("new, starts without state: {what}")));
         lines.extend(dropped.iter().map(|what| format!("dropped with its state: {what}")));
@@ -98,7 +101,9 @@ impl StatefulProgram {
             lines.insert(0, format!("the program has changed since the checkpoint{some}"));
         }
         let brief = changed.then(|| {
-            let (kept, new, dropped) = (kept.len(), new.len(), dropped.len());
+            let kept = kept.len();
+            let new = new.len();
+            let dropped = dropped.len();
             format!("the program has changed; stateful operators: {kept} kept, {new} new, {dropped} dropped")
         });
         Ok((taken, ResumeReport { lines, brief }))

@@ -88,7 +88,8 @@ mod tests {
 
     #[test]
     fn only_explicit_requests_override_the_minimum_interval() {
-        let (start, minimum) = (Instant::now(), Duration::from_secs(2));
+        let start = Instant::now();
+        let minimum = Duration::from_secs(2);
         let schedule = CheckpointSchedule::new(Some(Duration::from_secs(1)), start).with_min_interval(minimum);
         let mut machine = CheckpointMachine::new("p", Some(schedule), None);
         machine.step(CheckpointInput::Hurry, start);

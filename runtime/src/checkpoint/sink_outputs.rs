@@ -124,7 +124,8 @@ mod tests {
         let mut outputs = [output(1, "a", b"x"), output(2, "a", b""), output(u64::MAX, "b/\u{e9}", &[0xFF, 0])];
         for has_headers in [false, true] {
             if has_headers {
-                let (key, headers) = (Some(Bytes::new()), [("name".into(), "value".into())].into());
+                let key = Some(Bytes::new());
+                let headers = [("name".into(), "value".into())].into();
                 outputs[1].metadata = Some(Box::new(OutputMetadata { key, headers, ..OutputMetadata::JSON }));
             }
             let written = bytes(&outputs, has_headers);

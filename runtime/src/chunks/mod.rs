@@ -184,7 +184,8 @@ impl ChunkCutter {
         spare: impl FnOnce() -> Option<Vec<u8>>,
     ) -> Result<Option<TextChunk>, TextError> {
         if let FormCutter::Unknown(head, looked) = &mut self.cutter {
-            let (head, looked) = (std::mem::take(head), *looked);
+            let head = std::mem::take(head);
+            let looked = *looked;
             self.recognise(head, looked)?;
         }
         Ok(match &mut self.cutter {

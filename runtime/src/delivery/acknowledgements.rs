@@ -155,7 +155,8 @@ impl<R: Copy> PendingAcknowledgements<R> {
     /// Marks an output as confirmed or dead-lettered.
     pub fn confirm(&mut self, tag: OutputTag) -> Option<R> {
         self.unconfirmed = self.unconfirmed.saturating_sub(1);
-        let (seq, message) = (tag.0 >> INDEX_BITS, (tag.0 & NOBODY) as usize);
+        let seq = tag.0 >> INDEX_BITS;
+        let message = (tag.0 & NOBODY) as usize;
         let chunk = self.chunk(seq)?;
         chunk.unconfirmed = chunk.unconfirmed.saturating_sub(1);
         let receipt = chunk.confirm(message);
@@ -194,7 +195,8 @@ mod tests {
     fn a_message_is_done_when_its_last_output_is_confirmed() {
         let mut acks = PendingAcknowledgements::default();
         acks.open(0, vec!['a', 'b', 'c']);
-        let (one, two) = (acks.caused(0, 1), acks.caused(0, 1));
+        let one = acks.caused(0, 1);
+        let two = acks.caused(0, 1);
         assert_eq!(acks.confirm(one), None, "the chunk is not through: more may follow");
         assert_eq!(complete(&mut acks, 0), "ac");
         assert_eq!(acks.unconfirmed(), 1);
@@ -230,7 +232,8 @@ mod tests {
         let mut acks = PendingAcknowledgements::starting_at(7);
         acks.open(7, vec!['a']);
         acks.open(8, Vec::new());
-        let (behind, idle) = (acks.caused(7, 1), acks.caused(8, 0));
+        let behind = acks.caused(7, 1);
+        let idle = acks.caused(8, 0);
         assert_eq!(complete(&mut acks, 7), "a");
         assert_eq!(complete(&mut acks, 8), "");
         assert!(!acks.is_done_up_to(7));

@@ -223,7 +223,8 @@ pub fn of_mixed_records(identity: ProducerIdentity, part: &TextChunk, decoded: &
     let dead: HashSet<u64> = decoded.dead.iter().map(|dead| dead.index).collect();
     let cause = |index: usize| {
         let start = index.checked_sub(1).map_or(0, |before| part.ends[before] as usize);
-        let (source, payload) = (&sources[index], &part.text[start..part.ends[index] as usize]);
+        let source = &sources[index];
+        let payload = &part.text[start..part.ends[index] as usize];
         OutputCause::Message { topic: &source.file.name, id: source.position, payload }
     };
     let mut causes: Vec<_> = (0..sources.len()).filter(|index| !dead.contains(&(*index as u64))).map(cause).collect();
@@ -285,7 +286,8 @@ mod tests {
 
     #[test]
     fn rows_of_a_record_have_its_id_wherever_it_stands_in_its_chunk() {
-        let (a, b) = (message(1, b"a"), message(2, b"b"));
+        let a = message(1, b"a");
+        let b = message(2, b"b");
         let together = messages(vec![a.clone(), b.clone()]);
         let none = (0, 0);
         let both = rows(&[(0, DIRECT, 5, none, 0), (0, DIRECT, 5, none, 0), (1, DIRECT, 6, none, 0)]);

@@ -255,7 +255,9 @@ mod tests {
     }
 
     fn outputs(count: usize) -> Vec<Output> {
-        let (topic, rarog_id, payload) = ("t".into(), "id".into(), Bytes::new());
+        let topic = "t".into();
+        let rarog_id = "id".into();
+        let payload = Bytes::new();
         vec![Output { topic, payload, rarog_id, options: SendOptions::default(), tag: 0, metadata: None }; count]
     }
 
@@ -269,7 +271,8 @@ mod tests {
 
     #[test]
     fn outputs_are_sent_behind_their_checkpoint_and_forgotten_behind_the_one_without_them() {
-        let (outbox, sink) = (outbox(true, SinkOutputs::default()), NotingSink::default());
+        let outbox = outbox(true, SinkOutputs::default());
+        let sink = NotingSink::default();
         outbox.hold(3, outputs(2));
         outbox.hold(4, outputs(1));
         let first = tags(outbox.checkpoint(4));
@@ -298,7 +301,8 @@ mod tests {
 
     #[test]
     fn no_more_are_sent_than_the_server_remembers_until_some_are_forgotten() {
-        let (outbox, sink) = (outbox(true, SinkOutputs::default()), NotingSink::default());
+        let outbox = outbox(true, SinkOutputs::default());
+        let sink = NotingSink::default();
         outbox.hold(1, outputs(SENT_LIMIT + 5));
         assert!(!outbox.has_room());
         outbox.checkpoint(1);
@@ -317,7 +321,8 @@ mod tests {
 
     #[test]
     fn what_was_not_sent_is_for_those_who_take_over() {
-        let (outbox, sink) = (outbox(true, SinkOutputs::default()), NotingSink::default());
+        let outbox = outbox(true, SinkOutputs::default());
+        let sink = NotingSink::default();
         outbox.hold(1, outputs(2));
         outbox.checkpoint(1);
         outbox.stored(1, &sink).expect("it takes all");
@@ -337,7 +342,8 @@ mod tests {
     fn what_an_earlier_run_has_left_stays_in_checkpoints_until_it_is_confirmed() {
         let sink = SinkManifest { next: u64::MAX - 9, ..SinkManifest::default() };
         let left = || SinkOutputs { sink: sink.clone(), outputs: outputs(1) };
-        let (once, plain) = (outbox(true, left()), outbox(false, left()));
+        let once = outbox(true, left());
+        let plain = outbox(false, left());
         once.hold(1, outputs(1));
         assert_eq!(tags(once.checkpoint(1)), [0, u64::MAX - 9], "numbers go on");
         assert_eq!(tags(plain.checkpoint(1)), [0]);

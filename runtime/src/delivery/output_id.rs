@@ -87,7 +87,8 @@ impl ProducerIdentity {
         let own = |kind: u64, a: u64, b: u64| mix(&[self.0.0, self.0.1, kind, a, b]);
         match cause {
             OutputCause::Message { topic, id, payload } => {
-                let (topic, payload) = (hash(topic.as_bytes()), hash(payload));
+                let topic = hash(topic.as_bytes());
+                let payload = hash(payload);
                 mix(&[self.0.0, self.0.1, 1, id, topic.0, topic.1, payload.0, payload.1])
             }
             OutputCause::Position { source, position } => own(2, u64::from(source), position),

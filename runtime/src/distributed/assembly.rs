@@ -54,7 +54,8 @@ impl CheckpointAssembly {
             return None;
         }
         let IncompleteCheckpoint { mut positions, states, own } = self.0.remove(&chunk)?;
-        let ((mut position, seen), mut state) = (positions.remove(&0)?, *own?);
+        let (mut position, seen) = positions.remove(&0)?;
+        let mut state = *own?;
         state.seen = seen;
         for (member, (of_member, seen)) in positions {
             merge_position(&mut position, of_member, member, units);

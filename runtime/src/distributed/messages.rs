@@ -243,7 +243,8 @@ fn interned(reason: String) -> &'static str {
 impl SentLetter {
     pub fn of(record: &DeadRecord, origin: &RecordOrigin) -> SentLetter {
         let DeadRecord { reason, chunk, index, position, stream, detail, raw } = record.clone();
-        let (place, origin) = ((chunk, index, position), origin.clone());
+        let place = (chunk, index, position);
+        let origin = origin.clone();
         SentLetter { reason: reason.into(), place, stream, detail, raw: raw.into(), origin }
     }
 

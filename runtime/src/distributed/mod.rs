@@ -190,7 +190,8 @@ impl Member {
     }
 
     fn lost(&self, other: usize, why: &dyn std::fmt::Display) -> MemberError {
-        let (own, other) = (&self.workers[self.layout.process], &self.workers[other]);
+        let own = &self.workers[self.layout.process];
+        let other = &self.workers[other];
         MemberError::Interrupted(format!("{own} lost its connection to {other}: {why}"))
     }
 
@@ -266,7 +267,9 @@ fn serve_link<Out: Serialize + Send + 'static, In: DeserializeOwned>(
     queue: Receiver<Out>,
     receive: impl Fn(&Member, io::Result<In>) + Send + 'static,
 ) -> io::Result<()> {
-    let (member, of_writer, of_reader) = (Arc::downgrade(member), link.clone(), link.clone());
+    let member = Arc::downgrade(member);
+    let of_writer = link.clone();
+    let of_reader = link.clone();
     let write = move || {
         while let Ok(first) = queue.recv() {
             let batch: Vec<Out> = std::iter::once(first).chain(queue.try_iter()).collect();

@@ -191,7 +191,8 @@ impl Primary {
                 self.send(member, to, ToSecondary::Order(order));
             }
         }
-        let (records, after) = (std::mem::take(&mut state.sequencer.records), demand(&state.sequencer));
+        let records = std::mem::take(&mut state.sequencer.records);
+        let after = demand(&state.sequencer);
         drop(state);
         pipeline.checkpoints.iter().filter(|_| records > 0).for_each(|checkpoints| checkpoints.count(records));
         if after.0 && after != before {
@@ -310,7 +311,8 @@ impl Primary {
     }
 
     fn collect_injected(&self, part: CompletedChunk, observer: Option<&Arc<dyn OutputObserver>>) {
-        let (mut state, seq) = (self.state.lock(), part.chunk.seq);
+        let mut state = self.state.lock();
+        let seq = part.chunk.seq;
         let (mut all, count) = state.injected.remove(&seq).unwrap_or_else(|| (unpack(seq, Vec::new()), 0));
         all.add_outputs(part.outputs);
         if count < state.secondaries.len() {
@@ -462,7 +464,8 @@ impl Primary {
         let mut shares = vec![WorkerShare::of(&member.workers[0], pipeline.records(), &pipeline.gauges().counts())];
         for (secondary, worker) in state.secondaries.iter().zip(&member.workers[1..]) {
             let counters = secondary.report.as_ref().map(|report| report.counters.clone()).unwrap_or_default();
-            let (other, own) = (WorkerShare::of(worker, counters.records(), &counters.operators), &mut shares[0]);
+            let other = WorkerShare::of(worker, counters.records(), &counters.operators);
+            let own = &mut shares[0];
             (own.records, own.busy_ns) = (own.records - other.records, own.busy_ns - other.busy_ns);
             own.state_bytes = own.state_bytes.map(|bytes| bytes.saturating_sub(other.state_bytes.unwrap_or(0)));
             shares.push(other);

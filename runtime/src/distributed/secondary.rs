@@ -118,7 +118,8 @@ impl Secondary {
 
     fn watch(&self, pipeline: &LivePipeline, nodes: BTreeSet<NodeId>, outputs: bool) {
         self.is_followed.store(outputs, Ordering::Relaxed);
-        let (nodes, (quotas, is_done)) = (Vec::from_iter(nodes), Default::default());
+        let nodes = Vec::from_iter(nodes);
+        let (quotas, is_done) = Default::default();
         let probe = (!nodes.is_empty())
             .then(|| Arc::new(ForwardingProbe { nodes, outbox: self.outbox.clone(), quotas, is_done }));
         let before = std::mem::replace(&mut self.state.lock().probe, probe.clone());

@@ -249,7 +249,8 @@ impl Sequencer {
 
     fn set_status(&mut self, member: usize, status: MemberStatus) {
         let is_stopping = |of: &MemberStatus| matches!(of.input, InputProgress::Stopping | InputProgress::Stopped);
-        let (rested, was_stopping) = (self.any(|of| of.rests), self.any(is_stopping));
+        let rested = self.any(|of| of.rests);
+        let was_stopping = self.any(is_stopping);
         self.members[member].status = status;
         if self.any(|of| of.rests) != rested {
             self.broadcast(&ChunkOrder::Rest(!rested));
@@ -364,7 +365,8 @@ impl Sequencer {
         idle.for_each(|(of, _)| of.overtaken = of.overtaken.max(furthest));
         let ends: Vec<Option<i64>> = self.sources.iter().map(SourceShares::backlog_end).collect();
         let has_ends = ends.iter().any(Option::is_some) && !self.any(|of| of.rests);
-        let (loading, own) = (self.is_loading(), self.sources.get_mut(source as usize));
+        let loading = self.is_loading();
+        let own = self.sources.get_mut(source as usize);
         let ticket = ChunkTicket {
             content,
             seq: self.next,

@@ -94,10 +94,8 @@ impl Run<'_> {
         let mut units = InputUnits::default();
         (units.members, units.sources) =
             (parts.len() - usize::from(defect == Some(Defect::OmitsPart)), vec![UnitReader::All]);
-        let (members, sequencer) = (
-            parts.iter().map(member).collect(),
-            Sequencer::new(parts.len(), Default::default(), [true].into_iter(), first, 6),
-        );
+        let members = parts.iter().map(member).collect();
+        let sequencer = Sequencer::new(parts.len(), Default::default(), [true].into_iter(), first, 6);
         let (assembly, chunks) = Default::default();
         Ok(Run { durable, defect, members, sequencer, assembly, units, chunks, last: None })
     }
@@ -126,7 +124,8 @@ impl Run<'_> {
     }
 
     fn obey(&mut self, index: usize) {
-        let (member, has) = (&mut self.members[index], |defect| self.defect == Some(defect));
+        let member = &mut self.members[index];
+        let has = |defect| self.defect == Some(defect);
         match if has(Defect::ReordersOrders) { member.inbox.pop_back() } else { member.inbox.pop_front() } {
             Some(ChunkOrder::Cut(ticket)) => {
                 let mut chunk = ModelChunk { record: None, clock: NEVER, is_barrier: false };
@@ -163,7 +162,8 @@ impl Run<'_> {
     }
 
     fn process(&mut self, index: usize) -> Result<(), String> {
-        let (count, member) = (self.members.len(), &mut self.members[index]);
+        let count = self.members.len();
+        let member = &mut self.members[index];
         let Some(chunk) = self.chunks.get(&member.next_chunk) else { return Ok(()) };
         if let Some(time) = chunk.record {
             // A file that is read alone has the clock of its own records.

@@ -71,7 +71,8 @@ pub fn lead(links: MemberLinks, wiring: &mut Wiring, start: &mut LiveStart) -> R
     let inherited: Vec<SinkOutputs> = start.outputs.extract_if(.., has_secondary).collect();
     let primary = Primary::new(&units, graph, links.threads, start.start.chunk, inherited.clone());
     let member = Member::new(links, wiring, units, MemberRole::Primary(Box::new(primary)));
-    let (plan, states) = (wiring.plan.clone(), std::mem::take(&mut start.start.states));
+    let plan = wiring.plan.clone();
+    let states = std::mem::take(&mut start.start.states);
     let part = |process| PeerLayout { process, ..member.layout }.states_of_process(&plan, &states);
     let send = &|(process, link): (usize, &Arc<dyn Link>)| {
         let message = SecondaryStart {

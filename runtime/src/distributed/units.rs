@@ -191,7 +191,8 @@ impl InputUnits {
                 sources[route.source as usize] = if is_ordered(route) { UnitReader::One(*home) } else { *reader };
             }
         }
-        let (leaves, direct) = (leaves_process(plan), has_direct_rows(plan));
+        let leaves = leaves_process(plan);
+        let direct = has_direct_rows(plan);
         let sinks = wiring.sending.iter().enumerate().filter_map(|(node, output)| Some((node, output.as_ref()?.sink)));
         let with_ids: Vec<_> =
             sinks.filter(|(node, sink)| direct[*node] && wiring.sinks[*sink].setup.sends_messages()).collect();

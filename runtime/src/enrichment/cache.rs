@@ -58,7 +58,8 @@ mod tests {
 
     #[test]
     fn answers_go_by_their_number_their_size_and_their_age() {
-        let (mut cache, now) = (AnswerCache::new(Duration::from_secs(5)), Instant::now());
+        let mut cache = AnswerCache::new(Duration::from_secs(5));
+        let now = Instant::now();
         (0..=CACHED_ANSWERS).for_each(|key| cache.insert(key.to_string().into(), (Arc::default(), 2), now));
         assert_eq!(["0", "1"].map(|key| cache.get(key, now).is_some()), [false, true]);
         cache.insert("large".into(), (Arc::default(), CACHED_BYTES - 5), now);

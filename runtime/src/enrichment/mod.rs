@@ -80,7 +80,8 @@ impl Enrichment {
         for RequestEndpoint { name, node, setup } in ends {
             let Op::Enrich(enrich) = &plan.nodes[node as usize].op else { continue };
             let [timeout, ttl] = [enrich.timeout, enrich.cache_ttl].map(|ns| Duration::from_nanos(ns.unsigned_abs()));
-            let (reporter, secrets) = (context.reporter.clone(), context.secrets.clone());
+            let reporter = context.reporter.clone();
+            let secrets = context.secrets.clone();
             let status = Arc::new(Mutex::new(EndpointStatus {
                 state: ConnectionState::Connected,
                 ..EndpointStatus::waiting(&name)
@@ -150,7 +151,9 @@ impl Enrichment {
 
 impl Enricher {
     fn ask(self: &Arc<Self>, client: &dyn RequestClient, EnrichRequest { chunk, keys, reply, .. }: EnrichRequest) {
-        let (name, observers, all) = (self.name.clone(), self.observers.clone(), keys.clone());
+        let name = self.name.clone();
+        let observers = self.observers.clone();
+        let all = keys.clone();
         let reply = move |answers: Vec<EnrichAnswer>| {
             let line =
                 |(key, answer): (&Option<Arc<str>>, _)| Some(recording::answer_line(&name, key.as_ref()?, answer));
@@ -168,7 +171,8 @@ impl Enricher {
                 Some(key)
                     if self.cached.as_ref().is_some_and(|cached| cached.lock().serves(&key, (&open, row), now)) => {}
                 Some(key) => {
-                    let (this, open) = (self.clone(), open.clone());
+                    let this = self.clone();
+                    let open = open.clone();
                     client.ask(
                         key.to_string(),
                         Box::new(move |reply| _ = open.answers[row].set(this.replied(key, reply))),

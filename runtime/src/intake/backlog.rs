@@ -80,7 +80,8 @@ impl LiveIntake {
             let inlets = state.sources.iter().filter(|of| of.messages().is_some() == have_messages);
             inlets.flat_map(OpenSource::sources).collect()
         };
-        let (behind, rereadable) = (sources(true), sources(false));
+        let behind = sources(true);
+        let rereadable = sources(false);
         let others: Vec<u32> = (0..state.position.sources.len() as u32).filter(|of| !behind.contains(of)).collect();
         state.backlogs.set_end(&others, NEVER);
         let mut clocks = self.clocks.lock();
@@ -96,7 +97,8 @@ impl LiveIntake {
         if is_unread == state.backlogs.is_unread(inlet) {
             return;
         }
-        let (sources, wall) = (state.sources[inlet].sources(), state.wall.max(self.parts.clock.wall()));
+        let sources = state.sources[inlet].sources();
+        let wall = state.wall.max(self.parts.clock.wall());
         self.clocks.lock().set_backlog(&sources, backlog, now);
         let next = is_unread.then(|| UnreadBacklog { down_since: Some(wall), ..UnreadBacklog::default() });
         let Some(read) = std::mem::replace(&mut state.backlogs.unread[inlet], next) else {
@@ -147,7 +149,8 @@ impl LiveIntake {
             && state.backlogs.ends.is_some()
             && !std::mem::replace(&mut backlog.is_logged_as_long, true)
         {
-            let (connector, size) = (&self.parts.connectors[inlet], backlog.describe(wall));
+            let connector = &self.parts.connectors[inlet];
+            let size = backlog.describe(wall);
             (self.parts.say)(&format!("connector {connector}: absences wait until the backlog is read; so far {size}"));
         }
     }

@@ -328,8 +328,8 @@ impl SourceClocks {
 
     /// Converts an instant to wall-clock time in ns. For the instant of the last chunk, it is exactly that chunk's time.
     fn wall(&self, at: Instant) -> i64 {
-        let (after, before) =
-            (at.saturating_duration_since(self.last_chunk), self.last_chunk.saturating_duration_since(at));
+        let after = at.saturating_duration_since(self.last_chunk);
+        let before = self.last_chunk.saturating_duration_since(at);
         self.last.saturating_add(nanos(after)).saturating_sub(nanos(before))
     }
 

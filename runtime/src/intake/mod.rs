@@ -629,7 +629,8 @@ impl LiveIntake {
         let with_causes = self.parts.member.as_ref().filter(|(member, _)| member.units.sends_causes);
         let identity = with_causes.map(|(_, identity)| *identity);
         let stand = self.seal(state, &mut chunk, false);
-        let (progress, clocks) = (self.parts.progress.clone(), self.clocks.clone());
+        let progress = self.parts.progress.clone();
+        let clocks = self.clocks.clone();
         let replies = self.replies.clone();
         PullResult::Chunk(Box::new(move || {
             let seq = chunk.seq;
@@ -678,7 +679,8 @@ impl LiveIntake {
             self.parts.member.as_ref().filter(is_shared).map(|(member, id)| member.units.has_ids.then_some(*id));
         chunk.sender.has_positions = identity.is_none();
         let stand = self.seal(state, &mut chunk, false);
-        let (decoder, clocks) = (self.decoder.clone(), self.clocks.clone());
+        let decoder = self.decoder.clone();
+        let clocks = self.clocks.clone();
         PullResult::Chunk(Box::new(move || {
             let seq = chunk.seq;
             let mut decoded = decoder.text_of(&reading, chunk, &part, (batch, &carry));
@@ -698,7 +700,8 @@ impl LiveIntake {
         let mut chunk = self.frame(state, source, now);
         let stand = self.seal(state, &mut chunk, false);
         self.parts.progress.open(chunk.seq, 0, ChunkOrigin::Time);
-        let (clocks, inputs) = (self.clocks.clone(), self.inputs);
+        let clocks = self.clocks.clone();
+        let inputs = self.inputs;
         PullResult::Chunk(Box::new(move || {
             // The chunk that owes them was pulled before and waits for nothing.
             let (of_records, came, is_untimed) = shared.wait().clone();

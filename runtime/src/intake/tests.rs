@@ -69,7 +69,8 @@ fn own_messages_behind_those_of_others_are_asked_for() {
     let intake = LiveIntake::new(parts, &Arc::default(), &[], 0, from);
     let note = woken.clone();
     intake.on_data(Box::new(move || note.store(true, Ordering::Release)));
-    let (filter, position_name) = ("t".to_owned(), String::new());
+    let filter = "t".to_owned();
+    let position_name = String::new();
     let route = SourceRoute { filter, source: 0, subscriptions: vec![], position_name, tables: vec![] };
     let is_own = PayloadFilter::new(|payload| payload == b"own");
     intake.attach(vec![OpenSource::Messages(Box::new(RoutedMessages::new(

@@ -77,7 +77,8 @@ mod tests {
     #[test]
     fn only_small_chunks_at_a_high_rate_linger() {
         for (gap, messages, lingers) in [(1, 2, true), (1, 1, false), (1, MANY_MESSAGES, false), (5, 2, false)] {
-            let (mut linger, start) = (Linger::default(), Instant::now());
+            let mut linger = Linger::default();
+            let start = Instant::now();
             linger.cut(2, start);
             assert_eq!(linger.remaining(start), None);
             linger.cut(messages, start + gap * LINGER);
@@ -88,7 +89,8 @@ mod tests {
 
     #[test]
     fn room_wakes_only_a_thread_that_lacked_it() {
-        let (wakers, count) = (Wakers::default(), Arc::new(AtomicUsize::new(0)));
+        let wakers = Wakers::default();
+        let count = Arc::new(AtomicUsize::new(0));
         let of_callback = count.clone();
         wakers.add(Box::new(move || _ = of_callback.fetch_add(1, Ordering::Relaxed)));
         for (has_room, woken) in [(true, 0), (false, 1), (true, 1)] {

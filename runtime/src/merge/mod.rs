@@ -98,7 +98,8 @@ impl<S: ByteSource> FileMerge<S> {
         let (decoder, reading) = self.timer.decoder();
         let format = format.or((reading.has_plain_lines() && !self.replaces_sources).then_some(TextFormat::Lines));
         let cutter = ChunkCutter::new(format, None, from.offset, from.form).for_reading(decoder, reading);
-        let (name, records) = (name.into(), VecDeque::new());
+        let name = name.into();
+        let records = VecDeque::new();
         self.files.push(MergedFile {
             source,
             name,

@@ -50,7 +50,9 @@ impl SortedRecords {
     ) -> Result<SortedRecords, InputError> {
         let mut sorted =
             SortedRecords { runs: Vec::new(), next: Vec::new(), heads: BinaryHeap::new(), files: Vec::new() };
-        let (mut run, mut bytes, mut spill) = (Vec::new(), 0, None);
+        let mut run = Vec::new();
+        let mut bytes = 0;
+        let mut spill = None;
         loop {
             let records = next()?;
             let is_last = records.is_empty();
@@ -76,7 +78,8 @@ impl SortedRecords {
 
     /// Returns up to `most` records, or none at the end.
     pub fn next_records(&mut self, most: usize) -> Result<Vec<TimedRecord>, InputError> {
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         while records.len() < most
             && bytes < CHUNK_BYTES
             && let Some(Reverse((_, run))) = self.heads.pop()
@@ -95,7 +98,8 @@ impl SortedRecords {
             Some(file) => file.clone(),
             None => spill.insert(Arc::new(temporary_file()?)).clone(),
         };
-        let (start, mut out) = ((&*file).stream_position()?, BufWriter::new(&*file));
+        let start = (&*file).stream_position()?;
+        let mut out = BufWriter::new(&*file);
         let mut indices: HashMap<_, _> = self.files.iter().map(Arc::as_ptr).zip(0_u64..).collect();
         for TimedRecord { time, source, bytes } in run {
             let index = *indices.entry(Arc::as_ptr(&source.file)).or_insert_with(|| {

@@ -123,7 +123,8 @@ impl LivePipeline {
         let source_names: Vec<EndpointName> = sources.iter().map(|end| end.name.clone()).collect();
         let label = if options.several { format!("{name}: ") } else { String::new() };
         warnings.iter().for_each(|warning| context.reporter.report(&format!("{label}warning: {warning}")));
-        let (stop, wakers) = (Arc::new(Stop::default()), Arc::new(Wakers::default()));
+        let stop = Arc::new(Stop::default());
+        let wakers = Arc::new(Wakers::default());
         let is_resumed = start.chunk > 0;
         let member = options.member.clone();
         let holds_receipts =
@@ -334,7 +335,8 @@ impl LivePipeline {
             let place = end.routes.first().and_then(|route| places.get(route.source as usize));
             end.setup.set_connect_timeout(options.connect_timeout);
             let what = end.setup.describe();
-            let (wakers, trouble) = (self.trouble.wakers.clone(), self.trouble.clone());
+            let wakers = self.trouble.wakers.clone();
+            let trouble = self.trouble.clone();
             let of_text = trouble.clone();
             let start = TextStart {
                 position: place.cloned().unwrap_or_default(),
@@ -677,8 +679,11 @@ impl LivePipeline {
         let counts: Vec<MessageCounts> = self.intake.sources().iter().flatten().map(|source| source.counts()).collect();
         let sum = |count: fn(&MessageCounts) -> u64| counts.iter().map(count).sum::<u64>();
         let recognised = sum(|counts| counts.recognised);
-        let (passed_over, due) = (sum(|counts| counts.passed_over), sum(|counts| counts.due));
-        let (sent, unconfirmed, leftovers) = (self.host.sent(), self.progress.unconfirmed(), self.intake.leftovers());
+        let passed_over = sum(|counts| counts.passed_over);
+        let due = sum(|counts| counts.due);
+        let sent = self.host.sent();
+        let unconfirmed = self.progress.unconfirmed();
+        let leftovers = self.intake.leftovers();
         if sent > 0 {
             say(format!("sent {sent}"));
         }
@@ -788,7 +793,8 @@ fn tell_of_stored(
     options: &PipelineOptions,
     wakers: Arc<Wakers>,
 ) {
-    let (notice, member) = (options.notice.clone(), options.member.as_ref().map(Arc::downgrade));
+    let notice = options.notice.clone();
+    let member = options.member.as_ref().map(Arc::downgrade);
     checkpoints.on_stored(Box::new(move |chunk| {
         if let Some(chunk) = chunk {
             if let Some(member) = &member {
@@ -816,6 +822,7 @@ fn stop_with(of_run: &Arc<Stop>, of_pipeline: &Arc<Stop>, intake: Weak<LiveIntak
 
 /// Hands lines on without what was read for connections.
 fn without(secrets: &Secrets, reporter: &Reporter) -> Reporter {
-    let (secrets, reporter) = (secrets.clone(), reporter.clone());
+    let secrets = secrets.clone();
+    let reporter = reporter.clone();
     Reporter::new(move |line| reporter.report(&secrets.hidden(line)))
 }

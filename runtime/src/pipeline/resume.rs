@@ -188,7 +188,8 @@ pub fn redistribute(
 ) -> Result<Option<RedistributedState>, ResumeError> {
     let clients = wiring.client_ids().into_iter().filter(|client| !client.is_empty());
     let markers = clients.map(|client| (client, marker.to_owned())).collect();
-    let (sources, markers) = (&wiring.position_names()[..], &markers);
+    let sources = &wiring.position_names()[..];
+    let markers = &markers;
     Ok(checkpoint::redistribute(old, &wiring.plan, &NewReplica { replica, division, field_before, sources, markers })?)
 }
 

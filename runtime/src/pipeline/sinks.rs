@@ -55,7 +55,8 @@ pub(super) fn open(
     if is_periodic {
         sinks.iter_mut().for_each(|end| end.setup.set_checkpointed());
     }
-    let (own_sinks, on_change) = (sinks.len(), on_change(checkpoints, options));
+    let own_sinks = sinks.len();
+    let on_change = on_change(checkpoints, options);
     let left = taken_over(&mut sinks, left, member.map_or(0, |member| member.layout.process as u32), reports);
     let open_sink = |(index, (SinkEndpoint { name, mut setup }, left)): (usize, (SinkEndpoint, SinkOutputs))| {
         setup.set_connect_timeout(options.connect_timeout);
@@ -65,7 +66,8 @@ pub(super) fn open(
         let is_retired = index >= own_sinks;
         let drains_first = is_retired || member.is_some() && runs_on_all_members(&*setup);
         let reports = SinkReports { outbox: outbox.clone(), ..reports.clone() };
-        let (of_state, log_state) = (reports.clone(), watch.state_hook(what.clone()));
+        let of_state = reports.clone();
+        let log_state = watch.state_hook(what.clone());
         let hooks = SinkHooks {
             outcomes: Arc::new(move |outcomes| reports.outcomes(outcomes)),
             state: Box::new(move |state| {
@@ -121,7 +123,8 @@ fn taken_over(
                         renumber(&mut sink, &mut outputs, of_sinks[place].sink.next);
                     }
                 }
-                let (own, before) = (&mut of_sinks[place], outputs.clone());
+                let own = &mut of_sinks[place];
+                let before = outputs.clone();
                 own.sink.next = own.sink.next.max(sink.next);
                 let refused = sinks[place].setup.take_over(outputs, &sink.client);
                 own.outputs.extend(before.into_iter().filter(|output| !refused.contains(output)));
@@ -182,7 +185,8 @@ pub(super) fn reports(
     wakers: &Arc<Wakers>,
     (file, trouble, secrets): (DeadFile, Arc<PipelineFailure>, Secrets),
 ) -> SinkReports {
-    let (report, wakers) = (Arc::downgrade(report), wakers.clone());
+    let report = Arc::downgrade(report);
+    let wakers = wakers.clone();
     let number = AtomicU64::new(0);
     let undeliverable = move |output: &Output, reason: &str| {
         let Some(report) = Weak::upgrade(&report) else { return false };

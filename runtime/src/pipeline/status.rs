@@ -24,7 +24,8 @@ pub struct EndpointStatus {
 
 impl EndpointStatus {
     pub fn of_sink(OpenSink { name, sink, .. }: &OpenSink) -> EndpointStatus {
-        let (sent, maybe_repeated) = (sink.confirmed(), sink.maybe_repeated());
+        let sent = sink.confirmed();
+        let maybe_repeated = sink.maybe_repeated();
         EndpointStatus { state: sink.state(), sent, maybe_repeated, ..EndpointStatus::waiting(name) }
     }
 

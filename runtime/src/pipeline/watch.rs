@@ -101,19 +101,23 @@ impl ConnectionWatch {
 
     /// Returns a log callback.
     pub fn speaker(&self) -> Box<dyn Fn(&str) + Send + Sync> {
-        let (label, reporter) = (self.label.clone(), self.reporter.clone());
+        let label = self.label.clone();
+        let reporter = self.reporter.clone();
         Box::new(move |line| reporter.report(&format!("{label}{line}")))
     }
 
     /// Returns a callback that logs features that a server does not provide.
     pub fn notice_hook(&self, what: String) -> NoticeHook {
-        let (label, reporter) = (self.label.clone(), self.reporter.clone());
+        let label = self.label.clone();
+        let reporter = self.reporter.clone();
         Arc::new(move |notice| reporter.report(&format!("{label}{what}: {notice}")))
     }
 
     /// Returns a callback that logs dropped messages.
     pub fn losses(&self, what: &str) -> Box<dyn Fn(LostMessages) + Send + Sync> {
-        let (label, reporter, what) = (self.label.clone(), self.reporter.clone(), what.to_owned());
+        let label = self.label.clone();
+        let reporter = self.reporter.clone();
+        let what = what.to_owned();
         Box::new(move |lost| {
             reporter
                 .report(&format!("{label}{what} (in): {lost} lost so far: they arrive faster than they are processed"));
@@ -122,7 +126,9 @@ impl ConnectionWatch {
 
     /// Returns a callback that logs when requests fail and when they recover.
     pub fn trouble_hook(&self, what: String) -> TroubleHook {
-        let (label, reporter, notice) = (self.label.clone(), self.reporter.clone(), self.notice.clone());
+        let label = self.label.clone();
+        let reporter = self.reporter.clone();
+        let notice = self.notice.clone();
         let say = move |report: TroubleReport| match report {
             TroubleReport::Failing { reason, attempts: 1 } => {
                 reporter.report(&format!("{label}{what}: trying again: {reason}"));
@@ -142,7 +148,9 @@ impl ConnectionWatch {
 
     /// Returns a callback that logs connection changes and stops the pipeline on a permanent failure.
     pub fn state_hook(&self, what: String) -> StateHook {
-        let (label, reporter, trouble) = (self.label.clone(), self.reporter.clone(), self.trouble.clone());
+        let label = self.label.clone();
+        let reporter = self.reporter.clone();
+        let trouble = self.trouble.clone();
         let up = AtomicBool::new(false);
         let told = AtomicBool::new(false);
         let act = move |state: &ConnectionState| match state {

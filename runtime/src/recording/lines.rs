@@ -116,7 +116,8 @@ fn arrival(object: Option<&serde_json::Map<String, Value>>, now: i64, decoder: &
 fn row_line(row: &str, TableRoute { name, event, .. }: &TableRoute, now: i64, decoder: &Decoder) -> String {
     let Ok(Value::Object(object)) = serde_json::from_str(row) else { return comment(row) };
     let timed = Some(&object).filter(|_| !decoder.is_by_arrival(event));
-    let (arrival, separator) = (arrival(timed, now, decoder), if object.is_empty() { "" } else { "," });
+    let arrival = arrival(timed, now, decoder);
+    let separator = if object.is_empty() { "" } else { "," };
     format!("{arrival}{{\"event_type\":\"{event}\",\"{TABLE_MEMBER}\":\"{name}\"{separator}{}", &row.trim()[1..])
 }
 

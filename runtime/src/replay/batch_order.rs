@@ -105,7 +105,8 @@ fn each_batch(mut file: &File, mut take: impl FnMut(i64, u64) -> ControlFlow<()>
     file.seek(SeekFrom::Start(0))?;
     let mut cutter = ChunkCutter::new(Some(TextFormat::Evt), None, 0, None);
     let batch = Finder::new("BATCH");
-    let (mut spare, mut missing) = (None, NOTHING);
+    let mut spare = None;
+    let mut missing = NOTHING;
     loop {
         let chunk = match cutter.cut(false, || spare.take()) {
             Ok(Some(chunk)) => chunk,
@@ -115,7 +116,9 @@ fn each_batch(mut file: &File, mut take: impl FnMut(i64, u64) -> ControlFlow<()>
             },
             Err(_) => return Ok(None),
         };
-        let (text, mut places, mut from) = (&chunk.text, chunk.places(), 0);
+        let text = &chunk.text;
+        let mut places = chunk.places();
+        let mut from = 0;
         while let Some(at) = batch.find(&text[from..]).map(|at| from + at) {
             // What stands before the first line may be a byte order mark, which is blank here, and stays where it is.
             let begin = || text.iter().take_while(|byte| **byte == b' ').count();
@@ -240,7 +243,8 @@ mod tests {
         let expected = "\u{feff}  BATCH 0\nB { }\nC { }\nBATCH 3\nE { }\nBATCH 7\nA { }\nBATCH 7;\nD { }\n";
         let order = Arc::new(BatchOrder::of(&file("back", text)).expect("it can be read").expect("it goes back"));
         let read = |at: u64| {
-            let (mut read, mut buffer) = (Vec::new(), [0; 7]);
+            let mut read = Vec::new();
+            let mut buffer = [0; 7];
             let mut ordered = OrderedFile::new(file("back", text), order.clone(), at);
             while let count @ 1.. = ordered.read(&mut buffer).expect("it can be read") {
                 read.extend_from_slice(&buffer[..count]);

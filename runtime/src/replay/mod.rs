@@ -410,7 +410,9 @@ impl ReplayShared {
         }
         let behind = checkpoints.map(|checkpoints| {
             checkpoints.begin(chunk.seq, false);
-            let (path, offset, form) = (self.name.clone(), state.position(), state.cutter.form().cloned());
+            let path = self.name.clone();
+            let offset = state.position();
+            let form = state.cutter.form().cloned();
             let ordered = self.order.as_ref().map(|order| order.length());
             // Behind the last line there may be a line end that the file does not have.
             let offset = ordered.map_or(offset, |length| offset.min(length));

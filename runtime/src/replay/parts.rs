@@ -37,7 +37,9 @@ impl ChunkParts {
         let chunk = self.chunk.as_mut()?;
         let clocks = &chunk.chunk.clocks;
         let most = self.pace.records().unwrap_or(usize::MAX) as i64;
-        let (mut taken, mut end, mut clock) = (0, self.next, self.clock);
+        let mut taken = 0;
+        let mut end = self.next;
+        let mut clock = self.clock;
         while let Some(&time) = clocks.get(end) {
             let passed = clock.map_or(0, |clock| time.saturating_sub(clock).max(0));
             let ticks = self.pace.interval().map_or(0, |interval| passed / interval);

@@ -59,7 +59,8 @@ impl SideInputs<'_> {
         }
         let mut notes =
             self.recording.map(|path| RecordedNotes::read(path, self.plan)).transpose()?.unwrap_or_default();
-        let (mut texts, decoder) = (TableFiles::default(), Arc::new(Decoder::new(self.plan)));
+        let mut texts = TableFiles::default();
+        let decoder = Arc::new(Decoder::new(self.plan));
         for (node, name, _) in self.plan.tables().filter(|(node, ..)| !self.start.has_state(*node)) {
             let opened = self.open_table((node, name), notes.tables.remove(&node), &decoder);
             texts.0.extend(

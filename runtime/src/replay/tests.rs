@@ -12,7 +12,8 @@ use std::time::Duration;
 
 fn plan() -> Arc<Plan> {
     let column = ColumnDef { name: "i".into(), ty: Type::Any, keep_null: false, hidden: false };
-    let (event, subscriptions) = ("A".into(), vec![]);
+    let event = "A".into();
+    let subscriptions = vec![];
     let input = Input { event, subscriptions, ..Input::default() };
     let node = Node { op: Op::Input(0), inputs: vec![], layout: 0, stream: 0, span: Span::default() };
     let layouts = vec![Layout { columns: vec![column], open: true }];
@@ -23,7 +24,8 @@ fn plan() -> Arc<Plan> {
 type Seen = (Vec<(Value, i64, i64)>, Vec<&'static str>);
 
 fn see(replay: &Replay) -> Seen {
-    let (mut records, mut dead) = (Vec::new(), Vec::new());
+    let mut records = Vec::new();
+    let mut dead = Vec::new();
     let mut clock = i64::MIN;
     let mut seq = 0;
     loop {
@@ -111,8 +113,10 @@ fn where_functions_may_emit_many_chunks_have_few_records_and_few_ticks() {
     assert_eq!(see(&open(plan.clone(), pace.clone())), whole);
     for emitted in [100_000, 4000, 0] {
         (0..500).for_each(|_| pace.emitted(emitted));
-        let (replay, most) = (open(plan.clone(), pace.clone()), pace.records().expect("functions may emit many"));
-        let (mut clock, mut ticks) = (0, 0);
+        let replay = open(plan.clone(), pace.clone());
+        let most = pace.records().expect("functions may emit many");
+        let mut clock = 0;
+        let mut ticks = 0;
         while let PullResult::Chunk(decode) = replay.pull() {
             let chunk = decode().chunk;
             let now = chunk.ticks.or(chunk.clocks.last().copied()).unwrap_or(clock).max(clock);

@@ -85,8 +85,8 @@ impl OutputContent {
                 Some(alerts) => json.extend_from_slice(&alerts[row]),
                 None => self.record.flat(&mut json, rows, row),
             }
-            let (topic, payload) =
-                (topics.as_mut().and_then(Iterator::next), payloads.as_mut().and_then(Iterator::next));
+            let topic = topics.as_mut().and_then(Iterator::next);
+            let payload = payloads.as_mut().and_then(Iterator::next);
             let mut output = Output {
                 topic: self.sending.destination.topic.clone(),
                 payload: Bytes::new(),

@@ -224,7 +224,8 @@ impl<'s> FileTracker<'s> {
 
     /// Starts to read new files, and retires those that were rotated or truncated.
     fn scan(&mut self, paths: Vec<PathBuf>) -> Result<(), InputError> {
-        let (set, share) = (&self.start.set, &self.start.share);
+        let set = &self.start.set;
+        let share = &self.start.share;
         self.merge.files.retain(|file| !file.is_exhausted());
         let found: Vec<(FileId, PathBuf)> = paths.into_iter().filter_map(|path| Some((id_of(&path)?, path))).collect();
         let is_own = |id: &FileId, path: &Path| share.as_ref().is_none_or(|share| share.owns(path, id.1));

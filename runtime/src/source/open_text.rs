@@ -115,7 +115,8 @@ impl OpenText {
         (source, subscriptions): (u32, &[u32]),
         decoder: &Decoder,
     ) -> std::io::Result<OpenText> {
-        let (reading, is_live) = (Arc::new(decoder.readings().of_lines(Some(subscriptions))), set.follows);
+        let reading = Arc::new(decoder.readings().of_lines(Some(subscriptions)));
+        let is_live = set.follows;
         let SourcePosition { mut files, offset, time, batch, form, .. } = start.position.clone();
         if files.is_empty() {
             // The file may have been read without `follow:` before.
@@ -128,7 +129,8 @@ impl OpenText {
                 ..Default::default()
             });
         }
-        let (plan, say) = (start.plan.clone(), start.say.clone());
+        let plan = start.plan.clone();
+        let say = start.say.clone();
         let feed = FileFeed::start(FeedStart {
             set,
             share,

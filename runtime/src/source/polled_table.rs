@@ -101,7 +101,8 @@ impl PolledTable {
             self.text = Some(TableText::new(Cursor::new(text.bytes), text.format.map(text_format), read_by, self.came));
             return self.command(TableCommand::Begin).or_else(|| self.take(now));
         };
-        let (part, remarks) = (text.next_part(), text.remarks());
+        let part = text.next_part();
+        let remarks = text.remarks();
         if !remarks.is_empty() && remarks != self.said {
             remarks.iter().for_each(|remark| (self.say)(remark));
             self.said = remarks;

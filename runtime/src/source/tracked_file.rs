@@ -48,9 +48,13 @@ fn read(file: &File, offset: u64, length: u64) -> io::Result<Vec<u8>> {
 impl TrackedFile {
     pub fn open(path: &Path, offset: u64, follows: bool) -> io::Result<TrackedFile> {
         let file = File::open(path)?;
-        let (found, marked) = (file.metadata()?, offset.min(MARK_BYTES));
-        let (head, tail) = (read(&file, 0, marked)?, read(&file, offset - marked, marked)?);
-        let (path, id, file) = (path.into(), (found.dev(), found.ino()), follows.then_some(file));
+        let found = file.metadata()?;
+        let marked = offset.min(MARK_BYTES);
+        let head = read(&file, 0, marked)?;
+        let tail = read(&file, offset - marked, marked)?;
+        let path = path.into();
+        let id = (found.dev(), found.ino());
+        let file = follows.then_some(file);
         Ok(TrackedFile { path, id, file, offset, head, tail, rotated: None, is_truncated: false })
     }
 

@@ -96,7 +96,8 @@ impl PipelineRun {
         run: impl FnOnce(PipelineJob, &RunOutcome) -> Result<(), RunError> + Send + 'static,
     ) -> Result<PipelineRun, RunError> {
         let end: Arc<RunOutcome> = Arc::default();
-        let (of_thread, job) = (end.clone(), opened.job);
+        let of_thread = end.clone();
+        let job = opened.job;
         let body = move || of_thread.set(run(job, &of_thread));
         thread::Builder::new().name("wide".into()).spawn(body).map_err(|error| RunError::Threads(error.to_string()))?;
         Ok(PipelineRun(ThreadUse::Wide { end, stop: opened.stop }))

@@ -91,7 +91,8 @@ fn open() -> (OpenedPipeline, Outside) {
 fn open_plan(plan: Arc<Plan>) -> (OpenedPipeline, Outside) {
     let (send, rows) = channel();
     let feed = Feed { decoder: Decoder::new(&plan), state: Mutex::default(), wakers: Mutex::default() };
-    let (feed, stop) = (Arc::new(feed), Arc::new(Stop::default()));
+    let feed = Arc::new(feed);
+    let stop = Arc::new(Stop::default());
     let job = PipelineJob {
         host: Arc::new(Counting(Mutex::new(send))),
         counters: Arc::new(Counters::new(&plan)),

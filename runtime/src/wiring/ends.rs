@@ -34,7 +34,9 @@ fn check_filled_in(connector: &Connector) -> Result<(), WiringError> {
     if has_topics && settings.get("topic").is_none() {
         settings.of_use.push(("topic".into(), SettingValue::Text("any".into())));
     }
-    let (client, uses, mut warnings) = (ClientIdentity::of_run(""), [settings], Warnings::default());
+    let client = ClientIdentity::of_run("");
+    let uses = [settings];
+    let mut warnings = Warnings::default();
     // A `.from` may say which rows.
     let (_, of_table) = settings::of_use(connector, &[("table".into(), Value::Str("any".into()))])?;
     match (kind.requests(&uses[0]), kind.polled(&of_table)) {

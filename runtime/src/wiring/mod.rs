@@ -182,7 +182,8 @@ fn planned_sources(
     let relations = client.splits_input.then(|| tables::subscription_relations(plan));
     let mut planned = Vec::new();
     for (kind, uses) in by_kind(plan, uses)? {
-        let (mut numbers, mut settings) = (Vec::new(), Vec::new());
+        let mut numbers = Vec::new();
+        let mut settings = Vec::new();
         for (number, mut of_use) in uses {
             if let Some(polled) = tables::polled(plan, number)? {
                 planned.push(polled);

@@ -82,8 +82,8 @@ impl GroupDiff {
             let options = CompileOptions { cluster_connectors: &known, ..CompileOptions::default() };
             compile(source, &options).plan.unwrap_or_default()
         };
-        let (is_new, routes) =
-            (before.is_none(), before.as_ref().map(|group| group.routes.clone()).unwrap_or_default());
+        let is_new = before.is_none();
+        let routes = before.as_ref().map(|group| group.routes.clone()).unwrap_or_default();
         let mut running = before.map(running).unwrap_or_default();
         let mut pipelines = Vec::new();
         let state = |name: &str| running.iter().find(|old| old.wanted.name == name).map(|old| old.wanted.state);
@@ -179,7 +179,8 @@ fn changed(
     let effects = effects(&old, new);
     let goes_on = !old.wanted.settings().is_in_memory() && !new.settings.settings().is_in_memory();
     let is_required = new.settings.state == Some(StateSetting::Required);
-    let (before, new) = (old.spec(), &new.spec);
+    let before = old.spec();
+    let new = &new.spec;
     let operators = if before.divides_like(new) && old.runs(&new.source) {
         Vec::new()
     } else {
@@ -198,14 +199,16 @@ fn changed(
 /// What a change does to a pipeline; nothing: it is none.
 fn effects(old: &RunningVersion, PipelineRequest { spec: new, settings }: &PipelineRequest) -> Vec<String> {
     let RunningVersion { wanted, on, .. } = old;
-    let (settings_before, settings) = (wanted.settings(), settings.settings());
+    let settings_before = wanted.settings();
+    let settings = settings.settings();
     let mut effects = Vec::new();
     let other_key = wanted.partition_key != new.partition_key;
     let is_divided_anew = !old.spec().divides_like(new);
     if is_divided_anew {
         let key = new.partition_key.as_ref().filter(|_| new.replicas > 1);
         let key = key.map(|key| format!(" partitioned by {key}")).unwrap_or_default();
-        let (now, before) = (counted(new.replicas.into(), "new replica"), wanted.replicas);
+        let now = counted(new.replicas.into(), "new replica");
+        let before = wanted.replicas;
         effects.push(format!("{now}{key} instead of {before} on {on}"));
     } else if !old.runs(&new.source) {
         effects.push(format!("restarts on {on} with the new program; brokers queue its messages meanwhile"));
@@ -285,7 +288,8 @@ mod tests {
     }
 
     fn new(replicas: u16, key: Option<&str>, source: &str, affinity: Option<&str>) -> PipelineRequest {
-        let (partition_key, worker_affinity) = (key.map(String::from), affinity.map(String::from));
+        let partition_key = key.map(String::from);
+        let worker_affinity = affinity.map(String::from);
         let spec = PipelineSpec { name: "p".into(), source: source.into(), worker_affinity, replicas, partition_key };
         PipelineRequest { spec, settings: RequestedSettings::default() }
     }

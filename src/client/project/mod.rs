@@ -148,7 +148,9 @@ fn of_programs(
     mut settings: ProjectFile,
     variable: VariableLookup,
 ) -> Result<DeployGroup, Failure> {
-    let (mut pipelines, mut files, file) = (Vec::new(), BTreeMap::new(), settings.file.display().to_string());
+    let mut pipelines = Vec::new();
+    let mut files = BTreeMap::new();
+    let file = settings.file.display().to_string();
     for (path, flat) in programs {
         let name: Arc<str> = name_of(&path).into();
         let of_file = settings.pipelines.remove(&*name).unwrap_or_default();
@@ -189,7 +191,8 @@ impl DeployGroup {
     /// with their lines.
     pub fn compile(&self, of_cluster: &[ConnectorView]) -> Result<BTreeMap<Arc<str>, Plan>, Failure> {
         let known = known_connectors(of_cluster, &self.connectors)?;
-        let (mut plans, mut wrong) = (BTreeMap::new(), 0);
+        let mut plans = BTreeMap::new();
+        let mut wrong = 0;
         for (name, path) in &self.files {
             let compiled = program::compile_with(path, &known, &[]).map_err(Failure::usage)?;
             say!("{}", program::shown_diagnostics(&compiled.diagnostics, &compiled.sources));
@@ -210,7 +213,9 @@ impl DeployGroup {
 pub fn known_connectors(of_cluster: &[ConnectorView], own: &[ConnectorSpec]) -> Result<Vec<plan::Connector>, Failure> {
     let mut known = BTreeMap::new();
     for ConnectorView { name, connector_type, params, .. } in of_cluster {
-        let (name, connector_type, params) = (name.clone(), connector_type.clone(), params.clone());
+        let name = name.clone();
+        let connector_type = connector_type.clone();
+        let params = params.clone();
         let spec = ConnectorSpec { name, connector_type, params, description: None };
         // One that this version does not know is as good as missing: the program that names it says so.
         known.extend(registered(connector_kinds::all(), &spec).ok().map(|connector| (spec.name, connector)));

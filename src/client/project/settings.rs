@@ -101,7 +101,8 @@ impl ProjectFile {
                 Ok((param.clone(), value))
             };
             let params = of.params.iter().map(text).collect::<Result<_, Failure>>()?;
-            let (connector_type, description) = (of.kind.clone(), of.description.clone());
+            let connector_type = of.kind.clone();
+            let description = of.description.clone();
             Ok(ConnectorSpec { name: name.clone(), connector_type, params, description })
         };
         self.connectors.iter().map(spec).collect()

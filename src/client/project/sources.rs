@@ -26,7 +26,8 @@ pub fn source(path: &Path) -> Result<String, Failure> {
 pub fn flat(path: &Path) -> Result<FlatProgram, Failure> {
     let text = files::read_program(path).map_err(Failure::usage)?;
     let name = program::shown(path);
-    let (imports, mut seen) = (Imports::of(&name), BTreeSet::from([name.clone()]));
+    let imports = Imports::of(&name);
+    let mut seen = BTreeSet::from([name.clone()]);
     let text = in_one_piece(&name, text, &imports, &mut seen)?;
     seen.remove(&name);
     Ok(FlatProgram { text, parts: seen.iter().filter_map(|part| Path::new(part).canonicalize().ok()).collect() })
@@ -36,7 +37,8 @@ pub fn flat(path: &Path) -> Result<FlatProgram, Failure> {
 fn in_one_piece(name: &str, text: String, imports: &Imports, seen: &mut BTreeSet<String>) -> Result<String, Failure> {
     let text = with_files(name, text)?;
     let (tree, _) = parse(&text, 0);
-    let (mut whole, mut at) = (String::new(), 0);
+    let mut whole = String::new();
+    let mut at = 0;
     for item in &tree.items {
         let Item::Import(import) = item else { continue };
         let before = text[at..import.span.start as usize].trim_end();
@@ -68,7 +70,8 @@ fn with_files(name: &str, mut text: String) -> Result<String, Failure> {
         }
         let url = program::embedded_as(kind, name, path, true).map_err(failed)?;
         if url.len() > PROGRAM_BYTES {
-            let (needed, limit) = (url.len() >> 10, PROGRAM_BYTES >> 10);
+            let needed = url.len() >> 10;
+            let limit = PROGRAM_BYTES >> 10;
             let message =
                 format!("the {what} {path} takes {needed} KiB of {name}, and a deployed program may have {limit} KiB");
             return Err(Failure::usage(format!("{message}; make it smaller, or use rarog run")));

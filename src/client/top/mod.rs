@@ -155,8 +155,10 @@ impl Document for Top {
         let row = |it: &TopRow| {
             let dead = if it.dead_letters > 0 { style.uneasy(&it.dead_letters.to_string()) } else { "0".into() };
             let worker = it.worker.clone().unwrap_or_else(|| "-".into());
-            let (taken, given) = (short(it.events_in_per_second), short(it.events_out_per_second));
-            let (state, lag) = (size(it.state_bytes), span(it.watermark_lag_ms));
+            let taken = short(it.events_in_per_second);
+            let given = short(it.events_out_per_second);
+            let state = size(it.state_bytes);
+            let lag = span(it.watermark_lag_ms);
             let (saved, restore) = it.checkpoint.as_ref().map_or((None, None), |of| (Some(of.age_ms), of.restore));
             let saved = span(saved.and_then(|ms| i64::try_from(ms).ok()));
             let restore = span(restore.map(|restore| (restore.seconds * 1e3).round() as i64));

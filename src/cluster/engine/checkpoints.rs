@@ -39,7 +39,8 @@ pub(super) fn shared(
     let keeps_state = || plan.remembers_records() && !assignment.order.is_in_memory;
     let needs_them = || keeps_state() || plan.delivers_once() || has_left_outputs();
     let keeper = assignment.checkpoints.clone().filter(|_| needs_them())?;
-    let (pipeline, epoch) = (assignment.order.pipeline.clone(), assignment.order.epoch);
+    let pipeline = assignment.order.pipeline.clone();
+    let epoch = assignment.order.epoch;
     let interval = assignment.order.checkpoint_interval.unwrap_or(INTERVAL);
     Some((Arc::new(PlacementCheckpoints { keeper, pipeline, epoch, supervisor }), interval))
 }

@@ -308,7 +308,8 @@ impl Engine for LiveEngine {
     }
 
     fn install(&self, assignment: Assignment) -> Result<(), Refused> {
-        let (pipeline, epoch) = (assignment.order.pipeline.clone(), assignment.order.epoch);
+        let pipeline = assignment.order.pipeline.clone();
+        let epoch = assignment.order.epoch;
         let mut held = self.0.held();
         held.admit(&pipeline, epoch)?;
         let before = held.supervisors.get(&pipeline).cloned();

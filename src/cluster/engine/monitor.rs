@@ -32,7 +32,9 @@ pub const OVERDUE: Duration = Duration::from_secs(5);
 
 /// Looks until the engine is gone. `alert` is notified when a pipeline starts to open.
 pub(super) async fn watch(shared: Weak<EngineShared>, alert: Arc<Notify>) {
-    let (mut memory, mut looked, mut alert_until) = (MemoryMonitor::default(), Instant::now(), Instant::now());
+    let mut memory = MemoryMonitor::default();
+    let mut looked = Instant::now();
+    let mut alert_until = Instant::now();
     loop {
         let is_quick = Instant::now() < alert_until || memory.runaway(SUSPICIOUS_SHARE).is_some();
         if timeout(if is_quick { QUICK_LOOK } else { LOOK }, alert.notified()).await.is_ok() {
@@ -72,7 +74,8 @@ struct MemoryMonitor {
 impl MemoryMonitor {
     fn follow_steps(&mut self, supervisors: &[Arc<PipelineSupervisor>], used: MemoryUse) {
         let Some((then, before)) = self.last.replace((Instant::now(), used)) else { return };
-        let (interval, grown) = (then.elapsed(), used.bytes as i64 - before.bytes as i64);
+        let interval = then.elapsed();
+        let grown = used.bytes as i64 - before.bytes as i64;
         let growth = |supervisor: &Arc<PipelineSupervisor>| {
             let age = supervisor.step_age()?;
             let bytes = match age < interval {
@@ -112,7 +115,8 @@ impl MemoryMonitor {
         let states: Vec<u64> = supervisors.iter().map(|supervisor| state_bytes(supervisor)).collect();
         let sizes: Vec<u64> = supervisors.iter().zip(&states).map(|(of, state)| state + self.growth_of(of)).collect();
         let Some(largest) = self.watch.judge(used, &sizes) else { return };
-        let (supervisor, state) = (&supervisors[largest], states[largest]);
+        let supervisor = &supervisors[largest];
+        let state = states[largest];
         let used = format!("the worker uses {} % of its memory limit", (used * 100.0).round());
         let why = format!("{used}, and this pipeline has the largest state");
         let reason = if self.runaway(RUNAWAY_SHARE) == Some(&supervisor.pipeline) {

@@ -85,7 +85,8 @@ impl OpenPipeline {
 
     /// Returns how its work is spread, if it is set to several workers or threads.
     pub fn spread(&self, worker: Option<&WorkerId>) -> Option<PipelineSpread> {
-        let (live, threads) = (&self.pipeline, Some(self.order.parallelism).filter(|of| of.is_parallel())?.threads);
+        let live = &self.pipeline;
+        let threads = Some(self.order.parallelism).filter(|of| of.is_parallel())?.threads;
         let mut shares = live.worker_shares();
         if shares.is_empty() {
             shares.push(WorkerShare::of(worker?.as_str(), live.records(), &live.gauges().counts()));
@@ -133,7 +134,8 @@ pub(super) fn open(
     supervisor: &Arc<PipelineSupervisor>,
     GatheredMembers { links, membership }: GatheredMembers,
 ) -> Result<OpenPipeline, MemberError> {
-    let (order, secrets) = (&assignment.order, shared.settings.secrets());
+    let order = &assignment.order;
+    let secrets = shared.settings.secrets();
     let mut wiring = connecting_wiring(shared, order, &secrets, &assignment.ownership, 0).map_err(failed)?;
     let confirmed = Mutex::new(order::confirmed_clients(order, &wiring, &secrets));
     let drains_sessions = !order.is_paused && wiring.sources.iter().any(|end| end.setup.is_retiring());
@@ -166,7 +168,8 @@ pub(super) fn open_secondary(
     supervisor: &Arc<PipelineSupervisor>,
     links: MemberLinks,
 ) -> Result<OpenPipeline, MemberError> {
-    let (secrets, index) = (shared.settings.secrets(), links.data.iter().take_while(|link| link.is_some()).count());
+    let secrets = shared.settings.secrets();
+    let index = links.data.iter().take_while(|link| link.is_some()).count();
     let part = distributed::follow(links, connecting_wiring(shared, order, &secrets, &peers.ownership, index))?;
     let (member, wiring, beginning) = part;
     // Users see its outputs at the primary.
@@ -206,7 +209,8 @@ fn start(
     context: &RunContext,
     tap: Arc<Tap>,
 ) -> Result<OpenPipeline, MemberError> {
-    let (stands_by, of_notice) = (order.stands_by(), Arc::downgrade(supervisor));
+    let stands_by = order.stands_by();
+    let of_notice = Arc::downgrade(supervisor);
     let notice: ChangeHook = Arc::new(move || of_notice.upgrade().iter().for_each(|supervisor| supervisor.notice()));
     let options = PipelineOptions {
         identity: Some(ProducerIdentity::new(&order.id.to_string(), order.incarnation)),
@@ -221,7 +225,8 @@ fn start(
     let (pipeline, job) = LivePipeline::open(&shown(order), wiring, beginning, context, &options).map_err(failed)?;
     tap.observe(&pipeline);
     pipeline.gauges().view_limits.set(supervisor.max_state, shared.memory.used().map(MemoryUse::view_step_bytes));
-    let (opened, threads) = (OpenedPipeline { job, stop: pipeline.stop.clone() }, order.parallelism.threads);
+    let opened = OpenedPipeline { job, stop: pipeline.stop.clone() };
+    let threads = order.parallelism.threads;
     let run = match member.map(|member| member.mesh.clone()) {
         Some(mesh) => PipelineRun::spawn(opened, move |job, end| run_wide(job, threads.into(), mesh, end)),
         None => shared.workers.start(opened, threads),

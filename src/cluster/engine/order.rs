@@ -71,7 +71,8 @@ pub fn wiring(
 
 /// Who the pipeline is.
 fn client_identity(order: &InstallOrder, secrets: &Secrets, connecting: Option<ConnectingMember>) -> ClientIdentity {
-    let (id, incarnation) = (order.id, order.incarnation);
+    let id = order.id;
+    let incarnation = order.incarnation;
     let (permit, member) = connecting.map_or((None, 0), |of| (Some(of.permit), of.member));
     let client_id = move |prefix: &str, connector: &str, end: ConnectionEnd| {
         // These sessions end with their connections, so the cluster does not record them.

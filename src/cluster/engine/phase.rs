@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn a_pipeline_runs_while_all_its_connections_stand() {
-        let (young, old) = (Duration::from_secs(1), CONNECT_LIMIT);
+        let young = Duration::from_secs(1);
+        let old = CONNECT_LIMIT;
         let degraded = |reason: &str| Phase::Degraded { reason: reason.into() };
         let refused = || ConnectionState::Disconnected("refused".into());
         for (states, before, age, after) in [

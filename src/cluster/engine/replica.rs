@@ -31,7 +31,8 @@ pub fn share(order: &InstallOrder) -> Option<ReplicaShare> {
         // What a filter gives a meaning cannot be in a name.
         return Some(ReplicaShare::Group(group.replace(['/', '+', '#'], "-")));
     };
-    let (replica, replicas) = (pipeline.replica, order.replicas);
+    let replica = pipeline.replica;
+    let replicas = order.replicas;
     if order.divides_by_bins {
         let key = RecordKey::of_plan(&order.plan, &field);
         let of_topic = key.clone();
@@ -88,7 +89,8 @@ impl<'de> Visitor<'de> for KeySearch<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Option<Value>, A::Error> {
-        let (mut found, mut inner) = (None, None);
+        let mut found = None;
+        let mut inner = None;
         while let Some(name) = map.next_key::<String>()? {
             if name == self.field {
                 found = Some(map.next_value()?);

@@ -180,7 +180,8 @@ mod tests {
 
     #[test]
     fn a_state_that_time_frees_is_waited_for() {
-        let (mut budget, start) = (StateBudget::new(Some(100 << 20)), Instant::now());
+        let mut budget = StateBudget::new(Some(100 << 20));
+        let start = Instant::now();
         let mut judge = |window, running, after| {
             budget.judge(&sizes(window, running), Some(true), start + Duration::from_secs(after))
         };
@@ -197,7 +198,8 @@ mod tests {
 
     #[test]
     fn one_that_nothing_frees_ends_with_the_name_of_the_operator() {
-        let (mut budget, start) = (StateBudget::new(Some(100 << 20)), Instant::now());
+        let mut budget = StateBudget::new(Some(100 << 20));
+        let start = Instant::now();
         assert!(
             matches!(budget.judge(&sizes(1, 110), Some(true), start), BudgetVerdict::Rests(_)),
             "some may be under way"
@@ -222,7 +224,8 @@ mod tests {
 
     #[test]
     fn a_worker_that_is_short_of_memory_bounds_it_for_a_while() {
-        let (mut budget, start) = (StateBudget::new(None), Instant::now());
+        let mut budget = StateBudget::new(None);
+        let start = Instant::now();
         assert_eq!(budget.judge(&sizes(900, 1), Some(true), start), BudgetVerdict::GoesOn);
         budget.bound(Some((800 << 20, "the worker uses 86 % of what it may".into())), None);
         let BudgetVerdict::Rests(why) = budget.judge(&sizes(900, 1), Some(true), start) else {

@@ -78,7 +78,8 @@ impl PipelineStates for WorkerStates {
         backup: Vec<u8>,
         options: RestoreOptions,
     ) -> Pending<'static, Result<RestoreOutcome, Refused>> {
-        let (found, engine) = (self.find(pipeline), self.engine.clone());
+        let found = self.find(pipeline);
+        let engine = self.engine.clone();
         Box::pin(async move {
             let (recipient, order) = found?;
             restore(engine, recipient, order, backup, options).await.map_err(Refused::Cannot)
@@ -111,7 +112,8 @@ async fn restore(
     if order.stands_by() || order.ends_at.is_some() {
         return Err(RESCALING.into());
     }
-    let (of_task, is_waiting) = ((engine.clone(), order.clone()), matches!(recipient, Recipient::Waiting(_)));
+    let of_task = (engine.clone(), order.clone());
+    let is_waiting = matches!(recipient, Recipient::Waiting(_));
     let prepared = blocking(move || prepare(&of_task.0, &of_task.1, is_waiting, backup, options)).await;
     let (state, outcome) =
         prepared.map_err(|reason| format!("this checkpoint cannot be used, and nothing has changed: {reason}"))?;
@@ -137,7 +139,8 @@ fn prepare(
     RestoreOptions { force, all_replicas, .. }: RestoreOptions,
 ) -> Result<(Option<SerializedState>, RestoreOutcome), String> {
     let wiring = open::wiring(engine, order, &engine.settings.secrets(), None)?;
-    let (layout, sources) = (&layout(order), &wiring.position_names());
+    let layout = &layout(order);
+    let sources = &wiring.position_names();
     let backup = Backup::read(&file);
     drop(file);
     let share =

@@ -252,7 +252,8 @@ impl PipelineSupervisor {
 
     /// Sees whether its state is within what it may take; why it takes nothing in, if it does not.
     fn judge_state(&self, pipeline: &LivePipeline) -> Option<String> {
-        let (mut budget, intake) = (self.budget(), pipeline.intake());
+        let mut budget = self.budget();
+        let intake = pipeline.intake();
         // What has ended grows no more.
         if intake.is_over() || (!budget.is_limited() && !budget.is_resting()) {
             return None;
@@ -453,7 +454,9 @@ impl PipelineSupervisor {
         let _turn = shared.opening.acquire().await;
         self.state.lock().opening = Some(Instant::now());
         shared.alert.notify_one();
-        let (this, shared, assignment) = (self.clone(), shared.clone(), assignment.clone());
+        let this = self.clone();
+        let shared = shared.clone();
+        let assignment = assignment.clone();
         let opened = aside(move || ThreadOwner::of(&*this).run(|| open(&shared, &assignment, &this, members))).await;
         self.state.lock().opening = None;
         opened
@@ -463,7 +466,8 @@ impl PipelineSupervisor {
     async fn gather(self: &Arc<Self>, shared: &Arc<EngineShared>, order: &Arc<InstallOrder>) -> GatheredMembers {
         let has_others = order.parallelism.is_distributed() && !order.stands_by() && order.ends_at.is_none();
         let Some(peers) = shared.peers.get().filter(|_| has_others) else { return GatheredMembers::default() };
-        let (this, shared) = (Arc::downgrade(self), Arc::downgrade(shared));
+        let this = Arc::downgrade(self);
+        let shared = Arc::downgrade(shared);
         let restart = move |reason| {
             if let Some((this, shared)) = this.upgrade().zip(shared.upgrade()) {
                 this.request_restart(&shared, reason);
@@ -479,7 +483,9 @@ impl PipelineSupervisor {
 
     /// Watches it until it is closed.
     async fn watch(&self, shared: &Arc<EngineShared>, open: &Arc<OpenPipeline>) -> WatchEnd {
-        let (began, mut ended, mut has_left_out) = (Instant::now(), false, false);
+        let began = Instant::now();
+        let mut ended = false;
+        let mut has_left_out = false;
         let failure = loop {
             // Whatever may change is noticed, but for the time that it takes to connect.
             let is_connecting = !ended && (self.phase() == Phase::Deploying || has_left_out);
@@ -502,7 +508,8 @@ impl PipelineSupervisor {
             let restore = self.state.lock().restore.take();
             if let Some(PendingRestore { state, done }) = restore {
                 _ = self.finish(open).await;
-                let (intake, outputs) = (open.pipeline.intake(), open.pipeline.left_outputs());
+                let intake = open.pipeline.intake();
+                let outputs = open.pipeline.left_outputs();
                 match aside(move || go_on_behind(&state, &intake, outputs)).await {
                     Ok(state) => return WatchEnd::Restores(PendingRestore { state, done }),
                     Err(error) => break Some(MemberError::Failed(error.to_string())),
@@ -566,7 +573,8 @@ impl PipelineSupervisor {
         let deadline = Instant::now() + GRACE;
         open.pipeline.stop.request();
         while open.run.ended().is_none() {
-            let (command, left) = (self.state.lock().command, deadline.saturating_duration_since(Instant::now()));
+            let command = self.state.lock().command;
+            let left = deadline.saturating_duration_since(Instant::now());
             let is_urgent = command == Some(SupervisorCommand::Stop(StopMode::Now));
             if is_urgent || left.is_zero() || phase::are_superseded(&open.pipeline.ends()) {
                 return end(open).await;

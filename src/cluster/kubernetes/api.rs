@@ -141,7 +141,8 @@ impl KubernetesApi {
         selector: &str,
         cache: &watch::Sender<ObjectCache<T>>,
     ) {
-        let (path, mut has_failed) = (format!("{}?labelSelector={}", self.collection(kind), encoded(selector)), false);
+        let path = format!("{}?labelSelector={}", self.collection(kind), encoded(selector));
+        let mut has_failed = false;
         loop {
             let result = match self.call::<ObjectList<T>>(&path, None).await {
                 Err(error) => Err(error),

@@ -80,12 +80,14 @@ impl<'a> GroupReconciler<'a> {
     pub async fn run(&self, consensus: &Consensus) {
         let (cache, mut resources) = watch::channel(None);
         let reconcile = async {
-            let (mut attempts, mut reported) = (BTreeMap::new(), BTreeSet::new());
+            let mut attempts = BTreeMap::new();
+            let mut reported = BTreeSet::new();
             loop {
                 _ = timeout(RETRY / 2, resources.changed()).await;
                 let resources: BTreeMap<String, GroupResource> =
                     resources.borrow_and_update().clone().unwrap_or_default();
-                let (mut before, reported_before) = (std::mem::take(&mut attempts), std::mem::take(&mut reported));
+                let mut before = std::mem::take(&mut attempts);
+                let reported_before = std::mem::take(&mut reported);
                 for GroupResource { metadata, .. } in resources.values().filter(|_| consensus.leadership().is_self) {
                     let mut attempt = before.remove(&metadata.uid);
                     match self.reconcile(&resources[&metadata.name], &mut attempt, consensus).await {
@@ -111,7 +113,8 @@ impl<'a> GroupReconciler<'a> {
         attempt: &mut Option<ApplyAttempt>,
         consensus: &Consensus,
     ) -> Result<(), KubernetesError> {
-        let (metadata, kind) = (&resource.metadata, KubernetesKind::PipelineGroups);
+        let metadata = &resource.metadata;
+        let kind = KubernetesKind::PipelineGroups;
         let path = format!("pipeline-groups/{}", metadata.name);
         let set_finalizers = async |finalizers: Vec<&String>| {
             let patch = json!({"metadata": {"resourceVersion": metadata.resource_version, "finalizers": finalizers}});
@@ -204,8 +207,8 @@ impl<'a> GroupReconciler<'a> {
         let request = request.header("content-type", "application/json").extension(ClientAddress::new("kubernetes"));
         let body = if body.is_null() { Body::empty() } else { body.to_string().into() };
         let Ok(response) = self.rest.clone().oneshot(request.body(body).map_err(|error| internal(&error))?).await;
-        let (status, body) =
-            (response.status(), to_bytes(response.into_body(), usize::MAX).await.map_err(|error| internal(&error))?);
+        let status = response.status();
+        let body = to_bytes(response.into_body(), usize::MAX).await.map_err(|error| internal(&error))?;
         if status.is_success() {
             return serde_json::from_slice(&body).map_err(|error| internal(&error));
         }
@@ -232,8 +235,9 @@ fn status(resource: &GroupResource, refusal: Option<&ApplyRefusal>, group: Optio
             }
         }
     };
-    let (ready, before, generation) =
-        (if is_ready { "True" } else { "False" }, &resource.status["conditions"][0], resource.metadata.generation);
+    let ready = if is_ready { "True" } else { "False" };
+    let before = &resource.status["conditions"][0];
+    let generation = resource.metadata.generation;
     let since = if before["status"] == ready { before["lastTransitionTime"].clone() } else { json!(whole_second()) };
     json!({
         "observedGeneration": generation,

@@ -92,7 +92,9 @@ impl CoordinatorPod {
         config.peers = loop {
             match self.api.get::<StatefulSet>(KubernetesKind::StatefulSets, &self.set).await {
                 Ok(Some(StatefulSet { spec, .. })) => {
-                    let (set, service, namespace) = (&self.set, &spec.service_name, &self.api.namespace);
+                    let set = &self.set;
+                    let service = &spec.service_name;
+                    let namespace = &self.api.namespace;
                     let url = |index| format!("{scheme}://{set}-{index}.{service}.{namespace}.svc:{port}");
                     break (0..u64::from(spec.replicas).max(self.node)).map(|index| (index + 1, url(index))).collect();
                 }
@@ -151,7 +153,8 @@ impl CoordinatorPod {
     async fn scale(&self, name: &str, advice: &ScalingAdvice) -> Result<(), KubernetesError> {
         let missing = || KubernetesError::Refused(StatusCode::NOT_FOUND, "it does not exist".into());
         let set: StatefulSet = self.api.get(KubernetesKind::StatefulSets, name).await?.ok_or_else(missing)?;
-        let (replicas, target) = (set.spec.replicas as usize, advice.target_workers);
+        let replicas = set.spec.replicas as usize;
+        let target = advice.target_workers;
         let is_due = match advice.action {
             ScalingAction::ScaleUp => target > replicas,
             // Not while a worker is starting, stopping or down.
@@ -168,7 +171,8 @@ impl CoordinatorPod {
     }
 
     async fn publish_leadership(&self, coordinator: &Coordinator) {
-        let (name, mut leadership) = (format!("{}-leader", self.set), coordinator.consensus().watch_leadership());
+        let name = format!("{}-leader", self.set);
+        let mut leadership = coordinator.consensus().watch_leadership();
         let mut has_failed = false;
         while leadership.wait_for(|now| now.is_self).await.is_ok() {
             // A MicroTime has exactly six decimals.

@@ -62,7 +62,8 @@ fn faults(pod: &Pod) -> Vec<(&str, String)> {
 
 /// Never returns.
 pub async fn watch(api: &KubernetesApi, selector: &str, coordinator: &Coordinator) {
-    let ((pod_cache, mut pods), (set_cache, sets)) = (watch::channel(None), watch::channel(None));
+    let (pod_cache, mut pods) = watch::channel(None);
+    let (set_cache, sets) = watch::channel(None);
     let judge = async {
         let mut seen: Option<BTreeSet<String>> = None;
         loop {
@@ -124,7 +125,9 @@ enum PodAction {
 
 fn action(id: &WorkerId, record: &WorkerRecord, verdict: PodVerdict, is_obsolete: bool) -> Option<PodAction> {
     use PodVerdict::{Fine, Gone, Restarting, Terminating};
-    let (worker, instance, status) = (id.clone(), record.instance, record.status);
+    let worker = id.clone();
+    let instance = record.instance;
+    let status = record.status;
     let change = match (status, verdict) {
         (WorkerStatus::Unhealthy, _) if is_obsolete => Change::Deregister { worker },
         (WorkerStatus::Unhealthy, Gone(why) | Restarting(why) | Terminating(why))

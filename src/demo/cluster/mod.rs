@@ -123,7 +123,8 @@ fn perform(
     stop: &AtomicBool,
 ) -> Result<DemoReport, Failure> {
     let calls = stage.calls(None)?;
-    let (is_played, is_over) = (AtomicBool::new(false), AtomicBool::new(false));
+    let is_played = AtomicBool::new(false);
+    let is_over = AtomicBool::new(false);
     let look = || {
         while !is_over.load(Ordering::Acquire) {
             let places = calls.places();
@@ -158,7 +159,9 @@ fn perform(
 
 /// Waits until everything has come and nothing more comes, or for [`PATIENCE`].
 fn wait_for_the_last(traffic: &Traffic) {
-    let (began, mut since, mut before) = (Instant::now(), Instant::now(), None);
+    let began = Instant::now();
+    let mut since = Instant::now();
+    let mut before = None;
     while since.elapsed() < QUIET && began.elapsed() < PATIENCE {
         let account = traffic.account();
         let now = Some((account.under_way(), account.rows.iter().map(|row| row.repeated).sum::<u64>()));

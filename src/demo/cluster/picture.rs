@@ -32,7 +32,8 @@ pub fn svg(title: &str, text: &str) -> String {
     let text = text.trim_end();
     let columns = text.lines().map(|line| pieces(line).iter().map(|it| it.column + it.text.chars().count()).max());
     let columns = columns.flatten().max().unwrap_or(0);
-    let (width, height) = (columns as f64 * WIDTH + 2.0 * EDGE, text.lines().count() as f64 * HEIGHT + 2.0 * EDGE);
+    let width = columns as f64 * WIDTH + 2.0 * EDGE;
+    let height = text.lines().count() as f64 * HEIGHT + 2.0 * EDGE;
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width:.0} {height:.0}\" role=\"img\">\
          <title>{}</title><style>{STYLE}</style>\n\
@@ -50,7 +51,9 @@ pub fn svg(title: &str, text: &str) -> String {
 
 /// The pieces of a line: between codes for colours, and between gaps of more than one space.
 fn pieces(line: &str) -> Vec<ColouredText<'_>> {
-    let (mut pieces, mut column, mut colour) = (Vec::new(), 0, "0");
+    let mut pieces = Vec::new();
+    let mut column = 0;
+    let mut colour = "0";
     for (index, part) in line.split("\x1b[").enumerate() {
         let text = match part.split_once('m') {
             Some((code, text)) if index > 0 => {
@@ -94,7 +97,8 @@ fn draw(piece: &ColouredText, top: f64, svg: &mut String) {
     _ = write!(svg, "<path class=\"c{}\" d=\"", piece.colour);
     for (index, level) in piece.text.chars().filter_map(level).enumerate() {
         let height = (HEIGHT - 2.0) * f64::from(level) / 8.0;
-        let (left, width) = (x(piece.column + index), WIDTH - 1.0);
+        let left = x(piece.column + index);
+        let width = WIDTH - 1.0;
         _ = write!(svg, "M{left:.1} {:.0}v-{height:.0}h{width:.1}v{height:.0}z", top + HEIGHT - 2.0);
     }
     svg.push_str("\"/>\n");

@@ -154,7 +154,8 @@ impl DemoReport {
 
     fn pipelines_table(&self, style: Style) -> String {
         let row = |it: &PipelineAccount| {
-            let (worker, outputs) = (it.worker.clone().unwrap_or_else(|| "-".into()), it.outputs.to_string());
+            let worker = it.worker.clone().unwrap_or_else(|| "-".into());
+            let outputs = it.outputs.to_string();
             [it.name.clone(), self.strip(&it.beats).draw(style), worker, outputs, it.repeated.to_string()]
         };
         let mut rows: Vec<_> = self.pipelines.iter().map(row).collect();

@@ -69,7 +69,8 @@ impl FaultScript<'_> {
     }
 
     fn kill_leader(&self, stage: &mut DemoCluster) -> Result<(), Failure> {
-        let (calls, began) = (stage.calls(None)?, Instant::now());
+        let calls = stage.calls(None)?;
+        let began = Instant::now();
         let leader = loop {
             match calls.leader() {
                 Some(leader) => break leader,

@@ -49,7 +49,8 @@ impl DemoCluster {
         let failed = |error: io::Error| Failure::failed(format!("cannot start the cluster: {error}"));
         let folder = Folder::new().map_err(failed)?;
         let ports = free_ports(1 + COORDINATORS + WORKERS_STARTED).map_err(failed)?;
-        let (broker_port, ports) = (ports[0], &ports[1..]);
+        let broker_port = ports[0];
+        let ports = &ports[1..];
         let broker = broker::start(folder.path(), broker_port)?;
         let (of_coordinators, of_workers) = ports.split_at(COORDINATORS);
         let urls: Vec<String> = of_coordinators.iter().map(|port| format!("http://127.0.0.1:{port}")).collect();

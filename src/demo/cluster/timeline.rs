@@ -27,7 +27,9 @@ pub struct Timeline<'b> {
 impl Timeline<'_> {
     /// Draws it, with blanks for what is still to come.
     pub fn draw(&self, style: Style) -> String {
-        let (mut text, mut run, mut is_run_low) = (String::new(), String::new(), false);
+        let mut text = String::new();
+        let mut run = String::new();
+        let mut is_run_low = false;
         let columns = COLUMNS.min(self.over.saturating_sub(self.from) / self.per_column);
         for column in 0..columns {
             let first = self.from + column * self.per_column;

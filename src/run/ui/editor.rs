@@ -22,7 +22,9 @@ pub fn edit(args: &RunArgs, programs: &[PathBuf]) -> Result<(), Failure> {
     let draft =
         ProgramDraft { name: program::shown(program), source: client::flat_source(program)?, input: input.join(", ") };
     let listener = UiListener::listen("rarog run", args.ui_address.as_deref(), args.ui_key.as_deref())?;
-    let (reporter, stop, (stopping, stopped)) = (on_stderr(), Arc::<Stop>::default(), mpsc::channel());
+    let reporter = on_stderr();
+    let stop = Arc::<Stop>::default();
+    let (stopping, stopped) = mpsc::channel();
     stop.on_request(move || _ = stopping.send(()));
     signals::stop_by(&stop, &reporter)?;
     reporter.report(&format!("edit it in a browser: http://{}/ui/editor (Ctrl-C stops)", listener.listener.address));

@@ -49,7 +49,8 @@ pub struct WatchedPipeline {
 impl WatchedPipeline {
     /// Of a pipeline whose dataflow has not started so far, and its program.
     pub fn new(live: Arc<LivePipeline>, source: Arc<str>) -> WatchedPipeline {
-        let (log, letters) = (LogSender::default(), Arc::<RecentLetters>::default());
+        let log = LogSender::default();
+        let letters = Arc::<RecentLetters>::default();
         let tap = Arc::new(Tap::new(live.plan(), log.clone()));
         tap.observe(&live);
         live.copy_dead_letters(letters.clone());

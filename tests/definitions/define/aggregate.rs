@@ -201,6 +201,7 @@ fn percentile(mut numbers: Vec<f64>, q: f64) -> V {
     }
     numbers.sort_by(|a, b| a.partial_cmp(b).expect("no value is NaN"));
     let place = q * (numbers.len() - 1) as f64;
-    let (below, above) = (numbers[place.floor() as usize], numbers[place.ceil() as usize]);
+    let below = numbers[place.floor() as usize];
+    let above = numbers[place.ceil() as usize];
     finite(below + (above - below) * place.fract())
 }

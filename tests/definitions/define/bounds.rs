@@ -11,7 +11,8 @@ pub fn covering(window: Window, time: i64) -> Vec<(i128, i128)> {
     let time = i128::from(time);
     match window {
         Window::Time { size, slide } => {
-            let (size, slide) = (i128::from(size), i128::from(slide.unwrap_or(size)));
+            let slide = i128::from(slide.unwrap_or(size));
+            let size = i128::from(size);
             let last = time.div_euclid(slide) * slide;
             let mut starts: Vec<i128> =
                 (0..).map(|back| last - back * slide).take_while(|start| time < start + size).collect();
@@ -42,7 +43,8 @@ fn of_calendar(calendar: Calendar, time: i128) -> Vec<(i128, i128)> {
 /// What clocks show when pieces begin, from long before a time until long behind it.
 fn beginnings(calendar: Calendar, time: i128, pieces: usize) -> Vec<i128> {
     let every = |width: i128, first: i128| {
-        let (around, now) = (2 * pieces as i128 + 3 * DAY / width + 2, time.div_euclid(width));
+        let around = 2 * pieces as i128 + 3 * DAY / width + 2;
+        let now = time.div_euclid(width);
         (now - around..=now + around).map(|number| first + number * width).collect::<Vec<_>>()
     };
     let shown = match calendar.period {
@@ -83,7 +85,8 @@ fn moments(zone: Option<&Zone>, shown: i128, length: i128) -> Vec<i128> {
     let second = i128::from(SECOND);
     let mut moments = Vec::new();
     for (index, (at, ahead)) in zone.clocks.iter().enumerate() {
-        let (at, ahead) = (i128::from(*at) * second, i128::from(*ahead) * second);
+        let at = i128::from(*at) * second;
+        let ahead = i128::from(*ahead) * second;
         let until = zone.clocks.get(index + 1).map_or(i128::MAX, |(next, _)| i128::from(*next) * second);
         let moment = at.max(shown - ahead);
         let set_back = index.checked_sub(1).map_or(0, |before| i128::from(zone.clocks[before].1) * second - ahead);

@@ -82,7 +82,8 @@ impl<'p> Chain<'p> {
             Source::Join(join) => Front::Join(Joined::new(join)),
             Source::Sequence(sequence) => Front::Sequence(Box::new(Matching::new(sequence))),
         };
-        let (outputs, late) = (Vec::new(), Vec::new());
+        let outputs = Vec::new();
+        let late = Vec::new();
         let stages = stages(stream, reads_sessions, is_delayed);
         Chain { front, stages, outputs, late, before: super::BEFORE, is_firing: false, fired_up_to: super::BEFORE }
     }
@@ -229,7 +230,8 @@ impl<'p> Chain<'p> {
 }
 
 fn stages(stream: &Stream, reads_sessions: bool, is_delayed: bool) -> Vec<Stage<'_>> {
-    let (mut stages, mut windowed) = (Vec::new(), false);
+    let mut stages = Vec::new();
+    let mut windowed = false;
     for op in &stream.ops {
         let is_ordered = stages.iter().any(|stage| matches!(stage, Stage::Window(_) | Stage::Reorder(_)));
         if matches!(op, Op::Remember(..)) && is_delayed && !is_ordered {
@@ -303,7 +305,8 @@ fn aggregate_releases(items: &[Item], records: Vec<Rec>) -> Vec<Rec> {
 
 /// The result of all records of the key so far. The key shows the value that it had first.
 fn aggregate_running(items: &[Item], all: &mut Vec<Rec>, record: Rec) -> Rec {
-    let (key, time) = (key::of(&record), record.time);
+    let key = key::of(&record);
+    let time = record.time;
     all.push(record);
     let of_key: Vec<Rec> = all.iter().filter(|other| key::same(&key::of(other), &key)).cloned().collect();
     aggregate::result(items, &of_key, time)

@@ -146,7 +146,8 @@ impl Run<'_> {
 
     /// What a chain has put out goes to the outcome; what it passes on and what was late goes to readers.
     fn collect(&mut self, index: usize, results: Vec<Rec>) -> Vec<Sent> {
-        let (chain, name) = (&mut self.chains[index], &self.program.streams[index].name);
+        let chain = &mut self.chains[index];
+        let name = &self.program.streams[index].name;
         self.outcome.outputs.append(&mut chain.outputs);
         let late = std::mem::take(&mut chain.late);
         let is_read =

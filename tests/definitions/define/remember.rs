@@ -37,7 +37,8 @@ impl<'p> Remembering<'p> {
 
     /// Takes a record while the watermark is w.
     pub fn take(&mut self, mut record: Rec, w: i128) -> Rec {
-        let (key, now) = (key::of(&record), w.max(record.time.into()));
+        let key = key::of(&record);
+        let now = w.max(record.time.into());
         let of_key = |(other, _): &&(Rec, i128)| key::same(&key::of(other), &key);
         let active = self.taken.iter().filter(of_key).map(|(_, time)| *time).max();
         if active.zip(self.ttl).is_some_and(|(active, ttl)| now - active >= ttl.into()) {

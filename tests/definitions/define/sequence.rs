@@ -82,8 +82,13 @@ pub struct Matching<'p> {
 impl<'p> Matching<'p> {
     /// No runs.
     pub fn new(sequence: &'p Sequence) -> Matching<'p> {
-        let (waiting, runs, reported, matches) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        let (used, absences, step_before) = (Vec::new(), Vec::new(), u64::MAX);
+        let waiting = Vec::new();
+        let runs = Vec::new();
+        let reported = Vec::new();
+        let matches = Vec::new();
+        let used = Vec::new();
+        let absences = Vec::new();
+        let step_before = u64::MAX;
         Matching {
             sequence,
             waiting,
@@ -250,7 +255,8 @@ impl<'p> Matching<'p> {
 
     /// Tries the candidates. Returns whether a leading AND has captured x.
     fn continue_run(&mut self, mut run: Run, x: &Arrived) -> bool {
-        let (mut taken, mut chosen) = (None, None);
+        let mut taken = None;
+        let mut chosen = None;
         for candidate in self.scan(&run).candidates {
             let forks = candidate.mode == Mode::Any;
             if taken == Some(candidate.element) || chosen.is_some() && !forks {
@@ -291,7 +297,9 @@ impl<'p> Matching<'p> {
 
     /// The run takes x; it goes on unless that completes it.
     fn capture(&mut self, run: Run, (candidate, member): (Candidate, usize), x: &Arrived) {
-        let (mut run, element, time) = (run.without_iteration(candidate.drops), candidate.element, x.record.time);
+        let mut run = run.without_iteration(candidate.drops);
+        let element = candidate.element;
+        let time = x.record.time;
         if candidate.opens {
             run.before_iteration = run.captures.len();
         }
@@ -408,7 +416,8 @@ impl<'p> Matching<'p> {
             return false;
         }
         if let (Some((up, field)), Some(before)) = (&step.monotone, of_step) {
-            let (old, new) = (before.event.record.field(field), x.record.field(field));
+            let old = before.event.record.field(field);
+            let new = x.record.field(field);
             let beyond = if *up { old.order(&new).is_lt() } else { new.order(&old).is_lt() };
             if !(old.comparable(&new) && beyond) {
                 return false;
@@ -513,7 +522,8 @@ impl<'p> Matching<'p> {
     }
 
     fn ends_too_soon(&self, run: &Run, length: Option<usize>) -> bool {
-        let (kleene, last) = (last_kleene(&self.sequence.alternatives[run.alternative]), run.captures.last());
+        let kleene = last_kleene(&self.sequence.alternatives[run.alternative]);
+        let last = run.captures.last();
         let is_cut = length.is_some() && last.map(|capture| capture.element) == kleene;
         let prefix = run.captures.iter().filter(|capture| Some(capture.element) == kleene).take(length.unwrap_or(0));
         if is_cut { prefix.last() } else { last }.is_some_and(|capture| capture.is_too_soon)

@@ -98,7 +98,8 @@ struct Scanner<'p> {
 
 pub fn scan<'p>(sequence: &'p Sequence, alternative: usize, place: &Place) -> Scan<'p> {
     let mut scanner = Scanner { sequence, alternative, place: place.clone(), found: Scan::default() };
-    let (mut reach, mut unfinished) = (Reach::default(), None);
+    let mut reach = Reach::default();
+    let mut unfinished = None;
     match place.iteration.and_then(|iteration| Some((iteration, sequence.group(alternative, iteration.element)?))) {
         None => scanner.rest(place.element, place.count, &mut reach),
         Some((iteration, group)) => {
@@ -161,8 +162,8 @@ impl<'p> Scanner<'p> {
         }
         let is_optional = done >= group.times.min();
         let iteration = Iteration { element: group.elements.start, number: done + 1, is_optional };
-        let (mode, mut inner) =
-            (if done == 0 { group.clauses.follows } else { group.clauses.repeats }, Reach::default());
+        let mode = if done == 0 { group.clauses.follows } else { group.clauses.repeats };
+        let mut inner = Reach::default();
         self.steps(group.elements.clone(), 0, (Some(iteration), mode), &mut inner);
         let opening = inner.in_order().into_iter().map(|candidate| Candidate { opens: true, ..candidate });
         reach.lists.push((done == 0 && group.clauses.greedy, opening.collect()));
@@ -205,7 +206,8 @@ impl<'p> Scanner<'p> {
 
     /// Adds what the run can do without its unfinished iteration.
     fn without(&mut self, iteration: Iteration, group: &'p Group) {
-        let (guards, mut reach) = (std::mem::take(&mut self.found.guards), Reach::default());
+        let guards = std::mem::take(&mut self.found.guards);
+        let mut reach = Reach::default();
         self.place.has_skipped = true;
         self.rest(group.elements.end, 0, &mut reach);
         self.found.commits = std::mem::replace(&mut self.found.guards, guards);

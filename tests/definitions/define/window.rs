@@ -52,7 +52,8 @@ pub enum Taken {
 impl Windowed {
     /// A window by the records' keys.
     pub fn new(window: Window, lateness: i64, aggregated: bool, reads_sessions: bool) -> Windowed {
-        let (kept, fired) = (Vec::new(), Vec::new());
+        let kept = Vec::new();
+        let fired = Vec::new();
         let closes_after_end = reads_sessions && matches!(window, Window::Time { .. } | Window::Calendar(_));
         Windowed {
             window,
@@ -68,7 +69,8 @@ impl Windowed {
 
     /// Takes a record while the watermark is w.
     pub fn take(&mut self, record: Rec, w: i128) -> Taken {
-        let (time, key) = (i128::from(record.time), key::of(&record));
+        let time = i128::from(record.time);
+        let key = key::of(&record);
         let w = w - i128::from(self.closes_after_end);
         let windows = covering(self.window, record.instant());
         let kept = Kept { record, key, w, closed: None, windows };
@@ -110,7 +112,8 @@ impl Windowed {
                 }
                 let content = all[all.len() - size..].to_vec();
                 let times = || content.iter().map(|record| record.time);
-                let (first, last) = (times().min().expect("it has records"), times().max().expect("it has records"));
+                let first = times().min().expect("it has records");
+                let last = times().max().expect("it has records");
                 Taken::Released(self.release(content, (first, last), 0))
             }
         }

@@ -60,7 +60,8 @@ impl Maker<'_> {
                 _ => Ex::Lit(V::Float(self.random.between(-8, 20) as f64 / 4.0)),
             };
         }
-        let (left, right) = (self.number(of, depth - 1), self.number(of, depth - 1));
+        let left = self.number(of, depth - 1);
+        let right = self.number(of, depth - 1);
         match self.random.below(8) {
             0 => Ex::If(Box::new(self.condition(of, depth - 1)), Box::new(left), Box::new(right)),
             1 => Ex::bin(Op::Coalesce, left, right),
@@ -72,7 +73,8 @@ impl Maker<'_> {
 
     pub(super) fn condition(&mut self, of: &Readable, depth: u32) -> Ex {
         if depth > 0 && self.random.once_in(3) {
-            let (left, right) = (self.condition(of, depth - 1), self.condition(of, depth - 1));
+            let left = self.condition(of, depth - 1);
+            let right = self.condition(of, depth - 1);
             return match self.random.below(5) {
                 0 => Ex::Not(Box::new(left)),
                 1 | 2 => Ex::bin(Op::And, left, right),

@@ -24,7 +24,8 @@ impl Maker<'_> {
         };
         let mut on: Vec<Ex> = (1..count).map(|right| self.between(&inputs, &of, right - 1, right)).collect();
         if self.random.once_in(3) {
-            let (left, right) = (self.random.below(count - 1), count - 1);
+            let left = self.random.below(count - 1);
+            let right = count - 1;
             on.push(self.residual(&inputs, &of, left, right));
         }
         if self.random.once_in(2) {
@@ -72,7 +73,8 @@ impl Maker<'_> {
             Some(field) => Ex::Of(inputs[place].name.clone(), field),
             None => Ex::int(3),
         };
-        let (a, b) = (side(left), side(right));
+        let a = side(left);
+        let b = side(right);
         match self.random.below(4) {
             0 => Ex::bin(Binary::Or, Ex::bin(Binary::Lt, a.clone(), b), Ex::bin(Binary::Eq, a, Ex::int(2))),
             1 => Ex::bin(Binary::Ge, Ex::bin(Binary::Add, a, b), Ex::int(2)),

@@ -17,7 +17,8 @@ impl Maker<'_> {
             ops.push(Op::Window(Window::Time { size: self.span(), slide: None }));
             self.aggregate_op(&mut ops, &mut of, &keys, true);
         }
-        let (items, ttl) = (self.remembered(&mut of), self.random.once_in(2).then(|| self.span()));
+        let items = self.remembered(&mut of);
+        let ttl = self.random.once_in(2).then(|| self.span());
         ops.push(Op::Remember(items, ttl));
         if self.random.once_in(4) {
             ops.push(Op::Where(self.condition(&of, 1), false));

@@ -27,7 +27,8 @@ impl Maker<'_> {
     pub(super) fn keyed_counts(&mut self, name: String) -> (Stream, Vec<String>) {
         let input = |of: &String| Input { of: of.clone(), name: of.clone(), condition: None };
         let source = Source::Merge(self.readable.iter().map(|readable| input(&readable.name)).collect());
-        let (slide, panes) = (self.span(), self.random.between(1, 4));
+        let slide = self.span();
+        let panes = self.random.between(1, 4);
         let ops = vec![
             Op::PartitionBy(vec![item("s", Ex::name("s"))]),
             Op::Window(Window::Time { size: slide * panes, slide: self.random.once_in(2).then_some(slide) }),

@@ -20,7 +20,8 @@ impl Maker<'_> {
             mode: self.random.pick(&[Mode::Next, Mode::Next, Mode::Strict, Mode::Any]),
             ..Sequence::default()
         };
-        let (mut named, has_clauses) = (Vec::new(), self.area == Area::Steps);
+        let mut named = Vec::new();
+        let has_clauses = self.area == Area::Steps;
         if has_clauses && self.random.once_in(2) {
             sequence.mode = Mode::Next;
         }
@@ -199,7 +200,8 @@ impl Maker<'_> {
         }
         if self.random.once_in(4) {
             // The whole has a name beside those of its members.
-            let (alias, of) = (format!("e{}", named.len()), named[from].of.clone());
+            let alias = format!("e{}", named.len());
+            let of = named[from].of.clone();
             named.push(Named { alias: alias.clone(), of, many: false });
             return Element::Or(steps, Some(alias));
         }

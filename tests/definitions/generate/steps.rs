@@ -7,7 +7,8 @@ use crate::definitions::program::{Clauses, Element, Group, Mode, Sequence, Times
 impl Maker<'_> {
     /// Returns the elements of the sequence's next alternative, and adds its groups.
     pub(super) fn elements_with_clauses(&mut self, sequence: &mut Sequence, named: &mut Vec<Named>) -> Vec<Element> {
-        let (mut elements, from) = (Vec::new(), named.len());
+        let mut elements = Vec::new();
+        let from = named.len();
         if self.random.once_in(8) {
             elements.push(Element::Absence(self.guard(&[])));
         }
@@ -20,7 +21,9 @@ impl Maker<'_> {
                 elements.push(self.step_with_clauses(&before, named));
                 continue;
             }
-            let (start, first, before) = (elements.len(), named.len(), named[from..].to_vec());
+            let start = elements.len();
+            let first = named.len();
+            let before = named[from..].to_vec();
             for _ in 0..self.random.pick(&[1, 2, 2, 3]) {
                 let seen = named[from..].to_vec();
                 elements.push(self.step_with_clauses(&seen, named));
@@ -30,7 +33,8 @@ impl Maker<'_> {
             }
             let times = self.times().filter(|times| *times != Times::Once).unwrap_or(Times::Plus);
             named[first..].iter_mut().for_each(|step| step.many |= times.repeats());
-            let (alternative, clauses) = (sequence.alternatives.len(), self.clauses(times, &before));
+            let alternative = sequence.alternatives.len();
+            let clauses = self.clauses(times, &before);
             sequence.groups.push(Group { alternative, elements: start..elements.len(), times, clauses });
         }
         if self.random.once_in(10) {
@@ -53,7 +57,8 @@ impl Maker<'_> {
     }
 
     fn times(&mut self) -> Option<Times> {
-        let (min, more) = (self.random.below(4), self.random.pick(&[None, Some(0), Some(1), Some(2)]));
+        let min = self.random.below(4);
+        let more = self.random.pick(&[None, Some(0), Some(1), Some(2)]);
         let counted = Times::Counted(min, more.map(|more| (min + more).max(1)));
         [Times::Optional, Times::Plus, Times::Star, counted, counted].get(self.random.below(10)).copied()
     }

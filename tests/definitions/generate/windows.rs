@@ -164,7 +164,8 @@ impl Maker<'_> {
         match self.random.below(8) {
             0..3 => Window::Time { size: self.span(), slide: None },
             3..5 => {
-                let (a, b) = (self.span(), self.span());
+                let a = self.span();
+                let b = self.span();
                 Window::Time { size: a.max(b), slide: Some(a.min(b)) }
             }
             5 => Window::Session { gap: self.span() },

@@ -46,7 +46,9 @@ fn offset_of(text: &str) -> Option<i64> {
 
 /// Parts between commas that stand outside of brackets and quotes.
 fn split(body: &str) -> Vec<String> {
-    let (mut parts, mut depth, mut quoted) = (vec![String::new()], 0, false);
+    let mut parts = vec![String::new()];
+    let mut depth = 0;
+    let mut quoted = false;
     for c in body.chars() {
         match c {
             '"' => quoted = !quoted,

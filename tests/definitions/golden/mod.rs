@@ -25,7 +25,8 @@ pub fn all() {
         .map(|entry| entry.expect("a readable folder").file_name().to_string_lossy().into_owned())
         .collect();
     names.sort();
-    let (mut said, mut wrong) = (Vec::new(), Vec::new());
+    let mut said = Vec::new();
+    let mut wrong = Vec::new();
     for name in names {
         match check(&folder.join(&name)) {
             Some(Ok(())) => said.push(name),

@@ -371,7 +371,8 @@ fn window(arguments: &[Arg]) -> Option<Window> {
     if let Some(gap) = argument(arguments, Some("session")) {
         return Some(Window::Session { gap: duration(gap)? });
     }
-    let (size, slide) = (argument(arguments, None)?, argument(arguments, Some("sliding")));
+    let size = argument(arguments, None)?;
+    let slide = argument(arguments, Some("sliding"));
     let whole = |expr: &ast::AstExpr| if let ExprKind::Int(int) = expr.kind { Some(int as usize) } else { None };
     Some(match (whole(size), slide) {
         (Some(size), None) => Window::Count { size, slide: None },

@@ -108,7 +108,8 @@ fn chosen(suite: Suite, choice: &Choice) -> Vec<Phase> {
 
 /// Runs a phase, waits for its outputs, and says how it went.
 fn perform(run: &mut Run, phase: Phase) -> Ended {
-    let (since, began) = (run.stage.began.elapsed(), Instant::now());
+    let since = run.stage.began.elapsed();
+    let began = Instant::now();
     run.phase = phase.number;
     run.traffic.begin(phase.number);
     let result = catch_unwind(AssertUnwindSafe(|| (phase.act)(run)));

@@ -144,7 +144,8 @@ impl Stage {
         });
         let last = *pulse.last.lock().expect("nobody panics with it");
         let since = |at: Option<Instant>| at.map(|at| at.saturating_duration_since(last).as_millis() as u64);
-        let (detected_ms, recovered_ms) = (since(noticed), since(healed));
+        let detected_ms = since(noticed);
+        let recovered_ms = since(healed);
         self.faults.push(Fault { phase, what: format!("{victim} {what}"), at_s, detected_ms, recovered_ms });
         assert!(detected_ms.is_some(), "the cluster did not detect that {victim} was {what}");
         assert!(recovered_ms.is_some(), "the cluster did not recover after {victim} was {what}");

@@ -128,7 +128,8 @@ fn a_backup_restores_into_a_new_cluster_with_any_number_of_replicas() {
     rarog(&new.cluster, &["restore", "counts", &backup]);
     assert_eq!(new.round(), [3; KEYS]);
     new.rescale("2");
-    let (bytes, broken) = (fs::read(&backup).expect("it was written"), new.file("broken"));
+    let bytes = fs::read(&backup).expect("it was written");
+    let broken = new.file("broken");
     fs::write(&broken, &bytes[..bytes.len() / 2]).expect("the folder is writable");
     new.assert_refused(&["counts", &broken], "truncated");
     let mut damaged = bytes;

@@ -127,7 +127,8 @@ fn a_dead_peer_is_logged_twice_and_stays_on_the_timeline_after_a_restart() {
     let mut cluster = Cluster::start(&Layout::raft(3, &[0]).patient());
     let leader = cluster.wait_for_leader(PATIENCE);
     cluster.wait_for_workers(leader, 1, PATIENCE);
-    let (peer, before) = ((leader + 1) % 3, cluster.coordinators[leader].log().len());
+    let peer = (leader + 1) % 3;
+    let before = cluster.coordinators[leader].log().len();
     let logged = |cluster: &Cluster, text: &str| {
         let has_line = || Some(cluster.coordinators[leader].log().split_off(before)).filter(|log| log.contains(text));
         wait_until_or_tell(PATIENCE, has_line, || format!("{text}\n{}", cluster.logs())).0
@@ -172,7 +173,8 @@ fn alert_rules_pass_their_tests_and_use_exported_metrics() {
     let missing: BTreeSet<&str> =
         words.filter(|word| word.starts_with("rarog_") || word.starts_with("varpulis_")).collect();
     assert!(missing.len() > 8, "{missing:?}");
-    let (coordinator, worker) = (scene.cluster.coordinator(0), Rest::at(scene.cluster.workers[0].port));
+    let coordinator = scene.cluster.coordinator(0);
+    let worker = Rest::at(scene.cluster.workers[0].port);
     let missing = RefCell::new(missing);
     let has_all = || {
         let exported = coordinator.get("/metrics").ok()?.body + &worker.get("/metrics").ok()?.body;

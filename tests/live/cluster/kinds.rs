@@ -130,7 +130,8 @@ impl<'k> Comparison<'k> {
 
     /// Disturbs the cluster under load, and sees whether it has put out what it would have without that.
     fn disturb(mut self, rate: f64, disturb: impl FnOnce(&mut Cluster)) {
-        let (stop, uri) = (AtomicBool::new(false), self.cluster.broker.uri());
+        let stop = AtomicBool::new(false);
+        let uri = self.cluster.broker.uri();
         thread::scope(|scope| {
             let end = LoadEnd(&stop);
             let load = scope.spawn(|| {
@@ -156,15 +157,18 @@ impl<'k> Comparison<'k> {
         let is_all_there = || {
             self.observer.settle(SILENCE);
             let seen = self.observer.seen();
-            let (got, wanted) = (outputs(&seen, "out"), outputs(&seen, "ref"));
+            let got = outputs(&seen, "out");
+            let wanted = outputs(&seen, "ref");
             self.kinds.iter().all(|(kind, _)| wanted[*kind].is_subset(&got[*kind])).then_some(())
         };
         let began = Instant::now();
         while is_all_there().is_none() && began.elapsed() < PATIENCE {}
         let seen = self.observer.seen();
-        let (got, wanted) = (outputs(&seen, "out"), outputs(&seen, "ref"));
+        let got = outputs(&seen, "out");
+        let wanted = outputs(&seen, "ref");
         for (kind, _) in self.kinds {
-            let (got, wanted) = (&got[*kind], &wanted[*kind]);
+            let got = &got[*kind];
+            let wanted = &wanted[*kind];
             let missing: Vec<&String> = wanted.difference(got).take(5).collect();
             let invented: Vec<&String> = got.difference(wanted).take(5).collect();
             println!("{kind}: {} outputs", wanted.len());

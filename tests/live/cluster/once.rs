@@ -68,7 +68,8 @@ fn has_session(port: u16, client_id: &str) -> bool {
 
 /// Publishes readings until it is to stop; how many.
 fn publish_until(stop: &AtomicBool, uri: &str) -> u64 {
-    let (mut publisher, mut count) = (Publisher::connect(uri, "load"), 0);
+    let mut publisher = Publisher::connect(uri, "load");
+    let mut count = 0;
     let readings = (0..).take_while(|_| !stop.load(Ordering::Acquire)).inspect(|_| count += 1);
     publisher.publish_paced("in", 1, RATE, readings.map(|seq| reading(seq).into_bytes()));
     assert_eq!(publisher.finish(), 0, "no reading is published twice");
@@ -93,7 +94,8 @@ fn each_output_arrives_once_however_often_its_worker_is_lost() {
     let text = "x".repeat(TEXT_BYTES);
     (0..TEXTS).for_each(|n| publisher.publish("texts", 1, format!(r#"{{"type":"Text","text":"{n}{text}"}}"#)));
     copies.wait_for(TEXTS, PATIENCE);
-    let (stop, uri) = (AtomicBool::new(false), cluster.broker.uri());
+    let stop = AtomicBool::new(false);
+    let uri = cluster.broker.uri();
     let count = thread::scope(|scope| {
         let end = LoadEnd(&stop);
         let load = scope.spawn(|| publish_until(&stop, &uri));
@@ -133,7 +135,8 @@ fn each_output_arrives_once_however_often_its_worker_is_lost() {
     });
     observer.settle(Duration::from_millis(500));
     let seen = observer.seen();
-    let (once, more) = (numbers(&seen, "out/once"), numbers(&seen, "out/more").len());
+    let once = numbers(&seen, "out/once");
+    let more = numbers(&seen, "out/more").len();
     assert_eq!(copies.count(), TEXTS);
     println!("{count} readings, {losses} losses: {} outputs once, and {more} without", wanted.len());
     assert!(is_complete, "{} of {} arrived\n{}", once.len(), wanted.len(), cluster.logs());
@@ -177,7 +180,8 @@ fn each_output_arrives_once_although_the_number_of_replicas_changes() {
     let answer = cluster.post_decided(0, "/api/v1/cluster/pipeline-groups", &group(1));
     assert_eq!((answer.status, &answer.json()["status"]), (201, &json!("running")), "{answer}");
     let observer = Observer::subscribe(&cluster.broker.uri(), "judge", "counts", 1);
-    let (stop, uri) = (AtomicBool::new(false), cluster.broker.uri());
+    let stop = AtomicBool::new(false);
+    let uri = cluster.broker.uri();
     let count = thread::scope(|scope| {
         let end = LoadEnd(&stop);
         let load = scope.spawn(|| publish_until(&stop, &uri));

@@ -44,7 +44,8 @@ pub fn under_load(
     fault: impl FnOnce(&mut Cluster),
     after: impl FnOnce(&mut Cluster),
 ) {
-    let (mut fault, mut after) = (Some(fault), Some(after));
+    let mut fault = Some(fault);
+    let mut after = Some(after);
     load.publish_paced(250.0, inputs, |elapsed| {
         if let Some(fault) = fault.take_if(|_| elapsed > Duration::from_secs(1)) {
             fault(cluster);

@@ -67,7 +67,8 @@ fn who_is_not_trusted_hears_the_way_out() {
         let (code, said) = call(scheme, options);
         assert!(code != Some(0) && said.contains(expected), "{expected}: {said}");
     }
-    let (own_port, url) = (free_port().to_string(), format!("https://127.0.0.1:{port}"));
+    let own_port = free_port().to_string();
+    let url = format!("https://127.0.0.1:{port}");
     let data = cluster.directory().join("doubting").display().to_string();
     let doubting = ["server", "--port", &own_port, "--coordinator", &url, "--state-dir", &data].map(String::from);
     let mut doubting = [&doubting[..], &certificates()].concat();

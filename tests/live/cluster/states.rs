@@ -32,10 +32,12 @@ fn windows_are_right_although_their_pipeline_moves_and_its_worker_drains() {
 #[test]
 fn copies_that_are_taken_while_a_pipeline_moves_are_not_taken_for_its_state() {
     let scene = Windowed::start(&Layout::raft(1, &[0, 0]), 4);
-    let (rest, path) =
-        (scene.cluster.coordinator(0), format!("/api/v1/cluster/pipelines/{}/sums/checkpoint", scene.group));
-    let (is_over, taken) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-    let (of_copies, counted) = (is_over.clone(), taken.clone());
+    let rest = scene.cluster.coordinator(0);
+    let path = format!("/api/v1/cluster/pipelines/{}/sums/checkpoint", scene.group);
+    let is_over = Arc::new(AtomicBool::new(false));
+    let taken = Arc::new(AtomicUsize::new(0));
+    let of_copies = is_over.clone();
+    let counted = taken.clone();
     let copies = std::thread::spawn(move || {
         while !of_copies.load(Ordering::Relaxed) {
             let is_taken = rest.post(&path, &json!({})).is_ok_and(|answer| answer.status == 200);
@@ -145,7 +147,8 @@ fn a_broker_that_forbids_markers_leaves_the_replicas_that_there_are() {
     std::fs::write(&rights, "topic readwrite in\ntopic readwrite sums\n").expect("the directory is writable");
     let lines = vec![format!("acl_file {}", rights.display())];
     let scene = Windowed::start(&Layout { broker_lines: lines, ..Layout::raft(1, &[0, 0]).patient() }, 20);
-    let (rest, path) = (scene.cluster.coordinator(0), "/api/v1/cluster/pipelines/sums/sums/replicas");
+    let rest = scene.cluster.coordinator(0);
+    let path = "/api/v1/cluster/pipelines/sums/sums/replicas";
     let replicas = |count: u64| rest.put(path, &json!({"replicas": count, "partition_key": "k"})).expect("it answers");
     assert_eq!(replicas(2).status, 200);
     wait_until("it is said", PATIENCE, || {

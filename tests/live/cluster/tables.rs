@@ -141,7 +141,8 @@ fn every_worker_of_a_pipeline_has_all_rows() {
 #[test]
 fn tables_are_queried_and_an_edited_view_has_all_their_rows() {
     let plant = Plant::start(&found());
-    let (cluster, rest) = (&plant.cluster, plant.cluster.coordinator(0));
+    let cluster = &plant.cluster;
+    let rest = plant.cluster.coordinator(0);
     plant.shows("Devices?key=3&pipeline=sites", json!([{"id": 3, "site": "s1", "most": 103}]));
     let page = rarog(cluster, &["query", "Devices", "--limit", "2", "--offset", "9"]);
     assert_eq!(page, "id  site  most\n9   s1    109\n10  s0    110\n2 of 12 rows; --limit and --offset show others\n");
@@ -176,9 +177,10 @@ fn a_recording_has_the_rows_and_the_answers() {
         server.url(),
         found().replace(".emit(", asking)
     ));
-    let (folder, url) =
-        (plant.cluster.directory().to_owned(), format!("http://127.0.0.1:{}", plant.cluster.coordinators[0].port));
-    let (case, limit) = (folder.join("case").display().to_string(), (3 * DEVICES).to_string());
+    let folder = plant.cluster.directory().to_owned();
+    let url = format!("http://127.0.0.1:{}", plant.cluster.coordinators[0].port);
+    let case = folder.join("case").display().to_string();
+    let limit = (3 * DEVICES).to_string();
     let mut recorder = Process::rarog(
         &folder,
         "record",

@@ -28,9 +28,11 @@ fn a_rolling_upgrade_under_traffic_keeps_counts_exact() {
     }
     let mut scene = Counting::on(cluster);
     assert_eq!(scene.cluster.health(0).expect("it is up")["version"], "0.1.0", "0.2.0 reports this version");
-    let ((stop, stopped), uri) = (mpsc::channel::<()>(), scene.cluster.broker.uri());
+    let (stop, stopped) = mpsc::channel::<()>();
+    let uri = scene.cluster.broker.uri();
     let traffic = thread::spawn(move || {
-        let (mut publisher, mut rounds) = (Publisher::connect(&uri, "traffic"), 0);
+        let mut publisher = Publisher::connect(&uri, "traffic");
+        let mut rounds = 0;
         while stopped.recv_timeout(Duration::from_millis(100)) == Err(RecvTimeoutError::Timeout) {
             (0..KEYS).for_each(|key| publisher.publish("in", 1, format!(r#"{{"k":"k{key}","text":""}}"#)));
             rounds += 1;

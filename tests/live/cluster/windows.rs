@@ -38,7 +38,8 @@ impl Windowed {
         let answer = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &spec).expect("it answers");
         assert_eq!(answer.status, 201, "{answer}");
         cluster.wait_placed(0, "sums", "", PATIENCE);
-        let (uri, count) = (cluster.broker.uri(), seconds * RATE as u64);
+        let uri = cluster.broker.uri();
+        let count = seconds * RATE as u64;
         let load = std::thread::spawn(move || {
             let mut publisher = Publisher::connect(&uri, "load");
             // One more that closes the last window of the others.

@@ -19,7 +19,8 @@ use worker::{Authority, PATIENCE, Worker, key, seed};
 fn the_seeds_program_runs_and_stops() {
     let broker = Broker::start();
     let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
-    let (worker, authority) = (Worker::start(), Authority::new());
+    let worker = Worker::start();
+    let authority = Authority::new();
     let order = seed(&broker, 1, 1);
     worker.install(&order, &authority);
     worker.wait_for_phase(&order, "running", |phase| *phase == Phase::Running);
@@ -56,8 +57,10 @@ fn the_seeds_program_runs_and_stops() {
 #[test]
 fn orders_that_were_overruled_are_refused() {
     let broker = Broker::start();
-    let (worker, authority) = (Worker::start(), Authority::new());
-    let (first, second) = (seed(&broker, 1, 1), seed(&broker, 1, 2));
+    let worker = Worker::start();
+    let authority = Authority::new();
+    let first = seed(&broker, 1, 1);
+    let second = seed(&broker, 1, 2);
     worker.install(&second, &authority);
     assert!(worker.try_install(&first, &authority).is_err());
     assert!(worker.engine.stop(&second.pipeline, 1, StopMode::Now).is_err());
@@ -74,7 +77,8 @@ fn orders_that_were_overruled_are_refused() {
 
 #[test]
 fn a_connector_that_nobody_answers_degrades_its_pipeline() {
-    let (worker, authority) = (Worker::start(), Authority::new());
+    let worker = Worker::start();
+    let authority = Authority::new();
     let order = worker::order(&program_without_connector(), free_port(), key(1), 1);
     worker.install(&order, &authority);
     let phase = worker.wait_for_phase(&order, "degraded", |phase| matches!(phase, Phase::Degraded { .. }));
@@ -93,7 +97,8 @@ fn a_broker_that_restarts_costs_nothing() {
     const COUNT: u64 = 20_000;
     let mut broker = Broker::start();
     let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
-    let (worker, authority) = (Worker::start(), Authority::new());
+    let worker = Worker::start();
+    let authority = Authority::new();
     let order = seed(&broker, 1, 1);
     worker.install(&order, &authority);
     worker.wait_for_phase(&order, "running", |phase| *phase == Phase::Running);
@@ -112,7 +117,8 @@ fn a_broker_that_restarts_costs_nothing() {
 #[test]
 fn who_waits_for_a_broker_can_be_cut() {
     let mut broker = Broker::start();
-    let (worker, authority) = (Worker::start(), Authority::new());
+    let worker = Worker::start();
+    let authority = Authority::new();
     let order = seed(&broker, 1, 1);
     worker.install(&order, &authority);
     worker.wait_for_phase(&order, "running", |phase| *phase == Phase::Running);
@@ -133,7 +139,8 @@ fn who_waits_for_a_broker_can_be_cut() {
 fn two_pipelines_share_a_connector() {
     let broker = Broker::start();
     let observer = Observer::subscribe(&broker.uri(), "judge", "out/#", 1);
-    let (worker, authority) = (Worker::start(), Authority::new());
+    let worker = Worker::start();
+    let authority = Authority::new();
     let text = |number: u32| worker::program(&format!("in/{number}"), &format!("out/{number}"));
     let orders = [1, 2].map(|number| worker::order(&text(number), broker.port(), key(number), 1));
     orders.iter().for_each(|order| worker.install(order, &authority));
@@ -159,7 +166,8 @@ fn two_pipelines_share_a_connector() {
 fn an_upgrade_loses_the_topics_that_it_does_not_read() {
     let broker = Broker::start();
     let observer = Observer::subscribe(&broker.uri(), "judge", "out", 1);
-    let (worker, authority) = (Worker::start(), Authority::new());
+    let worker = Worker::start();
+    let authority = Authority::new();
     let mut orders =
         ["old", "new"].map(|topic| worker::order(&worker::program(topic, "out"), broker.port(), key(1), 1));
     let clients = worker.engine.clients(&orders[0]).expect("it can be opened");
@@ -202,8 +210,10 @@ fn a_session_at_a_former_broker_is_removed_unless_it_is_the_same_broker() {
     const COUNT: u64 = 5_000;
     let brokers = [Broker::start(), Broker::start()];
     let observer = Observer::subscribe(&brokers[1].uri(), "judge", "e2e/output", 1);
-    let (worker, authority) = (Worker::start(), Authority::new());
-    let (old, new) = (seed(&brokers[0], 1, 1), seed(&brokers[1], 1, 2));
+    let worker = Worker::start();
+    let authority = Authority::new();
+    let old = seed(&brokers[0], 1, 1);
+    let new = seed(&brokers[1], 1, 2);
     worker.install(&old, &authority);
     worker.wait_for_phase(&old, "running", |phase| *phase == Phase::Running);
     worker.install(&new, &authority);
@@ -229,7 +239,8 @@ fn a_session_at_a_former_broker_is_removed_unless_it_is_the_same_broker() {
 #[test]
 fn sessions_of_what_is_gone_are_removed() {
     let broker = Broker::start();
-    let (worker, authority) = (Worker::start(), Authority::new());
+    let worker = Worker::start();
+    let authority = Authority::new();
     let order = seed(&broker, 1, 1);
     worker.install(&order, &authority);
     worker.wait_for_phase(&order, "running", |phase| *phase == Phase::Running);

@@ -38,7 +38,8 @@ fn windows_are_right_however_often_their_pipeline_moves() {
     const COUNT: u64 = 40_000;
     let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
     let observer = Observer::subscribe(&broker.uri(), "judge", "sums", 1);
-    let (workers, authority) = ([Worker::start(), Worker::start()], Authority::new());
+    let workers = [Worker::start(), Worker::start()];
+    let authority = Authority::new();
     let mut order = sums(broker.port(), 1);
     workers[0].install(&order, &authority);
     workers[0].wait_for_phase(&order, "running", is_running);
@@ -73,7 +74,9 @@ fn a_state_in_memory_waits_for_no_checkpoint_and_can_be_carried() {
     // The broker sends no more while so many messages are not acknowledged.
     let broker = Broker::with(&Settings { max_inflight: 20, ..Settings::default() });
     let observer = Observer::subscribe(&broker.uri(), "judge", "sums", 1);
-    let (worker, authority, keeper) = (Worker::start(), Authority::new(), Arc::new(SlowKeeper::default()));
+    let worker = Worker::start();
+    let authority = Authority::new();
+    let keeper = Arc::new(SlowKeeper::default());
     let order = InstallOrder { is_in_memory: true, ..sums(broker.port(), 1) };
     worker.install_keeping(&order, &authority, &keeper);
     worker.wait_for_phase(&order, "running", is_running);
@@ -90,7 +93,9 @@ fn a_state_in_memory_waits_for_no_checkpoint_and_can_be_carried() {
 fn a_checkpoint_is_made_when_the_order_says_so() {
     let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
     let observer = Observer::subscribe(&broker.uri(), "judge", "sums", 1);
-    let (worker, authority, keeper) = (Worker::start(), Authority::new(), Arc::new(SlowKeeper::default()));
+    let worker = Worker::start();
+    let authority = Authority::new();
+    let keeper = Arc::new(SlowKeeper::default());
     let order = InstallOrder { checkpoint_interval: Some(Duration::from_secs(600)), ..sums(broker.port(), 1) };
     worker.install_keeping(&order, &authority, &keeper);
     worker.wait_for_phase(&order, "running", is_running);
@@ -108,7 +113,8 @@ fn a_newer_program_goes_on_with_the_windows_that_stay() {
     const COUNT: u64 = 4_500;
     let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
     let observer = Observer::subscribe(&broker.uri(), "judge", "sums", 1);
-    let (worker, authority) = (Worker::start(), Authority::new());
+    let worker = Worker::start();
+    let authority = Authority::new();
     let old = sums(broker.port(), 1);
     worker.install(&old, &authority);
     worker.wait_for_phase(&old, "running", is_running);
@@ -137,7 +143,8 @@ fn a_newer_program_goes_on_with_the_windows_that_stay() {
 #[test]
 fn a_pipeline_whose_broker_is_away_lets_go_when_nothing_is_under_way() {
     let mut broker = Broker::start();
-    let (worker, authority) = (Worker::start(), Authority::new());
+    let worker = Worker::start();
+    let authority = Authority::new();
     let order = sums(broker.port(), 1);
     worker.install(&order, &authority);
     worker.wait_for_phase(&order, "running", is_running);
@@ -149,7 +156,8 @@ fn a_pipeline_whose_broker_is_away_lets_go_when_nothing_is_under_way() {
 #[test]
 fn a_pipeline_that_cannot_finish_is_not_released() {
     let mut broker = Broker::start();
-    let (worker, authority) = (Worker::start(), Authority::new());
+    let worker = Worker::start();
+    let authority = Authority::new();
     let order = worker::seed(&broker, 1, 1);
     worker.install(&order, &authority);
     worker.wait_for_phase(&order, "running", is_running);
@@ -165,7 +173,8 @@ fn a_pipeline_that_cannot_finish_is_not_released() {
 #[test]
 fn a_state_that_is_damaged_is_refused() {
     let broker = Broker::start();
-    let (worker, authority) = (Worker::start(), Authority::new());
+    let worker = Worker::start();
+    let authority = Authority::new();
     let order = sums(broker.port(), 1);
     worker.install_with(&order, &authority, Some(b"rubbish".as_slice().into())).expect("it is looked at later");
     let phase = worker.wait_for_phase(&order, "failed", |phase| matches!(phase, Phase::Failed { .. }));

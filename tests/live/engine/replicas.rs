@@ -33,7 +33,8 @@ fn replicas_divide_what_comes() {
     {
         let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
         let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
-        let (workers, authority) = ([Worker::start(), Worker::start()], Authority::new());
+        let workers = [Worker::start(), Worker::start()];
+        let authority = Authority::new();
         let routed = |order| InstallOrder { divides_by_bins, routes_records, ..order };
         let orders: Vec<InstallOrder> = replicas(&broker, partition_key).into_iter().map(routed).collect();
         let of = |order: &InstallOrder| &workers[usize::from(order.pipeline.replica) % 2];
@@ -79,7 +80,8 @@ fn hot(seqs: std::ops::Range<u64>) -> Vec<u64> {
 fn injected_events_give_back_what_they_cause() {
     let broker = Broker::start();
     let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
-    let (worker, authority) = (Worker::start(), Authority::new());
+    let worker = Worker::start();
+    let authority = Authority::new();
     let order = worker::seed(&broker, 1, 1);
     let inject = |events| wait(worker.engine.inject(&order.pipeline, events));
     assert_eq!(inject(events(0..1)), Err(Refused::Unknown(order.pipeline.clone())));
@@ -105,7 +107,8 @@ fn injected_events_give_back_what_they_cause() {
 
 #[test]
 fn a_pipeline_without_connectors_takes_injected_events() {
-    let (worker, authority) = (Worker::start(), Authority::new());
+    let worker = Worker::start();
+    let authority = Authority::new();
     let text = "stream Hot = SensorReading\n    .where(temperature > 50)\n    .emit(seq: seq)\n\
                 stream Triples = SensorReading\n    .window(3)\n    .aggregate(n: count(), last: last(seq))\n    .emit(last: last)\n";
     let order = worker::order(text, free_port(), key(1), 1);

@@ -15,12 +15,14 @@ fn a_successor_loses_nothing_and_its_predecessor_stops() {
     const COUNT: u64 = 20_000;
     let broker = unhurried();
     let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
-    let (workers, authority) = ([Worker::start(), Worker::start()], Authority::new());
+    let workers = [Worker::start(), Worker::start()];
+    let authority = Authority::new();
     let first = seed(&broker, 1, 1);
     workers[0].install(&first, &authority);
     workers[0].wait_for_phase(&first, "running", |phase| *phase == Phase::Running);
     let load = publish(&broker, 1, COUNT, 8000.0);
-    let (mut before, mut taken) = (first, Vec::new());
+    let mut before = first;
+    let mut taken = Vec::new();
     for epoch in 2..=5 {
         wait_for_distinct(&observer, program::hot(COUNT * (epoch - 1) / 8), PATIENCE);
         let order = seed(&broker, 1, epoch);
@@ -43,10 +45,13 @@ fn a_successor_loses_nothing_and_its_predecessor_stops() {
 fn a_zombie_says_nothing_until_it_is_told_that_it_is_one() {
     let broker = unhurried();
     let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
-    let (zombie, successor) = (Worker::start(), Worker::start());
+    let zombie = Worker::start();
+    let successor = Worker::start();
     // The zombie's side of the network has no coordinator.
-    let (cut_off, authority) = (Authority::new(), Authority::new());
-    let (old, new) = (seed(&broker, 1, 1), seed(&broker, 1, 2));
+    let cut_off = Authority::new();
+    let authority = Authority::new();
+    let old = seed(&broker, 1, 1);
+    let new = seed(&broker, 1, 2);
     zombie.install(&old, &cut_off);
     zombie.wait_for_phase(&old, "running", |phase| *phase == Phase::Running);
     cut_off.reached(false);
@@ -72,7 +77,8 @@ fn a_zombie_says_nothing_until_it_is_told_that_it_is_one() {
 fn who_cannot_ask_waits_with_its_input_kept() {
     let broker = unhurried();
     let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
-    let (worker, authority) = (Worker::start(), Authority::new());
+    let worker = Worker::start();
+    let authority = Authority::new();
     let order = seed(&broker, 1, 1);
     worker.install(&order, &authority);
     worker.wait_for_phase(&order, "running", |phase| *phase == Phase::Running);
@@ -89,7 +95,8 @@ fn who_cannot_ask_waits_with_its_input_kept() {
     publisher.publish("e2e/input/1", 1, program::reading(100));
     publisher.finish();
     authority.reached(false);
-    let (worker, order) = (Worker::start(), seed(&broker, 1, 2));
+    let worker = Worker::start();
+    let order = seed(&broker, 1, 2);
     worker.install(&order, &authority);
     let waits = |phase: &Phase| matches!(phase, Phase::Degraded { reason } if reason.contains("waiting for owner confirmation"));
     worker.wait_for_phase(&order, "waiting", waits);

@@ -127,7 +127,8 @@ impl Worker {
 
     /// The next event that is wanted; others are passed over.
     pub fn wait_for(&self, wanted: impl Fn(&EngineEvent) -> bool) -> EngineEvent {
-        let (events, deadline) = (self.events.lock().expect("no test panics within"), Instant::now() + PATIENCE);
+        let events = self.events.lock().expect("no test panics within");
+        let deadline = Instant::now() + PATIENCE;
         let mut passed = Vec::new();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());

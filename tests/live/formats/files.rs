@@ -104,7 +104,8 @@ fn follow_survives_rotation_truncation_and_restarts() {
 
 #[test]
 fn followed_file_and_routed_outputs_survive_a_failover() {
-    let (mut cluster, directory) = (Cluster::start(&Layout::independent(1, &[0, 0])), Directory::new());
+    let mut cluster = Cluster::start(&Layout::independent(1, &[0, 0]));
+    let directory = Directory::new();
     cluster.wait_for_workers(0, 2, PATIENCE);
     let program = r#"connector log = file(path: "DIR/in.log", follow: true)
         connector o = file(paths: "DIR/out/{k}")

@@ -27,7 +27,8 @@ fn assert_request(request: &Parcel, first: &str, headers: &[&str], body: &str) {
 
 #[test]
 fn values_cannot_add_segments_parameters_or_headers() {
-    let (directory, web) = (Directory::new(), Web::start(0, |_| "200 OK"));
+    let directory = Directory::new();
+    let web = Web::start(0, |_| "200 OK");
     let operators =
         r#".to(web, path: "device/{room}/fan?level={level}", method: "PUT", headers: {"Title": title}, body: "ON")"#;
     let records = [
@@ -80,7 +81,8 @@ fn different_keys_and_unordered_outputs_are_concurrent() {
 
 #[test]
 fn alerts_take_a_body_and_headers() {
-    let (directory, web) = (Directory::new(), Web::start(0, |_| "200 OK"));
+    let directory = Directory::new();
+    let web = Web::start(0, |_| "200 OK");
     let operators = format!(
         r#".alert(webhook: "http://127.0.0.1:{}/hook", body: {{content: f"{{room}} burns"}}, headers: {{"X-Room": room}})"#,
         web.port
@@ -92,7 +94,9 @@ fn alerts_take_a_body_and_headers() {
 
 #[test]
 fn documented_program_posts_to_ntfy_and_slack() {
-    let (directory, ntfy, slack) = (Directory::new(), Web::start(0, |_| "200 OK"), Web::start(0, |_| "200 OK"));
+    let directory = Directory::new();
+    let ntfy = Web::start(0, |_| "200 OK");
+    let slack = Web::start(0, |_| "200 OK");
     let local = |web: &Web| format!("http://127.0.0.1:{}", web.port);
     let addresses = [("https://ntfy.sh", &*local(&ntfy)), ("https://hooks.slack.com", &*local(&slack))];
     let program = documented("ntfy and Slack", &addresses).replace("= Climate\n", "= Climate.from(i)\n");
@@ -106,7 +110,8 @@ fn documented_program_posts_to_ntfy_and_slack() {
 
 #[test]
 fn posted_bodies_are_decoded_by_their_format() {
-    let (directory, port) = (Directory::new(), free_port());
+    let directory = Directory::new();
+    let port = free_port();
     let program = format!(
         "connector door = http(port: {port})\n\
          stream A = Point.from(door, path: \"/write\", format: \"influx\").emit(measurement, v)\n\

@@ -22,7 +22,9 @@ fn program(name: &str) -> Command {
 
 impl InfluxDb {
     fn start() -> InfluxDb {
-        let (directory, port, rpc_port) = (Directory::new(), free_port(), free_port());
+        let directory = Directory::new();
+        let port = free_port();
+        let rpc_port = free_port();
         let root = directory.0.display();
         // By default it listens on all interfaces.
         let settings = format!(

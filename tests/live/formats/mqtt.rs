@@ -14,7 +14,8 @@ fn messages(observer: &Observer, count: usize) -> Vec<String> {
 
 #[test]
 fn documented_program_switches_plugs() {
-    let (broker, directory) = (Broker::start(), Directory::new());
+    let broker = Broker::start();
+    let directory = Directory::new();
     let address = format!("host: \"127.0.0.1\", port: {}", broker.port());
     let process = directory.connect(&documented("Switching a plug", &[("host: \"localhost\"", &address)]), "");
     let tasmota = Observer::subscribe(&broker.uri(), "tasmota", "cmnd/#", 1);
@@ -36,7 +37,8 @@ fn documented_program_switches_plugs() {
 
 #[test]
 fn null_body_clears_a_retained_message() {
-    let (broker, directory) = (Broker::start(), Directory::new());
+    let broker = Broker::start();
+    let directory = Directory::new();
     let streams = r#"stream Alarms = Climate.from(broker, topic: "climate/{room}")
         .to(broker, topic: "alarms/{room}", retain: true, body: if celsius > 25 then celsius else null)"#;
     let process = directory.connect(&with_broker(&broker, streams), "");
@@ -78,7 +80,8 @@ fn deployment_carries_its_schema_and_tap_shows_the_payload() {
 
 #[test]
 fn look_proposes_the_format_of_each_topic() {
-    let (broker, directory) = (Broker::start(), Directory::new());
+    let broker = Broker::start();
+    let directory = Directory::new();
     let sent = python(&[
         "cbor2.dumps({'a': 1.5})",
         "msgpack.packb({'b': 2})",

@@ -105,7 +105,8 @@ fn aliases_follow_rebirths_across_workers_and_checkpoints() {
 
 #[test]
 fn documented_program_requests_a_rebirth_and_keeps_aliases_across_a_restart() {
-    let (broker, directory) = (Broker::start(), Directory::new());
+    let broker = Broker::start();
+    let directory = Directory::new();
     let address = format!("host: \"127.0.0.1\", port: {}", broker.port());
     let program = documented("Sparkplug B", &[("host: \"localhost\"", &address)]);
     let sent = python(&[&temperature(7, 1.0), BIRTH, &temperature(1, 182.0)]);

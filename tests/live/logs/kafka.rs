@@ -323,7 +323,8 @@ fn keys_and_headers_survive_a_checkpoint_and_follow_javas_partitioner() {
     assert_eq!(cut.wait(PATIENCE).code(), Some(86));
     let _process = kafka.directory.connect(&program, CHECKPOINTS);
     for output in kafka.wait_for_records("out", 40) {
-        let (value, v) = (&output["value"], &output["value"]["v"]);
+        let value = &output["value"];
+        let v = &output["value"]["v"];
         assert_eq!(
             [&output["key"], &output["headers"]["trace"]],
             [&json!(format!("user-{v}")), &json!(format!("t{v}"))]
@@ -342,7 +343,8 @@ fn second_producer_fences_the_first() {
     let kafka = Kafka::new(&[("in", 1), ("out", 1)]);
     let program =
         kafka.program(r#", exactly_once: true, transactional_id: "%tx""#, &format!("{VALUES}.to(k, topic: \"%out\")"));
-    let (mut first, other) = (kafka.directory.connect(&program, CHECKPOINTS), Directory::new());
+    let mut first = kafka.directory.connect(&program, CHECKPOINTS);
+    let other = Directory::new();
     let _second = other.connect(&program, CHECKPOINTS);
     kafka.produce("in", [record(0, 1)]);
     assert!(
@@ -402,7 +404,8 @@ fn replicas_without_a_key_divide_the_partitions() {
 
 #[test]
 fn lag_is_shown_while_outputs_wait() {
-    let (kafka, port) = (Kafka::new(&[("in", 2)]), free_port());
+    let kafka = Kafka::new(&[("in", 2)]);
+    let port = free_port();
     let unreachable = format!(
         "connector hook = http(url: \"http://127.0.0.1:{port}/\")\nstream S = E.from(k, topic: \"%in\").to(hook)"
     );

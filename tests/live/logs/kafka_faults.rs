@@ -18,7 +18,8 @@ struct Loop {
 impl Loop {
     /// Starts a pipeline that writes a followed file to a topic, and prints what it reads there.
     fn start(parameters: &str, options: &str) -> Loop {
-        let (cluster, directory) = (MockCluster::new(3).expect("it starts"), Directory::new());
+        let cluster = MockCluster::new(3).expect("it starts");
+        let directory = Directory::new();
         cluster.create_topic("t", 3, 3).expect("it is created");
         directory.write("in.jsonl", "");
         let program = format!(

@@ -39,8 +39,11 @@ fn tls_and_sasl_mechanisms_work() {
 #[test]
 fn each_mistake_names_its_step_and_remedy() {
     let kafka = own_kafka();
-    let (plain, secure, closed) = (kafka.server.port, front(&kafka, Some("server"), None), free_port());
-    let (other_name, misdirected) = (front(&kafka, Some("elsewhere"), None), front(&kafka, None, Some(closed)));
+    let plain = kafka.server.port;
+    let secure = front(&kafka, Some("server"), None);
+    let closed = free_port();
+    let other_name = front(&kafka, Some("elsewhere"), None);
+    let misdirected = front(&kafka, None, Some(closed));
     let ca = format!("ca_file: {:?}", tls_file("ca.pem"));
     let login = |password: &str| format!("sasl_username: \"user\", sasl_password: \"{password}\"");
     for (port, parameters, step, cause) in [
@@ -80,7 +83,8 @@ fn settings_that_would_be_ignored_or_unsafe_are_refused() {
         (r#"start: "yesterday""#, "start must be"),
         ("exactly_once: true", "needs checkpoints"),
     ] {
-        let (directory, port) = (Directory::new(), free_port());
+        let directory = Directory::new();
+        let port = free_port();
         let program = format!(
             "connector k = kafka(url: \"127.0.0.1:{port}\", topic: \"t\", {parameters})\nstream S = E.from(k).to(k)"
         );
@@ -124,7 +128,8 @@ fn recording_replays_keys_and_broker_times() {
         r#"stream S = E.from(k, topic: "in").emit(k: key(), h: header("h"), o: offset(), at: event_time())"#;
     let kafka = own_kafka();
     let cluster = kafka.deploy(STREAMS, "1");
-    let (url, case) = (format!("http://127.0.0.1:{}", cluster.coordinators[0].port), kafka.directory.path("case"));
+    let url = format!("http://127.0.0.1:{}", cluster.coordinators[0].port);
+    let case = kafka.directory.path("case");
     let words = ["record", "copy", "--coordinator", &url, "--limit", "2", "--output", &case.to_string_lossy()];
     let mut recorder = rarog_mqtt_tests::Process::rarog(&kafka.directory.0, "record", &words);
     recorder.wait_for_stderr("recording", PATIENCE);

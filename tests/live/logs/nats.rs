@@ -41,7 +41,8 @@ fn subjects_give_fields_and_types_and_overlapping_filters_deliver_once() {
     .to(n, topic: "out.{site}.{rest...}", headers: {"h": h})
 stream Alarms = Alarm.from(n, topic: "in.*.*").emit(alarm: v)"#;
     for (parameters, is_stored) in [("", false), (JETSTREAM, true)] {
-        let (server, directory) = (with_streams(&["in", "out"]), Directory::new());
+        let server = with_streams(&["in", "out"]);
+        let directory = Directory::new();
         let process = directory.connect(&program(&server, parameters, STREAMS), "");
         server.call(
             "publish",
@@ -58,7 +59,8 @@ stream Alarms = Alarm.from(n, topic: "in.*.*").emit(alarm: v)"#;
 
 #[test]
 fn queue_group_shares_messages_and_reconnects() {
-    let (mut server, directories) = (LogServer::nats(""), [Directory::new(), Directory::new()]);
+    let mut server = LogServer::nats("");
+    let directories = [Directory::new(), Directory::new()];
     let program = program(&server, ", queue_group: \"g\"", VALUES);
     let processes = directories.each_ref().map(|directory| directory.connect(&program, ""));
     server.stop();
@@ -71,7 +73,8 @@ fn queue_group_shares_messages_and_reconnects() {
 
 #[test]
 fn jetstream_resumes_from_its_acknowledgements_and_reports_gaps() {
-    let (server, directory) = (with_streams(&["in"]), Directory::new());
+    let server = with_streams(&["in"]);
+    let directory = Directory::new();
     publish(&server, true, [("in.a", 1), ("in.b", 2)]);
     let run = |parameters: &str, options: &str, expected: Value| {
         let process = directory.connect(&program(&server, &format!("{JETSTREAM}{parameters}"), VALUES), options);
@@ -101,7 +104,8 @@ fn jetstream_resumes_from_its_acknowledgements_and_reports_gaps() {
 fn stream_is_a_table_and_refuses_single_outputs() {
     const STREAMS: &str = r#"table Limits = Limit.from(n, topic: "limits.{id}", load: 1h).key(id)
 stream S = E.from(n, topic: "in.a").lookup(Limits as l, on: id == l.id, outer: true).emit(id, most: l.v, text).to(n, topic: "{id}")"#;
-    let (server, directory) = (with_streams(&["in", "limits", "out"]), Directory::new());
+    let server = with_streams(&["in", "limits", "out"]);
+    let directory = Directory::new();
     publish(&server, true, [("limits.out", 1), ("limits.gone", 2)]);
     server.call("publish", json!([[{"subject": "limits.gone"}], true]));
     let process = directory.connect(&program(&server, JETSTREAM, STREAMS), "");
@@ -145,11 +149,13 @@ fn windows_arrive_once_across_a_failover_and_rescaling() {
 
 #[test]
 fn logins_and_tls_work_and_mistakes_are_named() {
-    let (directory, open) = (Directory::new(), LogServer::nats(""));
+    let directory = Directory::new();
+    let open = LogServer::nats("");
     let [operator, credentials]: [String; 2] =
         serde_json::from_value(open.call("credentials", json!([]))).expect("two texts");
     directory.write("user.creds", credentials);
-    let (ca, files) = (format!("ca_file: {:?}", tls_file("ca.pem")), ["server.pem", "server.key"].map(tls_file));
+    let ca = format!("ca_file: {:?}", tls_file("ca.pem"));
+    let files = ["server.pem", "server.key"].map(tls_file);
     let secure = LogServer::nats(&format!(
         "tls {{ cert_file: {:?}, key_file: {:?} }}\nauthorization {{ token: secret }}",
         files[0], files[1]
@@ -159,8 +165,8 @@ fn logins_and_tls_work_and_mistakes_are_named() {
     );
     let operated = LogServer::nats(&operator);
     let connector = |port: u16, parameters: &str| format!("nats(url: \"127.0.0.1:{port}\", {parameters})");
-    let (user, creds) =
-        ("username: \"u\", password: \"secret\"", format!("credentials_file: {:?}", directory.path("user.creds")));
+    let user = "username: \"u\", password: \"secret\"";
+    let creds = format!("credentials_file: {:?}", directory.path("user.creds"));
     for (server, login) in [(&secure, format!("{ca}, token: \"secret\"")), (&users, user.into()), (&operated, creds)] {
         stop(directory.connect(&format!("connector n = {}\n{VALUES}", connector(server.port, &login)), ""));
     }
@@ -180,7 +186,8 @@ fn logins_and_tls_work_and_mistakes_are_named() {
 
 #[test]
 fn look_writes_a_program_that_runs() {
-    let (server, directory) = (with_streams(&["in"]), Directory::new());
+    let server = with_streams(&["in"]);
+    let directory = Directory::new();
     publish(&server, true, [("in.north.level", 1), ("in.south.level", 2)]);
     let (code, said) =
         command(&directory, &["look", &format!("jetstream://{}", server.address), "--count", "2", "--program"]);

@@ -55,8 +55,8 @@ fn framed_payloads_of_all_formats_and_versions_are_decoded() {
     let references = json!([{"name": "plant.Unit", "subject": format!("{}enum", kafka.server.prefix), "version": 1}]);
     let fields = json!([{"name": "unit", "type": ["null", "Unit"], "default": null}, {"name": "v", "type": "long"}]);
     let new = register(&kafka, "in-value", json!({"schema": avro(fields), "references": references}));
-    let (proto, plain) =
-        (register_proto(&kafka, "proto"), register(&kafka, "json", json!({"schemaType": "JSON", "schema": "{}"})));
+    let proto = register_proto(&kafka, "proto");
+    let plain = register(&kafka, "json", json!({"schemaType": "JSON", "schema": "{}"}));
     let key = register(&kafka, "in-key", json!({"schema": "\"string\""}));
     let encoded = |id: u64, record: Value| kafka.server.call("avro_encode", json!([id, record]));
     let values = [

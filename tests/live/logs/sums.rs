@@ -57,7 +57,8 @@ impl Sums {
     }
 
     pub fn survive_kills_and_restarts(mut self) {
-        let (directory, program) = (Directory::new(), self.program());
+        let directory = Directory::new();
+        let program = self.program();
         let options =
             format!("--name {}sums --checkpoint-dir DIR/state --checkpoint-interval 50ms", self.server.prefix);
         let mut process = directory.connect(&program, &options);

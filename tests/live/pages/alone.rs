@@ -69,7 +69,8 @@ fn look_around(rest: &Rest, broker: &Broker) {
 fn a_run_shows_its_pipelines_to_whoever_has_its_key() {
     let broker = Broker::start();
     let path = program::write(broker.directory(), "ovens", &plant::program(&broker, "int"));
-    let (path, state) = (path.display().to_string(), broker.directory().join("state").display().to_string());
+    let path = path.display().to_string();
+    let state = broker.directory().join("state").display().to_string();
     let options = ["run", "--ui", &path, "--ui-address", "0", "--ui-key", SECRET, "--checkpoint-dir", &state];
     let mut run = Process::rarog(broker.directory(), "run", &options);
     let stranger = announced(&mut run);
@@ -116,7 +117,8 @@ fn a_run_says_what_fails_behind_a_fallback_and_what_has_ended() {
 
 #[test]
 fn a_worker_shows_what_runs_on_it() {
-    let (broker, port) = (Broker::start(), free_port());
+    let broker = Broker::start();
+    let port = free_port();
     let state = broker.directory().join("state").display().to_string();
     let _worker =
         Process::rarog(broker.directory(), "worker", &["server", "--port", &port.to_string(), "--state-dir", &state]);

@@ -34,8 +34,10 @@ fn roles_are_those_of_the_rest_interface_and_forms_of_other_sites_do_nothing() {
     let token = |cookie: &str| {
         after(&call(&rest, "GET", "/", &[("cookie", cookie)], "").body, "name=\"token\" value=\"").to_owned()
     };
-    let (of_viewer, of_operator) = (token(&viewer), token(&operator));
-    let (own, other) = (format!("https://127.0.0.1:{}", rest.port), "https://127.0.0.1:1");
+    let of_viewer = token(&viewer);
+    let of_operator = token(&operator);
+    let own = format!("https://127.0.0.1:{}", rest.port);
+    let other = "https://127.0.0.1:1";
     for (cookie, token, (header, value), status) in [
         ("", &*of_operator, ("origin", &*own), 401),
         (&viewer, &of_viewer, ("origin", &own), 403),

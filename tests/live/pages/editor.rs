@@ -17,7 +17,9 @@ const RAROG: &str = env!("CARGO_BIN_EXE_rarog");
 
 #[test]
 fn a_program_is_written_tried_deployed_and_explained() {
-    let (cluster, broker, browser) = (plant::cluster(1, false), Broker::start(), Browser::start());
+    let cluster = plant::cluster(1, false);
+    let broker = Broker::start();
+    let browser = Browser::start();
     browser.open(&format!("http://127.0.0.1:{}/ui/editor", cluster.coordinators[0].port));
     browser.fill("#key", &format!("{OPERATOR}{ENTER}"));
     browser.wait_for("#counts", "2 events in, 1 result out");
@@ -86,11 +88,13 @@ fn deploy(browser: &Browser, change: &str, state: &str) {
 #[test]
 fn trials_read_the_file_open_no_connector_and_are_limited() {
     let directory = rarog_mqtt_tests::broker::fresh_directory();
-    let (input, output) = (directory.join("e.csv"), directory.join("out.jsonl"));
+    let input = directory.join("e.csv");
+    let output = directory.join("out.jsonl");
     std::fs::write(&input, "x\n1\n2\n").expect("the directory is writable");
     let path = program::write(&directory, "p", "stream S = E .where(x > 1) .emit(x)\n").display().to_string();
     // Trials inherit this limit. On a busy machine, the page faults of their own 1 GiB take longer than their timeout.
-    let (limit, input) = (format!("--data={}", 256 << 20), input.display().to_string());
+    let limit = format!("--data={}", 256 << 20);
+    let input = input.display().to_string();
     let command = [&limit, RAROG, "run", &path, "--input", &input, "--threads", "1", "--ui-address", "0"];
     let environment = [("MIMALLOC_ARENA_RESERVE", Path::new("32MiB"))];
     let mut run = Process::of(Path::new("prlimit"), &directory, "run", &command, &environment);

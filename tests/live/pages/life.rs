@@ -16,7 +16,9 @@ fn flows(text: &str) -> bool {
 
 #[test]
 fn a_pipeline_is_deployed_loses_its_worker_and_gets_a_dead_letter_again() {
-    let (mut cluster, mut broker, browser) = (plant::cluster(2, false), Broker::start(), Browser::start());
+    let mut cluster = plant::cluster(2, false);
+    let mut broker = Broker::start();
+    let browser = Browser::start();
     let url = format!("http://127.0.0.1:{}", cluster.coordinators[0].port);
     log_in(&browser, &url);
     plant::with_readings(&broker, || {

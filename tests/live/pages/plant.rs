@@ -91,7 +91,8 @@ pub fn with_readings(broker: &Broker, meanwhile: impl FnOnce()) {
             self.0.store(true, Ordering::Release);
         }
     }
-    let (is_over, uri) = (AtomicBool::new(false), broker.uri());
+    let is_over = AtomicBool::new(false);
+    let uri = broker.uri();
     thread::scope(|scope| {
         scope.spawn(|| {
             let mut publisher = Publisher::connect(&uri, "sensors");

@@ -91,7 +91,8 @@ fn absences_wait_for_a_backlog_larger_than_the_brokers_window() {
     for (watermark, rest) in
         [("idle: 1h", &*windowed), ("idle: 1h, out_of_order: 1s", TO_OUT), ("idle: 1h, per: name", TO_OUT)]
     {
-        let (home, program) = (&mut Home::start(), doors(watermark, rest));
+        let home = &mut Home::start();
+        let program = doors(watermark, rest);
         let mut process = home.run("3.1.1", &program, true);
         home.deliver(&mut process, &two_open_doors());
         stop(process, 0);
@@ -110,7 +111,8 @@ fn absences_wait_for_a_backlog_larger_than_the_brokers_window() {
 
 #[test]
 fn waiting_messages_cancel_absences_after_a_second_restart() {
-    let (home, mut other) = (&mut Home::start(), Broker::start());
+    let home = &mut Home::start();
+    let mut other = Broker::start();
     let program = format!(
         "{}connector other = mqtt(host: \"127.0.0.1\", port: {})\nstream More = Door .from(other, topic: \"door/{{name}}\")",
         doors("idle: 1h", TO_OUT),
@@ -137,7 +139,8 @@ fn waiting_messages_cancel_absences_after_a_second_restart() {
 #[test]
 fn overdue_absences_fire_without_further_messages() {
     for (watermark, ts) in [("idle: 1h", Value::Null), ("idle: 1s", json!(PAST))] {
-        let (home, program) = (&mut Home::start(), doors(watermark, TO_OUT));
+        let home = &mut Home::start();
+        let program = doors(watermark, TO_OUT);
         let mut process = home.run("5", &program, true);
         home.publish(&[("door/last", json!({"open": true, "ts": ts}))]);
         process.wait_for_stderr("door last", PATIENCE);

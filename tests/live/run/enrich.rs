@@ -19,8 +19,8 @@ stream Named = Order .from(broker, topic: "in") .enrich(names, key: id, fields: 
 "#,
         broker.port()
     );
-    let (process, observer) =
-        (run(&broker, "enrich", &program, &[]), Observer::subscribe(&broker.uri(), "judge", "out", 1));
+    let process = run(&broker, "enrich", &program, &[]);
+    let observer = Observer::subscribe(&broker.uri(), "judge", "out", 1);
     let mut publisher = Publisher::connect(&broker.uri(), "load");
     publisher.publish(
         "in",
@@ -32,7 +32,8 @@ stream Named = Order .from(broker, topic: "in") .enrich(names, key: id, fields: 
 
 /// A server that answers when so many requests are there.
 fn gathering(requests: usize) -> (Web, String) {
-    let (port, all) = (free_port(), Barrier::new(requests));
+    let port = free_port();
+    let all = Barrier::new(requests);
     let web = Web::start(port, move |_| {
         all.wait();
         "200 OK\n\n{\"name\":\"x\"}"

@@ -67,7 +67,8 @@ fn the_same_program_takes_over_by_whatever_path() {
 
 #[test]
 fn programs_at_different_brokers_may_have_one_name() {
-    let (here, there) = (Broker::start(), Broker::start());
+    let here = Broker::start();
+    let there = Broker::start();
     let both = [&here, &there].map(|broker| running(broker, "run", &hot(broker, "a"), &[]));
     both.into_iter().for_each(|process| _ = stop(process, 0));
 }

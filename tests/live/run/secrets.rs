@@ -81,7 +81,8 @@ fn variables_stand_in_topics_beside_fields() {
 #[test]
 fn a_secret_in_a_url_is_in_no_message() {
     let directory = fresh_directory();
-    let (web, port) = (Web::start(0, |_| "404 Not Found"), free_port());
+    let web = Web::start(0, |_| "404 Not Found");
+    let port = free_port();
     let text = format!(
         "connector door = http(port: {port})\nconnector hook = http(url: \"http://127.0.0.1:{}/${{RAROG_TEST_WORD}}/in\")\n\
          stream Out = Reading\n    .from(door)\n    .to(hook)\n",
@@ -120,7 +121,8 @@ fn a_cluster_never_learns_the_passwords_of_its_workers() {
     let [coordinator, worker] = [free_port(), free_port()];
     let url = format!("http://127.0.0.1:{coordinator}");
     let text = |path: PathBuf| path.to_str().expect("text").to_owned();
-    let (state, data) = (text(directory.join("worker")), text(directory.join("coordinator")));
+    let state = text(directory.join("worker"));
+    let data = text(directory.join("coordinator"));
     let ports = [coordinator, worker].map(|port| port.to_string());
     let _coordinator =
         Process::rarog(&directory, "coordinator", &["coordinator", "--port", &ports[0], "--raft-data-dir", &data]);

@@ -122,7 +122,8 @@ fn a_database_is_followed_over_its_restart() {
 #[test]
 fn a_url_is_followed_and_answers_without_rows_remove_nothing() {
     let answer = Arc::new(Mutex::new("200 OK\n\nid,most\na,1\nb,2\nc,3\n"));
-    let (port, given) = (free_port(), answer.clone());
+    let port = free_port();
+    let given = answer.clone();
     let web =
         Web::start(port, move |number| if number < 2 { "503 Starting" } else { *given.lock().expect("nobody panics") });
     is_followed(Plant::start(), &format!(r#"http(url: "http://127.0.0.1:{port}/devices")"#), || {
@@ -144,7 +145,8 @@ fn a_url_is_followed_and_answers_without_rows_remove_nothing() {
 
 #[test]
 fn lookups_go_on_when_a_table_is_not_loaded_in_time() {
-    let (mut plant, port) = (Plant::start(), free_port());
+    let mut plant = Plant::start();
+    let port = free_port();
     let _web = Web::start(port, |_| "503 Starting");
     let program = plant.program(&format!(
         ".from(rows, load: 300ms) .key(id)\nconnector rows = http(url: \"http://127.0.0.1:{port}\")"
@@ -283,7 +285,8 @@ fn a_refresh_replaces_future_rows_and_keeps_scheduled_versions() {
 
 #[test]
 fn database_columns_are_fields_whatever_their_names_and_dates() {
-    let (server, plant) = (Postgres::start(), Plant::start());
+    let server = Postgres::start();
+    let plant = Plant::start();
     server.sql(
         r#"create table t (id int, event_type text, type text, data jsonb, valid_to timestamp, sim numeric);
            insert into t values (1, 'install', 'Open', '{"id":77,"ts":5}', '9999-12-31', 89882280666027595366)"#,

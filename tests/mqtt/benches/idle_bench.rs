@@ -23,7 +23,8 @@ const PATIENCE: Duration = Duration::from_secs(300);
 const SETTLE: Duration = Duration::from_secs(12);
 
 fn main() {
-    let (mut pipelines, mut rest) = (1000, Duration::from_secs(30));
+    let mut pipelines = 1000;
+    let mut rest = Duration::from_secs(30);
     let mut arguments = std::env::args().skip(1).filter(|argument| argument != "--bench");
     while let Some(argument) = arguments.next() {
         match &*argument {
@@ -40,9 +41,11 @@ fn main() {
     let empty = worker.usage();
     let (answers, until_running) = worker.install(&broker, pipelines);
     thread::sleep(SETTLE);
-    let (before, began) = (worker.usage(), Instant::now());
+    let before = worker.usage();
+    let began = Instant::now();
     thread::sleep(rest);
-    let (after, elapsed) = (worker.usage(), began.elapsed());
+    let after = worker.usage();
+    let elapsed = began.elapsed();
 
     let each = |total: f64| total / pipelines as f64;
     let at = |part: f64| answers[((answers.len() - 1) as f64 * part).round() as usize].as_secs_f64() * 1e3;
@@ -82,9 +85,11 @@ struct Worker {
 
 impl Worker {
     fn start(broker: &Broker, pipelines: usize) -> Worker {
-        let (port, state) = (free_port(), broker.directory().join("worker"));
+        let port = free_port();
+        let state = broker.directory().join("worker");
         let state = state.to_str().expect("temporary paths are text");
-        let (port_text, most) = (port.to_string(), pipelines.to_string());
+        let port_text = port.to_string();
+        let most = pipelines.to_string();
         let options = ["server", "--port", &port_text, "--state-dir", state, "--max-pipelines", &most];
         let worker = Worker { process: Process::rarog(broker.directory(), "worker", &options), rest: Rest::at(port) };
         wait_until("the worker", PATIENCE, || worker.rest.get("/health").ok());
@@ -96,7 +101,8 @@ impl Worker {
         let began = Instant::now();
         let deploy = |number: usize| {
             let source = program::seed("broker", broker.port(), &format!("in/{number}"), &format!("out/{number}"));
-            let (name, asked) = (format!("idle-{number}"), Instant::now());
+            let name = format!("idle-{number}");
+            let asked = Instant::now();
             let answer = self.rest.post("/api/v1/pipelines", &json!({"name": name, "source": source}));
             let answer = answer.expect("the worker answers");
             assert_eq!(answer.status, 201, "{answer}");

@@ -21,7 +21,9 @@ const PIPELINE: &str = "sensor_filter_1";
 static SECURE: AtomicBool = AtomicBool::new(false);
 
 fn main() {
-    let (mut faults, mut rounds, mut minutes) = (Vec::new(), 50, 30);
+    let mut faults = Vec::new();
+    let mut rounds = 50;
+    let mut minutes = 30;
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         let mut number = || arguments.next().and_then(|text| text.parse().ok()).expect("a number follows");
@@ -77,7 +79,8 @@ fn under_load(name: &str, rounds: usize, fault: impl Fn(&mut Cluster) -> Round) 
     let mut cluster = started();
     let mut load = Load::connect(&cluster.broker.uri());
     let stop = AtomicBool::new(false);
-    let (mut measured, mut at): (Vec<Round>, Vec<(Instant, Instant)>) = (Vec::new(), Vec::new());
+    let mut measured: Vec<Round> = Vec::new();
+    let mut at: Vec<(Instant, Instant)> = Vec::new();
     thread::scope(|scope| {
         let load = &mut load;
         let publishing = scope.spawn(|| load.publish_paced(RATE, &[1], |_| stop.load(Ordering::Acquire)));
@@ -227,7 +230,8 @@ fn quiet(time: Duration) {
         let metrics = cluster.coordinator(index).get("/raft/metrics").ok()?.json();
         metrics["current_term"].as_u64()
     };
-    let (began, first_term) = (Instant::now(), term(leader));
+    let began = Instant::now();
+    let first_term = term(leader);
     let mut alarms = 0;
     while began.elapsed() < time {
         let healthy = cluster.health(leader).and_then(|health| health["workers"]["healthy"].as_u64());

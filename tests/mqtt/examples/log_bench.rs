@@ -44,7 +44,9 @@ fn system(name: &str) -> Result<System> {
 }
 
 fn record(seq: u64, passes: bool) -> String {
-    let (level, sensor, celsius) = (u8::from(passes), seq % 1000, (seq * 7919 % 10_000) as f64 / 100.0);
+    let level = u8::from(passes);
+    let sensor = seq % 1000;
+    let celsius = (seq * 7919 % 10_000) as f64 / 100.0;
     format!(r#"{{"sensor":"s{sensor:04}","celsius":{celsius},"seq":{seq},"level":{level}}}"#)
 }
 
@@ -63,7 +65,8 @@ const PARSING: Filter = |payload| {
         level: u8,
     }
     let reading = serde_json::from_slice::<Reading<'_>>(payload).ok().filter(|reading| reading.level > 0)?;
-    let (timestamp, id) = (Some(UNIX_EPOCH.elapsed().ok()?.as_nanos()), format!("{:032x}", reading.seq));
+    let timestamp = Some(UNIX_EPOCH.elapsed().ok()?.as_nanos());
+    let id = format!("{:032x}", reading.seq);
     Some((serde_json::to_vec(&Reading { event_type: Some("S"), timestamp, ..reading }).ok()?.into(), Some(id)))
 };
 
@@ -83,7 +86,8 @@ fn kafka_consume(address: &str, topic: &str, mut receive: impl FnMut(&[u8]) -> R
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", address).set("group.id", topic).set("fetch.wait.max.ms", "100");
     config.set("fetch.queue.backoff.ms", "10");
-    let (consumer, mut partitions): (BaseConsumer, _) = (config.create()?, TopicPartitionList::new());
+    let consumer: BaseConsumer = config.create()?;
+    let mut partitions = TopicPartitionList::new();
     (0..PARTITIONS).try_for_each(|number| partitions.add_partition_offset(topic, number, Offset::Beginning))?;
     consumer.assign(&partitions)?;
     consumer.iter().try_for_each(|message| receive(message?.payload().unwrap_or_default()))
@@ -109,7 +113,8 @@ async fn jetstream_relay(context: jetstream::Context, filter: Filter) -> Result<
     let consumer = context.create_consumer_on_stream(config, "in").await?;
     let mut batches = consumer.stream().max_messages_per_batch(4000).messages().await?.ready_chunks(1000);
     while let Some(batch) = batches.next().await {
-        let (batch, mut confirmations) = (batch.into_iter().collect::<std::result::Result<Vec<_>, _>>()?, Vec::new());
+        let batch = batch.into_iter().collect::<std::result::Result<Vec<_>, _>>()?;
+        let mut confirmations = Vec::new();
         for (payload, id) in batch.iter().filter_map(|message| filter(&message.payload)) {
             let message = PublishMessage::build().payload(payload.into_owned().into());
             let message = id.into_iter().fold(message, PublishMessage::message_id);
@@ -194,7 +199,8 @@ impl Load {
 
     /// Returns p50 and p99 at 1,000 records per second.
     fn latency(&mut self) -> Result<[Duration; 2]> {
-        let (started, mut sent) = (Instant::now(), Vec::new());
+        let started = Instant::now();
+        let mut sent = Vec::new();
         for seq in 0..5000 {
             thread::sleep((started + Duration::from_millis(seq)).saturating_duration_since(Instant::now()));
             sent.push(Instant::now());

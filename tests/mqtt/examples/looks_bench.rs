@@ -75,7 +75,8 @@ fn compare_retention((name, program): (&str, &str), rounds: usize) {
     };
     let rates: Vec<[f64; 2]> = (0..rounds).map(|_| clusters.each_mut().map(turn)).collect();
     let (mut shares, mut off): (Vec<f64>, Vec<f64>) = rates.iter().map(|[on, off]| (100.0 * on / off, *off)).unzip();
-    let (middle, off) = (median(&mut shares), median(&mut off) / 1e6);
+    let middle = median(&mut shares);
+    let off = median(&mut off) / 1e6;
     let [low, high] = interval(&shares);
     println!("{name}: {off:.2} M events/s without retention, {middle:.1} % of that with it ({low:.1} to {high:.1})");
 }

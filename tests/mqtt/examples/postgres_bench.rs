@@ -26,7 +26,8 @@ fn rows(row: impl Fn(String, String, f64, u64) -> String) -> String {
 /// Returns p50 and p99 in ms, from a line on a TCP connection to the commit of its row, at 1,000 lines per second.
 fn latency(server: &Postgres, directory: &Path, options: &[&str]) -> std::io::Result<String> {
     const LINES: u64 = 5000;
-    let (port, program) = (free_port(), directory.join("latency.vpl"));
+    let port = free_port();
+    let program = directory.join("latency.vpl");
     server.sql("DROP TABLE IF EXISTS l; CREATE TABLE l (sent float8)");
     let connectors = format!("connector lines = tcp(port: {port})\nconnector db = postgres(url: \"{}\")", server.url());
     fs::write(&program, format!("{connectors}\nstream S = L.from(lines).emit(sent).to(db, table: \"l\")"))?;
@@ -53,7 +54,8 @@ fn latency(server: &Postgres, directory: &Path, options: &[&str]) -> std::io::Re
 }
 
 fn main() -> std::io::Result<()> {
-    let (mut server, directory) = (Postgres::start(), fresh_directory());
+    let mut server = Postgres::start();
+    let directory = fresh_directory();
     server.sql("ALTER SYSTEM SET fsync = on");
     server.sql("ALTER SYSTEM SET shared_buffers = '128MB'");
     server.sql("ALTER SYSTEM SET track_commit_timestamp = on");

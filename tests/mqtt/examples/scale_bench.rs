@@ -32,7 +32,11 @@ const WORKLOADS: [Workload; 3] = [
 ];
 
 fn main() {
-    let (mut parts, mut rate, mut events, mut rounds, mut only) = (Vec::new(), 10_000, 8_000_000, 3, None);
+    let mut parts = Vec::new();
+    let mut rate = 10_000;
+    let mut events = 8_000_000;
+    let mut rounds = 3;
+    let mut only = None;
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         let mut number = || arguments.next().and_then(|text| text.parse().ok()).expect("a number follows");
@@ -143,7 +147,8 @@ fn topics() -> impl Iterator<Item = String> {
 }
 
 fn publish<'l>(cluster: &Cluster, lines: impl Iterator<Item = &'l str>, rate: usize) {
-    let (mut publisher, began) = (Publisher::direct(&cluster.broker.uri(), "load"), Instant::now());
+    let mut publisher = Publisher::direct(&cluster.broker.uri(), "load");
+    let began = Instant::now();
     for (number, line) in lines.enumerate() {
         sleep(Duration::from_secs_f64(number as f64 / rate as f64).saturating_sub(began.elapsed()));
         publisher.publish(&format!("in/{}", number % TOPICS), 1, line);
@@ -161,7 +166,8 @@ fn live(workload: &Workload, rate: usize) {
         seconds.iter().map(|of| of * 1e6 / lines.lines().count() as f64).collect::<Vec<f64>>()
     };
     let three = cpu(subscribed(workload, 3, topics()));
-    let (busiest, all) = (three.iter().copied().fold(0.0, f64::max), three.iter().sum::<f64>());
+    let busiest = three.iter().copied().fold(0.0, f64::max);
+    let all = three.iter().sum::<f64>();
     println!("{} live at {rate}/s on 3 workers: {three:.1?} µs per event", workload.name);
     for (what, filters) in [("the same filters", topics().collect()), ("one wildcard", vec!["+".to_owned()])] {
         let alone = cpu(subscribed(workload, 1, filters.into_iter()))[0];
@@ -172,7 +178,8 @@ fn live(workload: &Workload, rate: usize) {
 /// Returns the events per second between a tenth and four fifths of the input.
 fn rate(cluster: &Cluster, program: &str, pipeline: Value, count: usize) -> f64 {
     deploy(cluster, program, pipeline);
-    let (first, last) = (wait_for_events(cluster, count / 10), wait_for_events(cluster, count * 4 / 5));
+    let first = wait_for_events(cluster, count / 10);
+    let last = wait_for_events(cluster, count * 4 / 5);
     delete(cluster);
     let grown = |name: &str| last[name].as_f64().zip(first[name].as_f64()).map_or(0.0, |(last, first)| last - first);
     grown("events_in") / grown("at_ns") * 1e9
@@ -186,7 +193,8 @@ fn pin(cluster: &Cluster, cores: [&str; 2]) {
 }
 
 fn files(workload: &Workload, events: usize, rounds: usize) {
-    let (cluster, lines) = (started(2), workload.lines(events));
+    let cluster = started(2);
+    let lines = workload.lines(events);
     let count = lines.lines().count();
     let compare = |what: &str, files: usize, cores: [&str; 2], setting: &str| {
         let program = workload.on_files(&cluster, &lines, files, files > 1);
@@ -202,7 +210,8 @@ fn files(workload: &Workload, events: usize, rounds: usize) {
 }
 
 fn state(workload: &Workload) {
-    let (cluster, lines) = (subscribed(workload, 4, topics()), workload.lines(60_000));
+    let cluster = subscribed(workload, 4, topics());
+    let lines = workload.lines(60_000);
     let lines: Vec<&str> = lines.lines().collect();
     // Sizes are measured on request, while events arrive.
     let sample = |part: &[&str]| {
@@ -227,13 +236,16 @@ fn wide(workload: &Workload, events: usize) {
     let count = lines.lines().count();
     for workers in [1, 2, 4, 8, 16] {
         let cluster = started(workers);
-        let (program, before) = (workload.on_files(&cluster, &lines, workers, true), loopback_bytes());
+        let program = workload.on_files(&cluster, &lines, workers, true);
+        let before = loopback_bytes();
         let cpu = cpu_during(&cluster, || {
             deploy(&cluster, &program, json!({"workers": workers, "state": "memory", "worker_affinity": "worker-1"}));
             wait_for_events(&cluster, count);
         });
-        let (ns, bytes) = (1e9 / count as f64, (loopback_bytes() - before) / count as f64);
-        let (all, primary) = (cpu.iter().sum::<f64>() * ns, cpu[0] * ns);
+        let ns = 1e9 / count as f64;
+        let bytes = (loopback_bytes() - before) / count as f64;
+        let all = cpu.iter().sum::<f64>() * ns;
+        let primary = cpu[0] * ns;
         println!(
             "{} on {workers} workers: {all:.0} ns per event, {primary:.0} on the first; {bytes:.1} bytes",
             workload.name

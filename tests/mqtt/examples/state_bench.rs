@@ -34,7 +34,11 @@ const KEY_BYTES: usize = 96;
 const KEYS_LIMIT: usize = 900_000;
 
 fn main() {
-    let (mut what, mut megabytes, mut rounds, mut pipelines, mut events) = (Vec::new(), 100, 10, 200, 4_000_000);
+    let mut what = Vec::new();
+    let mut megabytes = 100;
+    let mut rounds = 10;
+    let mut pipelines = 200;
+    let mut events = 4_000_000;
     let mut is_first = false;
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
@@ -94,7 +98,8 @@ fn throughput(events: usize, rounds: usize) {
     let path = cluster.directory().join("readings.jsonl");
     let mut lines = String::new();
     for n in 0..events {
-        let (key, ms) = (n * 7919 % EVENT_KEYS, 1_700_000_000_000 + n / 100);
+        let key = n * 7919 % EVENT_KEYS;
+        let ms = 1_700_000_000_000 + n / 100;
         writeln!(lines, r#"{{"type":"Reading","k":{key},"v":{n},"ts":{ms}}}"#).expect("it is in memory");
     }
     lines.push_str("{\"type\":\"Last\",\"n\":1}\n");
@@ -111,7 +116,8 @@ fn throughput(events: usize, rounds: usize) {
     for round in 0..rounds * 2 {
         let state = ["checkpointed", "memory"][round % 2];
         let pipeline = json!({"name": "bench", "source": text, "state": state});
-        let (before, began) = (observer.count(), Instant::now());
+        let before = observer.count();
+        let began = Instant::now();
         let group = json!({"name": "bench", "pipelines": [pipeline]});
         let answer = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &group).expect("it answers");
         assert_eq!(answer.status, 201, "{answer}");
@@ -180,7 +186,8 @@ fn pause(kind: &str, reads: &str, is_first: bool) {
     let pauses = thread::scope(|scope| {
         // One by one: there are some each second.
         let watch = scope.spawn(|| {
-            let (mut pauses, mut before) = (Vec::new(), counts());
+            let mut pauses = Vec::new();
+            let mut before = counts();
             while !stop.load(Ordering::Acquire) {
                 thread::sleep(Duration::from_millis(20));
                 let now = counts();
@@ -216,7 +223,8 @@ fn keys(megabytes: usize) -> (usize, usize) {
 
 fn faults(what: &str, megabytes: usize, rounds: usize) {
     let mut cluster = started();
-    let ((keys, text), path) = (keys(megabytes), cluster.directory().join("keys.jsonl"));
+    let (keys, text) = keys(megabytes);
+    let path = cluster.directory().join("keys.jsonl");
     let mut lines = String::new();
     for key in 0..keys {
         writeln!(lines, r#"{{"type":"Part","id":"part-{key:012}","text":"{key:0text$}"}}"#).expect("it is in memory");
@@ -232,7 +240,8 @@ fn faults(what: &str, megabytes: usize, rounds: usize) {
         ),
     );
     let observer = Observer::subscribe(&cluster.broker.uri(), "ear", "heard", 1);
-    let (stop, uri) = (AtomicBool::new(false), cluster.broker.uri());
+    let stop = AtomicBool::new(false);
+    let uri = cluster.broker.uri();
     let mut gaps = Vec::new();
     thread::scope(|scope| {
         scope.spawn(|| beat(&uri, &stop));
@@ -247,7 +256,8 @@ fn faults(what: &str, megabytes: usize, rounds: usize) {
             }
             thread::sleep(Duration::from_secs(2));
             let (owner, _) = cluster.wait_placed(0, "bench", "", PATIENCE);
-            let (at, began) = (cluster.worker(&owner), Instant::now());
+            let at = cluster.worker(&owner);
+            let began = Instant::now();
             if what == "kill" {
                 cluster.workers[at].kill();
             } else {
@@ -295,8 +305,8 @@ fn gap_with_several_workers(cluster: &mut Cluster, observer: &Observer, what: &s
     };
     let workers = rescale(cluster, if what == "2-to-3" { 2 } else { 3 });
     thread::sleep(Duration::from_secs(5));
-    let (victim, began) =
-        (cluster.worker(workers[round % 2]["worker_id"].as_str().expect("it has a name")), Instant::now());
+    let victim = cluster.worker(workers[round % 2]["worker_id"].as_str().expect("it has a name"));
+    let began = Instant::now();
     if what == "2-to-3" {
         rescale(cluster, 3);
     } else {
@@ -332,7 +342,8 @@ fn longest_gap(observer: &Observer, began: Instant) -> Duration {
 }
 
 fn rescale(megabytes: usize, rounds: usize) {
-    let (cluster, (keys, text)) = (started(), keys(megabytes));
+    let cluster = started();
+    let (keys, text) = keys(megabytes);
     deploy(
         &cluster,
         "event Part:\n    id: str\n    text: str\nevent Beat:\n    n: int\n\
@@ -345,7 +356,8 @@ fn rescale(megabytes: usize, rounds: usize) {
         parts.publish("parts", 1, format!(r#"{{"type":"Part","id":"part-{key:012}","text":"{key:0text$}"}}"#))
     });
     parts.finish();
-    let (stop, uri) = (AtomicBool::new(false), cluster.broker.uri());
+    let stop = AtomicBool::new(false);
+    let uri = cluster.broker.uri();
     let mut gaps = Vec::new();
     thread::scope(|scope| {
         scope.spawn(|| beat(&uri, &stop));
@@ -393,7 +405,8 @@ fn coordinator(pipelines: usize) {
         (running.filter(|it| it["status"] == "running").count() == pipelines).then_some(())
     });
     let mut publisher = Publisher::connect(&cluster.broker.uri(), "load");
-    let (before, seconds) = (cluster.coordinators[0].cpu(), WATCHED.as_secs());
+    let before = cluster.coordinators[0].cpu();
+    let seconds = WATCHED.as_secs();
     publisher.publish_paced(
         "in",
         1,
@@ -409,7 +422,8 @@ fn coordinator(pipelines: usize) {
 }
 
 fn http(requests: usize) {
-    let (cluster, port) = (started(), free_port());
+    let cluster = started();
+    let port = free_port();
     deploy(
         &cluster,
         &format!(
@@ -430,7 +444,8 @@ fn http(requests: usize) {
         );
         let began = Instant::now();
         stream.write_all(request.as_bytes()).expect("it reads");
-        let (mut answer, mut buffer) = (Vec::new(), [0; 4096]);
+        let mut answer = Vec::new();
+        let mut buffer = [0; 4096];
         while !answer.ends_with(b"}\n") {
             let count = stream.read(&mut buffer).expect("it answers");
             assert!(count > 0, "it hangs up");

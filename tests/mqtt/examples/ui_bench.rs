@@ -26,7 +26,9 @@ const READINGS_PER_SECOND: f64 = 200.0;
 
 fn main() {
     let number = |place, default| std::env::args().nth(place).map_or(default, |text| text.parse().expect("a number"));
-    let (coordinators, pipelines, time) = (number(1, 3), number(2, 1000), Duration::from_secs(number(3, 30) as u64));
+    let coordinators = number(1, 3);
+    let pipelines = number(2, 1000);
+    let time = Duration::from_secs(number(3, 30) as u64);
     lift_file_limit();
     let homes: Vec<usize> = (0..4).map(|worker| worker % coordinators).collect();
     let worker_options = vec!["--max-pipelines".into(), pipelines.to_string()];
@@ -115,7 +117,8 @@ fn measure(cluster: &Cluster, leader: usize, paths: &[String], time: Duration) -
         });
         (socket, reader)
     };
-    let (before, began) = (processor_seconds(member.pid()), Instant::now());
+    let before = processor_seconds(member.pid());
+    let began = Instant::now();
     let pages: Vec<_> = paths.iter().map(open).collect();
     thread::sleep(time);
     let seconds = began.elapsed().as_secs_f64();

@@ -80,7 +80,8 @@ fn main() {
     cluster.workers[0].kill();
     thread::sleep(HALF);
 
-    let (browser, url) = (Browser::start(), format!("http://127.0.0.1:{}", cluster.coordinators[0].port));
+    let browser = Browser::start();
+    let url = format!("http://127.0.0.1:{}", cluster.coordinators[0].port);
     browser.open(&url);
     take(&browser, &folder, "login", 480);
     browser.fill("#key", &format!("{KEY}{ENTER}"));
@@ -140,13 +141,15 @@ fn deploy(cluster: &Cluster, programs: &[(&str, &str)]) {
 
 /// Twelve ovens and four belts, at a pace that swings; now and then an oven has no value.
 fn publish(uri: &str) {
-    let (mut publisher, began) = (Publisher::connect(uri, "plant"), Instant::now());
+    let mut publisher = Publisher::connect(uri, "plant");
+    let began = Instant::now();
     for oven in 0..12 {
         let limit = json!({"hall": if oven < 6 { "north" } else { "south" }, "limit": 200 + oven % 3 * 10});
         publisher.publish_retained(&format!("limits/oven-{oven:02}"), limit.to_string());
     }
     for seq in 0_u64.. {
-        let (seconds, oven) = (began.elapsed().as_secs_f64(), seq % 12);
+        let seconds = began.elapsed().as_secs_f64();
+        let oven = seq % 12;
         let celsius = (1900.0 + 400.0 * (seconds / 9.0 + oven as f64).sin()).round() / 10.0;
         let celsius = if seq % 20_000 == 9_000 { json!("no contact") } else { json!(celsius) };
         publisher.publish(

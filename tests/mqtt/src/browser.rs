@@ -32,7 +32,8 @@ pub struct Browser {
 impl Browser {
     /// Starts one with a window of a desktop.
     pub fn start() -> Browser {
-        let (port, profile) = (free_port(), fresh_directory());
+        let port = free_port();
+        let profile = fresh_directory();
         let mut driver = Command::new("chromedriver");
         let driver = driver
             .arg(format!("--port={port}"))

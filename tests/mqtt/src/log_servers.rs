@@ -31,7 +31,8 @@ impl Peer {
     }
 
     fn call(&self, name: &str, arguments: Value) -> Value {
-        let ((child, answers), mut line) = (&mut *self.0.borrow_mut(), String::new());
+        let (child, answers) = &mut *self.0.borrow_mut();
+        let mut line = String::new();
         let request = format!("{}\n", json!([name, arguments]));
         child.stdin.as_mut().expect("it is piped").write_all(request.as_bytes()).expect("the client runs");
         answers.read_line(&mut line).expect("the client answers");
@@ -70,7 +71,9 @@ impl LogServer {
 
     /// For tests that cannot use a cluster.
     pub fn own_kafka() -> LogServer {
-        let (port, folder, mut command) = (free_port(), fresh_directory(), Command::new(tool("noida-db-server")));
+        let port = free_port();
+        let folder = fresh_directory();
+        let mut command = Command::new(tool("noida-db-server"));
         command.args(["start", "--only", "kafka", "--host", "127.0.0.1", "--kafka-port", &port.to_string()]);
         command.arg("--data-dir").arg(&folder);
         LogServer::start("kafka_peer", (port, format!("127.0.0.1:{port}")), folder, Some(command))
@@ -79,7 +82,9 @@ impl LogServer {
     /// `RAROG_NATS_SERVER` selects another version than Debian's.
     pub fn nats(config: &str) -> LogServer {
         let program = std::env::var_os("RAROG_NATS_SERVER").map_or_else(|| tool("nats-server"), PathBuf::from);
-        let (port, folder, mut command) = (free_port(), fresh_directory(), Command::new(program));
+        let port = free_port();
+        let folder = fresh_directory();
+        let mut command = Command::new(program);
         let storage =
             if config.contains("operator") { String::new() } else { format!("jetstream {{ store_dir: {folder:?} }}") };
         fs::write(folder.join("conf"), format!("listen: 127.0.0.1:{port}\n{storage}\n{config}"))

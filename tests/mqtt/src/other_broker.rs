@@ -25,7 +25,8 @@ impl OtherBroker {
     /// Starts RabbitMQ with its default MQTT settings, and without AMQP.
     pub fn rabbitmq() -> OtherBroker {
         let mut broker = OtherBroker::new();
-        let (directory, epmd_port) = (broker.directory.clone(), free_port());
+        let directory = broker.directory.clone();
+        let epmd_port = free_port();
         // Otherwise Erlang starts a port mapper that listens on all interfaces and never exits.
         broker.spawn(Command::new("epmd").args(["-address", "127.0.0.1", "-port", &epmd_port.to_string()]), epmd_port);
         let settings = format!("listeners.tcp = none\nmqtt.listeners.tcp.1 = 127.0.0.1:{}\n", broker.port);
@@ -53,7 +54,9 @@ impl OtherBroker {
     /// Starts NATS, which redelivers a message after `ack_wait`.
     pub fn nats(ack_wait: Duration) -> OtherBroker {
         let mut broker = OtherBroker::new();
-        let (data, port, ack_wait) = (broker.directory.display(), broker.port, ack_wait.as_secs());
+        let data = broker.directory.display();
+        let port = broker.port;
+        let ack_wait = ack_wait.as_secs();
         let settings = format!(
             "server_name: test\nlisten: \"127.0.0.1:{}\"\njetstream {{ store_dir: \"{data}\" }}\n\
              mqtt {{ listen: \"127.0.0.1:{port}\", ack_wait: \"{ack_wait}s\" }}\n",

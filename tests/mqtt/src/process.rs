@@ -39,7 +39,8 @@ impl Process {
         arguments: &[&str],
         environment: &[(&str, &Path)],
     ) -> Process {
-        let (stdout, stderr) = (directory.join(format!("{name}.out")), directory.join(format!("{name}.err")));
+        let stdout = directory.join(format!("{name}.out"));
+        let stderr = directory.join(format!("{name}.err"));
         let file = |path: &Path| File::create(path).expect("the temporary directory is writable");
         let child = Command::new(program)
             .args(arguments)

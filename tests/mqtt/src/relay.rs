@@ -37,7 +37,8 @@ impl Relay {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).expect("loopback has free ports");
         let address = listener.local_addr().expect("it is bound");
         let closing = Arc::new(AtomicBool::new(false));
-        let (is_closing, link) = (closing.clone(), Arc::<Link>::default());
+        let is_closing = closing.clone();
+        let link = Arc::<Link>::default();
         let of_clients = link.clone();
         thread::spawn(move || {
             for client in listener.incoming().flatten() {

@@ -47,7 +47,9 @@ pub fn expected(count: u64) -> Windows {
 
 /// The windows that an observer has seen, and how many of them again; panics unless a repeat has the content and the id of the first.
 pub fn windows(seen: &[Seen]) -> (Windows, usize) {
-    let (mut windows, mut ids, mut repeats) = (BTreeMap::new(), BTreeMap::new(), 0);
+    let mut windows = BTreeMap::new();
+    let mut ids = BTreeMap::new();
+    let mut repeats = 0;
     for seen in seen {
         let json = seen.json();
         let number = |name: &str| json[name].as_u64().unwrap_or_else(|| panic!("{name} in {json}"));

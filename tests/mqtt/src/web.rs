@@ -31,7 +31,8 @@ impl Parcel {
 
 /// Reads one from a connection; `None` at its end.
 pub fn read(stream: &mut impl BufRead) -> Option<Parcel> {
-    let (mut first, mut headers) = (String::new(), String::new());
+    let mut first = String::new();
+    let mut headers = String::new();
     if stream.read_line(&mut first).ok()? == 0 {
         return None;
     }
@@ -91,7 +92,8 @@ impl Web {
     ) -> Web {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).expect("the port is free");
         let port = listener.local_addr().expect("it is bound").port();
-        let (requests, arrived) = (Mutex::default(), Condvar::new());
+        let requests = Mutex::default();
+        let arrived = Condvar::new();
         let shared = Arc::new(Shared { answer: Box::new(answer), requests, arrived });
         let of_thread = shared.clone();
         thread::spawn(move || {

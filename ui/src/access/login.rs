@@ -52,7 +52,8 @@ pub async fn log_in(
 ) -> Result<Response, PageError> {
     forgery::check_origin(&ui.settings.origins, &headers)?;
     let LoginForm { key, next } = read_form(&body)?;
-    let (key, on) = (key.trim(), Redirect::to(own_page(&next)));
+    let key = key.trim();
+    let on = Redirect::to(own_page(&next));
     if ui.settings.keys.is_open() {
         return Ok(on.into_response());
     }

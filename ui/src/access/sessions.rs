@@ -97,7 +97,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn sessions_end_when_they_rest_or_their_key_has_too_many() {
         let sessions = Sessions::new();
-        let (admin, first) = (sessions.begin(Secret::new("admin")), sessions.begin(Secret::new("viewer")));
+        let admin = sessions.begin(Secret::new("admin"));
+        let first = sessions.begin(Secret::new("viewer"));
         tokio::time::advance(IDLE / 2).await;
         let more: Vec<String> = (0..PER_KEY).map(|_| sessions.begin(Secret::new("viewer"))).collect();
         assert!(sessions.get(&first).is_none() && sessions.get(&more[0]).is_some() && sessions.get(&admin).is_some());

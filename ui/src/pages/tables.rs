@@ -79,7 +79,8 @@ struct RowFilter {
 }
 
 pub async fn rows_page(visit: Visit, Path((id, name)): Path<(String, String)>) -> Result<Response, PageError> {
-    let (asked, of): (RowFilter, _) = (visit.query()?, PipelineVisit::of(visit, &id).await?);
+    let asked: RowFilter = visit.query()?;
+    let of = PipelineVisit::of(visit, &id).await?;
     let missing =
         || PageError::new(StatusCode::NOT_FOUND, format!("pipeline {} has no table {name}", of.detail.pipeline.name));
     let table = of.detail.tables.iter().find(|table| table.table == name).ok_or_else(missing)?;

@@ -103,9 +103,12 @@ impl Chart<'_> {
     fn paths(&self, values: &[Option<f32>], top: f64) -> (String, String) {
         let History { from, step_ms, .. } = self.history;
         let x = |ms: u64| (self.place(Moment(ms)).unwrap_or(0.0) * 1000.0).round() as u32;
-        let (mut line, mut area, mut step) = (String::new(), String::new(), self.hidden_steps() as u64);
+        let mut line = String::new();
+        let mut area = String::new();
+        let mut step = self.hidden_steps() as u64;
         for run in self.visible(values).chunk_by(|a, b| a.is_some() == b.is_some()) {
-            let (begins, heights) = (from.0 + step * step_ms, run.iter().flatten());
+            let begins = from.0 + step * step_ms;
+            let heights = run.iter().flatten();
             step += run.len() as u64;
             let heights: Vec<u32> =
                 heights.map(|value| (1000.0 - f64::from(*value) / top * 1000.0).round() as u32).collect();
@@ -137,7 +140,8 @@ impl Chart<'_> {
     pub fn figure(&self) -> Markup {
         let highest =
             self.lines.iter().flat_map(|line| self.visible(line.values)).flatten().fold(0.0, |a: f32, b| a.max(*b));
-        let (top, bottom) = (ceiling((f64::from(highest) * 1.02).max(self.least)), self.above() + self.height);
+        let top = ceiling((f64::from(highest) * 1.02).max(self.least));
+        let bottom = self.above() + self.height;
         let marks = &self.marks[self.marks.len().saturating_sub(MARKS)..];
         html! {
             figure.chart {
@@ -178,8 +182,8 @@ impl Chart<'_> {
     fn mark(&self, entry: &TimelineEntry) -> Markup {
         let foot =
             if matches!(entry.kind, TimelineKind::Fault | TimelineKind::Recovery) { ROW + 2 } else { 2 * ROW + 3 };
-        let ((sign, class, _), x) =
-            (sign(entry.kind), self.place(entry.at).map(|place| format!("{:.1}%", place * 100.0)));
+        let (sign, class, _) = sign(entry.kind);
+        let x = self.place(entry.at).map(|place| format!("{:.1}%", place * 100.0));
         html! {
             @if let Some(x) = x {
                 g class={ "mark " (class) } {

@@ -10,9 +10,12 @@ const DECLARATIONS: [&str; 11] =
 pub fn coloured(source: &str) -> Markup {
     let length = u32::try_from(source.len()).unwrap_or(u32::MAX);
     let tokens = lex(source, &OriginMap::identity(0, length), &mut Vec::new()).tokens;
-    let (mut pieces, mut from, mut before) = (Vec::new(), 0, TokenKind::End);
+    let mut pieces = Vec::new();
+    let mut from = 0;
+    let mut before = TokenKind::End;
     for token in &tokens {
-        let (start, end) = (token.start as usize, token.end as usize);
+        let start = token.start as usize;
+        let end = token.end as usize;
         let (Some(between), Some(text)) = (source.get(from..start), source.get(start..end)) else { continue };
         let class = match token.kind {
             TokenKind::Str

@@ -28,7 +28,8 @@ impl Default for Queries {
 impl Queries {
     #[cold]
     fn close(&mut self, out: &mut Out) {
-        let (mut n, mut total) = (0, 0.0);
+        let mut n = 0;
+        let mut total = 0.0;
         for query in (0..QUERIES).rev() {
             let (more, sum) = self.sums[query + 1];
             (n, total) = (n + more, total + sum);

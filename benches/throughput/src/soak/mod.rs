@@ -141,7 +141,8 @@ impl Soak {
         let mut text = String::new();
         for event in 0..events {
             self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            let (key, kind) = ((self.random >> 33) % keys, if self.random >> 20 & 1 == 0 { 'A' } else { 'B' });
+            let key = (self.random >> 33) % keys;
+            let kind = if self.random >> 20 & 1 == 0 { 'A' } else { 'B' };
             let at = begin + event * PHASE_MS / events;
             writeln!(text, r#"{{"type":"{kind}","ts":{at},"key":"k{key}","v":{event}}}"#).ok()?;
             if event % BLOCK == BLOCK - 1 || event + 1 == events {

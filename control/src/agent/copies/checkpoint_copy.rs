@@ -134,7 +134,8 @@ mod tests {
 
     #[test]
     fn every_damaged_byte_and_every_cut_is_found() {
-        let (id, content) = (CheckpointId { epoch: 3, chunk: 7 }, Bytes::from_static(b"content"));
+        let id = CheckpointId { epoch: 3, chunk: 7 };
+        let content = Bytes::from_static(b"content");
         let segments = vec![SegmentId::of(b"segment")];
         let whole = CheckpointCopy { pipeline: PipelineKey::new(Uuid::nil(), "p", 0), id, segments, content };
         let bytes = whole.encode();

@@ -211,7 +211,8 @@ mod tests {
 
     #[tokio::test]
     async fn segments_are_left_out_only_if_the_checkpoint_goes_on_from_theirs() {
-        let (store, pipeline) = (CopyStore::in_memory(), PipelineKey::new(Uuid::nil(), "p", 0));
+        let store = CopyStore::in_memory();
+        let pipeline = PipelineKey::new(Uuid::nil(), "p", 0);
         let segments = [&b"a"[..], b"b", b"c"].map(|bytes| Segment::new(Bytes::from_static(bytes)));
         for segment in &segments {
             store.store_segment(segment.clone()).await.expect("the disk works");

@@ -240,7 +240,8 @@ impl ReplicatorLoop {
             return;
         }
         self.look_at = Instant::now() + LOOK;
-        let (questions, sources) = (self.parts.questions.clone(), self.parts.sources.clone());
+        let questions = self.parts.questions.clone();
+        let sources = self.parts.sources.clone();
         tokio::spawn(async move {
             let unneeded = questions.unneeded(sources.store.pipelines()).await;
             if let Err(error) = sources.store.remove_unneeded(unneeded).await {
@@ -293,9 +294,11 @@ impl ReplicatorLoop {
     }
 
     fn send(&mut self, checkpoint: OutgoingCheckpoint, waiting: Vec<oneshot::Sender<CheckpointOutcome>>) {
-        let (key, checkpoint) = (checkpoint.pipeline.clone(), Arc::new(checkpoint));
+        let key = checkpoint.pipeline.clone();
+        let checkpoint = Arc::new(checkpoint);
         let copies = self.choose(&key);
-        let (sent, stored) = (BTreeSet::new(), BTreeSet::new());
+        let sent = BTreeSet::new();
+        let stored = BTreeSet::new();
         let pending = PendingCheckpoint { checkpoint, copies: Vec::new(), sent, stored, waiting };
         self.pending.insert(key.clone(), pending);
         self.send_to(&key, copies);
@@ -404,8 +407,9 @@ impl ReplicatorLoop {
             let batches: Vec<_> =
                 std::iter::repeat_with(|| lane.take_batch(key.1)).take_while(|batch| !batch.is_empty()).collect();
             for batch in batches {
-                let (key, holder, others) =
-                    (key.clone(), holder.clone(), key.1.then(|| self.others_with(&batch, &key.0)));
+                let holder = holder.clone();
+                let others = key.1.then(|| self.others_with(&batch, &key.0));
+                let key = key.clone();
                 self.work.push(Box::pin(async move {
                     let result = store(&holder, others.as_deref(), &batch).await;
                     ReplicatorStep::Stored(key, batch, result)
@@ -608,8 +612,10 @@ mod tests {
         };
         let (_sender, messages) = mpsc::unbounded_channel();
         let mut replicator = ReplicatorLoop::new(ReplicatorParts { sources, questions: Default::default() }, messages);
-        let (pipeline, id) = (PipelineKey::new(Uuid::nil(), "p", 0), CheckpointId { epoch: 1, chunk: 1 });
-        let (encoded, (waiting, _told)) = (Bytes::new(), oneshot::channel());
+        let pipeline = PipelineKey::new(Uuid::nil(), "p", 0);
+        let id = CheckpointId { epoch: 1, chunk: 1 };
+        let encoded = Bytes::new();
+        let (waiting, _told) = oneshot::channel();
         replicator.add(OutgoingCheckpoint { pipeline, id, encoded, segments: Vec::new(), bytes: 0 }, waiting);
         // All others are gone for a moment, and nobody chooses again before they are back.
         peers.send_replace(Vec::new());

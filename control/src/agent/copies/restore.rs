@@ -176,7 +176,8 @@ async fn ask_all(
             (worker.clone(), why)
         })
     });
-    let (mut answers, mut silent) = (Vec::new(), Vec::new());
+    let mut answers = Vec::new();
+    let mut silent = Vec::new();
     for answer in join_all(asked).await {
         match answer {
             Ok(answer) => answers.push(answer),
@@ -242,7 +243,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_checkpoint_before_is_taken_if_the_newest_is_damaged_and_not_if_nobody_answers() {
-        let (shared, name) = (Arc::new(MemoryObjects::default()), WorkerId::new("memory://"));
+        let shared = Arc::new(MemoryObjects::default());
+        let name = WorkerId::new("memory://");
         let copies = ObjectCopies::new(name.clone(), shared.clone(), Arc::new(SystemEntropy));
         copies.join(Uuid::nil());
         let pipeline = PipelineKey::new(Uuid::nil(), "p", 0);

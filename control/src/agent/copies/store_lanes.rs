@@ -102,7 +102,8 @@ impl StoreLane {
 
     /// What is to be sent now: one with segments, or all others that have room.
     pub fn take_batch(&mut self, with_segments: bool) -> Vec<Arc<OutgoingCheckpoint>> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         if self.busy >= if with_segments { LARGE_AT_ONCE } else { 1 } {
             return batch;
         }

@@ -68,7 +68,8 @@ impl Disk for HeldDisk {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pings_do_not_wait_for_the_disk_and_what_waits_is_written_at_once() {
     const PIPELINES: usize = 200;
-    let (pipes, (hold, held)) = (Pipes::new(), channel());
+    let pipes = Pipes::new();
+    let (hold, held) = channel();
     let coordinator = pipes.coordinator(A);
     let disk = Arc::new(HeldDisk { disk: MemoryDisk::new(), held: Mutex::new(held), writes: AtomicUsize::new(0) });
     let (agent, _) = start_on(Seams { disk: disk.clone(), ..pipes.seams() }, &[A]);

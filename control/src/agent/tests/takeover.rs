@@ -34,7 +34,8 @@ async fn take_over(count: u64) -> (f64, u64) {
     let disk = Arc::new(FolderDisk::open(&folder).expect("a free folder"));
     let (agent, _) = start_on(Seams { disk, ..pipes.seams() }, &[A]);
     until("it is there", || coordinator.sockets() > 0).await;
-    let (began, before) = (Instant::now(), written());
+    let began = Instant::now();
+    let before = written();
     for number in 0..count {
         let ToAgent::Install(mut order) = install(1) else { unreachable!("it is one") };
         order.pipeline = PipelineKey::new(Uuid::from_u128(1), &format!("pipeline-{number}"), 0);

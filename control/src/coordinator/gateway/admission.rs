@@ -73,7 +73,8 @@ fn no_leader() -> AdmissionError {
 /// Overtakes the placements that a worker has seen and the state lacks, before the worker is told to remove them.
 /// Returns whether there were any.
 async fn catch_up(gateway: &WorkerGateway, hello: &Hello) -> Result<bool, AdmissionError> {
-    let (consensus, patience) = (&gateway.parts.consensus, Duration::from_millis(REGISTER_MS));
+    let consensus = &gateway.parts.consensus;
+    let patience = Duration::from_millis(REGISTER_MS);
     let local = consensus.watch().borrow().clone();
     if placements_ahead(&local, hello).is_empty() {
         return Ok(false);
@@ -81,7 +82,8 @@ async fn catch_up(gateway: &WorkerGateway, hello: &Hello) -> Result<bool, Admiss
     // This coordinator may only be lagging behind the leader.
     let state = consensus.read(patience).await.ok_or_else(no_leader)?;
     check_cluster(&state, hello)?;
-    let (worker, seen) = (hello.worker.clone(), placements_ahead(&state, hello));
+    let worker = hello.worker.clone();
+    let seen = placements_ahead(&state, hello);
     if seen.is_empty() {
         return Ok(false);
     }

@@ -41,7 +41,8 @@ fn state(pipelines: &[(&str, &str, EpochNumber)]) -> ClusterState {
         (key(name), pipeline)
     });
     let spec = GroupSpec { name: "g".into(), pipelines: vec![], routes: vec![] };
-    let (facts, pipelines) = (BTreeMap::new(), pipelines.collect());
+    let facts = BTreeMap::new();
+    let pipelines = pipelines.collect();
     let group = PipelineGroup { spec, number: 0, created_ms: 0, revision: 1, incarnation: 1, facts, pipelines };
     state.groups.insert(Uuid::from_u128(9), Arc::new(group));
     state

@@ -232,7 +232,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_newer_socket_of_a_process_takes_the_place_of_the_older() {
-        let (sockets, now) = (Arc::new(SocketRegistry::default()), Instant::now());
+        let sockets = Arc::new(SocketRegistry::default());
+        let now = Instant::now();
         let first = open(&sockets, "w", 1, now);
         let other = open(&sockets, "w", 2, now);
         let second = open(&sockets, "w", 1, now);
@@ -245,7 +246,8 @@ mod tests {
 
     #[tokio::test]
     async fn whatever_changes_is_signalled() {
-        let (sockets, now) = (Arc::new(SocketRegistry::default()), Instant::now());
+        let sockets = Arc::new(SocketRegistry::default());
+        let now = Instant::now();
         let mut watch = sockets.watch();
         let mut changed = || {
             let changed = watch.has_changed().expect("its sender lives");
@@ -269,7 +271,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_line_of_heartbeats_falls_silent_and_is_forgotten() {
-        let (sockets, now) = (Arc::new(SocketRegistry::default()), Instant::now());
+        let sockets = Arc::new(SocketRegistry::default());
+        let now = Instant::now();
         sockets.beat(&WorkerId::new("old"), WorkerMetrics::default(), DEADLINE, now);
         let mut silent = Vec::new();
         for at in 1..=100u64 {

@@ -129,7 +129,8 @@ impl WorkerRequests {
             return Some(ToAgent::Committed { request, overruled: None });
         }
         self.pending_count += 1;
-        let (worker, instance) = (self.worker.clone(), self.instance);
+        let worker = self.worker.clone();
+        let instance = self.instance;
         let deciding = self.submit(Change::Checkpoints { worker, instance, checkpoints });
         self.work.push(Box::pin(async move { RequestOutcome::Committed(request, deciding.await) }));
         None
@@ -141,7 +142,8 @@ impl WorkerRequests {
             return Some(ToAgent::Gone { request, pipelines: Vec::new(), outdated: Vec::new() });
         }
         self.pending_count += 1;
-        let (worker, reading) = (self.worker.clone(), self.consensus.read(Duration::from_millis(OWNER_MS)));
+        let worker = self.worker.clone();
+        let reading = self.consensus.read(Duration::from_millis(OWNER_MS));
         self.work.push(Box::pin(async move {
             let Some(state) = reading.await else { return RequestOutcome::Looked(request, Vec::new(), Vec::new()) };
             let (known, gone): (Vec<_>, _) = pipelines.into_iter().partition(|key| state.pipeline(key).is_some());
@@ -160,7 +162,8 @@ impl WorkerRequests {
             return;
         }
         self.pending_count += 1;
-        let (worker, deciding) = (self.worker.clone(), self.submit(Change::Buried { sessions }));
+        let worker = self.worker.clone();
+        let deciding = self.submit(Change::Buried { sessions });
         self.work.push(Box::pin(async move {
             if let Err(error) = deciding.await {
                 tracing::debug!(%worker, %error, "cannot record the removed sessions yet");

@@ -61,7 +61,8 @@ pub(super) struct AuditedRequest {
 
 impl AuditedRequest {
     pub fn of(rest: &RestContext, access: Access, request: &Request) -> Option<AuditedRequest> {
-        let (route, path) = (request.extensions().get::<MatchedPath>()?.as_str(), request.uri().path());
+        let route = request.extensions().get::<MatchedPath>()?.as_str();
+        let path = request.uri().path();
         let is_privileged = matches!(access, Access::Role(Role::Operator | Role::Admin));
         (is_privileged && !UNRECORDED.iter().any(|end| route.ends_with(end))).then(|| AuditedRequest {
             key: rest.keys.name_of(request.headers()),

@@ -71,7 +71,8 @@ pub struct Autoscaler {
 
 impl Autoscaler {
     pub async fn run(rest: Arc<RestContext>, overview: Arc<Overview>, options: ScalingOptions) {
-        let (mut states, (cluster, pipelines, notified)) = (rest.consensus.watch(), Default::default());
+        let mut states = rest.consensus.watch();
+        let (cluster, pipelines, notified) = Default::default();
         let mut scaler = Autoscaler { rest: rest.clone(), overview, cluster, pipelines, notified };
         let is_configured = matches!(options, ScalingOptions::Set(Some(_)));
         while states.wait_for(|state| is_configured || state.scaling.is_some()).await.is_ok() {
@@ -93,7 +94,9 @@ impl Autoscaler {
     }
 
     async fn step(&mut self, state: &ClusterState, policy: &ScalingPolicy, leads: bool) {
-        let (mut load, now_ms, activities) = (counts(state), self.rest.clock.now_ms(), self.overview.activities());
+        let mut load = counts(state);
+        let now_ms = self.rest.clock.now_ms();
+        let activities = self.overview.activities();
         let cores: u32 = state.workers.values().filter(|of| of.takes_pipelines()).map(|of| of.capacity.cpu_cores).sum();
         for (key, pipeline) in state.pipelines_in_order() {
             let parallelism = state.settings_of(key.group, &key.name).parallelism;
@@ -112,7 +115,8 @@ impl Autoscaler {
                 continue;
             };
             load.widest = load.widest.max(wanted);
-            let (stabilizer, workers) = (self.pipelines.entry(name).or_default(), usize::from(demand.workers));
+            let stabilizer = self.pipelines.entry(name).or_default();
+            let workers = usize::from(demand.workers);
             let target = stabilizer.target(now_ms, (workers, wanted.min(load.workers.max(workers))), policy.cooldown);
             if leads && target != workers {
                 *stabilizer = ScalingStabilizer::default();
@@ -166,7 +170,8 @@ impl Autoscaler {
         let base =
             format!("{}://{}", uri.scheme_str().unwrap_or_default(), uri.authority().map_or("", |of| of.as_str()));
         let path = format!("{}{}", uri.path(), uri.query().map(|query| format!("?{query}")).unwrap_or_default());
-        let (headers, body) = ([("content-type", "application/json")], serde_json::json!(advice).to_string());
+        let headers = [("content-type", "application/json")];
+        let body = serde_json::json!(advice).to_string();
         let response = self.rest.http.request(&base, Method::POST, &path, &headers, body.into(), WEBHOOK_TIMEOUT).await;
         let status = response.map_err(|error| error.reason().to_owned())?.status;
         if status.is_success() { Ok(()) } else { Err(format!("it returned {status}")) }

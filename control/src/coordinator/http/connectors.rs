@@ -62,7 +62,8 @@ pub(super) async fn test(
     let ask = |worker| {
         WorkerCall::post("/api/v1/connector-tests", &headers, body.clone()).order(&rest, &reading.state, worker)
     };
-    let (answers, mut all) = (join_all(workers.iter().map(|worker| ask(worker))).await, ConnectorTests::default());
+    let answers = join_all(workers.iter().map(|worker| ask(worker))).await;
+    let mut all = ConnectorTests::default();
     for (worker, answer) in workers.iter().zip(answers) {
         match answer.and_then(|answer| parse_response(worker, answer)) {
             Ok(test) => all.tests.push(ConnectorTest { worker_id: Some(worker.clone()), ..test }),

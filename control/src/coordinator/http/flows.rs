@@ -100,7 +100,8 @@ pub(super) async fn flows(State(rest): RestState, headers: HeaderMap) -> Respons
     let answers =
         by_worker.keys().map(|worker| WorkerCall::get("/api/v1/flows", &headers).ask(&rest, &reading.state, worker));
     let answers = join_all(answers).await;
-    let (mut pipelines, mut silent) = (Vec::new(), Vec::new());
+    let mut pipelines = Vec::new();
+    let mut silent = Vec::new();
     for ((worker, placed), answer) in by_worker.iter().zip(answers) {
         match answer.and_then(|answer| parse_response::<FlowList>(worker, answer)) {
             Ok(answer) => pipelines.extend(placed.iter().filter_map(|(group, it)| named(worker, group, it, &answer))),

@@ -73,7 +73,8 @@ pub(super) async fn show(
 ) -> Result<Response, ApiError> {
     let reading = rest.read().await;
     let (id, group) = find(&reading.state, &id)?;
-    let (view, health) = (GroupView::of(id, group, &reading.state, rest.clock.now_ms()), rest.monitor.health());
+    let view = GroupView::of(id, group, &reading.state, rest.clock.now_ms());
+    let health = rest.monitor.health();
     let view = view.with_reports(group, &health, &RestoreTimes::of(&health));
     Ok(reading.answer(if rest.keys.may_see_secrets(&headers) { view } else { view.without_secrets() }))
 }
@@ -153,9 +154,12 @@ pub(super) async fn deploy(
             return Err(ApiError::invalid(format!("the cluster has {GROUPS} groups, which is the limit")));
         }
     }
-    let (started, count) = (Instant::now(), spec.pipelines.len());
-    let (id, seen) = (rest.new_id(), existing.map_or(0, |(_, group)| group.revision));
-    let (programs, settings) = ((spec, facts), (&settings_before, settings));
+    let started = Instant::now();
+    let count = spec.pipelines.len();
+    let id = rest.new_id();
+    let seen = existing.map_or(0, |(_, group)| group.revision);
+    let programs = (spec, facts);
+    let settings = (&settings_before, settings);
     let outcome = rest.submit(change(&reading.state, (id, seen), programs, options.replace, settings, rescaled)).await;
     rest.counters.deployed(outcome.is_ok(), count, started.elapsed());
     let CommandOutcome::Group { id, .. } = outcome? else {
@@ -242,7 +246,8 @@ async fn formed(rest: &RestContext, reading: StateRead) -> Result<StateRead, Api
 
 /// A pipeline that ran, and whose new program or new keyless replicas failed before taking a record: its name, and why.
 fn failed_start(before: &ClusterState, now: &ClusterState, group: Uuid) -> Option<(Arc<str>, String)> {
-    let (old, new) = (before.groups.get(&group)?, now.groups.get(&group)?);
+    let old = before.groups.get(&group)?;
+    let new = now.groups.get(&group)?;
     let source = |group: &PipelineGroup, name: &str| {
         group.spec.pipelines.iter().find(|pipeline| *pipeline.name == *name).map(|pipeline| pipeline.source.clone())
     };
@@ -269,7 +274,8 @@ async fn go_back(rest: &RestContext, before: &ClusterState, (id, now): (Uuid, &C
     };
     let is_ours = rest.state().groups.get(&id).is_some_and(|group| group.revision == new.revision);
     let settings = |state: &ClusterState| state.settings.get(&id).cloned().unwrap_or_default();
-    let (settings_before, settings_now) = (settings(before), settings(now));
+    let settings_before = settings(before);
+    let settings_now = settings(now);
     // Others of the group may have got replicas in another number, which have the state by now.
     let rescaled = rescaled(now, &old.spec, &old.facts, &settings_before);
     let programs = (old.spec.clone(), old.facts.clone());
@@ -307,7 +313,8 @@ async fn compile(
     state: &ClusterState,
     spec: &GroupSpec,
 ) -> Result<BTreeMap<Arc<str>, ProgramFacts>, ApiError> {
-    let (mut facts, mut wrong): (_, Vec<(String, DiagnosticView)>) = (BTreeMap::new(), Vec::new());
+    let mut facts = BTreeMap::new();
+    let mut wrong: Vec<(String, DiagnosticView)> = Vec::new();
     for pipeline in &spec.pipelines {
         match rest.compiler.admit(&pipeline.source, &state.connectors) {
             Ok(program) if program.stateful && pipeline.replicas > 1 && pipeline.partition_key.is_none() => {

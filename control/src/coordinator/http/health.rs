@@ -19,7 +19,9 @@ pub(super) async fn health(State(rest): RestState) -> Result<Response, ApiError>
     if let Some(why) = rest.consensus.given_up() {
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "given_up", why));
     }
-    let (state, health, raft) = (rest.state(), rest.monitor.health(), rest.consensus.raft_metrics());
+    let state = rest.state();
+    let health = rest.monitor.health();
+    let raft = rest.consensus.raft_metrics();
     let workers = WorkerCount::of(&state);
     let active = [MigrationStatus::Pending, MigrationStatus::InProgress];
     let active = state.migrations.values().filter(|migration| active.contains(&migration.status)).count();

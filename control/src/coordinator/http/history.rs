@@ -60,7 +60,8 @@ pub(super) async fn roll_back(
     let (id, group) = find(&reading.state, &id)?;
     let past = reading.state.revisions_of(id).rfind(|past| revision.is_none_or(|wanted| wanted == past.revision));
     let Some(request) = past.map(request_of) else {
-        let (name, number) = (&group.spec.name, revision.map_or(String::new(), |number| format!(" {number}")));
+        let name = &group.spec.name;
+        let number = revision.map_or(String::new(), |number| format!(" {number}"));
         let message =
             format!("group {name} has no earlier revision{number}; `rarog history {name}` lists those that are kept");
         return Err(ApiError::new(StatusCode::NOT_FOUND, "revision_not_found", message));

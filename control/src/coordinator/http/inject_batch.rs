@@ -69,7 +69,8 @@ pub(super) async fn inject(
                     let accepted = said.accepted.min(call.len());
                     result.events_sent += accepted.saturating_sub(copies);
                     if accepted < call.len() {
-                        let (count, name) = (call.len() - accepted, &share.placement.pipeline_name);
+                        let count = call.len() - accepted;
+                        let name = &share.placement.pipeline_name;
                         result.fail(count, format!("pipeline {name} did not accept {count} events"));
                     }
                     result.output_events.extend(said.output_events);
@@ -97,7 +98,8 @@ async fn share_out(
     result: &mut BatchResult,
 ) -> Result<BTreeMap<String, PipelineShare>, ApiError> {
     let mut shares: BTreeMap<String, PipelineShare> = BTreeMap::new();
-    let (router, mut count) = (EventRouter::new(rest, group, state), 0);
+    let router = EventRouter::new(rest, group, state);
+    let mut count = 0;
     for (at, line) in text.lines().enumerate() {
         if at % LINES_AT_ONCE == LINES_AT_ONCE - 1 {
             tokio::task::yield_now().await;

@@ -134,7 +134,8 @@ impl LetterQuery {
 
     /// Replays the letters that one replica wrote to the replicas that own them now. Returns how many died again.
     async fn send(&self, writer: u16, letters: Vec<Letter>) -> Result<u64, ApiError> {
-        let (key, state) = (&self.first.0, &*self.state);
+        let key = &self.first.0;
+        let state = &*self.state;
         let replicas = taking(&state.groups[&key.group], state, &key.name);
         let now_ms = self.rest.clock.now_ms();
         let placements: Vec<_> = replicas.iter().map(|(key, it)| placement(key, it, state, now_ms)).collect();
@@ -155,7 +156,8 @@ impl LetterQuery {
         let mut dead_again = 0;
         for (index, letters) in parts {
             let request = ReplayRequest { entries: Some(letters), to_all_replicas, ..ReplayRequest::default() };
-            let (path, body) = (dlq_path(replicas[index].1.id, "/replay"), json!(request).to_string().into());
+            let path = dlq_path(replicas[index].1.id, "/replay");
+            let body = json!(request).to_string().into();
             let sent: Replayed = self.ask(&placements[index].worker_id, Method::POST, &path, body).await?;
             dead_again += sent.dead_again;
         }
@@ -188,7 +190,8 @@ impl LetterQuery {
         request: (&Method, &Selection),
     ) -> (Vec<(String, ReplicaAnswers<T>)>, Vec<SilentWorker>) {
         let asked: Vec<_> = self.state.workers.iter().map(|worker| self.ask_if_there(worker, request)).collect();
-        let (mut answers, mut silent) = (Vec::new(), Vec::new());
+        let mut answers = Vec::new();
+        let mut silent = Vec::new();
         for (worker, answer) in join_all(asked).await {
             match answer {
                 Ok(answer) => answers.push((worker, answer)),
@@ -222,9 +225,11 @@ pub(super) async fn list(
     let asked = LetterQuery::about(path, rest, headers).await?;
     let selection = Selection { limit: selection.limit.or(Some(PAGE_DEFAULT)), ..selection };
     let (answers, silent) = asked.ask_all::<LetterList>((&Method::GET, &selection)).await;
-    let (mut lists, mut workers) = (Vec::new(), Vec::new());
+    let mut lists = Vec::new();
+    let mut workers = Vec::new();
     for (worker_id, of_worker) in answers {
-        let (mut total, mut last_id) = (0, 0);
+        let mut total = 0;
+        let mut last_id = 0;
         for ((replica, _), mut list) in of_worker {
             (total, last_id) = (total + list.total, last_id.max(list.last_id.unwrap_or_default()));
             for letter in &mut list.entries {
@@ -269,9 +274,11 @@ pub(super) async fn replay(
     headers: HeaderMap,
     OptionalJsonBody(again): OptionalJsonBody<CoordinatorReplayBody>,
 ) -> Result<Response, ApiError> {
-    let (asked, request) = (LetterQuery::about(path, rest, headers).await?, again.unwrap_or_default().request);
+    let asked = LetterQuery::about(path, rest, headers).await?;
+    let request = again.unwrap_or_default().request;
     let _turn = turn_to_send(asked.first.1).await;
-    let (selection, keeper) = (request.selection(), request.worker_id.unwrap_or_else(|| asked.default_keeper()));
+    let selection = request.selection();
+    let keeper = request.worker_id.unwrap_or_else(|| asked.default_keeper());
     let pages: ReplicaAnswers<LetterList> = asked.ask_worker(&keeper, (&Method::GET, &selection)).await?;
     let Some(last_id) = end_of_page(&pages, selection.limit.unwrap_or(usize::MAX)) else {
         return Ok(answer(StatusCode::OK, Replayed::default()));

@@ -129,7 +129,9 @@ pub(super) async fn exposition(State(rest): RestState) -> Response {
 }
 
 fn text(rest: &RestContext) -> String {
-    let (state, raft, counters) = (rest.state(), rest.consensus.raft_metrics(), &rest.counters);
+    let state = rest.state();
+    let raft = rest.consensus.raft_metrics();
+    let counters = &rest.counters;
     let mut out = Exposition::default();
     let workers = WorkerCount::of(&state);
     let by_status = [

@@ -83,7 +83,9 @@ pub(super) async fn migrate(
     if here {
         return Err(ApiError::invalid(format!("pipeline {name} is already on worker {to}")));
     }
-    let (migration, reason, seen) = (rest.new_id(), MigrationReason::Manual, pipeline.epoch);
+    let migration = rest.new_id();
+    let reason = MigrationReason::Manual;
+    let seen = pipeline.epoch;
     let change = if state.has_state(&key) {
         Change::Release { pipeline: key.clone(), seen, to, migration, reason }
     } else {

@@ -24,7 +24,9 @@ const SILENCE_MS: u64 = 2_000;
 
 impl OverviewSource for RestContext {
     fn observe(&self) -> Observation {
-        let (state, health, mut raft) = (self.state(), self.monitor.health(), self.consensus.raft_metrics());
+        let state = self.state();
+        let health = self.monitor.health();
+        let mut raft = self.consensus.raft_metrics();
         raft.current_leader = raft.current_leader.filter(|_| self.consensus.has_quorum_within(QUORUM));
         // Without a leader nobody renews it.
         let health = if raft.current_leader.is_some() { health } else { Arc::default() };
@@ -129,7 +131,8 @@ fn pipelines(state: &ClusterState, health: &ClusterHealth, now_ms: u64) -> Vec<O
 }
 
 fn moved(id: Uuid, migration: &Migration, state: &ClusterState) -> Option<ObservedMove> {
-    let (at, pipeline) = (Moment(migration.ended_ms?), state.pipeline(&migration.pipeline)?.id);
+    let at = Moment(migration.ended_ms?);
+    let pipeline = state.pipeline(&migration.pipeline)?.id;
     let from = migration.source.as_ref().map(|source| format!(" from {source}")).unwrap_or_default();
     let why = match migration.reason {
         MigrationReason::Failover => "failover",

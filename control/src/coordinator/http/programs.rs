@@ -63,7 +63,8 @@ fn updated(
     match request.pipelines.iter_mut().find(|pipeline| *pipeline.spec.name == *name) {
         Some(pipeline) => pipeline.spec.source = source.into(),
         None => {
-            let (name, source) = (name.into(), source.into());
+            let name = name.into();
+            let source = source.into();
             let spec = PipelineSpec { name, source, worker_affinity: None, replicas: 1, partition_key: None };
             request.pipelines.push(PipelineRequest { spec, settings: RequestedSettings::default() });
         }
@@ -76,7 +77,8 @@ pub(super) async fn changes(
     PathParams(names): PathParams<(String, String)>,
     JsonBody(update): JsonBody<ProgramUpdate>,
 ) -> Result<Response, ApiError> {
-    let (reading, name) = (rest.read().await, names.1.clone());
+    let reading = rest.read().await;
+    let name = names.1.clone();
     let (request, revision, before) = updated(&reading.state, names, &update.source);
     check_group(&request.spec()).map_err(ApiError::invalid)?;
     let named = |problem: DiagnosticView| (name.clone(), problem);
@@ -84,7 +86,8 @@ pub(super) async fn changes(
     let new = new.map_err(|problems| ApiError::diagnostics(&problems.into_iter().map(named).collect::<Vec<_>>()))?;
     let old =
         before.as_ref().and_then(|before| rest.compiler.compile(&before.spec.source, &reading.state.connectors).ok());
-    let (old, empty) = (old.map(|old| old.plan.clone()).unwrap_or_default(), Plan::default());
+    let old = old.map(|old| old.plan.clone()).unwrap_or_default();
+    let empty = Plan::default();
     let old_source = before.as_ref().map_or("", |before| &before.spec.source);
     let operators = match before.as_ref().is_some_and(|before| before.settings.settings().is_in_memory()) {
         true => [of_program(&old, &empty), of_program(&empty, &new.plan)].concat(),
@@ -115,7 +118,8 @@ fn check_size(source: &str) -> Result<(), ApiError> {
 }
 
 fn drawn(plan: &Plan) -> ProgramGraph {
-    let (mut nodes, mut edges) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut edges = Vec::new();
     for (id, node) in plan.nodes.iter().enumerate() {
         let stream = plan.streams.get(node.stream as usize).map(|stream| stream.name.to_string());
         let columns = plan.layouts.get(node.layout as usize).map_or(&[][..], |layout| &layout.columns);

@@ -28,7 +28,8 @@ pub struct RequestGuard {
 /// Lets a request through to its handler, or answers why not.
 pub async fn guard(State(guard): State<Arc<RequestGuard>>, request: Request, next: Next) -> Response {
     cors::around(&guard.rest.origins, request, async |request| {
-        let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+        let method = request.method().clone();
+        let path = request.uri().path().to_owned();
         let response = match check(&guard, &request) {
             Ok(()) => {
                 let audited = AuditedRequest::of(&guard.rest, guard.rules.access(&request), &request);
@@ -47,7 +48,9 @@ pub async fn guard(State(guard): State<Arc<RequestGuard>>, request: Request, nex
 }
 
 fn check(RequestGuard { rest, rules }: &RequestGuard, request: &Request) -> Result<(), ApiError> {
-    let (method, path, headers) = (request.method(), request.uri().path(), request.headers());
+    let method = request.method();
+    let path = request.uri().path();
+    let headers = request.headers();
     let access = rules.access(request);
     rest.origins.check_name(access, &rest.keys, headers)?;
     rest.keys.admit(access, headers)?;

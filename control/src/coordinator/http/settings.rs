@@ -18,7 +18,8 @@ use std::sync::Arc;
 /// Do the settings of each pipeline fit its program? All programs compile.
 pub(super) fn check(rest: &RestContext, state: &ClusterState, request: &GroupRequest) -> Result<(), ApiError> {
     for PipelineRequest { spec, settings } in &request.pipelines {
-        let (name, parallelism) = (&spec.name, settings.settings().parallelism);
+        let name = &spec.name;
+        let parallelism = settings.settings().parallelism;
         parallelism.check(spec.replicas).map_err(|why| ApiError::invalid(format!("pipeline {name}: {why}")))?;
         let is_new_feature = parallelism.is_parallel() || settings.paused == Some(true);
         if let Some(worker) = state.worker_before(PARALLELISM_PROTOCOL).filter(|_| is_new_feature) {

@@ -37,7 +37,8 @@ pub(super) async fn rows(
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let reading = rest.read().await;
-    let (state, (_, group)) = (&reading.state, groups::find(&reading.state, &group)?);
+    let state = &reading.state;
+    let (_, group) = groups::find(&reading.state, &group)?;
     let mut known = tables(&rest, state, group);
     let replica = query.pipeline.as_deref().filter(|name| name.contains('#'));
     if let Some(wanted) = query.pipeline.as_deref().and_then(|name| name.split('#').next()) {

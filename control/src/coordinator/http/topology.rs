@@ -44,7 +44,8 @@ fn of(state: &ClusterState, times: &RestoreTimes, now_ms: u64) -> ClusterTopolog
             to_pipeline: route.to_pipeline.clone(),
             event_types: route.event_types.clone(),
         });
-        let (routes, pipelines) = (routes.collect(), placements.into_iter().map(entry).collect());
+        let routes = routes.collect();
+        let pipelines = placements.into_iter().map(entry).collect();
         topology.groups.push(TopologyGroup { group_id: *id, group_name: name.clone(), pipelines, routes });
     }
     let worker = |(id, worker): (&crate::model::ids::WorkerId, &crate::model::state::WorkerRecord)| TopologyWorker {
@@ -68,7 +69,8 @@ fn between(placements: &[PlacementView], from: &str, to: &str) -> Vec<ReplicaRou
         let is = move |it: &&PlacementView| it.pipeline_name.split('#').next() == Some(name);
         placements.iter().filter(is).collect::<Vec<_>>()
     };
-    let (sources, targets) = (named(from), named(to));
+    let sources = named(from);
+    let targets = named(to);
     let pairs = sources.iter().flat_map(|source| targets.iter().map(move |target| (source, target)));
     pairs
         .map(|(source, target)| ReplicaRoute {

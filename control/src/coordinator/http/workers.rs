@@ -53,7 +53,9 @@ pub(super) async fn register(
     let worker = WorkerId::new(&it.worker_id);
     check_free(&rest.read().await.state, &rest.monitor.health(), &worker)?;
     let instance = it.instance.unwrap_or_else(|| rest.new_id());
-    let (address, api_key, capacity) = (it.address, it.api_key, it.capacity);
+    let address = it.address;
+    let api_key = it.api_key;
+    let capacity = it.capacity;
     let change = Change::Register { worker: worker.clone(), address, api_key, instance, protocol: 0, capacity };
     rest.submit(change).await?;
     rest.monitor.heartbeat(&worker, WorkerMetrics::default());

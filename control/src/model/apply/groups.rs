@@ -123,7 +123,8 @@ fn check(
     }
     let mut names = BTreeSet::new();
     for pipeline in &spec.pipelines {
-        let (name, replicas) = (&pipeline.name, pipeline.replicas);
+        let name = &pipeline.name;
+        let replicas = pipeline.replicas;
         if !names.insert(name) {
             return invalid(format!("two pipelines are named {name}: give each a unique name"));
         }
@@ -254,7 +255,8 @@ fn rescaling_ahead<'s>(state: &'s ClusterState, first: &PipelineKey) -> Option<&
 
 /// New replicas of a pipeline go on with the state of those before them, which are to end for it.
 fn take_over(state: &mut ClusterState, now_ms: u64, successor: PipelineKey, newest: (u64, Option<String>)) {
-    let (newest, partition_key) = (first(&successor, newest.0), newest.1);
+    let partition_key = newest.1;
+    let newest = first(&successor, newest.0);
     let before = rescaling_ahead(state, &newest).cloned();
     if before.is_some() {
         replicas_of(state, &newest).iter().for_each(|key| remove(state, now_ms, key));

@@ -83,7 +83,9 @@ fn change(state: &mut ClusterState, now_ms: u64, change: &Change) -> Result<Comm
         Change::ForgetMigrations { before_ms } => Ok(placements::forget(state, *before_ms)),
         Change::CatchUp { worker, seen } => Ok(catch_up::catch_up(state, now_ms, worker, seen)),
         Change::Audit { key, address, action } => {
-            let (key, address, action) = (key.clone(), address.clone(), action.clone());
+            let key = key.clone();
+            let address = address.clone();
+            let action = action.clone();
             state.add_audit_record(AuditRecord { at_ms: now_ms, key, address, action });
             Ok(CommandOutcome::Applied)
         }

@@ -106,7 +106,8 @@ pub(super) fn release(
 /// it cannot any more, the migration has failed and the pipeline is to go back.
 pub(super) fn arrive(state: &mut ClusterState, now_ms: u64, id: Uuid) {
     let Some(migration) = state.migrations.get(&id) else { return };
-    let (key, target) = (migration.pipeline.clone(), migration.target.clone());
+    let key = migration.pipeline.clone();
+    let target = migration.target.clone();
     match can_take(state, &target, &key) {
         Ok(()) => {
             if let Some(migration) = state.migrations.get_mut(&id) {

@@ -73,7 +73,8 @@ fn placements_of_lost_changes_are_older_than_those_behind_them() {
 #[test]
 fn settings_that_a_worker_has_to_know_make_a_new_placement() {
     let mut fixture = Fixture::with_workers(1);
-    let (given, a) = (|state| PipelineSettings { state, ..PipelineSettings::default() }, key(1, "a", 0));
+    let given = |state| PipelineSettings { state, ..PipelineSettings::default() };
+    let a = key(1, "a", 0);
     deploy_with(&mut fixture, given(StateSetting::Memory), 0);
     for (settings, seen, epoch) in [
         (given(StateSetting::Memory), 1, 1),
@@ -201,7 +202,8 @@ fn another_program_keeps_the_incarnation_and_the_worker() {
         replace(&mut fixture, group("g", vec![changed, pipeline("b")])),
         CommandOutcome::Group { id: id(1), existed: false }
     );
-    let (a, b) = (key(1, "a", 0), key(1, "b", 0));
+    let a = key(1, "a", 0);
+    let b = key(1, "b", 0);
     assert_eq!(fixture.where_are(&[a.clone(), b.clone()]), ["worker-1", "worker-2"]);
     let phases = [fixture.placement(&a), fixture.placement(&b)].map(|it| (it.epoch, it.phase.clone()));
     assert_eq!(phases, [(2, Phase::Deploying), (1, Phase::Running)]);
@@ -354,7 +356,8 @@ fn a_move_is_refused_when_something_newer_was_decided() {
 fn one_move_that_was_overruled_does_not_hold_the_others_back() {
     let mut fixture = Fixture::with_workers(2);
     fixture.deploy_filters(2);
-    let (a, b) = (fixture.filter(1), fixture.filter(2));
+    let a = fixture.filter(1);
+    let b = fixture.filter(2);
     let wrong = Relocation { seen: 7, ..fixture.move_to(&a, 2, None) };
     let right = fixture.move_to(&b, 1, None);
     assert_eq!(fixture.done(Change::Place { moves: vec![wrong, right] }), CommandOutcome::Applied);
@@ -382,7 +385,8 @@ fn losing_a_worker_is_one_command() {
     fixture.run_all();
     let a = fixture.filter(1);
     let moves = vec![fixture.move_to(&a, 2, Some(MigrationReason::Failover))];
-    let (status, reason) = (WorkerStatus::Unhealthy, Some("socket closed".to_string()));
+    let status = WorkerStatus::Unhealthy;
+    let reason = Some("socket closed".to_string());
     let lost = Change::WorkerStatus { worker: worker(1), instance: id(1), status, reason, moves };
     fixture.done(lost.clone());
     assert_eq!(fixture.state.workers[&worker(1)].status, WorkerStatus::Unhealthy);

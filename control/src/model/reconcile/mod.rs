@@ -122,7 +122,9 @@ impl<'a> ReconcilePass<'a> {
             let it = self.step(key, to, Some(reason));
             match it.migration {
                 Some((migration, reason)) if self.state.has_state(key) => {
-                    let (pipeline, seen, to) = (key.clone(), it.seen, to.clone());
+                    let pipeline = key.clone();
+                    let seen = it.seen;
+                    let to = to.clone();
                     self.issue(Change::Release { pipeline, seen, to, migration, reason });
                 }
                 _ => moves.push(it),

@@ -61,7 +61,8 @@ impl Cluster {
     }
 
     fn decide(&mut self) -> Vec<Change> {
-        let (state, now_ms) = (self.fixture.state.clone(), self.fixture.now_ms);
+        let state = self.fixture.state.clone();
+        let now_ms = self.fixture.now_ms;
         reconcile(&state, &self.observed, now_ms, &mut || self.fixture.draw())
     }
 
@@ -279,8 +280,10 @@ fn a_worker_that_dies_while_it_is_drained_loses_its_pipelines_like_any_other() {
 
 /// A planned move of `a` from `worker-1` to `worker-2`.
 fn release(cluster: &mut Cluster, a: &PipelineKey) {
-    let (migration, seen) = (cluster.fixture.draw(), 1);
-    let (pipeline, reason) = (a.clone(), MigrationReason::Manual);
+    let migration = cluster.fixture.draw();
+    let seen = 1;
+    let pipeline = a.clone();
+    let reason = MigrationReason::Manual;
     cluster.fixture.done(Change::Release { pipeline, seen, to: worker(2), migration, reason });
 }
 

@@ -24,7 +24,8 @@ pub(super) fn judge(pass: &mut ReconcilePass<'_>) {
 fn welcome(pass: &mut ReconcilePass<'_>, id: &WorkerId) {
     let Some(worker) = pass.state.workers.get(id) else { return };
     if matches!(worker.status, WorkerStatus::Unhealthy | WorkerStatus::Registering) {
-        let (instance, status) = (worker.instance, WorkerStatus::Ready);
+        let instance = worker.instance;
+        let status = WorkerStatus::Ready;
         pass.issue(Change::WorkerStatus { worker: id.clone(), instance, status, reason: None, moves: vec![] });
     }
 }
@@ -37,7 +38,8 @@ fn lose(pass: &mut ReconcilePass<'_>, id: &WorkerId, why: String) {
     if worker.status == WorkerStatus::Unhealthy || is_drained {
         return;
     }
-    let (instance, status) = (worker.instance, WorkerStatus::Unhealthy);
+    let instance = worker.instance;
+    let status = WorkerStatus::Unhealthy;
     let moves = orphans::moves(pass, &keys);
     pass.issue(Change::WorkerStatus { worker: id.clone(), instance, status, reason: Some(why), moves });
 }

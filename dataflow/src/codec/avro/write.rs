@@ -100,7 +100,8 @@ impl AvroWriter<'_> {
     }
 
     fn variant(&mut self, variants: &[Schema], value: &Value) -> Result<(), String> {
-        let (start, mut why) = (self.out.len(), String::from("the union is empty"));
+        let start = self.out.len();
+        let mut why = String::from("the union is empty");
         // A float would round, so the other variants come first.
         let (floats, others): (Vec<_>, Vec<_>) = (0..).zip(variants).partition(|(_, of)| matches!(of, Schema::Float));
         for (index, variant) in

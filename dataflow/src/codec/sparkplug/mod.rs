@@ -60,7 +60,10 @@ struct SparkplugTopic<'t> {
 impl SparkplugTopic<'_> {
     fn parse(topic: &str) -> Option<SparkplugTopic<'_>> {
         let mut levels = topic.strip_prefix(NAMESPACE)?.strip_prefix('/')?.split('/');
-        let (group, kind_name, node, device) = (levels.next()?, levels.next()?, levels.next()?, levels.next());
+        let group = levels.next()?;
+        let kind_name = levels.next()?;
+        let node = levels.next()?;
+        let device = levels.next();
         let kind = match kind_name.strip_prefix(if device.is_some() { 'D' } else { 'N' })? {
             "BIRTH" => MessageKind::Birth,
             "DATA" => MessageKind::Data,
@@ -172,7 +175,8 @@ fn write_metrics(
     let is_stale = session.is_some_and(|session| bd_seq(payload).is_some_and(|own| own != session));
     // An NDEATH is written when the node connects, so its timestamp can be older than the node's last message.
     let is_current = |time: &u64| *time > 0 && (!is_will || node.is_none_or(|node| *time >= node.time));
-    let (mut unknown, mut first_unknown) = (Vec::new(), None);
+    let mut unknown = Vec::new();
+    let mut first_unknown = None;
     // A death or birth without metrics is an event, too.
     let is_bare = payload.metrics.is_empty() && matches!(topic.kind, MessageKind::Birth | MessageKind::Death);
     for (index, bytes) in payload.metrics.iter().chain(is_bare.then_some(&Vec::new())).enumerate() {

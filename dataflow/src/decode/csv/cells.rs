@@ -39,7 +39,8 @@ fn cell(row: &str, delimiter: u8) -> Option<(CsvCell<'_>, Option<&str>)> {
 
 /// A text up to the quote that closes it, and what follows that. Two quotes are one of the text.
 fn quoted(inside: &str) -> Option<(Cow<'_, str>, &str)> {
-    let (mut from, mut has_quotes) = (0, false);
+    let mut from = 0;
+    let mut has_quotes = false;
     loop {
         let end = from + memchr::memchr(b'"', &inside.as_bytes()[from..])?;
         if !inside[end + 1..].starts_with('"') {

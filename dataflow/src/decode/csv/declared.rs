@@ -87,7 +87,9 @@ impl CsvLayout {
         let missing = input.fields.iter().filter(|field| is_read(field) && is_field(field) && !has(field));
         let missing: Vec<&str> = missing.map(|field| &*field.name).collect();
         let there: Vec<&str> = self.columns.iter().map(|column| &*column.name).collect();
-        let (event, missing, there) = (&input.event, missing.join(", "), there.join(", "));
+        let event = &input.event;
+        let missing = missing.join(", ");
+        let there = there.join(", ");
         (!missing.is_empty())
             .then(|| format!("no column for {missing}, which {event} requires; the columns are: {there}"))
     }

@@ -96,7 +96,8 @@ pub fn guess(text: &str, is_whole: bool, wanted: &WantedColumns) -> Result<Optio
             false => Ok(None),
         };
     };
-    let (row, data) = (&rows[header], &rows[header + 1..]);
+    let row = &rows[header];
+    let data = &rows[header + 1..];
     let header_line = text[..row.span.start].lines().count() + 1;
     if named.is_none() && row.cells.iter().any(|cell| is_value(&cell.text)) {
         let shown: String = text[row.span.clone()].trim_end().chars().take(SHOWN_CHARS).collect();
@@ -121,7 +122,8 @@ pub fn guess(text: &str, is_whole: bool, wanted: &WantedColumns) -> Result<Optio
 /// Returns whether a text has a header despite `fields:`: its first row after any titles lists the program's fields.
 fn starts_with_header(rows: &[SampleRow<'_>], wanted: &WantedColumns) -> bool {
     let Some(first) = rows.iter().find(|row| row.filled() >= wanted.fields.len().min(2)) else { return false };
-    let (names, fields) = (first.names(), normalized(&wanted.fields));
+    let names = first.names();
+    let fields = normalized(&wanted.fields);
     names.is_subset(&fields)
         || wanted.headers.iter().any(|header| !header.is_empty() && normalized(header).is_subset(&names))
 }
@@ -220,7 +222,8 @@ fn widest(rows: &[SampleRow<'_>]) -> (usize, usize) {
 
 /// The first rows, without those whose quotes do not fit.
 fn rows(text: &str, mut start: usize, delimiter: u8, is_whole: bool) -> Vec<SampleRow<'_>> {
-    let (bytes, mut rows) = (text.as_bytes(), Vec::new());
+    let bytes = text.as_bytes();
+    let mut rows = Vec::new();
     while start < bytes.len() && rows.len() < ROWS_LIMIT {
         let line_end = || memchr::memchr(b'\n', &bytes[start..]).map_or(bytes.len(), |at| start + at + 1);
         let mut scanner = RowScanner::new(delimiter);
@@ -299,7 +302,8 @@ struct MarkEvidence {
 
 impl MarkEvidence {
     fn see(&mut self, cell: &str) {
-        let (points, commas) = (cell.matches('.').count(), cell.matches(',').count());
+        let points = cell.matches('.').count();
+        let commas = cell.matches(',').count();
         let is_number = |text: &str| is_json_number(text);
         match (points, commas) {
             (0, 0) => self.small |= cell.len() <= 3 && is_number(cell),
@@ -332,7 +336,8 @@ impl MarkEvidence {
 /// What stands before the fractions of numbers. Columns count, not fields: a list such as `1,2` may be in one of them.
 fn decimal_mark(delimiter: u8, data: &[&SampleRow<'_>]) -> DecimalMark {
     let width = data.iter().map(|row| row.cells.len()).max().unwrap_or(0);
-    let (mut points, mut commas) = (0, 0);
+    let mut points = 0;
+    let mut commas = 0;
     for column in 0..width {
         let mut evidence = MarkEvidence::default();
         data.iter().filter_map(|row| row.cells.get(column)).for_each(|cell| evidence.see(&cell.text));

@@ -180,7 +180,8 @@ impl CsvLayout {
         if self.is_header_again(row) || is_frame(row) {
             return Ok(false);
         }
-        let (mut fields, mut columns) = (0, self.columns.iter());
+        let mut fields = 0;
+        let mut columns = self.columns.iter();
         let mut separator = '{';
         for (index, cell) in cells(row, self.delimiter).enumerate() {
             let cell = cell.ok_or(CsvError::Quotes { field: index + 1 })?;

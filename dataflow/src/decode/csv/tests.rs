@@ -107,7 +107,10 @@ fn rows_end_at_line_breaks_outside_of_quotes_whatever_the_pieces() {
     let text = "a,\"b\nc\"\r\n\"x\"\"\n\",1\rlast, \"y\" \n5\" pipe\n";
     let expected = ["a,\"b\nc\"", "\"x\"\"\n\",1", "last, \"y\" ", "5\" pipe"];
     for size in 1..=text.len() {
-        let (mut scanner, mut rows, mut start, mut at) = (RowScanner::new(b','), Vec::new(), 0, 0);
+        let mut scanner = RowScanner::new(b',');
+        let mut rows = Vec::new();
+        let mut start = 0;
+        let mut at = 0;
         for piece in text.as_bytes().chunks(size) {
             let behind = at + piece.len();
             while let RowScan::End(length) = scanner.scan(&text.as_bytes()[at..behind]) {

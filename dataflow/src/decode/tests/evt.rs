@@ -70,7 +70,8 @@ fn value(random: &mut Random, depth: usize) -> (Value, String) {
 /// A text of characters that mean something outside of quotes.
 fn quoted(random: &mut Random) -> (Value, String) {
     let quote = random.pick(&["\"", "'"]);
-    let (mut text, mut written) = (String::new(), quote.to_string());
+    let mut text = String::new();
+    let mut written = quote.to_string();
     for _ in 0..random.below(8) {
         let part = random.pick(&["a", " ", ",", "}", "]", ")", "{", ":", "é", "\n", "\t", "\\", "\"", "'", "#", ";"]);
         text += part;
@@ -94,7 +95,9 @@ fn event(random: &mut Random) -> (Value, String) {
     let count = random.below(5);
     for index in 0..count {
         let (value, written) = value(random, 0);
-        let (before, between, after) = (random.blank(), random.blank(), random.blank());
+        let before = random.blank();
+        let between = random.blank();
+        let after = random.blank();
         if named {
             let (key, spelled) = match random.below(4) {
                 0 => ("a b", "\"a b\""),

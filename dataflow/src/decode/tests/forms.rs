@@ -343,7 +343,8 @@ fn fields_of_a_topic_do_not_count_for_the_size_of_a_message() {
     plan.subscriptions[0] = rarog_lang::plan::Subscription { event, topic, untyped, ..Default::default() };
     let decoder = Decoder::new(&plan);
     let message = |bytes: usize| format!(r#"{{"x":"{}"}}"#, "x".repeat(bytes - 8)).into_bytes();
-    let (fits, large) = (message(1_048_576), message(1_048_577));
+    let fits = message(1_048_576);
+    let large = message(1_048_577);
     let list = [(&fits[..], Some("tele/kitchen")), (&large[..], Some("tele/kitchen"))];
     let decoded = messages(&decoder, Chunk::default(), &list).chunk;
     assert_eq!(rows(decoded.inputs[0].as_ref()), [[text("kitchen")]]);

@@ -307,7 +307,8 @@ fn lines_and_messages_are_what_the_reference_says() {
     let mut records = 0;
     for _ in 0..20 {
         let inputs = random.inputs();
-        let (decoder, mut baseline) = (Decoder::new(&plan(&inputs)), Decoder::new(&plan(&inputs)));
+        let decoder = Decoder::new(&plan(&inputs));
+        let mut baseline = Decoder::new(&plan(&inputs));
         baseline.tables.instructions = crate::cpu::InstructionSet::BASELINE;
         for _ in 0..12 {
             let chunk: Vec<Vec<u8>> = random.chunk().into_iter().filter(|line| is_comparable(line)).collect();

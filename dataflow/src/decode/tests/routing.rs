@@ -49,7 +49,8 @@ fn gzip(text: &str) -> Vec<u8> {
 #[test]
 fn records_go_to_the_owner_of_their_key_in_every_message_form() {
     for k in 0..12 {
-        let (one, two) = (vec![Value::Int(k)], vec![Value::Int(k), Value::Int(k + 1)]);
+        let one = vec![Value::Int(k)];
+        let two = vec![Value::Int(k), Value::Int(k + 1)];
         let array = format!(r#"[{{"k":{k},"v":1}},{{"k":{}.0,"v":1}}]"#, k + 1);
         for (from, topic, payload, keys) in [
             (r#"topic: "in""#, "in".to_owned(), format!(r#"{{"k":{k}.0,"v":1}}"#).into_bytes(), &one),
@@ -121,7 +122,8 @@ fn observers_and_injections_agree_with_the_routing() {
     let messages: Vec<_> = payloads.iter().map(|it| IncomingMessage::new(it.as_bytes(), reading)).collect();
     let key = RecordKey::of_event(&plan, "R", "k");
     let own = (0..12).filter(|at| replica_of_key(key.of_message(messages[*at].payload), REPLICAS) == 0);
-    let (own, router): (Vec<usize>, _) = (own.collect(), router(&plan, 0));
+    let own: Vec<usize> = own.collect();
+    let router = router(&plan, 0);
     assert_eq!(router.route(Chunk::default(), &messages).own_messages(), own);
     let injected = router.keep_all(Chunk::default(), &messages).chunk;
     assert_eq!(rows(&injected), 12);

@@ -323,7 +323,8 @@ mod tests {
             cells.append(&from_values(values.clone()), &(0..values.len() as u32).collect::<Vec<_>>());
             cells
         };
-        let (ints, floats) = (cells(vec![Value::Int(1), Value::Int(2)]), cells(vec![Value::Float(2.0)]));
+        let ints = cells(vec![Value::Int(1), Value::Int(2)]);
+        let floats = cells(vec![Value::Float(2.0)]);
         assert!(ints.same(1, &floats, 0) && !ints.same(0, &floats, 0));
         assert!(!cells(vec![Value::Str("2".into())]).same(0, &floats, 0));
     }

@@ -217,7 +217,8 @@ fn route(from: usize, classes: &[EquivalenceClass], inputs: &mut [JoinInput], co
 
 /// The lookup of an input by classes, each with an input that is found already.
 fn step(input: usize, shared: &[(usize, usize)], inputs: &mut [JoinInput]) -> LookupStep {
-    let (mut places, mut keys) = (Vec::new(), Vec::new());
+    let mut places = Vec::new();
+    let mut keys = Vec::new();
     for &(class, of) in shared {
         if let (Some((place, cell)), Some((of_place, of_cell))) = (inputs[input].class(class), inputs[of].class(class))
         {

@@ -198,7 +198,8 @@ fn has_left(end: i64, w: i64) -> bool {
 
 /// Where a row of an input stands, given the places of its rows in the chunk.
 fn place((input, order): (usize, &[u32]), passed: &FilteredRows, chunk: u64, row: u32) -> WaitingRecord {
-    let (time, pos) = (passed.rows.time[row as usize], passed.rows.pos[row as usize]);
+    let time = passed.rows.time[row as usize];
+    let pos = passed.rows.pos[row as usize];
     WaitingRecord { time, chunk, pos, order: order[row as usize], row, input: input as u32 }
 }
 
@@ -237,7 +238,8 @@ impl Operator for Join {
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let watermark = self.watermark.clone();
         let progress = watermark.over(chunk);
-        let (mut passed, mut late) = (Vec::with_capacity(ports.len()), Vec::new());
+        let mut passed = Vec::with_capacity(ports.len());
+        let mut late = Vec::new();
         for ((input, rows), filter) in ports.into_iter().enumerate().zip(&mut self.filters) {
             let (timely, behind) = rows.map_or((None, None), |rows| filter.split(rows, &progress));
             late.extend(behind.and_then(|rows| filter.late(chunk, rows, context)).map(|rows| (input, rows)));

@@ -61,7 +61,8 @@ impl JoinResults {
     ) -> Option<Rows> {
         let rank = |entry: &u32| {
             let entry = &entering.entries[*entry as usize];
-            let (join_input, records) = (&layout.inputs[entry.input as usize], &sides[entry.input as usize].records);
+            let join_input = &layout.inputs[entry.input as usize];
+            let records = &sides[entry.input as usize].records;
             let row = entry.row as usize;
             (entry.pos, entry.time, records.began[row].rank(join_input.key_hash(records, row)))
         };
@@ -92,7 +93,8 @@ impl JoinResults {
         layout: &JoinLayout,
         (chunk, context): (&Chunk, &OperatorContext),
     ) -> Option<Rows> {
-        let (join_input, records) = (&layout.inputs[input], &sides[input].records);
+        let join_input = &layout.inputs[input];
+        let records = &sides[input].records;
         let rank = |row: usize| {
             let mut rank = records.began[row].rank(join_input.key_hash(records, row));
             rank.parts[0] = UNMATCHED;

@@ -116,7 +116,8 @@ impl Join {
     /// Writes records of one input that wait.
     fn save_waiting(&self, waiting: Vec<WaitingRecord>, into: &mut SnapshotWriter) {
         let Some(WaitingRecord { input, chunk, .. }) = waiting.first().copied() else { return };
-        let (join_input, records) = (&self.layout.inputs[input as usize], self.waiting.records(input as usize));
+        let join_input = &self.layout.inputs[input as usize];
+        let records = self.waiting.records(input as usize);
         let mut places = vec![Vec::new(); BINS];
         for place in waiting {
             places[usize::from(snapshot::bin(join_input.key_hash(records, place.row as usize)))].push(place);
@@ -167,9 +168,11 @@ impl Join {
 
     /// Held records of all bins, in order of time. Those of one key have one bin, and stay in their order.
     fn restore_side(&mut self, input: usize, parts: Vec<HeldRecords>) -> Result<(), SnapshotError> {
-        let (join_input, is_kept) = (&self.layout.inputs[input], self.kept[input]);
+        let join_input = &self.layout.inputs[input];
+        let is_kept = self.kept[input];
         let mut all = StoredRecords::new(join_input.sources.len(), join_input.classes.len());
-        let (mut matched, mut numbers) = (Vec::new(), Vec::new());
+        let mut matched = Vec::new();
+        let mut numbers = Vec::new();
         for part in parts {
             let rows: Vec<u32> = (0..part.records.len() as u32).collect();
             all.append(&part.records.gather(&rows), &rows);

@@ -100,7 +100,8 @@ impl JoinSide {
         }
         let mut order: Vec<u32> = (self.front as u32..self.records.len() as u32).collect();
         order.sort_by_key(|row| self.records.time[*row as usize]);
-        let (rows, kept) = ((0..order.len() as u32).collect::<Vec<u32>>(), !self.matched.is_empty());
+        let rows = (0..order.len() as u32).collect::<Vec<u32>>();
+        let kept = !self.matched.is_empty();
         let mut side = JoinSide::new(join_input);
         side.append(&self.records.gather(&order), &rows, kept);
         if kept {

@@ -205,7 +205,8 @@ fn holds(join: &Join, records: &[&Event]) -> bool {
 /// What the definition says: rows in order, those of one time and kind sorted by their text, and late records.
 fn expected(case: &Case, events: &[Event]) -> (Vec<String>, u64) {
     let join = &case.join;
-    let (mut w, mut late) = (i64::MIN, 0);
+    let mut w = i64::MIN;
+    let mut late = 0;
     let mut accepted: Vec<Vec<&Event>> = vec![Vec::new(); case.types.len()];
     for event in events {
         let takes = |input: usize| {

@@ -254,7 +254,8 @@ impl Operator for PerKey {
             let step = KeyStep { key, chunk, ports: &ports, passage: &passage, clocks: &self.clocks, is_held, context };
             let mut steps = KeySteps::new(step, self.out_of_order, (&mut of_key, &mut self.spare), here);
             let is_known = steps.take(turn);
-            let (here, has_changed) = (steps.here, steps.has_changed);
+            let here = steps.here;
+            let has_changed = steps.has_changed;
             parts.append(&mut steps.results);
             if is_known {
                 self.set_alarm(key, &mut of_key, &here);

@@ -55,7 +55,9 @@ impl<'c> KeySteps<'c> {
         (of_key, spare): (&'c mut KeyOperator, &'c mut Vec<Box<dyn Operator + Send>>),
         here: KeyAt,
     ) -> KeySteps<'c> {
-        let (results, watermarks, records) = (Vec::new(), Vec::new(), Vec::new());
+        let results = Vec::new();
+        let watermarks = Vec::new();
+        let records = Vec::new();
         let mut steps = KeySteps {
             of,
             out_of_order,
@@ -118,7 +120,8 @@ impl<'c> KeySteps<'c> {
 
     /// Puts rows before the operator, with what the clock has told meanwhile.
     fn apply(&mut self, rows: Vec<Option<Rows>>) {
-        let (watermarks, records) = (std::mem::take(&mut self.watermarks), std::mem::take(&mut self.records));
+        let watermarks = std::mem::take(&mut self.watermarks);
+        let records = std::mem::take(&mut self.records);
         let began = self.began;
         self.began = watermarks.last().copied().unwrap_or(began);
         let has_rows = rows.iter().any(Option::is_some);
@@ -193,7 +196,8 @@ impl KeyRows {
     /// Those that came before a record.
     fn until(&mut self, record: u32, ports: &[Option<Rows>]) -> Vec<Option<Rows>> {
         let mut until = |port: usize| {
-            let (rows, of_key) = (ports[port].as_ref()?, &self.rows[port][self.given[port]..]);
+            let rows = ports[port].as_ref()?;
+            let of_key = &self.rows[port][self.given[port]..];
             let count = of_key.partition_point(|row| record_of(rows, *row) < record);
             self.given[port] += count;
             (count > 0).then(|| rows.take(&of_key[..count]))

@@ -38,7 +38,8 @@ impl SequenceEngine {
 
     pub(super) fn ends_too_soon(&self, run: u32) -> bool {
         let Some(slot) = self.automaton.absence_slot else { return false };
-        let (buffer, chains) = (&self.store.buffer, self.store.runs.chains(run));
+        let buffer = &self.store.buffer;
+        let chains = self.store.runs.chains(run);
         let last = (0..self.automaton.slots).filter_map(|slot| buffer.event(slot, chains[slot].last)).max();
         let previous = |node: &u32| (*node != NONE).then(|| buffer.previous(slot, *node));
         let mut marked = std::iter::successors(Some(chains[slot].last), previous).map(|node| buffer.event(slot, node));

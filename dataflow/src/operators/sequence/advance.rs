@@ -17,8 +17,10 @@ impl SequenceEngine {
     /// Finds the runs of a partition that a record may advance or end, in order of creation.
     pub(super) fn touch(&mut self, partition: u32, incoming: &IncomingRecord) {
         self.touched.clear();
-        let (port, mask) = (incoming.batch.port, incoming.mask());
-        let (automaton, runs) = (incoming.automaton, &self.store.runs);
+        let port = incoming.batch.port;
+        let mask = incoming.mask();
+        let automaton = incoming.automaton;
+        let runs = &self.store.runs;
         let strict = automaton.is_strict;
         let wanted = |run: u32| strict || automaton.states[runs.get(run).state as usize].wants[port] & mask != 0;
         if strict || automaton.by_partition[port] & mask != 0 {
@@ -73,7 +75,8 @@ impl SequenceEngine {
             self.test_guards(run, tests, incoming);
         }
         // Of an OR one member takes the record, in copies, too.
-        let (mut taken, mut chosen) = (None, None);
+        let mut taken = None;
+        let mut chosen = None;
         for candidate in &state.candidates {
             let step = &candidate.step;
             if taken == Some(step.element) || chosen.is_some() && !step.forks || !self.fits(candidate, run, incoming) {
@@ -161,7 +164,8 @@ impl SequenceEngine {
     /// A run captures the record.
     fn go_on(&mut self, run: u32, candidate: &Candidate, incoming: &IncomingRecord, context: &OperatorContext) {
         let automaton = incoming.automaton;
-        let (taker, step) = (&automaton.takers[candidate.taker], &candidate.step);
+        let taker = &automaton.takers[candidate.taker];
+        let step = &candidate.step;
         step.drops.into_iter().for_each(|group| self.drop_iteration(run, group));
         for note in &taker.notes {
             self.say(note, run, incoming, context);
@@ -254,7 +258,9 @@ impl SequenceEngine {
 
     #[inline]
     fn open_run(&mut self, partition: &mut Option<u32>, state: u32, incoming: &IncomingRecord) -> u32 {
-        let (keys, row, runs) = (&incoming.batch.keys, incoming.row, &mut self.store.runs);
+        let keys = &incoming.batch.keys;
+        let row = incoming.row;
+        let runs = &mut self.store.runs;
         let partition = *partition.get_or_insert_with(|| runs.add_partition(keys.hashes[row], keys.values(row)));
         let shared = &runs.partition(partition).key;
         let key = keys.varies().then(|| keys.like(row, shared)).filter(|key| !Arc::ptr_eq(key, shared)).map(Box::new);

@@ -176,7 +176,8 @@ pub struct Automaton {
 impl Automaton {
     /// Compiles a sequence whose node reads `ports` inputs; `same[p]` is the port that stands for p.
     pub fn new(sequence: &Sequence, same: &[usize]) -> Result<Automaton, String> {
-        let (ports, forks) = (same.len(), sequence.uses(SelectionStrategy::Any));
+        let ports = same.len();
+        let forks = sequence.uses(SelectionStrategy::Any);
         let graph = StepGraph::of(sequence).ok_or("the sequence has too many states")?;
         let mut automaton = Automaton {
             takers: Vec::new(),
@@ -342,7 +343,8 @@ impl Automaton {
     }
 
     fn add_alternative(&mut self, sequence: &Sequence, first: u32, takers: &[Vec<usize>]) {
-        let (index, opens) = (self.alternatives.len(), &self.states[first as usize].candidates);
+        let index = self.alternatives.len();
+        let opens = &self.states[first as usize].candidates;
         opens.iter().map(|of| &self.takers[of.taker]).for_each(|taker| self.opening[taker.port] |= taker.bit);
         self.alternatives.push(Alternative {
             first,

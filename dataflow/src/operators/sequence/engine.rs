@@ -376,8 +376,10 @@ impl SequenceEngine {
         let partition = self.store.runs.get(run).partition;
         self.store.runs.touch(partition);
         let at = self.store.runs.get(run);
-        let (state, began) = (&self.automaton.states[at.state as usize], at.began.at_deadline());
-        let (reports, drops) = (state.reports, state.drops);
+        let state = &self.automaton.states[at.state as usize];
+        let began = at.began.at_deadline();
+        let reports = state.reports;
+        let drops = state.drops;
         self.used_up = 0;
         self.trace.iter_mut().for_each(|trace| trace.cause = (None, time));
         if reports && !self.is_cancelled(run, time, progress) {

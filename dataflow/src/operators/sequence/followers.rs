@@ -40,7 +40,8 @@ impl RunTraits {
         if !is_tried_often || sequence.each || forks || has_hidden_slots {
             return None;
         }
-        let (traits, is_own) = (RefCell::new(RunTraits::default()), Cell::new(false));
+        let traits = RefCell::new(RunTraits::default());
+        let is_own = Cell::new(false);
         let elements = sequence.alternatives.iter().flatten().flat_map(Element::events);
         for event in elements.chain(&sequence.nots).chain(&sequence.untils) {
             // What is printed of a captured record is printed for each run.
@@ -114,11 +115,13 @@ impl RunStore {
     }
 
     fn is_alike(&self, leader: u32, run: u32, traits: &RunTraits, ahead: &[usize]) -> bool {
-        let (a, b) = (self.runs.get(leader), self.runs.get(run));
+        let a = self.runs.get(leader);
+        let b = self.runs.get(run);
         if a.state != b.state || a.filled != b.filled || a.key.is_some() || b.key.is_some() {
             return false;
         }
-        let (of_a, of_b) = (self.runs.chains(leader), self.runs.chains(run));
+        let of_a = self.runs.chains(leader);
+        let of_b = self.runs.chains(run);
         let buffer = &self.buffer;
         let same_record = |slot: usize| buffer.event(slot, of_a[slot].last) == buffer.event(slot, of_b[slot].last);
         let value =
@@ -197,7 +200,8 @@ impl RunStore {
         let partition = self.runs.get(run).partition;
         for &slot in &automaton.states[since as usize].ahead {
             // Nobody else has what the leader captured before.
-            let (from, to) = (self.runs.chains(leader)[slot].first, self.runs.chains(run)[slot].first);
+            let from = self.runs.chains(leader)[slot].first;
+            let to = self.runs.chains(run)[slot].first;
             let gone = self.buffer.trim(slot, from, to);
             self.runs.partition_mut(partition).captured -= gone as u32;
         }

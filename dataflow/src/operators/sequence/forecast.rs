@@ -87,7 +87,8 @@ impl Forecaster {
 
     /// `run` is the creation of the run.
     pub fn succeed(&mut self, run: u64, time: i64) {
-        let (model, mut next) = (&mut self.model.undecided, self.model.latest.swap_remove(&run));
+        let model = &mut self.model.undecided;
+        let mut next = self.model.latest.swap_remove(&run);
         while let Some(forecast) = next.and_then(|number| model.get_mut(number.checked_sub(self.model.first)? as usize))
         {
             forecast.wait = Some(time.saturating_sub(forecast.time)).filter(|wait| *wait <= forecast.left);
@@ -122,7 +123,8 @@ impl Forecaster {
 
     /// Returns the values of [`Forecast::FIELDS`] from the probability to the expected time.
     fn figures(&self, Estimate { probability, margin, wait, .. }: &Estimate, left: i64) -> [Value; 6] {
-        let (lower, upper) = ((probability - margin).max(0.0), (probability + margin).min(1.0));
+        let lower = (probability - margin).max(0.0);
+        let upper = (probability + margin).min(1.0);
         let wait = wait.map(|share| ((share * self.plan.horizon as f64) as i64).min(left));
         let [shown_lower, shown_upper] =
             if self.plan.conformal { [lower, upper] } else { [0.0, 1.0] }.map(Value::Float);
@@ -142,7 +144,8 @@ impl SequenceEngine {
     /// Called after the runs have taken a record.
     pub(super) fn forecast(&mut self, incoming: &IncomingRecord, context: &OperatorContext) {
         let Some(mut of) = self.forecaster.take() else { return };
-        let (time, automaton) = (incoming.time(), incoming.automaton);
+        let time = incoming.time();
+        let automaton = incoming.automaton;
         of.learn(time, automaton.ends_at_deadline);
         of.model.events += 1;
         let known = of.contexts.touch(&incoming.batch.keys, incoming.row, time);
@@ -157,7 +160,8 @@ impl SequenceEngine {
                 .within
                 .map_or(i64::MAX, |within| at.start.saturating_add(within).saturating_sub(time))
                 .min(of.plan.horizon);
-            let (state, index) = (u64::from(at.state) ^ at.filled.reverse_bits(), of.time_index(left));
+            let state = u64::from(at.state) ^ at.filled.reverse_bits();
+            let index = of.time_index(left);
             let symbols = of.contexts.get(&incoming.batch.keys, incoming.row).map_or(&[][..], |symbols| symbols);
             let estimate = of.model.tree.estimate(state, symbols, index);
             of.register(at.creation, time, left, estimate.node);

@@ -16,7 +16,9 @@ impl SequenceEngine {
 
     /// Returns the run's chains and the time of its last record without the group's latest iteration.
     fn before_iteration(&self, run: u32, group: usize) -> (Vec<CaptureChain>, i64) {
-        let (buffer, chains, slots) = (&self.store.buffer, self.store.runs.chains(run), self.automaton.slots);
+        let buffer = &self.store.buffer;
+        let chains = self.store.runs.chains(run);
+        let slots = self.automaton.slots;
         let first = buffer.event(slots + group, chains[slots + group].last);
         let before = |slot: usize| {
             let mut last = chains[slot].last;

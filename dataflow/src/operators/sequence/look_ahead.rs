@@ -25,7 +25,8 @@ pub struct LookAhead {
 impl LookAhead {
     /// Prefetches for the first of these records, and returns their number.
     pub fn prefetch(&mut self, engine: &SequenceEngine, batches: &[EventBatch], entries: &[QueuedRecord]) -> usize {
-        let (block, runs) = (&entries[..entries.len().min(BLOCK)], &engine.store.runs);
+        let block = &entries[..entries.len().min(BLOCK)];
+        let runs = &engine.store.runs;
         let Some(last) = block.last().filter(|_| runs.partitions() >= MANY_PARTITIONS) else { return block.len() };
         let expiring = || engine.expiring(last.time()).take(BLOCK);
         self.partitions.clear();

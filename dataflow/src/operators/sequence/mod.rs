@@ -92,7 +92,8 @@ impl Sequence {
         let mut written = SnapshotWriter::new(0);
         saved::write_runs(&mut self.engine, &mut written);
         let state = OperatorState::of(vec![written]);
-        let (columns, from) = (saved::columns(context), SnapshotReader::new(&state, 0, 1));
+        let columns = saved::columns(context);
+        let from = SnapshotReader::new(&state, 0, 1);
         saved::read(&mut fresh.engine, &mut fresh.queue, (&from, self.watermark.now()), &columns, context)?;
         (fresh.engine.moment, fresh.engine.event) = (self.engine.moment, self.engine.event);
         fresh.engine.store.runs.replace_all(&mut self.engine.store.runs);
@@ -108,7 +109,8 @@ impl Sequence {
         let entries = self.queue.entries(batches);
         let automaton = &*self.engine.automaton.clone();
         let w = progress.last();
-        let (mut next, mut seen) = (0, 0);
+        let mut next = 0;
+        let mut seen = 0;
         loop {
             if next == seen {
                 seen += self.look_ahead.prefetch(&self.engine, batches, &entries[next..]);
@@ -123,7 +125,8 @@ impl Sequence {
                 continue;
             }
             let Some(entry) = entry else { break };
-            let (batch, row) = (&batches[entry.batch()], entry.row());
+            let batch = &batches[entry.batch()];
+            let row = entry.row();
             let own = (batch.rows.pos[row] >> phase::BITS) as usize;
             let incoming = IncomingRecord { automaton, batch, row, progress, own };
             self.engine.take(&incoming, chunk, context);

@@ -58,7 +58,8 @@ impl OutcomeTree {
             (estimate.node, evidence) = (node as u32, forecasts + prior.min(evidence + 1.0));
             estimate.depth = if forecasts > 0.0 { depth } else { estimate.depth };
         }
-        let (variance, evidence) = (estimate.probability * (1.0 - estimate.probability), evidence.max(1.0));
+        let variance = estimate.probability * (1.0 - estimate.probability);
+        let evidence = evidence.max(1.0);
         Estimate { margin: Z * (variance / evidence).sqrt() + 1.0 / evidence, ..estimate }
     }
 

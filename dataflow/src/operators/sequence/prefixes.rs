@@ -38,7 +38,9 @@ impl PrefixStep {
     pub fn of(sequence: &Sequence, alternative: usize) -> Option<PrefixStep> {
         let kleene = |(element, step): (usize, &Element)| match step {
             Element::Event(event) if event.many => {
-                let (slot, min, is_bounded) = (event.slot as usize, event.min as usize, event.rules.max.is_some());
+                let slot = event.slot as usize;
+                let min = event.min as usize;
+                let is_bounded = event.rules.max.is_some();
                 Some(PrefixStep { element, slot, min, is_bounded })
             }
             _ => None,
@@ -90,7 +92,8 @@ impl SequenceEngine {
     /// Calls `fails` with the run temporarily cut to each of its proper prefixes.
     fn exclude_prefixes(&mut self, run: u32, tests: &PrefixTests, fails: impl Fn(&mut SequenceEngine) -> bool) {
         let slot = tests.slot;
-        let (whole, latest) = (self.store.runs.chains(run)[slot], self.store.runs.get(run).last);
+        let whole = self.store.runs.chains(run)[slot];
+        let latest = self.store.runs.get(run).last;
         for node in self.store.buffer.records(slot, whole) {
             if node == whole.last || self.store.buffer.is_excluded(slot, node) {
                 continue;

@@ -107,7 +107,8 @@ impl RecordQueue {
                     .collect(),
             });
         }
-        let (arrival_order, strict) = (context.arrival_order(), automaton.is_strict || sequence.forecast().is_some());
+        let arrival_order = context.arrival_order();
+        let strict = automaton.is_strict || sequence.forecast().is_some();
         let (waiting, kept, free) = Default::default();
         RecordQueue { ports, arrival_order, strict, waiting, kept, free }
     }
@@ -204,7 +205,8 @@ impl RecordQueue {
         let mut entries = Vec::with_capacity(batches.iter().map(|batch| batch.rows.len()).sum());
         for (index, batch) in batches.iter().enumerate() {
             let taken = |row: &usize| self.strict || batch.masks[*row] != 0;
-            let (time, pos) = (&batch.rows.time, &batch.rows.pos);
+            let time = &batch.rows.time;
+            let pos = &batch.rows.pos;
             let entry = |row: usize| QueuedRecord {
                 time: time[row],
                 pos: pos[row],

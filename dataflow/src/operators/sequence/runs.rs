@@ -155,7 +155,8 @@ impl Runs {
     /// The partition of the key of a row.
     #[inline]
     pub fn find(&self, keys: &KeyColumns, row: usize) -> Option<u32> {
-        let (hash, short) = (keys.hashes[row], keys.short(row));
+        let hash = keys.hashes[row];
+        let short = keys.short(row);
         let same = |partition: &u32| {
             let partition = &self.partitions[*partition as usize];
             partition.short.matches(short) || partition.hash == hash && keys.is(row, &partition.key)
@@ -182,7 +183,8 @@ impl Runs {
 
     /// A partition of a key that has none.
     pub fn add_partition(&mut self, hash: u64, key: Arc<[Value]>) -> u32 {
-        let (short, reported) = (ShortKey::of(&key), Vec::new());
+        let short = ShortKey::of(&key);
+        let reported = Vec::new();
         let partition = RunPartition { hash, short, key, runs: 0, captured: 0, oldest: NONE, newest: NONE, reported };
         let id = match self.free_partitions.pop() {
             Some(id) => {

@@ -169,10 +169,12 @@ pub fn changed_keys(engine: &mut SequenceEngine, into: &mut SnapshotWriter) -> V
 /// Writes runs, by partition.
 pub fn write_runs(engine: &mut SequenceEngine, into: &mut SnapshotWriter) {
     let partitions = engine.store.runs.take_changed(into);
-    let (engine, runs) = (&*engine, &engine.store.runs);
+    let runs = &engine.store.runs;
+    let engine = &*engine;
     for (partition, id) in partitions {
         let at = runs.partition(partition);
-        let (key, reported) = (at.key.clone(), at.reported.clone());
+        let key = at.key.clone();
+        let reported = at.reported.clone();
         let saved = |run: u32| saved_run(engine, run);
         let listed = || runs.of_partition(partition);
         let saved = match listed().any(|run| runs.get(run).followers.0 != NONE) {
@@ -219,7 +221,8 @@ fn saved_captures(buffer: &CaptureBuffer, slot: usize, chain: CaptureChain) -> V
 }
 
 fn saved_followers(engine: &SequenceEngine, leader: u32) -> Vec<SavedFollower> {
-    let (buffer, runs) = (&engine.store.buffer, &engine.store.runs);
+    let buffer = &engine.store.buffer;
+    let runs = &engine.store.runs;
     let of_leader = runs.chains(leader);
     let follower = |run: u32| {
         let captured = runs.chains(run).iter().enumerate().map(|(slot, chain)| match chain.last {
@@ -242,7 +245,8 @@ fn saved_followers(engine: &SequenceEngine, leader: u32) -> Vec<SavedFollower> {
 }
 
 fn saved_run(engine: &SequenceEngine, run: u32) -> SavedRun {
-    let (buffer, runs) = (&engine.store.buffer, &engine.store.runs);
+    let buffer = &engine.store.buffer;
+    let runs = &engine.store.runs;
     let slot = |(slot, &chain): (usize, &CaptureChain)| saved_captures(buffer, slot, chain);
     let at = runs.get(run);
     SavedRun {
@@ -284,7 +288,8 @@ pub fn read(
     context: &OperatorContext,
 ) -> Result<(), SnapshotError> {
     let now = columns(context);
-    let (ports, slots) = (places(&then.0, &now.0), places(&then.1, &now.1));
+    let ports = places(&then.0, &now.0);
+    let slots = places(&then.1, &now.1);
     let widths = then.1.iter().map(Vec::len).chain(std::iter::repeat(0));
     let slots: Vec<SavedSlot> =
         slots.into_iter().zip(widths).map(|(places, width)| SavedSlot { places, width }).collect();

@@ -19,7 +19,8 @@ impl SequenceEngine {
     /// Notes what a run has used up that matches.
     pub(super) fn use_up(&mut self, run: u32) {
         let Some(skip) = self.automaton.skip else { return };
-        let (chains, buffer) = (&self.store.runs.chains(run)[..self.automaton.slots], &self.store.buffer);
+        let chains = &self.store.runs.chains(run)[..self.automaton.slots];
+        let buffer = &self.store.buffer;
         // A match may begin again at this record.
         let before = |slot: u32, node: u32| buffer.event(slot as usize, node).map_or(0, |event| event - 1);
         let until = match skip {
@@ -46,7 +47,8 @@ impl SequenceEngine {
         }
         let over: Vec<u32> = self.store.runs.of_partition(partition).filter(|run| self.is_used_up(*run)).collect();
         for run in over {
-            let (leader, mut next) = ((run, self.store.runs.get(run).generation), Some(run));
+            let leader = (run, self.store.runs.get(run).generation);
+            let mut next = Some(run);
             while let Some(run) = next.filter(|run| self.is_used_up(*run)) {
                 self.count_end(run, RunEnd::Consumed, context);
                 next = self.end_one(run);

@@ -97,7 +97,8 @@ impl RunStore {
         let captured = CapturedRecord { event, time: incoming.time() };
         let layout = &self.layouts[incoming.batch.port];
         let whole = || EventRow { rows: &incoming.batch.rows, row: incoming.row, layout }.record();
-        let (rows, row) = (&incoming.batch.rows.columns, incoming.row);
+        let rows = &incoming.batch.rows.columns;
+        let row = incoming.row;
         let previous = self.runs.chains(run)[slot];
         let partition = self.runs.get(run).partition;
         let key = &self.runs.partition(partition).key;

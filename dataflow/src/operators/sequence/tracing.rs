@@ -62,7 +62,8 @@ impl SequenceEngine {
     fn add_run_event(&mut self, run: u32, leader: u32, change: RunChange) {
         let first = self.first_event(run);
         let Some(trace) = &mut self.trace else { return };
-        let (own, leading) = (self.store.runs.get(run), self.store.runs.get(leader));
+        let own = self.store.runs.get(run);
+        let leading = self.store.runs.get(leader);
         let view = self.store.matched(leader, trace.cause.1);
         let reads = trace.reads.iter().map(|read| self.interpreter.eval(read, &view)).collect();
         self.interpreter.reset();
@@ -120,7 +121,8 @@ impl SequenceEngine {
 
     #[inline]
     fn count(&self, run: u32, end: RunEnd, runs: u64, context: &OperatorContext) {
-        let (mut counts, state) = (context.run_ends.borrow_mut(), self.store.runs.get(run).state as usize);
+        let mut counts = context.run_ends.borrow_mut();
+        let state = self.store.runs.get(run).state as usize;
         if counts.len() <= state {
             counts.resize(state + 1, Default::default());
         }

@@ -78,7 +78,8 @@ impl SequenceEngine {
     #[cold]
     fn has_waited(&mut self, guard: usize, run: u32, deadline: i64, progress: &Progress) -> bool {
         let SequenceEngine { automaton, store, interpreter, waited, .. } = self;
-        let (automaton, at) = (&**automaton, store.runs.get(run));
+        let automaton = &**automaton;
+        let at = store.runs.get(run);
         let taker = &automaton.takers[guard];
         let values =
             taker.lookup.map_or(Some(0), |of| store.values(run, &automaton.signatures[of.signature], interpreter));

@@ -68,7 +68,8 @@ fn call_and_group(key: &[u8]) -> (u32, &[u8]) {
 
 /// For each key the result of its call over its values.
 fn reduce<'scope>(values: Pairs<'scope>, functions: &Rc<[AggregateFn]>, memory: &Rc<ViewMemory>) -> Pairs<'scope> {
-    let (functions, memory) = (functions.clone(), memory.clone());
+    let functions = functions.clone();
+    let memory = memory.clone();
     values.reduce(move |key, values, results| {
         let function = functions[call_and_group(key).0 as usize];
         let bytes =
@@ -197,7 +198,8 @@ impl ViewAggregate {
         }));
         // What goes, before what comes in its place.
         results.sort_unstable_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)));
-        let (mut updates, mut columns) = (Vec::new(), vec![Vec::new(); self.functions.len() + self.keys.len()]);
+        let mut updates = Vec::new();
+        let mut columns = vec![Vec::new(); self.functions.len() + self.keys.len()];
         for of_group in results.chunk_by(|a, b| a.0 == b.0) {
             let (time, group) = &of_group[0].0;
             let before = self.groups.remove(group);

@@ -77,7 +77,9 @@ impl NestedWorker {
 
     /// Times for these moments, behind all so far; `None`: there are none.
     pub fn round(&mut self, moments: impl Iterator<Item = u32> + Clone) -> Option<Round> {
-        let (first, last, begin) = (moments.clone().min()?, moments.max()?, self.now);
+        let first = moments.clone().min()?;
+        let last = moments.max()?;
+        let begin = self.now;
         self.now += u64::from(last - first) + 1;
         Some(Round { first, begin, end: self.now })
     }

@@ -71,7 +71,9 @@ impl ViewInput {
         changes: &[RowChange],
         turn: &ViewTurn<'_>,
     ) -> Option<Vec<TupleUpdate>> {
-        let (mut keys, mut rows, mut updates) = (Vec::new(), Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut rows = Vec::new();
+        let mut updates = Vec::new();
         for change in changes {
             for (row, count) in [(&change.before, -1), (&change.after, 1)].into_iter().filter(|(row, _)| row.is_some())
             {
@@ -80,7 +82,8 @@ impl ViewInput {
                 updates.push((turn.moment_of(change), count));
             }
         }
-        let (table, layout) = (turn.context.table(self.port as usize), turn.layout(view.joined));
+        let table = turn.context.table(self.port as usize);
+        let layout = turn.layout(view.joined);
         let table = table.read();
         let column = |source: &ColumnSource| match source.row() == Some(self.port) {
             true => key_column(&table.table, source, keys.iter().copied())
@@ -93,7 +96,8 @@ impl ViewInput {
         }
         let compared: Vec<(usize, Column)> =
             self.compared.iter_mut().map(|(_, side, value)| (*side, turn.eval(value, &deltas, layout))).collect();
-        let (mut tuples, mut bytes): (Vec<TupleUpdate>, _) = (Vec::new(), Vec::new());
+        let mut tuples: Vec<TupleUpdate> = Vec::new();
+        let mut bytes = Vec::new();
         for (row, &(moment, count)) in deltas.updates.iter().enumerate() {
             bytes.clear();
             for (side, column) in &compared {

@@ -35,7 +35,8 @@ pub struct TableJoin {
 impl TableJoin {
     /// Of inputs whose tuples have these cells; the cells of its results.
     pub fn new(kind: JoinKind, of_inputs: Vec<Vec<TupleCell>>, memory: &Rc<ViewMemory>) -> (TableJoin, Vec<TupleCell>) {
-        let (mut nested, output) = (NestedWorker::new(memory.clone()), CapturedUpdates::default());
+        let mut nested = NestedWorker::new(memory.clone());
+        let output = CapturedUpdates::default();
         let mut inputs: Vec<PairInput> = of_inputs.iter().map(|_| PairInput::new()).collect();
         let cells = nested.worker.dataflow(|scope| {
             let mut rest: Vec<TupleCollection> =
@@ -88,7 +89,8 @@ fn join<'scope>(
     let keys = |side: &Pairs<'scope>, nulls: Packed| {
         map(side.clone(), move |(key, _)| (key, nulls.clone())).distinct_total().arrange_by_key()
     };
-    let (of_left, of_right) = (left.clone().arrange_by_key(), right.clone().arrange_by_key());
+    let of_left = left.clone().arrange_by_key();
+    let of_right = right.clone().arrange_by_key();
     let mut joined = of_left.clone().join_core(of_right.clone(), pair.clone());
     // All rows of a side that is kept get nulls, and those that have a partner are taken back.
     if kind.keeps(0) {

@@ -124,7 +124,8 @@ impl ViewMemory {
         let (count, heap) = self.tuples.get();
         let step = self.pending.get().saturating_add(self.scratch.get()).saturating_sub(WORKING_BYTES);
         let held = self.held.get() + self.entries.get() * (ENTRY_BYTES + heap / count.max(1));
-        let (all, gauges) = (held.saturating_add(step), &self.run.counters.gauges);
+        let all = held.saturating_add(step);
+        let gauges = &self.run.counters.gauges;
         let (max_state, max_step) = gauges.view_limits.get();
         let fail = |why: String, way_out: &str| {
             self.run.fail(format!(

@@ -113,7 +113,8 @@ impl ViewTurn<'_> {
 
 /// Compiles the steps. An aggregate gives its calls and keys, and a projection makes the items of them.
 fn stages(view: &plan::View, context: &OperatorContext, memory: &Rc<ViewMemory>) -> Vec<(ViewStage, Layout)> {
-    let (mut stages, mut before) = (Vec::new(), view.joined);
+    let mut stages = Vec::new();
+    let mut before = view.joined;
     for (step, behind) in &view.steps {
         let layout = context.plan().layouts[std::mem::replace(&mut before, *behind) as usize].clone();
         match step {
@@ -193,7 +194,9 @@ impl View {
         // and most changes of groups cancel each other.
         let is_bulk = turn.moments.len() == 1 && tuples.len() > *SLICE_TUPLES.start();
         let cancels = is_bulk && self.stages.iter().any(|(stage, _)| matches!(stage, ViewStage::Aggregate(_)));
-        let (mut updates, mut pending, mut consolidated) = (Vec::new(), 0, SLICE_ROWS);
+        let mut updates = Vec::new();
+        let mut pending = 0;
+        let mut consolidated = SLICE_ROWS;
         for mut rest in tuples.chunk_by(|a, b| !is_bulk || a.0 == b.0) {
             let mut most = if is_bulk { 1 } else { *SLICE_TUPLES.start() };
             while !rest.is_empty() {
@@ -235,10 +238,8 @@ impl View {
         }
         let Deltas { rows, updates } = deltas;
         let key: Vec<Column> = self.plan.key.iter().map(|column| rows.columns[*column as usize].clone()).collect();
-        let (keys, rows) = (
-            PackedRows::of(&key, rows.len(), CellForm::Key),
-            PackedRows::of(&rows.columns, rows.len(), CellForm::Exact),
-        );
+        let keys = PackedRows::of(&key, rows.len(), CellForm::Key);
+        let rows = PackedRows::of(&rows.columns, rows.len(), CellForm::Exact);
         let all = updates.into_iter().zip(keys.iter().zip(rows.iter()));
         Some(all.map(|((moment, count), (key, row))| ((moment, key.into(), row.into()), count)).collect())
     }

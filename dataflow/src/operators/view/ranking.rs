@@ -68,9 +68,11 @@ impl Rankings {
     /// Applies the queued changes, and passes on each new result with its time. Returns the change in memory, in bytes.
     pub fn apply(&mut self, functions: &[AggregateFn], mut changed: impl FnMut(u64, GroupCall, Value)) -> i64 {
         self.pending.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
-        let (mut updates, mut bytes) = (std::mem::take(&mut self.pending).into_iter().peekable(), 0);
+        let mut updates = std::mem::take(&mut self.pending).into_iter().peekable();
+        let mut bytes = 0;
         while let Some((time, of)) = updates.peek().map(|(time, of, ..)| (*time, of.clone())) {
-            let (function, rows) = (functions[of.1], self.rows.entry(of.clone()).or_default());
+            let function = functions[of.1];
+            let rows = self.rows.entry(of.clone()).or_default();
             let before = result(function, rows);
             while let Some((.., row, count)) = updates.next_if(|next| (next.0, &next.1) == (time, &of)) {
                 let size = ROW_BYTES + row.cells.len() as i64;

@@ -101,8 +101,11 @@ impl Totals {
 
     /// The value of a call.
     pub fn result(&self, call: u32, function: AggregateFn) -> Value {
-        let (mut count, mut special, mut ints) = (0, 0, 0);
-        let (mut sum, mut squares) = (Compensated::default(), Compensated::default());
+        let mut count = 0;
+        let mut special = 0;
+        let mut ints = 0;
+        let mut sum = Compensated::default();
+        let mut squares = Compensated::default();
         let exponent = |limb: u8| LEAST_EXPONENT + i32::from(limb) * LIMB_BITS as i32;
         for &((_, kind), amount) in self.0.iter().rev().filter(|((of, _), _)| *of == call) {
             match kind {

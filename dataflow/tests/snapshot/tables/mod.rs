@@ -44,7 +44,8 @@ struct Change<'s> {
 }
 
 fn changes(steps: &[Step], definition: Definition) -> Vec<Change<'_>> {
-    let (mut changes, mut before) = (Vec::new(), Contents::new());
+    let mut changes = Vec::new();
+    let mut before = Contents::new();
     for step in steps {
         let after = definition(&step.rows);
         let keys: BTreeSet<_> =
@@ -62,7 +63,8 @@ fn changes(steps: &[Step], definition: Definition) -> Vec<Change<'_>> {
 
 /// The outputs of [`LOOKUPS`], in the order of their events.
 fn looked_up(scenario: &Scenario, steps: &[Step]) -> BTreeMap<String, Vec<Value>> {
-    let (mut outputs, of_view) = (BTreeMap::<String, Vec<Value>>::new(), changes(steps, views::by_group));
+    let mut outputs = BTreeMap::<String, Vec<Value>>::new();
+    let of_view = changes(steps, views::by_group);
     for (n, event) in scenario.records.iter().enumerate().filter(|(_, record)| record.of == EVENT) {
         let mut put = |stream: &str, data: Option<Value>| {
             outputs.entry(stream.into()).or_default().extend(data.map(|data| output(event.time, data)))
@@ -71,7 +73,9 @@ fn looked_up(scenario: &Scenario, steps: &[Step]) -> BTreeMap<String, Vec<Value>
         put("Outer", Some(json!({"n": n, "k": a.map(|a| a.k), "v": a.and_then(|a| a.v)})));
         let b = a.filter(|a| a.v > Some(1)).and_then(|a| scenario.look_up(n, 1, a.g));
         put("Chained", b.map(|b| json!({"n": n, "v": b.v})));
-        let (mut versions, mut since, seen) = (BTreeMap::new(), 0, scenario.seen_by(n));
+        let mut versions = BTreeMap::new();
+        let mut since = 0;
+        let seen = scenario.seen_by(n);
         for change in of_view.iter().filter(|change| change.key == [event.g] && change.step.records <= seen) {
             let (cause, earlier) = scenario.records[..change.step.records].split_last().unwrap();
             let has_same_key = |record: &Record| !record.clears && (record.of, record.k) == (cause.of, cause.k);
@@ -90,7 +94,8 @@ fn looked_up(scenario: &Scenario, steps: &[Step]) -> BTreeMap<String, Vec<Value>
 fn check(seed: u64) -> Vec<String> {
     let mut below = random::numbers(seed);
     let scenario = Scenario::new(&mut below);
-    let (steps, mut text) = (scenario.steps(), scenario.declarations() + LOOKUPS);
+    let steps = scenario.steps();
+    let mut text = scenario.declarations() + LOOKUPS;
     let mut wanted = looked_up(&scenario, &steps);
     for (number, (view, definition)) in VIEWS.iter().enumerate().filter(|(number, _)| *number == 0 || below(4) == 0) {
         text += &format!(
@@ -100,7 +105,8 @@ fn check(seed: u64) -> Vec<String> {
         let of = |change: Change<'_>| output(change.step.time, json!({"before": change.before, "after": change.after}));
         wanted.insert(format!("S{number}"), changes(&steps, *definition).into_iter().map(of).collect());
     }
-    let (lines, rows) = (scenario.lines(), [1, 3, 7, 16, 200][below(5) as usize]);
+    let lines = scenario.lines();
+    let rows = [1, 3, 7, 16, 200][below(5) as usize];
     let legs: Vec<_> = (0..1 + below(4)).map(|_| (1 + below(1 + 50 / rows) as usize, 1 + below(4) as usize)).collect();
     let ran = run::in_legs(
         &run::plan(&text),

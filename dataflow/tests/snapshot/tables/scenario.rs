@@ -44,8 +44,11 @@ pub struct Scenario {
 impl Scenario {
     pub fn new(below: &mut impl FnMut(u64) -> u64) -> Scenario {
         let mut below = |bound: i64| below(bound as u64) as i64;
-        let (keys, disorder, mut now) = (2 + below(8), 1 + below(3) * 4, 100);
-        let (mut records, has_clears) = (Vec::<Record>::new(), below(2) == 0);
+        let keys = 2 + below(8);
+        let disorder = 1 + below(3) * 4;
+        let mut now = 100;
+        let mut records = Vec::<Record>::new();
+        let has_clears = below(2) == 0;
         for count in 0..20 + below(100) {
             now += below(3) / 2 + if below(40) == 0 { 15 } else { 0 };
             let [g, v] = [keys.min(4), 9].map(|bound| (below(7) > 0).then(|| below(bound)));

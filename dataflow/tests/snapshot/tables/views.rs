@@ -81,9 +81,11 @@ fn totals(rows: impl Iterator<Item = (Option<i64>, Option<i64>)>) -> Contents {
         let own = || rows.iter().filter(move |row| row.0 == g);
         let mut xs: Vec<i64> = own().filter_map(|row| row.1).collect();
         xs.sort_unstable();
-        let (sum, distinct) = (xs.iter().sum::<i64>(), xs.iter().collect::<BTreeSet<_>>().len());
+        let sum = xs.iter().sum::<i64>();
+        let distinct = xs.iter().collect::<BTreeSet<_>>().len();
         let mean = sum as f64 * 0.25 / xs.len() as f64;
-        let (mut top, big) = (xs.clone(), xs.iter().filter(|x| **x > 3).count());
+        let mut top = xs.clone();
+        let big = xs.iter().filter(|x| **x > 3).count();
         top.sort_by_key(|x| -(x / 2));
         top.truncate(2);
         (

@@ -153,7 +153,8 @@ impl Resolved {
             self.types.insert(name.name.clone(), resolved);
             return;
         }
-        let (mut fields, mut complete) = (Vec::new(), whole && parent_known);
+        let mut fields = Vec::new();
+        let mut complete = whole && parent_known;
         if let Some(parent) = declaration.parent() {
             complete &= whole && parent_known && self.take_from_parent(name, parent, &mut fields, all, problems);
         }

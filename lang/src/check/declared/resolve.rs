@@ -64,7 +64,8 @@ pub(super) fn size(ty: &Type, of_record: &dyn Fn(&FieldTypes) -> (u64, u32)) -> 
             (parts.saturating_add(1), depth + 1)
         }
         Type::Map(key, value) => {
-            let ((kp, kd), (vp, vd)) = (size(key, of_record), size(value, of_record));
+            let (kp, kd) = size(key, of_record);
+            let (vp, vd) = size(value, of_record);
             (kp.saturating_add(vp).saturating_add(1), kd.max(vd) + 1)
         }
         Type::Record(_, fields) => of_record(fields),

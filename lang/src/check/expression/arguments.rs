@@ -82,7 +82,8 @@ impl Expressions<'_> {
     }
 
     fn wrong_number(&mut self, callee: &Ident, parameters: Parameters, found: usize) {
-        let (least, most) = (parameters.required, parameters.positional.max(parameters.required));
+        let least = parameters.required;
+        let most = parameters.positional.max(parameters.required);
         let number = if least == most { least.to_string() } else { format!("{least} to {most}") };
         let noun = if number == "1" { "argument" } else { "arguments" };
         let message = format!("{} takes {number} {noun}, found {found}", callee.name);

@@ -270,7 +270,8 @@ impl Expressions<'_> {
         let (id, function) = self.signature_of(&name.name)?;
         let params = &function.params;
         let names: Vec<&str> = params.iter().map(|(name, _)| &**name).collect();
-        let (all, given) = (names.len(), usize::from(receiver.is_some()));
+        let all = names.len();
+        let given = usize::from(receiver.is_some());
         let parameters = Parameters { names: &names, positional: all, required: all, given: given.min(all) };
         let bound = self.bind(name, parameters, args);
         for arg in &bound.left_over {

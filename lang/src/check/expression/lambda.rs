@@ -98,12 +98,14 @@ impl Expressions<'_> {
     ) -> Lambda {
         self.report_twice(params.iter());
         let block = self.frame.enter();
-        let (mut slots, mut seen) = (Vec::new(), HashSet::new());
+        let mut slots = Vec::new();
+        let mut seen = HashSet::new();
         for (index, param) in params.iter().enumerate() {
             let slot = self.frame.slot();
             slots.push(slot);
             let ty = if index == 0 { element.clone() } else { Type::Any };
-            let (name, declared) = (param.name.clone(), Type::Any);
+            let name = param.name.clone();
+            let declared = Type::Any;
             if seen.insert(&param.name) {
                 self.frame.declare(Local {
                     name,
@@ -191,7 +193,8 @@ impl Expressions<'_> {
             return self.refused();
         }
         if values.len() != lambda.params.len() {
-            let (asked, found) = (lambda.params.len(), values.len());
+            let asked = lambda.params.len();
+            let found = values.len();
             let noun = if asked == 1 { "argument" } else { "arguments" };
             let message = format!("{} takes {asked} {noun}, found {found}", name.name);
             self.report(Diagnostic::new("E0303", name.span, message));

@@ -92,7 +92,8 @@ impl Expressions<'_> {
         scope: &mut dyn Scope,
     ) -> TypedExpr {
         let mut bound = |bound: Option<&AstExpr>| bound.map(|bound| self.check(bound, scope));
-        let (from, to) = (bound(from), bound(to));
+        let from = bound(from);
+        let to = bound(to);
         if !types::is_unknown(&left.ty) && !matches!(left.ty, Type::Array(_) | Type::Str) {
             let message = format!("`[:]` cannot be applied to {}", types::name(&left.ty));
             self.report(Diagnostic::new("E0301", bracket, message).help("only arrays and strings have slices"));

@@ -32,7 +32,8 @@ impl Expressions<'_> {
 
     fn find_name(&mut self, name: &Ident, scope: &mut dyn Scope) -> (NameMeaning, Resolution) {
         if let Some(local) = self.frame.find(&name.name) {
-            let (kind, is_lambda) = (NameMeaning::Local(local.span), local.lambda.is_some());
+            let kind = NameMeaning::Local(local.span);
+            let is_lambda = local.lambda.is_some();
             let value = TypedExpr { expr: Expr::Local(local.slot), ty: local.ty.clone() };
             return (kind, Resolution::Value(if is_lambda { self.function_as_value(name) } else { value }));
         }

@@ -78,7 +78,8 @@ impl Expressions<'_> {
             self.not_applicable(symbol, if and { "and" } else { "or" }, &left.ty, &right.ty);
             return self.refused();
         }
-        let (left, right) = (Box::new(left.expr), Box::new(right.expr));
+        let left = Box::new(left.expr);
+        let right = Box::new(right.expr);
         let expr = if and { Expr::And(left, right) } else { Expr::Or(left, right) };
         self.folded(TypedExpr { expr, ty: Type::Bool })
     }
@@ -104,7 +105,8 @@ impl Expressions<'_> {
 
     /// `a ?? b`
     pub(super) fn coalesce(&mut self, left: &AstExpr, right: &AstExpr, scope: &mut dyn Scope) -> TypedExpr {
-        let (left, right) = (self.check(left, scope), self.check(right, scope));
+        let left = self.check(left, scope);
+        let right = self.check(right, scope);
         let ty = types::join(left.ty, right.ty);
         self.folded(TypedExpr { expr: Expr::Coalesce(Box::new(left.expr), Box::new(right.expr)), ty })
     }
@@ -118,7 +120,8 @@ impl Expressions<'_> {
         to: &AstExpr,
         scope: &mut dyn Scope,
     ) -> TypedExpr {
-        let (from, to) = (self.check(from, scope), self.check(to, scope));
+        let from = self.check(from, scope);
+        let to = self.check(to, scope);
         let fits = |typed: &TypedExpr| types::is_unknown(&typed.ty) || typed.ty == Type::Int;
         if !fits(&from) || !fits(&to) {
             self.not_applicable(symbol, if inclusive { "..=" } else { ".." }, &from.ty, &to.ty);
@@ -137,7 +140,8 @@ impl Expressions<'_> {
         scope: &mut dyn Scope,
     ) -> TypedExpr {
         let condition = self.condition(condition, scope);
-        let (then, otherwise) = (self.check(then, scope), self.check(otherwise, scope));
+        let then = self.check(then, scope);
+        let otherwise = self.check(otherwise, scope);
         let ty = types::join(then.ty, otherwise.ty);
         let expr = Expr::If(Box::new(condition.expr), Box::new(then.expr), Box::new(otherwise.expr));
         self.folded(TypedExpr { expr, ty })
@@ -217,7 +221,8 @@ fn unary_type(op: UnOp, operand: &Type) -> Option<Type> {
 
 /// Result of a binary operator; `None`: the operands do not fit, whatever their values.
 fn binary_type(op: BinOp, left: &Type, right: &Type) -> Option<Type> {
-    let (a, b) = (types::kind(left), types::kind(right));
+    let a = types::kind(left);
+    let b = types::kind(right);
     match op {
         BinOp::Eq | BinOp::Ne => (a.is_none() || b.is_none() || a == b).then_some(Type::Bool),
         BinOp::Lt | BinOp::Le | BinOp::Gt | BinOp::Ge => {

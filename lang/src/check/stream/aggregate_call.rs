@@ -47,7 +47,8 @@ impl<'e> BoundCall<'e> {
         let required = positional - usize::from(is_last_optional);
         let bound = expressions.bind(name, Parameters { names: &names, positional, required, given: 0 }, args);
         let given = |wanted: &str| Some(&bound.args[names.iter().position(|name| *name == wanted)?]?.value);
-        let (value, filter) = (given("x"), given(FILTER));
+        let value = given("x");
+        let filter = given(FILTER);
         let distinct = value.and_then(|value| distinct_argument(name, value));
         let function = match called.function {
             AggregateFn::Count if distinct.is_some() => AggregateFn::CountDistinct,

@@ -493,7 +493,8 @@ impl<'c, 'a> Chain<'c, 'a> {
         let mut replaced = std::mem::take(&mut self.record.replaced);
         replaced.append(&mut self.record.names);
         replaced.extend(self.record.matched.iter().flat_map(|matched| matched.names()));
-        let (windowed, revised) = (self.record.windowed, self.corrects && self.record.revised);
+        let windowed = self.record.windowed;
+        let revised = self.corrects && self.record.revised;
         let matches = self.record.is_of_match();
         self.record = StreamRecord { replaced, windowed, event, matches, revised, ..StreamRecord::new(node, shape) };
     }

@@ -312,7 +312,8 @@ impl Graph {
         let Composite { node, items, mut slots, members, closed, whole, .. } =
             std::mem::take(&mut self.composites[id as usize]);
         let draft = &mut self.nodes[node as usize];
-        let (layout, inputs) = (draft.layout as usize, draft.inputs.clone());
+        let layout = draft.layout as usize;
+        let inputs = draft.inputs.clone();
         // Fields that nobody reads have no columns.
         self.layouts[layout].open = !(closed && whole);
         match std::mem::replace(&mut draft.op, Op::Emit) {
@@ -377,7 +378,9 @@ impl Composite {
 
 impl DraftSlot {
     fn new(name: &Arc<str>, node: NodeId, many: bool) -> DraftSlot {
-        let (columns, places, whole) = (Vec::new(), HashMap::new(), false);
+        let columns = Vec::new();
+        let places = HashMap::new();
+        let whole = false;
         DraftSlot { name: name.clone(), columns, places, whole, many, nodes: vec![node] }
     }
 

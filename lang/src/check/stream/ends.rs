@@ -103,7 +103,8 @@ impl Chain<'_, '_> {
 
     pub(super) fn connector_name(&mut self, word: &Ident, arg: &Arg) -> Option<u32> {
         let ExprKind::Name(name) = &arg.value.kind else {
-            let (what, help) = ("the name of a connector", "declare it: connector C = mqtt(host: \"localhost\")");
+            let what = "the name of a connector";
+            let help = "declare it: connector C = mqtt(host: \"localhost\")";
             self.expressions.misfit(&word.name, what, help, arg.value.span);
             return None;
         };
@@ -142,7 +143,8 @@ impl Chain<'_, '_> {
                 _ => None,
             }),
             DELIVERY => {
-                let (what, help) = ("\"at_least_once\" or \"exactly_once\"", "exactly_once needs checkpoints");
+                let what = "\"at_least_once\" or \"exactly_once\"";
+                let help = "exactly_once needs checkpoints";
                 self.expressions.asked(DELIVERY, &arg.value, what, help, |value| match value {
                     Value::Str(text) if matches!(&**text, AT_LEAST_ONCE | EXACTLY_ONCE) => Some(value.clone()),
                     _ => None,
@@ -155,14 +157,16 @@ impl Chain<'_, '_> {
                 })
             }
             "start" => {
-                let (what, help) = ("\"latest\", \"earliest\" or a timestamp", "for example `@2026-01-31T08:00:00Z`");
+                let what = "\"latest\", \"earliest\" or a timestamp";
+                let help = "for example `@2026-01-31T08:00:00Z`";
                 self.expressions.asked("start", &arg.value, what, help, |value| {
                     matches!(value, Value::Str(_) | Value::Time(_)).then(|| value.clone())
                 })
             }
             span @ ("load" | "refresh") => self.expressions.positive_duration(span, &arg.value).map(Value::Duration),
             "fields" => {
-                let (what, help) = ("an array of names", "for example `[\"temperature\", \"humidity\"]`");
+                let what = "an array of names";
+                let help = "for example `[\"temperature\", \"humidity\"]`";
                 self.expressions.asked("fields", &arg.value, what, help, |value| match value {
                     Value::Array(names) if names.iter().all(|name| matches!(name, Value::Str(_))) => {
                         Some(value.clone())

@@ -52,7 +52,8 @@ impl Chain<'_, '_> {
 
     /// `[a, "b"]`
     pub(super) fn field_names(&mut self, parameter: &str, list: &AstExpr, taken: &[&str]) -> Option<Vec<Arc<str>>> {
-        let (what, help) = ("an array of names", "for example `[name, tier]`");
+        let what = "an array of names";
+        let help = "for example `[name, tier]`";
         let ExprKind::Array(items) = &list.kind else {
             self.expressions.misfit(parameter, what, help, list.span);
             return None;

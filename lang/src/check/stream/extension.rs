@@ -132,7 +132,8 @@ impl Graph {
     /// A member of an added row or key over the records of a node; `None`: it has none of this name.
     pub fn added_member(&mut self, node: NodeId, number: u32, member: &Arc<str>) -> Option<TypedExpr> {
         let (id, field) = &self.added[number as usize];
-        let (id, shape) = (*id, field.members.as_ref()?);
+        let id = *id;
+        let shape = field.members.as_ref()?;
         let ty = shape.fields.get(member).cloned().or(shape.open.then_some(Type::Any))?;
         let source = match field.source {
             ColumnSource::Row(row) => ColumnSource::Field(row, member.clone()),

@@ -123,7 +123,8 @@ impl Chain<'_, '_> {
         let kind = self.expressions.known.kinds.iter().find(|kind| *kind.name == *of.kind);
         let (parameter, syntax) =
             kind.map_or((Some("topic"), TopicSyntax::Mqtt), |kind| (kind.topic, kind.topic_syntax));
-        let (has_wildcards, syntax) = (syntax.has_levels(), parameter.map_or(TopicSyntax::Mqtt, |_| syntax));
+        let has_wildcards = syntax.has_levels();
+        let syntax = parameter.map_or(TopicSyntax::Mqtt, |_| syntax);
         // A file has no topics of its own, but its lines may say which they had.
         let parameter = parameter.unwrap_or("topic");
         let text = match kind {

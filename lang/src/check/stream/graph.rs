@@ -340,7 +340,8 @@ impl Graph {
             let columns = self.layouts[self.layout_of(input) as usize].columns.clone();
             for ColumnDef { name, ty, .. } in columns.into_iter().filter(|column| !column.hidden) {
                 if let Some(place) = self.column(merge, &name, &ty) {
-                    let (layout, keep_null) = (self.layout_of(merge) as usize, self.keep_null(&made, &name));
+                    let layout = self.layout_of(merge) as usize;
+                    let keep_null = self.keep_null(&made, &name);
                     self.layouts[layout].columns[place as usize].keep_null = keep_null;
                 }
             }

@@ -20,7 +20,8 @@ fn is_no_number(ty: &Type) -> bool {
 
 /// W0302 for `min` or `max` of values that have no order.
 fn warn_of_no_order(function: AggregateFn, name: &Ident, ty: &Type, expressions: &mut Expressions) {
-    let (of, end) = (&name.name, if function == AggregateFn::Min { 0 } else { -1 });
+    let of = &name.name;
+    let end = if function == AggregateFn::Min { 0 } else { -1 };
     let (what, help) = match ty {
         Type::Array(_) => (
             "an array",

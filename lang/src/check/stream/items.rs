@@ -122,7 +122,8 @@ impl Chain<'_, '_> {
 
     pub(super) fn process(&mut self, word: &Ident, args: &[Arg]) {
         self.processed = true;
-        let (mut columns, mut carried) = (Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut carried = Vec::new();
         self.keep_keys(&mut columns, &mut carried);
         for (def, value) in self.carried_bounds(&[]) {
             columns.push(ColumnDef { name: hidden(&def.name).into(), ..def });

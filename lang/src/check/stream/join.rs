@@ -209,7 +209,8 @@ impl Chain<'_, '_> {
                 args.iter().for_each(|arg| {
                     self.check(&arg.value);
                 });
-                let (what, help) = ("one positive duration", "the first .window sets the join window: .window(1m)");
+                let what = "one positive duration";
+                let help = "the first .window sets the join window: .window(1m)";
                 self.expressions.misfit("window", what, help, word.span);
             }
         }

@@ -76,7 +76,8 @@ pub(super) fn key_clocks(
             match graph.key_from(id, &wanted) {
                 Some((columns, key)) => {
                     let delays = streams[node.stream as usize].clock.iter().map(|term| term.delay);
-                    let (out_of_order, idle) = (delays.max().unwrap_or(0), first.idle.unwrap_or(IDLE_NS));
+                    let out_of_order = delays.max().unwrap_or(0);
+                    let idle = first.idle.unwrap_or(IDLE_NS);
                     let operator = KeyClockOperator { node: id, key, out_of_order, idle };
                     let columns: Vec<(InputId, u32)> = columns.into_iter().collect();
                     match clocks.iter_mut().find(|clock| clock.columns == columns) {
@@ -143,7 +144,9 @@ impl Graph {
 
     /// The columns of inputs from which a column comes unchanged; `None`: it is made on the way.
     fn origins(&self, from: (NodeId, u32)) -> Option<Origins> {
-        let (mut open, mut seen, mut origins) = (vec![from], BTreeSet::from([from]), Origins::new());
+        let mut open = vec![from];
+        let mut seen = BTreeSet::from([from]);
+        let mut origins = Origins::new();
         while let Some((node, column)) = open.pop() {
             if let Op::Input(input) = self.nodes[node as usize].op {
                 origins.insert((input, column));

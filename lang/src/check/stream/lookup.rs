@@ -39,7 +39,8 @@ impl Chain<'_, '_> {
         });
         let extension =
             self.extend(vec![AddedField::row(&alias.name, 0, name, &table.shape)], Some(table.node), word.span);
-        let (mut rest, refusals) = (Vec::new(), self.expressions.refusals());
+        let mut rest = Vec::new();
+        let refusals = self.expressions.refusals();
         bound.args[0].iter().for_each(|on| conjuncts::split(self.condition(&on.value), &mut rest));
         let whole = rest.clone();
         let mut key: Option<Vec<Expr>> =

@@ -245,7 +245,8 @@ impl Scope for MatchScope<'_> {
         }
         let (part, form) = self.of(object);
         let of = self.part(part);
-        let (place, repeats) = (of.place, of.repeats && form == PartForm::Itself && self.over != Some(part));
+        let place = of.place;
+        let repeats = of.repeats && form == PartForm::Itself && self.over != Some(part);
         let ty = types::open_map();
         let is_tried = self.is_own(part) && form == PartForm::Itself && self.over.is_none() && !repeats;
         if let Some(own) = self.own.filter(|_| is_tried) {

@@ -76,7 +76,8 @@ pub(super) const REVISION: &str = "_revision";
 impl MatchShape {
     /// A record without parts.
     pub fn new(composite: CompositeId, of: MatchKind, event: Arc<str>) -> MatchShape {
-        let (by_name, by_prefix) = (HashMap::new(), HashMap::new());
+        let by_name = HashMap::new();
+        let by_prefix = HashMap::new();
         MatchShape {
             composite,
             of,

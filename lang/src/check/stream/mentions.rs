@@ -23,7 +23,8 @@ pub(super) fn reads_alias(expr: &AstExpr, is_alias: &dyn Fn(&Arc<str>) -> bool) 
 
 /// The names in an expression that are not parameters of its lambdas.
 pub(super) fn free_names(expr: &AstExpr) -> Vec<&Arc<str>> {
-    let (mut names, mut bound) = (Vec::new(), HashSet::new());
+    let mut names = Vec::new();
+    let mut bound = HashSet::new();
     walk(expr, &mut |expr| match &expr.kind {
         ExprKind::Lambda(params, _) => bound.extend(params.iter().map(|param| &param.name)),
         ExprKind::Name(name) if !bound.contains(name) => names.push(name),

@@ -228,7 +228,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     }
 
     fn stream(&mut self, index: usize) {
-        let (ast, stream) = (self.asts[index], id(index));
+        let ast = self.asts[index];
+        let stream = id(index);
         if let Some(ty) = &ast.ty {
             let problem = Diagnostic::new("W0102", ty.span, "a stream's type is not checked");
             self.expressions.report(problem.help("leave it out"));
@@ -319,7 +320,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             self.expressions.report(problem.help("emit only the fields you need: .emit(x: a.x)"));
         }
         let typed = record.event.as_ref() == Some(&ast.name.name);
-        let (node, of_late, revised) = (record.node, of_late.is_some(), record.revised);
+        let node = record.node;
+        let of_late = of_late.is_some();
+        let revised = record.revised;
         let shape = if affordable { record.into_shape() } else { RecordShape::unknown() };
         let stream = id(index);
         let known =

@@ -46,7 +46,8 @@ impl Chain<'_, '_> {
     }
 
     fn topic_parts(&mut self, parameter: &str, text: &str, span: Span) -> Vec<TopicPart> {
-        let (mut parts, mut rest) = (Vec::new(), text);
+        let mut parts = Vec::new();
+        let mut rest = text;
         while let Some(field) = next_field_but_variables(rest) {
             parts.push(TopicPart::Text(field.before.into()));
             let value = self.check(&field_expression(field.path, span));
@@ -57,7 +58,8 @@ impl Chain<'_, '_> {
                 let help = "use a string, a number, a bool or a timestamp";
                 self.expressions.report(Diagnostic::new("E0301", span, message).help(help));
             }
-            let (name, takes_rest) = (field.path.into(), field.takes_rest);
+            let name = field.path.into();
+            let takes_rest = field.takes_rest;
             parts.push(TopicPart::Field { name, value: value.expr, takes_rest });
             rest = field.after;
         }

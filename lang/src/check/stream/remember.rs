@@ -31,7 +31,8 @@ impl Chain<'_, '_> {
             previous: Vec::new(),
             is_in_prev: false,
         };
-        let (mut items, mut added) = (Vec::new(), Vec::new());
+        let mut items = Vec::new();
+        let mut added = Vec::new();
         for (RecordItem { name, arg }, place) in named.into_iter().zip(0..) {
             let TypedExpr { expr, ty } = self.expressions.check(&arg.value, &mut scope);
             scope.types.push(ty.clone());

@@ -56,7 +56,8 @@ pub(super) fn warn_of_version_as_value(
             let ColumnSource::Field(_, field) = source else { continue };
             let versioned = versioned_by(graph, node.inputs[1], field).filter(|(_, input)| !is_named(input));
             let Some((table, input)) = versioned else { continue };
-            let (table, event) = (&streams[graph.nodes[table as usize].stream as usize].name, &input.event);
+            let table = &streams[graph.nodes[table as usize].stream as usize].name;
+            let event = &input.event;
             let message = format!(
                 "this lookup reads {field} as a value, but as the first timestamp field of {event} it is also the time \
                  from which a row of {table} applies"

@@ -19,7 +19,8 @@ impl Chain<'_, '_> {
         let [Some(model), Some(inputs), Some(outputs)] = self.expressions.bind(word, PARAMETERS, args).args[..] else {
             return self.forget();
         };
-        let (read, values) = (self.model(&model.value), self.model_inputs(&inputs.value));
+        let read = self.model(&model.value);
+        let values = self.model_inputs(&inputs.value);
         let (Some((url, model)), Some(values), Some(names)) =
             (read, values, self.field_names("outputs", &outputs.value, &[]))
         else {
@@ -27,8 +28,8 @@ impl Chain<'_, '_> {
         };
         let is_binary = model.is_classifier && model.outputs == 2;
         if values.len() != model.inputs {
-            let (what, help) =
-                (format!("{} values for this model", model.inputs), "list them in the order of its training data");
+            let what = format!("{} values for this model", model.inputs);
+            let help = "list them in the order of its training data";
             self.expressions.misfit("inputs", &what, help, inputs.value.span);
         }
         if names.len() != model.outputs && !(is_binary && names.len() == 1) {

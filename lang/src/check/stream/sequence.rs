@@ -236,7 +236,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                     "skip_to_next" => Some(MatchSkip::ToNext),
                     "no_skip" => None,
                     _ => {
-                        let (what, span) = (format!("one of {}", SKIPS.join(", ")), bound.args[0]?.value.span);
+                        let what = format!("one of {}", SKIPS.join(", "));
+                        let span = bound.args[0]?.value.span;
                         self.expressions.misfit("after_match", &what, "for example \"skip_past_last\"", span);
                         None
                     }

@@ -40,7 +40,8 @@ impl Chain<'_, '_> {
 
     pub(super) fn distinct(&mut self, word: &Ident, args: &[Arg]) {
         let mut by = Vec::new();
-        let (mut within, mut on_full) = (None, None);
+        let mut within = None;
+        let mut on_full = None;
         for arg in args {
             match &arg.name {
                 None => by.push(self.check(&arg.value).expr),
@@ -142,7 +143,8 @@ impl Chain<'_, '_> {
             let help = "only {field} and {alias.field} are replaced, without spaces; for expressions, write f\"…\"";
             self.expressions.report(Diagnostic::new("W0208", span, message).help(help));
         }
-        let (mut parts, mut rest) = (Vec::new(), text);
+        let mut parts = Vec::new();
+        let mut rest = text;
         while let Some(field) = next_field(rest) {
             if field.takes_rest {
                 // Only topics have that: here it is text.
@@ -179,7 +181,8 @@ impl Chain<'_, '_> {
             self.per = self.key_clause(&value.value);
         }
         if bound.ok && bound.args.iter().all(Option::is_none) {
-            let (what, help) = ("out_of_order:, idle: or per:", "for example .watermark(out_of_order: 5s)");
+            let what = "out_of_order:, idle: or per:";
+            let help = "for example .watermark(out_of_order: 5s)";
             self.expressions.misfit("watermark", what, help, word.span);
         }
     }

@@ -84,7 +84,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             }
             let node = self.reading_of_nothing(stream, name);
             let names = vec![name.name.clone()];
-            let (clock, of_late, revised) = (Vec::new(), false, false);
+            let clock = Vec::new();
+            let of_late = false;
+            let revised = false;
             return NamedSource { node, shape: RecordShape::unknown(), names, clock, event: None, of_late, revised };
         }
         if self.expressions.declared().event(&name.name).is_none() && self.undeclared.insert(name.name.clone()) {
@@ -101,7 +103,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
         let node = self.graph.input(&name.name, stream, name.span);
         let Op::Input(input) = self.graph.nodes[node as usize].op else { unreachable!("an event type is an input") };
-        let (declared, subscribed) = (self.expressions.declared(), &self.subscribed);
+        let declared = self.expressions.declared();
+        let subscribed = &self.subscribed;
         let shape = self.shapes.entry(node).or_insert_with(|| {
             let mut shape = RecordShape::of_event(&name.name, declared);
             for part in subscribed.topic_fields(&name.name) {
@@ -243,7 +246,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let mut nodes: Vec<NodeId> = Vec::new();
         let mut branches = Vec::new();
         let mut shape: Option<RecordShape> = None;
-        let (mut clock, mut names) = (Vec::new(), Vec::new());
+        let mut clock = Vec::new();
+        let mut names = Vec::new();
         for input in inputs {
             for (word, _) in &input.on {
                 let problem = Diagnostic::new("E0507", *word, ".on belongs to a join");

@@ -73,7 +73,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     }
 
     fn until(&mut self, end: &'s SequenceStep, seen: &MatchShape, draft: &mut DraftSequence) -> std::ops::Range<u32> {
-        let (taken, first) = (DraftElements::of_condition("until", end), count(draft.untils.len()));
+        let taken = DraftElements::of_condition("until", end);
+        let first = count(draft.untils.len());
         taken.problems.into_iter().for_each(|problem| self.expressions.report(problem));
         for member in taken.alternatives.iter().flatten().flat_map(|element| &element.members) {
             let event = self.watched_event(member, Some(seen), draft);
@@ -118,7 +119,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let parameters = Parameters { names: &["contiguity", "repeats"], positional: 1, required: 0, given: 0 };
         let bound = self.expressions.bind(word, parameters, args);
         let [follows, repeats] = [("follows", 0), ("repeats", 1)].map(|(name, index)| {
-            let (value, what) = (&bound.args[index]?.value, "\"strict\", \"next\" or \"any\"");
+            let value = &bound.args[index]?.value;
+            let what = "\"strict\", \"next\" or \"any\"";
             self.expressions.asked(name, value, what, "in quotes", |value| match value {
                 Value::Str(text) => SelectionStrategy::ALL.into_iter().find(|strategy| strategy.name() == &**text),
                 _ => None,

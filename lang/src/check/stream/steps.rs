@@ -60,7 +60,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 *types.entry(&member.name.name).or_default() += 1;
             }
             let mut seen = MatchShape::new(draft.composite, MatchKind::Sequence, draft.matched.event.clone());
-            let (mut elements, first_group) = (Vec::new(), draft.groups.len());
+            let mut elements = Vec::new();
+            let first_group = draft.groups.len();
             for (index, element) in list.iter().enumerate() {
                 elements.push(self.element(element, index == 0, &types, &mut seen, draft));
                 self.end_groups(alternatives.len(), (&list[..=index], &mut elements[index]), &seen, draft);
@@ -268,7 +269,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             warn_of_self_comparison(condition, own, &mut self.expressions);
         }
         let mut sorted = StepCondition::default();
-        let (mut alone, mut rest) = (Vec::new(), Vec::new());
+        let mut alone = Vec::new();
+        let mut rest = Vec::new();
         for part in parts {
             if is_captured(&part) == Some(false) {
                 alone.push(part);
@@ -316,7 +318,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         names.retain(|name| seen.find(&name.name).is_none());
         for name in names {
             let node = self.reading_of_nothing(draft.stream, name);
-            let (names, prefix) = (vec![name.name.clone()], name.name.clone());
+            let names = vec![name.name.clone()];
+            let prefix = name.name.clone();
             let part =
                 MatchPart { names, prefix, node, place: 0, shape: RecordShape::unknown(), repeats: false, shown: true };
             let place = draft.slot(&mut self.graph, &part);

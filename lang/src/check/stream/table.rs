@@ -123,7 +123,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let typed = |field: &TableField| (field.name.clone(), field.ty.clone());
         let shape = RecordShape { fields: table.fields.iter().map(typed).collect(), open: table.others.is_some() };
         let of_changes = ["key", "before", "after"].map(|name| column(name.into(), Type::Any));
-        let (key, layout) = (table.key.iter().map(typed).collect(), self.graph.closed(of_changes.into()));
+        let key = table.key.iter().map(typed).collect();
+        let layout = self.graph.closed(of_changes.into());
         let node = self.graph.add(Op::Table(Box::new(table)), vec![input], layout, stream, ast.name.span);
         let of = &mut self.streams[stream as usize];
         (of.node, of.clock) = (node, clock.clone());
@@ -249,7 +250,8 @@ impl Chain<'_, '_> {
 
     /// Rows have all fields of their records, read or not, and those of the key.
     fn table_fields(&mut self, table: &mut Table) {
-        let (node, shape) = (self.record.node, self.record.shape.clone());
+        let node = self.record.node;
+        let shape = self.record.shape.clone();
         table.fields = table.key.iter().filter(|part| !shape.fields.contains_key(&part.name)).cloned().collect();
         for (name, ty) in shape.fields.iter() {
             let of_key = table.key.iter().find(|part| part.name == *name).cloned();

@@ -72,7 +72,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
         let window = draft.matched.window_operator.and_then(|index| self.trend_window(&ast.ops[index]));
         let (size, slide) = window.or(sequence.within.map(|within| (within, within))).unwrap_or((1, 1));
-        let (mut trends, mut results) = (Trends { size, slide, measures: Vec::new(), calls: Vec::new() }, Vec::new());
+        let mut trends = Trends { size, slide, measures: Vec::new(), calls: Vec::new() };
+        let mut results = Vec::new();
         for arg in args {
             let (function, measure) =
                 self.trend_call(&arg.value, sequence, draft).unwrap_or((TrendFn::Count, Vec::new()));

@@ -268,7 +268,8 @@ impl Chain<'_, '_> {
     }
 
     fn duration(&mut self, name: &str, value: &AstExpr) -> Option<i64> {
-        let (what, help) = ("a positive duration", "for example `10s`");
+        let what = "a positive duration";
+        let help = "for example `10s`";
         match self.constant(value, name, what, help)? {
             Value::Duration(ns) if name == "sliding" && ns <= 0 => {
                 self.bad_slide(value.span, "must be positive");
@@ -288,7 +289,8 @@ impl Chain<'_, '_> {
     }
 
     fn records(&mut self, name: &str, value: &AstExpr) -> Option<i64> {
-        let (what, help) = ("a positive integer", "for example `10`");
+        let what = "a positive integer";
+        let help = "for example `10`";
         match self.constant(value, name, what, help)? {
             Value::Int(records) if records <= 0 => {
                 self.bad_slide(value.span, "must be positive");

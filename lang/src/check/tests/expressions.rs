@@ -47,7 +47,8 @@ fn functions_are_no_values() {
 
 #[test]
 fn globals_come_after_fields_and_before_fields_of_undeclared_events() {
-    let (i, limit) = (Expr::Column(0), Expr::Const(Value::Int(5)));
+    let i = Expr::Column(0);
+    let limit = Expr::Const(Value::Int(5));
     for (open, expr, expected) in [(false, "i", &i), (true, "limit", &limit), (true, "other", &Expr::Column(99))] {
         let mut record = Record { open, ..Record::closed() };
         let outcome = outcome("let limit = 5\nlet i = 7", expr, &mut record);
@@ -129,7 +130,9 @@ fn lambdas_have_slots_of_their_own() {
 fn arguments_are_sorted_by_parameter() {
     let declarations = "fn near(a: float, b: float, tol: float) -> bool: abs(a - b) <= tol";
     let call = |expr| outcome(declarations, expr, &mut Record::closed());
-    let (i, f, half) = (Expr::Column(0), Expr::Column(2), Expr::Const(Value::Float(0.5)));
+    let i = Expr::Column(0);
+    let f = Expr::Column(2);
+    let half = Expr::Const(Value::Float(0.5));
     let expected = Expr::CallFn(0, vec![i, f, half]);
     for expr in ["near(i, f, 0.5)", "near(b: f, tol: 0.5, a: i)", "i.near(f, tol: 0.5)", "near(i, tol: 0.5, f)"] {
         let outcome = call(expr);

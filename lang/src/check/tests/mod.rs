@@ -131,7 +131,8 @@ fn outcome(declarations: &str, expr: &str, record: &mut dyn Scope) -> Outcome {
     let probe = (!expr.is_empty()).then(|| probe(&program));
     let typed = probe.map(|probe| expressions.check(probe, record));
     let checked = expressions.finish();
-    let (functions, connectors) = (checked.functions, checked.connectors);
+    let functions = checked.functions;
+    let connectors = checked.connectors;
     Outcome { typed, functions, connectors, problems: checked.problems.finish(), text: text.clone() }
 }
 

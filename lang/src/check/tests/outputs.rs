@@ -16,7 +16,8 @@ fn program(connector: &str, output: &str) -> String {
 
 #[test]
 fn outputs_are_held_in_checkpoints_if_they_are_to_arrive_once() {
-    let (once, often) = ("delivery: \"exactly_once\"", "delivery: \"at_least_once\"");
+    let once = "delivery: \"exactly_once\"";
+    let often = "delivery: \"at_least_once\"";
     for (of_connector, of_output, expected) in
         [("", "", false), ("", once, true), ("", often, false), (once, "", true), (once, often, false)]
     {

@@ -46,15 +46,16 @@ fn from_json(json: &RawValue, depth: usize) -> Option<Value> {
     let json = json.get();
     Some(match json.as_bytes().first()? {
         b'{' => {
-            let (members, depth): (IndexMap<String, &RawValue>, _) =
-                (serde_json::from_str(json).ok()?, depth.checked_sub(1)?);
+            let members: IndexMap<String, &RawValue> = serde_json::from_str(json).ok()?;
+            let depth = depth.checked_sub(1)?;
             map(members
                 .into_iter()
                 .map(|(key, value)| Some((key.into(), from_json(value, depth)?)))
                 .collect::<Option<_>>()?)
         }
         b'[' => {
-            let (items, depth): (Vec<&RawValue>, _) = (serde_json::from_str(json).ok()?, depth.checked_sub(1)?);
+            let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
+            let depth = depth.checked_sub(1)?;
             array(items.into_iter().map(|item| from_json(item, depth)).collect::<Option<_>>()?)
         }
         b'"' => Value::Str(serde_json::from_str::<String>(json).ok()?.into()),

@@ -78,7 +78,8 @@ fn extreme(args: &[Value], wanted: Ordering) -> Option<Value> {
 }
 
 fn clamp(value: &Value, low: &Value, high: &Value) -> Option<Value> {
-    let (below, above) = (comparable(value, low)?, comparable(value, high)?);
+    let below = comparable(value, low)?;
+    let above = comparable(value, high)?;
     Some(
         if below.is_lt() {
             low

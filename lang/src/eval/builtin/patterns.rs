@@ -70,7 +70,9 @@ fn all_matches<'t>(regex: &Regex, text: &'t str) -> impl Iterator<Item = Option<
 }
 
 fn replace(regex: &Regex, text: &str, by: &str) -> Option<Value> {
-    let (mut replaced, mut end, references) = (String::new(), 0, by.matches('$').count());
+    let mut replaced = String::new();
+    let mut end = 0;
+    let references = by.matches('$').count();
     for found in all_matches(regex, text) {
         let found = found?;
         let whole = found.get_match();
@@ -84,9 +86,11 @@ fn replace(regex: &Regex, text: &str, by: &str) -> Option<Value> {
 }
 
 fn like(text: &str, pattern: &str) -> bool {
-    let (mut text, mut pattern) = (text.chars(), pattern.chars());
+    let mut text = text.chars();
+    let mut pattern = pattern.chars();
     // Where to resume if the last `*` has to take one more character.
-    let (mut retry, mut steps) = (None, 0);
+    let mut retry = None;
+    let mut steps = 0;
     let is_match = loop {
         steps += 1;
         let wanted = pattern.next();

@@ -77,7 +77,8 @@ impl BinaryLayout {
 
 /// Converts an IEEE 754 binary16 number.
 fn half(bits: u64) -> f64 {
-    let (exponent, fraction) = ((bits >> 10 & 31) as i32, (bits & 1023) as f64);
+    let exponent = (bits >> 10 & 31) as i32;
+    let fraction = (bits & 1023) as f64;
     let magnitude = match exponent {
         0 => fraction * 2f64.powi(-24),
         31 => f64::NAN,

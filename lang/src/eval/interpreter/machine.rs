@@ -300,7 +300,8 @@ impl<'p> EvalMachine<'p> {
             EvalTask::Eval(expr) => self.eval(expr),
             EvalTask::Unary(op) => self.replace(|value| ops::unary(op, &value)),
             EvalTask::Binary(op) => {
-                let (right, left) = (self.pop(), self.pop());
+                let right = self.pop();
+                let left = self.pop();
                 self.push_worth(bulk::binary(op, &left, &right));
             }
             EvalTask::Right(op, right) => self.right(op, right),
@@ -321,18 +322,21 @@ impl<'p> EvalMachine<'p> {
                 }
             }
             EvalTask::In => {
-                let (all, one) = (self.pop(), self.pop());
+                let all = self.pop();
+                let one = self.pop();
                 let size = if matches!(all, Value::Map(_)) { 0 } else { bulk::of_all(&all) };
                 let found = self.charge(size).then(|| ops::contains(&one, &all));
                 self.push(found.unwrap_or_default());
             }
             EvalTask::InRange(included) => {
-                let (to, from) = (self.pop(), self.pop());
+                let to = self.pop();
+                let from = self.pop();
                 self.replace(|value| range_contains(&value, range(&from, &to, included)));
             }
             EvalTask::IsNull => self.replace(|value| Value::Bool(value == Value::Null)),
             EvalTask::Range(included) => {
-                let (to, from) = (self.pop(), self.pop());
+                let to = self.pop();
+                let from = self.pop();
                 let array = range_array(range(&from, &to, included));
                 let size = bulk::of_all(&array);
                 self.push_worth((array, size));
@@ -342,7 +346,8 @@ impl<'p> EvalMachine<'p> {
                 self.tasks.push(EvalTask::Eval(chosen));
             }
             EvalTask::Index => {
-                let (at, value) = (self.pop(), self.pop());
+                let at = self.pop();
+                let value = self.pop();
                 let found = self.charge(bulk::of_text(&value)).then(|| index(&value, &at));
                 self.push(found.unwrap_or_default());
             }
@@ -397,7 +402,8 @@ impl<'p> EvalMachine<'p> {
     }
 
     fn combine(&mut self, change: impl FnOnce(Value, Value) -> Value) {
-        let (b, a) = (self.pop(), self.pop());
+        let b = self.pop();
+        let a = self.pop();
         self.push(change(a, b));
     }
 

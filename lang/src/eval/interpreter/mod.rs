@@ -167,7 +167,8 @@ impl<F: AsRef<[Function]>> Evaluator<F> {
     /// Evaluates an expression and also returns the number of remaining steps.
     pub fn eval_counted(&mut self, expr: &Expr, record: &dyn RecordAccess) -> (Value, u32) {
         let mut machine = EvalMachine::new(self.functions.as_ref(), record, &self.budget, &mut self.stacks);
-        let (value, steps) = (machine.run(expr), machine.steps);
+        let value = machine.run(expr);
+        let steps = machine.steps;
         self.limit_hit |= machine.finish(&mut self.stacks).limit_hit;
         (value, steps)
     }

@@ -67,7 +67,8 @@ impl<'p> EvalMachine<'p> {
                 self.start_for(slot, body, LoopTurns::over(value));
             }
             EvalTask::StartForRange(slot, body, included) => {
-                let (to, from) = (self.pop(), self.pop());
+                let to = self.pop();
+                let from = self.pop();
                 self.start_for(slot, body, LoopTurns::over_range(range(&from, &to, included)));
             }
             EvalTask::NextFor(slot, body) => self.next_for(slot, body),

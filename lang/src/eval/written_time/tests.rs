@@ -62,7 +62,8 @@ fn numbers_have_the_unit_that_is_named_or_that_their_size_tells() {
 
 #[test]
 fn texts_may_differ_from_rfc_3339_in_the_usual_ways() {
-    let (without, with) = (TimeReader::default(), reader(None, Some(BERLIN), None));
+    let without = TimeReader::default();
+    let with = reader(None, Some(BERLIN), None);
     for (text, expected) in [
         ("2023-01-10T22:55:31Z", "2023-01-10T22:55:31Z"),
         ("2023-01-10T22:55:31+0100", "2023-01-10T21:55:31Z"),
@@ -86,7 +87,8 @@ fn texts_may_differ_from_rfc_3339_in_the_usual_ways() {
 
 #[test]
 fn local_times_need_a_zone() {
-    let (without, with) = (TimeReader::default(), reader(None, Some(BERLIN), None));
+    let without = TimeReader::default();
+    let with = reader(None, Some(BERLIN), None);
     for (text, expected) in [
         ("2023-08-20T11:09:07", "2023-08-20T09:09:07Z"),
         ("2022-12-31 05:33:33", "2022-12-31T04:33:33Z"),
@@ -187,7 +189,8 @@ proptest! {
     fn every_time_reads_back_in_every_decimal_unit(ns in any::<i64>(), unit in prop::sample::select(TimeUnit::NAMES[1..].to_vec())) {
         let (_, unit) = unit;
         let scale = 10_i128.pow(unit.size().1);
-        let (whole, fraction) = (i128::from(ns).div_euclid(scale), i128::from(ns).rem_euclid(scale));
+        let whole = i128::from(ns).div_euclid(scale);
+        let fraction = i128::from(ns).rem_euclid(scale);
         prop_assume!(whole >= 0);
         let number = format!("{whole}.{fraction:0width$}", width = unit.size().1.max(1) as usize);
         prop_assert_eq!(reader(Some(unit), None, None).number(&number), Ok(ns));

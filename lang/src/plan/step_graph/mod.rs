@@ -98,7 +98,8 @@ impl StepGraph {
         let alternatives: Vec<_> = (0..sequence.alternatives.len()).map(|of| StepTokens::new(sequence, of)).collect();
         let mut graph = StepGraph::default();
         graph.states.resize(alternatives.iter().map(|of| 2 * of.tokens.len()).sum(), StepState::default());
-        let (mut base, mut size) = (0, 0);
+        let mut base = 0;
+        let mut size = 0;
         for (alternative, tokens) in alternatives.iter().enumerate() {
             let (known, captured, unvisited) = Default::default();
             let mut builder = GraphBuilder { graph: &mut graph, tokens, alternative, base, known, captured, unvisited };
@@ -165,7 +166,8 @@ impl GraphBuilder<'_> {
     }
 
     fn state(&mut self, place: &RunPlace) -> StepState {
-        let (tokens, sequence) = (self.tokens, self.tokens.sequence);
+        let tokens = self.tokens;
+        let sequence = self.tokens.sequence;
         let scan = tokens.scan(place);
         let emits_at_once = sequence.each && sequence.trailing_loop(self.alternative).is_some()
             || sequence.mode == SelectionStrategy::Any && scan.only_forks();
@@ -207,9 +209,10 @@ impl GraphBuilder<'_> {
     }
 
     fn candidate(&mut self, from: &RunPlace, step: StepMove) -> StepCandidate {
-        let (tokens, StepMove { token, count, mut iterations, opens, strategy, is_greedy, drops }) =
-            (self.tokens, step);
-        let (element, forks) = (tokens.index(token), strategy == SelectionStrategy::Any);
+        let tokens = self.tokens;
+        let StepMove { token, count, mut iterations, opens, strategy, is_greedy, drops } = step;
+        let element = tokens.index(token);
+        let forks = strategy == SelectionStrategy::Any;
         // The run that stays behind already is the one without this iteration.
         iterations.iter_mut().for_each(|iteration| iteration.is_optional &= !forks);
         let is_reopened = |closed: usize| opens.iter().any(|open| (*open..tokens.end(*open)).contains(&closed));
@@ -223,7 +226,8 @@ impl GraphBuilder<'_> {
                 (min, max, _) => RunPlace { count: (count + 1).min(max.unwrap_or(min.max(1))), ..place },
             },
         );
-        let (opens, drops) = (opens.iter().map(|open| tokens.index(*open)).collect(), drops.map(|of| tokens.index(of)));
+        let opens = opens.iter().map(|open| tokens.index(*open)).collect();
+        let drops = drops.map(|of| tokens.index(of));
         StepCandidate { element, next, unfinished, forks, is_greedy, emits, opens, drops, unless: Vec::new() }
     }
 
@@ -232,7 +236,8 @@ impl GraphBuilder<'_> {
         if let Some(known) = self.captured.get(&place) {
             return *known;
         }
-        let (scan, sequence) = (self.tokens.scan(&place), self.tokens.sequence);
+        let scan = self.tokens.scan(&place);
+        let sequence = self.tokens.sequence;
         let is_match = scan.is_accepting && scan.drops.is_none();
         let found = if is_match && scan.is_final() {
             (None, false)

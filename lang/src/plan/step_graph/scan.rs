@@ -109,7 +109,8 @@ static NO_RULES: StepRules = StepRules { max: None, follows: None, repeats: None
 impl<'s> StepTokens<'s> {
     pub fn new(sequence: &'s Sequence, alternative: usize) -> StepTokens<'s> {
         let elements = &sequence.alternatives[alternative][..];
-        let (mut tokens, mut open) = (Vec::new(), Vec::new());
+        let mut tokens = Vec::new();
+        let mut open = Vec::new();
         let mut groups = sequence.groups_of(alternative).peekable();
         for element in 0..elements.len() {
             while let Some((group, _)) = groups.next_if(|(_, group)| group.elements.start == element) {
@@ -232,7 +233,8 @@ impl StepWalk<'_, '_> {
                     let strategy = if count > 0 { rules.repeats } else { entry.strategy.or(rules.follows) };
                     let strategy = strategy.unwrap_or(self.of.sequence.mode);
                     if !is_closed && self.is_in_reach(strategy == SelectionStrategy::Strict) {
-                        let (iterations, opens) = (iterations.clone(), entry.opens.clone());
+                        let iterations = iterations.clone();
+                        let opens = entry.opens.clone();
                         let step =
                             StepMove { token, count, iterations, opens, strategy, is_greedy: false, drops: None };
                         lists.push((rules.is_greedy, vec![step]));
@@ -278,7 +280,8 @@ impl StepWalk<'_, '_> {
 
     /// Adds what the run can do without an unfinished iteration.
     fn without(&mut self, iteration: Iteration, outer: Vec<Iteration>) -> WalkStop {
-        let (open, close) = (iteration.open, self.of.end(iteration.open));
+        let open = iteration.open;
+        let close = self.of.end(iteration.open);
         let guards = std::mem::take(&mut self.found.guards);
         let (moves, stop) = self.walk(close + 1, 0, outer, &GroupEntry::default());
         let after = std::mem::replace(&mut self.found.guards, guards);

@@ -268,7 +268,8 @@ impl Writer {
 
     fn template(&mut self) {
         let depth = self.indent.len();
-        let (first, last) = (self.pick(&["0", "1"]), self.pick(&["0", "2"]));
+        let first = self.pick(&["0", "1"]);
+        let last = self.pick(&["0", "2"]);
         self.out.push_str(&format!("for i{depth} in {first}..={last}: # turns\n"));
         let outer = self.indent.clone();
         self.indent.push_str("  ");

@@ -156,7 +156,8 @@ pub fn mutated(programs: Vec<String>) -> impl Strategy<Value = String> {
             if tokens.is_empty() {
                 break;
             }
-            let (at, other) = (at.index(tokens.len()), other.index(tokens.len()));
+            let at = at.index(tokens.len());
+            let other = other.index(tokens.len());
             match kind {
                 0 => drop(tokens.remove(at)),
                 1 => tokens.insert(at, tokens[at].clone()),

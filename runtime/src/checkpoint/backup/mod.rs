@@ -69,7 +69,8 @@ pub struct Backup {
 impl Backup {
     /// Parses a file. Several copies must be those of all replicas.
     pub fn read(file: &[u8]) -> Result<Backup, BackupError> {
-        let (mut copies, mut layout) = (BTreeMap::<usize, Checkpoint>::new(), None::<ReplicaLayout>);
+        let mut copies = BTreeMap::<usize, Checkpoint>::new();
+        let mut layout = None::<ReplicaLayout>;
         for copy in split(file)? {
             let copy = Checkpoint::read(copy)?;
             let (pipeline, replica, own) = origin(&copy.manifest);

@@ -73,7 +73,8 @@ impl Backup {
 
     /// Says which keys are missing, or may be.
     fn lack(&self) -> Option<String> {
-        let (held, missing) = (replica_list(&self.numbers()), self.missing());
+        let held = replica_list(&self.numbers());
+        let missing = self.missing();
         let way_out = "`rarog checkpoint` with the pipeline's name backs up all replicas";
         let Some(ReplicaLayout { replicas, partition_key, .. }) = &self.layout else {
             return Some(format!(
@@ -191,12 +192,15 @@ impl Backup {
     }
 
     fn redistribute(self, target: &RestoreTarget<'_>, key: Option<&str>) -> Result<Option<Checkpoint>, BackupError> {
-        let (mut copies, division) = (self.copies, division(target.layout));
+        let mut copies = self.copies;
+        let division = division(target.layout);
         if copies.len() == 1 {
             // Its unkeyed state needs a replica even if there is none with its number.
             copies = copies.into_iter().map(|(replica, copy)| (replica % division.replicas, copy)).collect();
         }
-        let (replica, sources, markers) = (target.layout.replica.into(), target.sources, &BTreeMap::new());
+        let replica = target.layout.replica.into();
+        let sources = target.sources;
+        let markers = &BTreeMap::new();
         let new = NewReplica { replica, division, field_before: key, sources, markers };
         Ok(divide(copies, target.plan, &new)?.map(|(checkpoint, _)| checkpoint))
     }
@@ -212,7 +216,8 @@ fn divisions(
     target: &RestoreTarget<'_>,
     before: ReplicaDivision<'_>,
 ) -> BTreeMap<StableId, StateDivision> {
-    let (plan, now) = (target.plan, division(target.layout));
+    let plan = target.plan;
+    let now = division(target.layout);
     let operators = program.operators.iter().filter(|(node, _)| plan.nodes[**node as usize].op.remembers_records());
     operators.map(|(node, operator)| (operator.id, plan.state_division(*node, before, now))).collect()
 }

@@ -88,7 +88,9 @@ impl Sink for SimulatedSink {
 }
 
 fn output(id: usize) -> Output {
-    let (topic, rarog_id, payload) = ("t".into(), id.to_string().into(), Bytes::new());
+    let topic = "t".into();
+    let rarog_id = id.to_string().into();
+    let payload = Bytes::new();
     Output { topic, payload, rarog_id, options: SendOptions::default(), tag: 0, metadata: None }
 }
 
@@ -127,7 +129,8 @@ pub struct SimulatedPipeline {
 
 impl SimulatedPipeline {
     pub fn new(seed: u64, defect: Option<PlantedDefect>) -> SimulatedPipeline {
-        let (mut random, now) = (ScheduleRandom(seed), Instant::now());
+        let mut random = ScheduleRandom(seed);
+        let now = Instant::now();
         // Memory, a folder, or remote storage.
         let (is_durable, is_incremental) = [(false, false), (true, false), (true, true), (true, true)][random.below(4)];
         // Without an interval every chunk has a barrier, so that many checkpoints overlap.

@@ -139,7 +139,8 @@ impl DeadLetterFolder {
             (inner.segment, inner.last_id) = (segment, last_id.max(inner.last_id));
         }
         let letter = letter::numbered(letter, inner.last_id);
-        let (id, line) = (letter.id, segment::line(&letter));
+        let id = letter.id;
+        let line = segment::line(&letter);
         let fits =
             |segment: &Segment| segment.bytes == 0 || segment.bytes + line.len() as u64 <= self.limit_bytes / SEGMENTS;
         if !inner.segment.as_ref().is_some_and(fits) {
@@ -231,9 +232,11 @@ impl DeadLetterFolder {
         // What cannot be written is told to the pipeline.
         _ = self.flush();
         let mut found = LetterPage { dropped: self.dropped()?, ..LetterPage::default() };
-        let (limit, oldest_first) = (selection.limit.unwrap_or(usize::MAX), selection.after.is_some());
+        let limit = selection.limit.unwrap_or(usize::MAX);
+        let oldest_first = selection.after.is_some();
         // Each with the length of its line.
-        let (mut letters, mut bytes) = (VecDeque::<(Letter, usize)>::new(), 0);
+        let mut letters = VecDeque::<(Letter, usize)>::new();
+        let mut bytes = 0;
         for path in self.segments()? {
             segment::each(&path, |letter, line| {
                 found.total += 1;
@@ -268,7 +271,8 @@ impl DeadLetterFolder {
             if is_open && let Some(mut segment) = inner.segment.take() {
                 segment.flush()?;
             }
-            let (mut kept, before) = (Vec::new(), cleared);
+            let mut kept = Vec::new();
+            let before = cleared;
             segment::each(&path, |letter, line| match selection.takes(letter.id, &letter.reason) {
                 true => cleared += 1,
                 false => kept.extend_from_slice(line),

@@ -22,7 +22,8 @@ fn counted(sums: &[ReasonCount]) -> u64 {
 
 /// All that a selection means, page by page.
 fn pages(letters: &DeadLetterFolder, selection: &Selection, limit: usize) -> Vec<Letter> {
-    let (mut all, mut after) = (Vec::new(), Some(0));
+    let mut all = Vec::new();
+    let mut after = Some(0);
     loop {
         let page = Selection { after, limit: Some(limit), ..selection.clone() };
         let found = letters.find(&page).expect("it can be read");
@@ -40,10 +41,12 @@ fn the_newest_are_kept_and_the_others_counted() {
     let folder = std::env::temp_dir().join(format!("rarog-letters-{}", std::process::id()));
     for seed in 0..4 {
         let mut chance = Chance(seed);
-        let (id, folder) = (Uuid::from_u128(7), folder.join(seed.to_string()));
+        let id = Uuid::from_u128(7);
+        let folder = folder.join(seed.to_string());
         let mut letters = DeadLetterFolders::new(folder.clone(), LIMIT_BYTES).of(id);
         // Number and reason of those that nobody has cleared, dropped ones among them.
-        let (mut model, mut number) = (Vec::<(u64, &str)>::new(), 0);
+        let mut model = Vec::<(u64, &str)>::new();
+        let mut number = 0;
         for round in 0..40 {
             match chance.below(12) {
                 0 => letters = DeadLetterFolders::new(folder.clone(), LIMIT_BYTES).of(id),

@@ -146,7 +146,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn heartbeats_keep_idle_link_alive() {
         let (one, other) = duplex(64);
-        let (one, other) = (WorkerLink::new(Box::new(one)), WorkerLink::new(Box::new(other)));
+        let one = WorkerLink::new(Box::new(one));
+        let other = WorkerLink::new(Box::new(other));
         let frame = vec![7; 3 * BUFFER_BYTES];
         let send = async {
             sleep(SILENCE * 5).await;

@@ -65,7 +65,8 @@ pub async fn gather(
         data: [None].into_iter().chain(chosen.iter().map(|of| Some(of.data.clone() as Arc<dyn Link>))).collect(),
         threads: order.parallelism.threads.into(),
     });
-    let (count, wanted) = (chosen.len() + 1, usize::from(order.parallelism.workers));
+    let count = chosen.len() + 1;
+    let wanted = usize::from(order.parallelism.workers);
     let why = excluded.into_values().next().unwrap_or_else(|| "no other worker is ready".into());
     let shortage = (count < wanted).then(|| format!("it runs on {count} of {wanted}; {why}"));
     let watcher = tokio::spawn(async move { restart(next_change(peers, &order, &secondaries).await) });
@@ -103,8 +104,8 @@ async fn attempt(
 ) -> Result<Vec<Candidate>, Exclusions> {
     static ATTEMPTS: AtomicU64 = AtomicU64::new(0);
     let number = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
-    let (attempt, secondaries) =
-        (&AttemptId { pipeline: order.pipeline.clone(), epoch: order.epoch, number }, &secondaries);
+    let attempt = &AttemptId { pipeline: order.pipeline.clone(), epoch: order.epoch, number };
+    let secondaries = &secondaries;
     let unreachable = |from: &WorkerId, to: &PeerWorker, why: &str| {
         (to.worker.clone(), format!("{from} cannot connect to {}: {why}", to.worker))
     };
@@ -112,7 +113,8 @@ async fn attempt(
         let control = connect(peers, peer, attempt, None).await?;
         Ok::<_, String>(Candidate { peer: peer.clone(), control, data: connect(peers, peer, attempt, Some(0)).await? })
     };
-    let (mut chosen, mut failed) = (Vec::new(), Exclusions::new());
+    let mut chosen = Vec::new();
+    let mut failed = Exclusions::new();
     for (peer, opened) in secondaries.iter().zip(join_all(secondaries.iter().map(open)).await) {
         match opened {
             Ok(candidate) => chosen.push(candidate),

@@ -118,7 +118,8 @@ fn start(shared: Arc<EngineShared>, peers: PeerLinks, order: Arc<InstallOrder>, 
             before.order(SupervisorCommand::Stop(StopMode::Now));
             before.wait_until_gone().await;
         }
-        let (of_opening, owner) = (shared.clone(), supervisor.clone());
+        let of_opening = shared.clone();
+        let owner = supervisor.clone();
         let open = move || ThreadOwner::of(&*owner).run(|| open_secondary(&of_opening, &order, &peers, &owner, links));
         let run = async {
             let open = Arc::new(aside(open).await?);
@@ -181,8 +182,10 @@ mod tests {
 
     #[tokio::test]
     async fn links_of_other_versions_epochs_and_attempts_are_refused() {
-        let (pipeline, link) = (PipelineKey::new(Uuid::nil(), "p", 0), WorkerLink::new(Box::new(tokio::io::empty())));
-        let (mut secondaries, mut placed) = (Secondaries::default(), NewestEpochs::default());
+        let pipeline = PipelineKey::new(Uuid::nil(), "p", 0);
+        let link = WorkerLink::new(Box::new(tokio::io::empty()));
+        let mut secondaries = Secondaries::default();
+        let mut placed = NewestEpochs::default();
         placed.admit(&pipeline, 5, |_| true).unwrap();
         let mut admit = |version: &str, epoch, number, data_from| {
             let attempt = AttemptId { pipeline: pipeline.clone(), epoch, number };

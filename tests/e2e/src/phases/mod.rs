@@ -74,7 +74,8 @@ impl Run {
 
     /// Does something to the cluster while readings flow through all pipelines.
     fn under_traffic<T>(&mut self, act: impl FnOnce(&mut Stage, usize) -> T) -> T {
-        let (inputs, phase) = (self.stage.suite.inputs(), self.phase);
+        let inputs = self.stage.suite.inputs();
+        let phase = self.phase;
         let stage = &mut self.stage;
         self.traffic.during(&inputs, || act(stage, phase))
     }

@@ -72,7 +72,8 @@ impl Stateful {
     /// Publishes the readings before this one.
     fn publish(&mut self, until: u64) {
         let mut publisher = Publisher::connect(BROKER, "e2e-state");
-        let (began, first) = (Instant::now(), self.next);
+        let began = Instant::now();
+        let first = self.next;
         let half = |kind: &str, n: u64| format!(r#"{{"type":"{kind}","n":{n}}}"#).into_bytes();
         for number in std::mem::replace(&mut self.next, until)..until {
             let due = began + Duration::from_secs_f64((number - first) as f64 / RATE);
@@ -160,7 +161,8 @@ fn spread_over(stage: &Stage, count: usize, is_right: impl Fn(&[String]) -> bool
 
 pub(super) fn several_workers(run: &mut Run) -> String {
     let mut stateful = Stateful::deploy(&run.stage, 4);
-    let (stage, phase) = (&mut run.stage, run.phase);
+    let stage = &mut run.stage;
+    let phase = run.phase;
     let mut under_load = |until: u64, fault: &mut dyn FnMut()| {
         thread::scope(|scope| {
             scope.spawn(|| stateful.publish(until));
@@ -174,7 +176,8 @@ pub(super) fn several_workers(run: &mut Run) -> String {
         stage.docker.kill(&workers[1]);
         spread_over(stage, 3, |now| !now.contains(&workers[1]));
     });
-    let (one, other) = (&workers[2], &workers[3]);
+    let one = &workers[2];
+    let other = &workers[3];
     under_load(READINGS * 2 / 3, &mut || {
         stage.note(phase, &format!("{one} cut off from {other}"));
         stage.docker.set_route(one, other, false);

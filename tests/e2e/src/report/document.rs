@@ -58,7 +58,8 @@ pub fn document(directories: &[PathBuf], engine: &str) -> String {
             }
             found
         };
-        let (phases, faults) = (of("phase", "/phase/phase"), of("fault", "/fault/phase"));
+        let phases = of("phase", "/phase/phase");
+        let faults = of("fault", "/fault/phase");
         section(&mut text, &suite, runs, &phases, &faults);
     }
     text + FOOT
@@ -142,7 +143,8 @@ fn median(of: impl Iterator<Item = f64>) -> Option<f64> {
 /// What this runs on.
 fn machine() -> String {
     let file = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-    let (cpus, memory) = (file("/proc/cpuinfo"), file("/proc/meminfo"));
+    let cpus = file("/proc/cpuinfo");
+    let memory = file("/proc/meminfo");
     let value = |text: &str, name: &str| {
         let line = text.lines().find(|line| line.starts_with(name))?;
         Some(line.split_once(':')?.1.trim().to_owned())

@@ -47,11 +47,13 @@ fn picture(page: &mut String, report: &Report, began: Instant) {
     let end = report.phases.iter().map(|ended| ended.began_s + ended.took_s).fold(1.0, f64::max);
     let inputs = report.ledger.readings.iter().map(|reading| reading.input).max().unwrap_or(1);
     let x = |s: f64| LEFT + s / end * (WIDTH - LEFT);
-    let (top, height) = (52.0, inputs as f64 * LANE + 78.0);
+    let top = 52.0;
+    let height = inputs as f64 * LANE + 78.0;
     let mut put = |text: String| page.push_str(&text);
     put(format!("<svg viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" aria-label=\"Outputs per second over time\">"));
     for ended in report.phases {
-        let (from, width) = (x(ended.began_s), ended.took_s / end * (WIDTH - LEFT));
+        let from = x(ended.began_s);
+        let width = ended.took_s / end * (WIDTH - LEFT);
         let shade = if ended.phase % 2 == 0 { 0.10 } else { 0.03 };
         put(format!(
             "<rect x=\"{from:.1}\" y=\"{top}\" width=\"{width:.1}\" height=\"{:.1}\" fill=\"#888\" fill-opacity=\"{shade}\"><title>{}</title></rect>",
@@ -74,7 +76,8 @@ fn picture(page: &mut String, report: &Report, began: Instant) {
         let colour = COLOURS[(input - 1) % COLOURS.len()];
         let mut path = format!("M{LEFT:.1} {foot:.1}");
         for (span, count) in counts.iter().enumerate() {
-            let (at, up) = (x(span as f64 * SPAN), foot - scale(*count).min(1.0) * (LANE - 12.0));
+            let at = x(span as f64 * SPAN);
+            let up = foot - scale(*count).min(1.0) * (LANE - 12.0);
             write!(path, "L{at:.1} {up:.1}H{:.1}", x((span + 1) as f64 * SPAN).min(WIDTH)).expect("strings take all");
         }
         put(format!("<path d=\"{path}V{foot:.1}Z\" fill=\"{colour}\" fill-opacity=\".75\"/>"));
@@ -113,7 +116,8 @@ fn table(page: &mut String, report: &Report) {
     page.push_str("</table><table><tr><th>at, s<th>fault<th>detected, ms<th>recovered, ms</tr>");
     let ms = |of: Option<u64>| of.map_or("–".into(), |ms| ms.to_string());
     for fault in report.faults {
-        let (noticed, healed) = (ms(fault.detected_ms), ms(fault.recovered_ms));
+        let noticed = ms(fault.detected_ms);
+        let healed = ms(fault.recovered_ms);
         write!(page, "<tr><td>{:.1}<td>{}<td>{noticed}<td>{healed}</tr>", fault.at_s, fault.what)
             .expect("strings take all");
     }

@@ -130,7 +130,9 @@ impl Intake for StoredRecords {
     fn pull(&self) -> PullResult {
         let index = self.next.fetch_add(1, Ordering::Relaxed);
         let Some(lines) = RECORDS.get(index) else { return PullResult::End };
-        let (decoder, seq, end) = (self.decoder.clone(), self.first + index as u64, index + 1 == RECORDS.len());
+        let decoder = self.decoder.clone();
+        let seq = self.first + index as u64;
+        let end = index + 1 == RECORDS.len();
         PullResult::Chunk(Box::new(move || {
             let chunk = Chunk { seq, end, ..Chunk::default() };
             decoder.lines(chunk, lines, &TimeCarryChain::default().carry())

@@ -52,7 +52,8 @@ pub static COORDINATOR_FOLDER: Target = Target {
 pub static WORKER_FOLDER: Target = Target {
     name: "worker-folder",
     seeds: || {
-        let (disk, of_worker) = (Arc::new(MemoryDisk::new()), file("tests/stored/cluster/worker/agent.json"));
+        let disk = Arc::new(MemoryDisk::new());
+        let of_worker = file("tests/stored/cluster/worker/agent.json");
         put(&disk, "agent.json", &of_worker);
         // Divides it into the files that there are today.
         AssignmentStore::new(disk.clone()).load().expect("it can be read");

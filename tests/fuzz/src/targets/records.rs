@@ -256,11 +256,14 @@ fn read(input: &[u8], format: Option<TextFormat>) {
 
 /// Reads a text in chunks of so many records, or by size; or why it cannot be read.
 fn in_chunks(input: &[u8], format: Option<TextFormat>, rows: Option<usize>) -> Result<TextSummary, String> {
-    let (decoder, mut carries) = (Decoder::new(&PLAN), TimeCarryChain::default());
+    let decoder = Decoder::new(&PLAN);
+    let mut carries = TimeCarryChain::default();
     let mut cutter = ChunkCutter::new(format, rows, 0, None);
     cutter.push(input);
     cutter.end();
-    let (mut summary, mut batch, mut chunks) = (TextSummary::default(), 0, 0);
+    let mut summary = TextSummary::default();
+    let mut batch = 0;
+    let mut chunks = 0;
     while !cutter.is_empty() {
         let part = cutter.cut(false, || None).map_err(|error| error.to_string())?.expect("nothing more will come");
         chunks += 1;
@@ -273,8 +276,10 @@ fn in_chunks(input: &[u8], format: Option<TextFormat>, rows: Option<usize>) -> R
 
 fn message(input: &[u8]) {
     let at = input.iter().position(|byte| *byte == b'\n').unwrap_or(input.len());
-    let (topic, payload) = (String::from_utf8_lossy(&input[..at]), input.get(at + 1..).unwrap_or_default());
-    let (decoder, topic) = (Decoder::new(&PLAN), Arc::from(&*topic));
+    let topic = String::from_utf8_lossy(&input[..at]);
+    let payload = input.get(at + 1..).unwrap_or_default();
+    let decoder = Decoder::new(&PLAN);
+    let topic = Arc::from(&*topic);
     // Brokers say which subscriptions a message is for. Here it is for those whose topics fit.
     let reading = decoder.readings().of_recorded(&topic, false);
     let messages = [IncomingMessage::new(payload, &reading); 2];

@@ -100,7 +100,8 @@ pub static FRAMES_TO_WORKER: Target = Target {
                 address: "http://w:1".into(),
                 capacity: Capacity { cpu_cores: 1, pipelines_running: 0, max_pipelines: 9 },
             };
-            let (engine, seams) = (Arc::new(FakeEngine::default()), seams(&net, MemoryDisk::new()));
+            let engine = Arc::new(FakeEngine::default());
+            let seams = seams(&net, MemoryDisk::new());
             let agent = Agent::start(config, engine, seams, (CopyStore::in_memory(), ObjectStores::default()));
             let agent = agent.expect("its disk is empty");
             let call = calls.recv().await.expect("it calls");
@@ -178,7 +179,8 @@ fn to_worker() -> Vec<Vec<u8>> {
     let orders = stored["books"]["orders"].as_object().expect("it has assignments").values();
     let mut seeds: Vec<Vec<u8>> = Vec::new();
     for order in orders {
-        let (mut install, pipeline) = (order.clone(), &order["pipeline"]);
+        let mut install = order.clone();
+        let pipeline = &order["pipeline"];
         install["type"] = json!("install");
         seeds.push(lines(&[
             install,

@@ -13,7 +13,8 @@ fn setting(variable: &str, default: usize) -> usize {
 
 #[test]
 fn results_are_exact_after_faults_in_a_row() {
-    let (faults, count) = (setting("RAROG_KILLS", 6), setting("RAROG_PIPELINE_WORKERS", 3));
+    let faults = setting("RAROG_KILLS", 6);
+    let count = setting("RAROG_PIPELINE_WORKERS", 3);
     let mut scene = Scene::start(&Layout { secure: true, ..Layout::raft(1, &vec![0; count]) }, count, 1);
     for fault in 0..faults {
         let workers = scene.wait_for_workers(count, "");
@@ -55,8 +56,8 @@ fn stateless_pipeline_loses_nothing_with_its_reader() {
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0]), &[1]);
     rarog(&cluster, &["rescale", &name(1), "--workers", "2", "--wait"]);
     let secondary = 1 - cluster.worker(&cluster.wait_placed(0, &name(1), "", PATIENCE).0);
-    let (kill, launch) =
-        (|of: &mut Cluster| of.workers[secondary].kill(), |of: &mut Cluster| of.workers[secondary].launch());
+    let kill = |of: &mut Cluster| of.workers[secondary].kill();
+    let launch = |of: &mut Cluster| of.workers[secondary].launch();
     under_load(&mut load, &[1], Duration::from_secs(6), &mut cluster, kill, launch);
     assert_exact(&load, "a secondary killed");
 }

@@ -60,7 +60,8 @@ impl Scene {
         cluster.wait_for_leader_or_alone();
         cluster.wait_for_workers(0, layout.homes.len() as u64, PATIENCE);
         assert_eq!(cluster.register_connector(0, 1).status, 201);
-        let (uri, stop) = (cluster.broker.uri(), Arc::new(AtomicBool::new(false)));
+        let uri = cluster.broker.uri();
+        let stop = Arc::new(AtomicBool::new(false));
         let observer = Observer::subscribe(&uri, "judge", "out/#", 1);
         let pipeline = json!({"name": "p", "source": program(), "workers": workers, "threads": threads});
         let answer =

@@ -79,7 +79,9 @@ fn text(text: &str) -> Vec<u8> {
 
 /// Publishes readings at an even pace, and returns when each was published.
 fn publish(broker: &Broker, count: usize, rate: usize) -> io::Result<Vec<Instant>> {
-    let (mut client, topic, began) = (RawClient::connect(broker, "load")?, text(TOPIC_IN), Instant::now());
+    let mut client = RawClient::connect(broker, "load")?;
+    let topic = text(TOPIC_IN);
+    let began = Instant::now();
     let mut published = Vec::with_capacity(count);
     for number in 0..count {
         let due = began + Duration::from_secs_f64(number as f64 / rate as f64);
@@ -96,7 +98,8 @@ fn publish(broker: &Broker, count: usize, rate: usize) -> io::Result<Vec<Instant
 
 /// Lets a contestant forward readings at a rate for some seconds.
 pub fn measure(contestant: Contestant, seconds: usize, rate: usize) -> io::Result<Latency> {
-    let (broker, count) = (Broker::start(), seconds * rate);
+    let broker = Broker::start();
+    let count = seconds * rate;
     let _running = Running::start(contestant, &broker, &create_session(&broker));
     let mut judge = RawClient::connect(&broker, "judge")?;
     judge.write(SUBSCRIBE, &[&[0, 1], &text(TOPIC_OUT), &[0]])?;

@@ -29,7 +29,8 @@ const THREAD: &str = "contestant";
 
 /// Starts `rarog run` on a broker, as this contestant does.
 pub fn start(contestant: Contestant, broker: &Broker) -> Process {
-    let (topic, directory) = (format!("\"{TOPIC_OUT}\""), broker.directory());
+    let topic = format!("\"{TOPIC_OUT}\"");
+    let directory = broker.directory();
     let program = crate::program::seed("broker", broker.port(), TOPIC_IN, TOPIC_OUT);
     let program = match contestant {
         Contestant::ExactlyOnce => program.replace(&topic, &format!("{topic}, delivery: \"exactly_once\"")),

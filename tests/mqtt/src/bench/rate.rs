@@ -40,9 +40,11 @@ pub fn compare(contestants: &[Contestant], events: usize, rounds: usize) {
             figures[figures.len() / 2]
         };
         let micros = |seconds: f64| seconds / events as f64 * 1e6;
-        let (first_rate, first_seconds) = (median(&turns[0], |turn| turn.rate), median(&turns[0], |turn| turn.seconds));
+        let first_rate = median(&turns[0], |turn| turn.rate);
+        let first_seconds = median(&turns[0], |turn| turn.seconds);
         for (contestant, turns) in contestants.iter().zip(&turns) {
-            let (rate, seconds) = (median(turns, |turn| turn.rate), median(turns, |turn| turn.seconds));
+            let rate = median(turns, |turn| turn.rate);
+            let seconds = median(turns, |turn| turn.seconds);
             println!(
                 "  {contestant:?}: {rate:.0} readings/s ({:.2} of the first), {:.1} us of CPU each ({:.2}), broker {:.1} us",
                 rate / first_rate,
@@ -91,7 +93,9 @@ impl Running {
             return Running::Process(super::start(contestant, broker));
         }
         let stop = Arc::new(AtomicBool::new(false));
-        let (stopped, port, source_id) = (stop.clone(), broker.port(), source_id.to_owned());
+        let stopped = stop.clone();
+        let port = broker.port();
+        let source_id = source_id.to_owned();
         let thread = thread::Builder::new().name(THREAD.into()).spawn(move || bare::run(port, &source_id, &stopped));
         Running::Thread(stop, Some(thread.expect("a thread starts")))
     }

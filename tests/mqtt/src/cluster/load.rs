@@ -69,7 +69,8 @@ impl Load {
         inputs: &[usize],
         mut until: impl FnMut(Duration) -> bool,
     ) -> Range<u64> {
-        let (began, first) = (Instant::now(), self.next);
+        let began = Instant::now();
+        let first = self.next;
         while !until(began.elapsed()) {
             let due = began + Duration::from_secs_f64((self.next - first) as f64 / rate);
             if let Some(ahead) = due.checked_duration_since(Instant::now()) {

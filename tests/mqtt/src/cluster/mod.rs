@@ -121,7 +121,8 @@ impl Cluster {
         };
         let coordinators = ports.iter().enumerate().map(coordinator).collect();
         let worker = |(index, home): (usize, &usize)| {
-            let (name, port) = (format!("worker-{}", index + 1), free_port());
+            let name = format!("worker-{}", index + 1);
+            let port = free_port();
             let others = peers.iter().enumerate().filter(|(of, _)| layout.know_all && of != home).map(|(_, url)| url);
             let urls: Vec<&str> = [&peers[*home]].into_iter().chain(others).map(String::as_str).collect();
             let data = directory.join(&name);
@@ -144,7 +145,8 @@ impl Cluster {
 
     /// A second process under the name of a worker, with a port and a state of its own.
     pub fn twin_of(&self, worker: usize) -> Member {
-        let (of, port) = (&self.workers[worker], free_port());
+        let of = &self.workers[worker];
+        let port = free_port();
         let data = self.directory.join(format!("{}-twin", of.name));
         let mut arguments = of.arguments().to_vec();
         for (option, value) in [("--port", port.to_string()), ("--state-dir", data.display().to_string())] {

@@ -110,7 +110,8 @@ pub async fn submit(
     headers: HeaderMap,
     RawBody(body): RawBody<BATCH_BODY_BYTES>,
 ) -> Result<Response, PageError> {
-    let (mut form, mut notices) = (EditorForm::read(&visit, &headers, &body)?, EditorNotices::default());
+    let mut form = EditorForm::read(&visit, &headers, &body)?;
+    let mut notices = EditorNotices::default();
     match form.action {
         EditorAction::Try => {}
         EditorAction::Download => {
@@ -177,12 +178,13 @@ async fn is_coordinator(visit: &Visit) -> Result<bool, PageError> {
 }
 
 async fn show(visit: &Visit, form: &EditorForm, notices: EditorNotices) -> Result<Response, PageError> {
-    let (([highlighted, numbers, diagnostics], _), draft) = (analyse(visit, form).await, &visit.ui.settings.draft);
+    let ([highlighted, numbers, diagnostics], _) = analyse(visit, form).await;
+    let draft = &visit.ui.settings.draft;
     let outcome = live::shown(outcome::of_trial(visit, form).await);
     // What was typed is not lost to a server that cannot tell.
     let pipelines = visit.rest.overview::<PipelineList>(&format!("/pipelines?sort=name&limit={PIPELINES}")).await;
-    let (pipelines, deploys) =
-        (pipelines.map(|list| list.pipelines).unwrap_or_default(), is_coordinator(visit).await.unwrap_or(true));
+    let pipelines = pipelines.map(|list| list.pipelines).unwrap_or_default();
+    let deploys = is_coordinator(visit).await.unwrap_or(true);
     let content = html! {
         h1 { "Editor" }
         form #editor method="post" action=(urls::EDITOR) {

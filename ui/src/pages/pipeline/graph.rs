@@ -106,7 +106,8 @@ fn groups(graph: &PipelineGraph) -> Vec<Vec<usize>> {
 }
 
 fn picture(scene: &GraphScene) -> Markup {
-    let (now, groups) = (scene.now, groups(scene.now));
+    let now = scene.now;
+    let groups = groups(scene.now);
     let boxes: Vec<GraphBox> = groups.iter().take(BOXES).map(|operators| scene.draw(operators)).collect();
     let members = groups
         .iter()
@@ -121,7 +122,8 @@ fn picture(scene: &GraphScene) -> Markup {
     let sizes: Vec<_> = boxes.iter().map(|of| (WIDTH, of.height)).collect();
     let places = rightwards(&sizes, &edges.keys().copied().collect::<Vec<_>>(), ROOM);
     let end = |of: fn(&Rectangle) -> f64| (places.iter().map(of).fold(0.0, f64::max) + EDGE).ceil();
-    let (width, height) = (end(|of| of.x + of.width), end(|of| of.y + of.height));
+    let width = end(|of| of.x + of.width);
+    let height = end(|of| of.y + of.height);
     let scale = f64::from(scene.view.zoom.unwrap_or(100).clamp(10, 400)) / 100.0;
     let svg = html! {
         svg.graph.fit[scene.view.zoom.is_none()] viewBox={ "0 0 " (width) " " (height) } width=((width * scale).round()) height=((height * scale).round()) {
@@ -147,8 +149,11 @@ fn picture(scene: &GraphScene) -> Markup {
 }
 
 fn edge(from: &Rectangle, to: &Rectangle, per_second: Option<f64>) -> Markup {
-    let (x, y, to_x) = (from.x + from.width, (from.y + from.height / 2.0).round(), to.x);
-    let (to_y, bend) = (y.min(to.y + to.height - 20.0).max(to.y + 20.0).round(), to_x - ROOM / 2.0);
+    let x = from.x + from.width;
+    let y = (from.y + from.height / 2.0).round();
+    let to_x = to.x;
+    let to_y = y.min(to.y + to.height - 20.0).max(to.y + 20.0).round();
+    let bend = to_x - ROOM / 2.0;
     html! {
         path.edge.idle[per_second.is_none_or(|rate| rate == 0.0)] marker-end="url(#tip)"
             d={ "M" (x) " " (y) "H" (to_x - ROOM) "C" (bend) " " (y) " " (bend) " " (to_y) " " (to_x) " " (to_y) } {}

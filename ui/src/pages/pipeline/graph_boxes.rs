@@ -69,7 +69,8 @@ impl GraphScene<'_> {
             let summary: Vec<&str> = shown.iter().map(|id| text_of(&operators[*id])).collect();
             self.card((&title, String::new()), &summary.join(" "), ids)
         };
-        let (mut height, mut rows) = (head.height, Vec::new());
+        let mut height = head.height;
+        let mut rows = Vec::new();
         for row in shown.iter().filter(|_| is_open).map(|id| self.operator(*id)) {
             rows.push(html! { g transform={ "translate(0 " (height) ")" } { (row.markup) } });
             height += row.height;
@@ -118,8 +119,10 @@ impl GraphScene<'_> {
     }
 
     fn card(&self, (title, corner): (&str, String), text: &str, ids: &[usize]) -> GraphBox {
-        let (last, load) = (&self.now.operators[ids[ids.len() - 1]], self.load(ids));
-        let (lines, figures) = (folded(&shortened(text, LINES * (LETTERS - 6)), LETTERS), self.figures(last, &load));
+        let last = &self.now.operators[ids[ids.len() - 1]];
+        let load = self.load(ids);
+        let lines = folded(&shortened(text, LINES * (LETTERS - 6)), LETTERS);
+        let figures = self.figures(last, &load);
         let y = |line: usize| TITLE + 11.0 + line as f64 * LINE;
         let pills = y(lines.len() + figures.len()) - 6.0;
         let queued = |ms: f64| if ms < 10.0 { format!("{ms:.1} ms") } else { span(Some(ms as i64)) };

@@ -66,7 +66,8 @@ struct ReasonFilter {
 }
 
 pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, PageError> {
-    let (asked, outcome): (ReasonFilter, ResendOutcome) = (visit.query()?, visit.query()?);
+    let asked: ReasonFilter = visit.query()?;
+    let outcome: ResendOutcome = visit.query()?;
     let of = PipelineVisit::of(visit, &id).await?;
     let layout = |[head, letters]: [Markup; 2]| {
         html! {
@@ -96,7 +97,8 @@ fn region(of: &PipelineVisit, asked: ReasonFilter) -> Region {
                 live::pause_for(FAST).await;
             }
         }
-        let (counted, began) = (count().await, Instant::now());
+        let counted = count().await;
+        let began = Instant::now();
         let found = of.visit.rest.get(&urls::with_query(&of.path(&format!("/dlq?limit={SHOWN}")), &asked)).await;
         let pause = if found.is_ok() { FAST.max(began.elapsed() * SHARE).min(4 * QUIET) } else { FAST };
         let content = found.map(|found| list(&of, &asked, &found));

@@ -145,7 +145,8 @@ fn checkpoint(detail: &PipelineDetail) -> Markup {
 }
 
 pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, PageError> {
-    let (asked, of): (TapRequest, _) = (visit.query()?, PipelineVisit::of(visit, &id).await?);
+    let asked: TapRequest = visit.query()?;
+    let of = PipelineVisit::of(visit, &id).await?;
     let view: graph::GraphView = of.visit.query()?;
     let [charts, timeline] = last_hour::regions(&of.visit, Some(of.id()));
     let regions = [

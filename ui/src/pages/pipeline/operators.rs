@@ -113,7 +113,8 @@ mod tests {
 
     #[test]
     fn loads_come_from_two_readings_of_one_placement() {
-        let (before, now) = (reading(1, 10), reading(3, 30));
+        let before = reading(1, 10);
+        let now = reading(3, 30);
         let alone = OperatorLoad { state_bytes: Some(7), lag_ms: Some(900), ..OperatorLoad::default() };
         assert_eq!(now.load(0, None), alone);
         let both = OperatorLoad { per_second: Some(500.0), busy: Some(0.25), queued_ms: Some(3.0), ..alone };

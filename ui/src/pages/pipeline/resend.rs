@@ -102,7 +102,9 @@ async fn calls(
 }
 
 async fn send(of: &PipelineVisit, calls: Vec<ReplayRequest>) -> Result<ResendOutcome, PageError> {
-    let (began, mut sent, mut dead_again) = (Instant::now(), 0, 0);
+    let began = Instant::now();
+    let mut sent = 0;
+    let mut dead_again = 0;
     for mut call in calls {
         loop {
             if began.elapsed() > PATIENCE {

@@ -120,7 +120,8 @@ impl SeenRecords {
 
 impl TapReader {
     async fn connect(&mut self) -> Result<Body, PageError> {
-        let (rest, path) = (&self.of.visit.rest, self.of.path(&format!("/tap?per_second={SHOWN}")));
+        let rest = &self.of.visit.rest;
+        let path = self.of.path(&format!("/tap?per_second={SHOWN}"));
         let graph: PipelineGraph = rest.get(&self.of.path("/topology")).await?;
         let operator = self.asked.operator.and_then(|id| graph.operators.get(id));
         if operator.is_some_and(|operator| operator.kind.is_none()) {

@@ -18,7 +18,8 @@ pub fn linked(of: &PipelineVisit, stream: &StreamResults, index: usize) -> Shown
 }
 
 pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, PageError> {
-    let (mut query, of): (WhyQuery, _) = (visit.query()?, PipelineVisit::of(visit, &id).await?);
+    let mut query: WhyQuery = visit.query()?;
+    let of = PipelineVisit::of(visit, &id).await?;
     for field in [&mut query.key, &mut query.result, &mut query.stream, &mut query.from, &mut query.to] {
         field.take_if(|text| text.trim().is_empty());
     }

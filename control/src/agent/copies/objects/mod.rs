@@ -117,7 +117,8 @@ impl ObjectCopies {
             let mut state = self.0.state.lock();
             decoded.iter().map(|copy| state.index.begin(copy)).collect()
         };
-        let (mut writes, mut written) = (Vec::new(), Vec::new());
+        let mut writes = Vec::new();
+        let mut written = Vec::new();
         for (at, ((copy, encoded), next)) in decoded.iter().zip(copies).zip(&next).enumerate() {
             if let NextWrite::Write(uploads) = next {
                 let object = sealed(MAGIC, &StoredObject { uploads: uploads.clone(), copy: encoded });
@@ -166,7 +167,9 @@ impl ObjectCopies {
 
     /// A checkpoint was written. Does it count?
     fn judge(&self, copy: &CheckpointCopy, fence: Option<EpochNumber>) -> CopyVerdict {
-        let (pipeline, id, mut state) = (&copy.pipeline, copy.id, self.0.state.lock());
+        let pipeline = &copy.pipeline;
+        let id = copy.id;
+        let mut state = self.0.state.lock();
         if fence.is_some_and(|newest| newest > id.epoch) {
             // It stays: whoever has asked may read it.
             state.index.overruled(pipeline, id.epoch);

@@ -52,10 +52,14 @@ pub fn segment(pipeline: &PipelineKey, id: SegmentId, SegmentUpload { epoch, num
 /// Whose an object is, and its own name; `None`: it is none of ours.
 pub fn owner(object: &str) -> Option<(PipelineKey, &str)> {
     let mut parts = object.splitn(4, '/').skip(1);
-    let (group, pipeline, own) = (parts.next()?, parts.next()?, parts.next()?);
+    let group = parts.next()?;
+    let pipeline = parts.next()?;
+    let own = parts.next()?;
     let mut parts = pipeline.splitn(3, '-');
-    let (incarnation, replica) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-    let (group, name) = (group.parse().ok()?, parts.next()?.into());
+    let incarnation = parts.next()?.parse().ok()?;
+    let replica = parts.next()?.parse().ok()?;
+    let group = group.parse().ok()?;
+    let name = parts.next()?.into();
     Some((PipelineKey { group, name, incarnation, replica }, own))
 }
 
@@ -83,7 +87,8 @@ mod tests {
     #[test]
     fn objects_tell_whose_they_are() {
         let key = PipelineKey { incarnation: 3, ..PipelineKey::new(Uuid::from_u128(7), "a.b-c_d", 2) };
-        let (id, upload) = (CheckpointId { epoch: 4, chunk: 5 }, SegmentUpload { epoch: 6, number: 1 });
+        let id = CheckpointId { epoch: 4, chunk: 5 };
+        let upload = SegmentUpload { epoch: 6, number: 1 };
         let names = [fence(&key, 8), checkpoint(&key, id), segment(&key, SegmentId::of(b"s"), upload)];
         assert_eq!(names[1], "checkpoints/00000000-0000-0000-0000-000000000007/3-2-a.b-c_d/4-5");
         assert!(names.iter().all(|name| owner(name).is_some_and(|(of, _)| of == key)), "{names:?}");

@@ -67,10 +67,12 @@ async fn two_checkpoints_are_kept_and_found_newest_first_by_every_worker() {
 
 #[tokio::test(start_paused = true)]
 async fn a_checkpoint_is_found_or_overruled_whenever_a_successor_looks() {
-    let (mut found_it, mut overruled) = (0, 0);
+    let mut found_it = 0;
+    let mut overruled = 0;
     for head_start_ms in 0..80 {
         let shared = Arc::new(MemoryObjects::default());
-        let (old, new) = (worker(&shared, 1), worker(&shared, 1));
+        let old = worker(&shared, 1);
+        let new = worker(&shared, 1);
         shared.set_condition(StoreCondition::Well, HALF);
         let looks = async {
             sleep(Duration::from_millis(head_start_ms)).await;
@@ -96,7 +98,8 @@ async fn a_checkpoint_is_found_or_overruled_whenever_a_successor_looks() {
 #[tokio::test(start_paused = true)]
 async fn batches_are_judged_pipeline_by_pipeline() {
     let shared = Arc::new(MemoryObjects::default());
-    let (old, new) = (worker(&shared, 1), worker(&shared, 1));
+    let old = worker(&shared, 1);
+    let new = worker(&shared, 1);
     find(&new, 2).await;
     let other = PipelineKey::new(Uuid::nil(), "q", 0);
     let id = CheckpointId { epoch: 1, chunk: 1 };
@@ -109,7 +112,8 @@ async fn batches_are_judged_pipeline_by_pipeline() {
 #[tokio::test(start_paused = true)]
 async fn segments_are_shared_by_placements_and_go_when_no_checkpoint_names_them() {
     let shared = Arc::new(MemoryObjects::default());
-    let (old, new) = (worker(&shared, 1), worker(&shared, 1));
+    let old = worker(&shared, 1);
+    let new = worker(&shared, 1);
     let [kept, dropped, lost] = [segment(b"kept"), segment(b"dropped"), segment(b"lost")];
     let named = [&kept, &dropped];
     assert_eq!(store(&old, 1, 1, &named).await, CopyVerdict::Lacks(vec![kept.id, dropped.id]));
@@ -137,7 +141,8 @@ async fn segments_are_shared_by_placements_and_go_when_no_checkpoint_names_them(
 #[tokio::test(start_paused = true)]
 async fn a_placement_that_was_replaced_removes_nothing() {
     let shared = Arc::new(MemoryObjects::default());
-    let (old, new) = (worker(&shared, 1), worker(&shared, 1));
+    let old = worker(&shared, 1);
+    let new = worker(&shared, 1);
     let same = segment(b"the same bytes");
     for copies in [&old, &new] {
         let epoch = if Arc::ptr_eq(&copies.0, &old.0) { 1 } else { 2 };
@@ -170,7 +175,8 @@ async fn a_store_that_is_away_or_mute_costs_time_alone() {
 #[tokio::test(start_paused = true)]
 async fn pipelines_that_are_gone_leave_nothing_and_other_clusters_are_left_alone() {
     let shared = Arc::new(MemoryObjects::default());
-    let (copies, other) = (worker(&shared, 1), worker(&shared, 2));
+    let copies = worker(&shared, 1);
+    let other = worker(&shared, 2);
     let segment = segment(b"segment");
     for copies in [&copies, &other] {
         copies.store_segment((&key(), 1), segment.clone()).await.expect("the store works");

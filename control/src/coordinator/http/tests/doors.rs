@@ -8,7 +8,8 @@ use serde_json::json;
 #[track_caller]
 fn shaped(answer: &Answer, status: u16, what: &str) {
     assert_eq!(answer.status, status, "{what}: {answer:?}");
-    let (error, code) = (&answer.body["error"], &answer.body["code"]);
+    let error = &answer.body["error"];
+    let code = &answer.body["code"];
     assert!(error.as_str().is_some_and(|it| !it.is_empty()) && code.is_string(), "{what}: {}", answer.text);
 }
 

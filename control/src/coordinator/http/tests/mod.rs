@@ -74,7 +74,8 @@ impl Fake {
         for (key, pipeline) in state.pipelines_in_order() {
             let Some(placement) = &pipeline.placement else { continue };
             if placement.phase == Phase::Deploying {
-                let (epoch, worker) = (placement.epoch, placement.worker.clone());
+                let epoch = placement.epoch;
+                let worker = placement.worker.clone();
                 self.apply(Change::Report { pipeline: key.clone(), epoch, worker, phase: Phase::Running, note: None });
             }
         }
@@ -276,12 +277,14 @@ impl Cluster {
     /// The answer, which is one that the document allows.
     pub async fn send(&self, request: Request<Body>) -> Answer {
         static DOCUMENT: LazyLock<Value> = LazyLock::new(openapi);
-        let (method, path) = (request.method().to_string(), request.uri().path().to_owned());
+        let method = request.method().to_string();
+        let path = request.uri().path().to_owned();
         let response = self.app.clone().oneshot(request).await.expect("handlers do not fail");
         let (head, body) = response.into_parts();
         let body = body.collect().await.expect("it is in memory").to_bytes();
         let text = String::from_utf8(body.to_vec()).expect("answers are texts");
-        let (status, body) = (head.status.as_u16(), serde_json::from_str(&text).unwrap_or(Value::Null));
+        let status = head.status.as_u16();
+        let body = serde_json::from_str(&text).unwrap_or(Value::Null);
         conformance::check(&DOCUMENT, (&method, &path), status, &body);
         Answer { status, headers: head.headers, body, text }
     }

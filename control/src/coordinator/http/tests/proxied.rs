@@ -43,7 +43,8 @@ async fn worker(seen: SeenRequests) -> String {
 }
 
 async fn with_worker() -> (Cluster, SeenRequests) {
-    let (cluster, seen) = (Cluster::with_workers(0), SeenRequests::default());
+    let cluster = Cluster::with_workers(0);
+    let seen = SeenRequests::default();
     cluster.worker("w", &worker(seen.clone()).await, 1);
     (cluster, seen)
 }
@@ -180,7 +181,8 @@ async fn batches_are_divided_among_pipelines() {
 
 #[tokio::test]
 async fn what_a_pipeline_puts_out_is_handed_on_piece_by_piece() {
-    let (cluster, seen) = (Cluster::with_workers(0), Arc::new(tokio::sync::Notify::new()));
+    let cluster = Cluster::with_workers(0);
+    let seen = Arc::new(tokio::sync::Notify::new());
     let logs = {
         let seen = seen.clone();
         // The second piece comes only when somebody has read the first.

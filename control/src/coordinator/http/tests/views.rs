@@ -96,7 +96,8 @@ async fn an_entry_names_the_old_worker_while_its_pipeline_moves() {
     let on = |worker: &str, status: &str| json!({"name": "p", "worker_id": worker, "worker_address": format!("http://{worker}:9000"), "status": status});
     assert_eq!(entry(&cluster).await, on("worker-1", "running"));
     cluster.stubborn();
-    let (key, to) = (only_key(&cluster), WorkerId::new("worker-2"));
+    let key = only_key(&cluster);
+    let to = WorkerId::new("worker-2");
     let migration = Some((Uuid::from_u128(5), MigrationReason::Failover));
     cluster.fake.apply(Change::WorkerStatus {
         worker: WorkerId::new("worker-1"),

@@ -44,7 +44,8 @@ fn pattern(seed: &mut u64) -> Sequence {
     if random(seed, 3) == 0 {
         pattern.max_runs = 1 + random(seed, 6);
     }
-    let (elements, mut slots) = (pattern.alternatives[0].len(), 0);
+    let elements = pattern.alternatives[0].len();
+    let mut slots = 0;
     for element in 0..elements {
         let event = event_mut(&mut pattern, element);
         let own = event.slot;
@@ -78,13 +79,16 @@ fn pattern(seed: &mut u64) -> Sequence {
 
 #[test]
 fn followers_match_as_runs_of_their_own() {
-    let (mut seed, mut matches, mut with_followers) = (7, 0, 0);
+    let mut seed = 7;
+    let mut matches = 0;
+    let mut with_followers = 0;
     for round in 0..1500 {
         let pattern = pattern(&mut seed);
         // What is printed of a record is printed for every run, so that none follows another one.
         let mut alone = pattern.clone();
         event_mut(&mut alone, 0).notes = vec![Note::Print(vec![])];
-        let (mut time, count) = (0, 5 + random(&mut seed, 60));
+        let mut time = 0;
+        let count = 5 + random(&mut seed, 60);
         let letters = [&['A', 'A', 'B', 'C', 'N'][..], &['A', 'A', 'A', 'A', 'B', 'B', 'C', 'N']][round % 2];
         let record = |number| {
             time += random(&mut seed, 3) as i64;

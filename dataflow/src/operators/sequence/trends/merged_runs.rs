@@ -61,7 +61,8 @@ impl TrendRules {
             let takers = state.guards.iter().copied().chain(switches).chain(state.candidates.iter().map(|of| of.taker));
             reads.iter().map(|read| takers.clone().any(|taker| is_read(taker, read))).collect()
         });
-        let (mut live, mut changed): (Vec<Vec<bool>>, _) = (own.collect(), true);
+        let mut live: Vec<Vec<bool>> = own.collect();
+        let mut changed = true;
         while std::mem::take(&mut changed) {
             for (index, state) in automaton.states.iter().enumerate().rev() {
                 let captures = state.candidates.iter().filter_map(|of| of.step.next);
@@ -201,7 +202,8 @@ impl TrendStep<'_> {
     /// Returns the state of the runs that skip the event, unless they end.
     #[inline]
     fn advance_run(&mut self, run: &RunIdentity, tally: &Tally, start: i64) -> Option<u32> {
-        let (states, mut number) = (&self.incoming.automaton.states, run.state);
+        let states = &self.incoming.automaton.states;
+        let mut number = run.state;
         loop {
             let state = states.get(number as usize).filter(|state| !state.is_final)?;
             if state.guards.iter().any(|guard| self.takes(*guard, run, start)) {
@@ -212,7 +214,8 @@ impl TrendStep<'_> {
             };
             number = *next;
         }
-        let (mut taken, mut stays) = (None, true);
+        let mut taken = None;
+        let mut stays = true;
         for candidate in &states[number as usize].candidates {
             if taken != Some(candidate.step.element)
                 && (stays || candidate.step.forks)
@@ -255,7 +258,8 @@ impl TrendStep<'_> {
     /// Computes in `next` the identity of a run after a capture.
     #[inline]
     fn remember(&mut self, taker: usize, run: &RunIdentity, state: u32) {
-        let (taker, EventRow { rows, row, .. }) = (&self.incoming.automaton.takers[taker], self.event);
+        let taker = &self.incoming.automaton.takers[taker];
+        let EventRow { rows, row, .. } = self.event;
         (self.next.state, self.next.last) = (state, if self.rules.has_step_limits { self.incoming.time() } else { 0 });
         self.next.remembered.clear();
         for ((read, before), is_live) in

@@ -76,7 +76,8 @@ impl TrendEngine {
                 .flat_map(|of| of.events())
                 .any(|of| of.slot == slot)
         };
-        let (within, rules) = (sequence.within.unwrap_or(i64::MAX), TrendRules::new(sequence, automaton));
+        let within = sequence.within.unwrap_or(i64::MAX);
+        let rules = TrendRules::new(sequence, automaton);
         let is_read = |slot: u32| {
             let reads = |part: &Expr| matches!(part, Expr::Captured(of, _) if *of == slot);
             sequence.items.iter().any(|item| item.map(&|part| reads(part).then_some(Expr::EventTime)) != *item)
@@ -123,7 +124,10 @@ impl TrendEngine {
         trace: Option<&RunTrace>,
         context: &OperatorContext,
     ) {
-        let (plan, automaton, batch, time) = (&*self.plan, incoming.automaton, incoming.batch, incoming.time());
+        let plan = &*self.plan;
+        let automaton = incoming.automaton;
+        let batch = incoming.batch;
+        let time = incoming.time();
         let of_key = self.keys.touch(&batch.keys, incoming.row, time);
         if of_key.events == 0 {
             of_key.key = batch.keys.values(incoming.row);
@@ -133,7 +137,8 @@ impl TrendEngine {
             of_key.cohorts.pop_front();
         }
         let event = EventRow { rows: &batch.rows, row: incoming.row, layout: context.input_layout(batch.port) };
-        let (rules, shares) = (&plan.rules, &mut self.shares[..]);
+        let rules = &plan.rules;
+        let shares = &mut self.shares[..];
         let mut step = TrendStep {
             rules,
             incoming,
@@ -207,9 +212,12 @@ impl TrendEngine {
 
 /// Returns the runs that the event begins.
 fn begin(step: &mut TrendStep) -> MergedRuns {
-    let (automaton, time, mut runs) = (step.incoming.automaton, step.incoming.time(), MergedRuns::default());
+    let automaton = step.incoming.automaton;
+    let time = step.incoming.time();
+    let mut runs = MergedRuns::default();
     for alternative in &automaton.alternatives {
-        let (run, mut taken) = (step.rules.beginning(alternative.first), None);
+        let run = step.rules.beginning(alternative.first);
+        let mut taken = None;
         for candidate in &automaton.states[alternative.first as usize].candidates {
             let is_ended = |step: &mut TrendStep| {
                 candidate.step.unless.iter().any(|until| step.takes(automaton.untils[*until as usize], &run, time))
@@ -238,7 +246,9 @@ impl KeyTrends {
 impl TrendPlan {
     /// `number` is that of the event among those of its key.
     fn share(&self, taker: &Taker, step: &mut TrendStep, number: i64, context: &OperatorContext) -> TakerShare {
-        let (inputs, event, mut share) = (&context.node().inputs, step.event, TakerShare::default());
+        let inputs = &context.node().inputs;
+        let event = step.event;
+        let mut share = TakerShare::default();
         for (measure, arguments) in self.trends.measures.iter().enumerate() {
             let own = arguments
                 .iter()
@@ -249,11 +259,10 @@ impl TrendPlan {
         }
         let kept = |into: &TakerSlot| {
             let (_, is_whole, is_first) = *self.slots.get(into.slot).filter(|(is_kept, ..)| *is_kept)?;
-            let (values, whole) = (
-                StepEvent::values(&into.columns, event.rows, event.row),
-                if is_whole { event.record() } else { Value::Null },
-            );
-            let (order, time) = (if is_first { number } else { -number }, step.incoming.time());
+            let values = StepEvent::values(&into.columns, event.rows, event.row);
+            let whole = if is_whole { event.record() } else { Value::Null };
+            let order = if is_first { number } else { -number };
+            let time = step.incoming.time();
             Some((into.slot, Arc::new(StepEvent { order, time, values, whole })))
         };
         share.events = std::iter::once(&taker.into).chain(&taker.member).filter_map(kept).collect();

@@ -41,8 +41,8 @@ impl WideFloat {
     /// Divides by a power of [`UNIT`].
     #[inline]
     fn scaled(self, exponent: i32) -> f64 {
-        let (steps, factor) =
-            (self.exponent.abs_diff(exponent), if self.exponent > exponent { UNIT } else { 1.0 / UNIT });
+        let steps = self.exponent.abs_diff(exponent);
+        let factor = if self.exponent > exponent { UNIT } else { 1.0 / UNIT };
         (0..steps.min(6)).fold(self.mantissa, |value, _| value * factor)
     }
 

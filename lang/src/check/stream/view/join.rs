@@ -46,7 +46,8 @@ impl DraftView<'_, '_> {
 
     /// Sorts the parts of a condition. `own`: the input behind which it stands.
     fn join_condition(&mut self, extension: ExtensionId, condition: &AstExpr, own: Option<u32>) {
-        let (mut parts, refusals) = (Vec::new(), self.chain.expressions.refusals());
+        let mut parts = Vec::new();
+        let refusals = self.chain.expressions.refusals();
         conjuncts::split(self.condition(condition), &mut parts);
         let kind = self.view.kind;
         let may_go = |input: &u32| own == Some(*input) || !kind.keeps(*input);

@@ -77,7 +77,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let problem = match &ast.source {
             StreamSource::Step(step) if is_plain(step) => {
                 let StepTarget::Name(source) = step.target.clone() else { return None };
-                let (alias, conditions) = (step.alias.clone(), step.conditions.clone());
+                let alias = step.alias.clone();
+                let conditions = step.conditions.clone();
                 return Some((
                     JoinKind::Inner,
                     vec![InputClause { name: None, source, alias, conditions, on: Vec::new() }],

@@ -130,7 +130,8 @@ impl DraftView<'_, '_> {
             columns.push(hidden_column("row"));
             items.push(std::mem::replace(others, Expr::Column(count(items.len()))));
         }
-        let (node, layout) = (self.chain.record.node, self.chain.graph.closed(columns));
+        let node = self.chain.record.node;
+        let layout = self.chain.graph.closed(columns);
         self.chain.graph.nodes[node as usize].layout = layout;
         self.chain.replace(node, shape, None);
         (items, layout)

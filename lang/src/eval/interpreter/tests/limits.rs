@@ -73,7 +73,8 @@ fn calls_are_counted_however_they_are_nested() {
 #[test]
 fn an_evaluation_ends_that_nobody_wants() {
     let endless = function(0, 0, vec![Stmt::While(bool(true), vec![])]);
-    let (halted, functions) = (Arc::new(AtomicBool::new(true)), [endless]);
+    let halted = Arc::new(AtomicBool::new(true));
+    let functions = [endless];
     let mut evaluator = Evaluator::new(functions).with_steps(u32::MAX).halted_by(halted);
     assert_eq!(evaluator.call(0, vec![]), Value::Null);
     assert!(evaluator.limit_hit());

@@ -180,7 +180,8 @@ fn logic_is_that_of_the_operators_and_stops_early() {
     for a in &values {
         for b in &values {
             let sides = || (Expr::Const(a.clone()).into(), Expr::Const(b.clone()).into());
-            let ((l, r), (x, y)) = (sides(), sides());
+            let (l, r) = sides();
+            let (x, y) = sides();
             assert_eq!(eval(Expr::And(l, r)), crate::eval::ops::and(a, b));
             assert_eq!(eval(Expr::Or(x, y)), crate::eval::ops::or(a, b));
         }

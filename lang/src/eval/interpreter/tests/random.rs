@@ -87,7 +87,8 @@ impl Programs {
             16 => Expr::Index(self.boxed(depth), self.boxed(depth)),
             17 => {
                 let mut bound = |here: u64| (here == 0).then(|| self.boxed(depth));
-                let (from, to) = (bound(depth as u64 % 2), bound(0));
+                let from = bound(depth as u64 % 2);
+                let to = bound(0);
                 Expr::Slice(self.boxed(depth), from, to)
             }
             18 => Expr::Member(self.boxed(depth), self.pick(&["a", "b", "c"]).into()),
@@ -113,7 +114,8 @@ impl Programs {
     fn range(&mut self, depth: u32) -> Expr {
         let included = self.below(2) == 0;
         let mut bound = || Box::new(binary(BinOp::Rem, self.expr(depth), int(4)));
-        let (from, to) = (bound(), bound());
+        let from = bound();
+        let to = bound();
         Expr::Range(included, from, to)
     }
 
@@ -230,7 +232,9 @@ const COUNTER: u32 = 1_000;
 
 #[test]
 fn programs_mean_what_recursion_says() {
-    let (mut loops, mut emits, mut known) = (0, 0, 0);
+    let mut loops = 0;
+    let mut emits = 0;
+    let mut known = 0;
     for seed in 0..3_000 {
         let mut programs = Programs { state: seed, slots: 0, callable: 0, in_loop: false };
         let mut functions = Vec::new();

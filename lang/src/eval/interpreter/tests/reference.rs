@@ -62,7 +62,8 @@ impl Reference<'_> {
             }
             Expr::Index(a, at) => access::index(&self.eval(a), &self.eval(at)),
             Expr::Slice(a, from, to) => {
-                let (a, from) = (self.eval(a), from.as_ref().map(|from| self.eval(from)));
+                let a = self.eval(a);
+                let from = from.as_ref().map(|from| self.eval(from));
                 let to = to.as_ref().map(|to| self.eval(to));
                 access::slice(&a, from.as_ref(), to.as_ref())
             }
