@@ -403,10 +403,7 @@ impl ServerUrl {
 
     /// A connection to it.
     pub(crate) async fn connect(&self, net: &dyn Net) -> io::Result<BoxStream> {
-        match self.secure {
-            true => net.connect_secure(&self.authority).await,
-            false => net.connect(&self.authority).await,
-        }
+        if self.secure { net.connect_secure(&self.authority).await } else { net.connect(&self.authority).await }
     }
 
     /// The server as a request names it: signatures cover it, and have no port if it is the usual one.

@@ -162,9 +162,12 @@ fn main() {
         for (name, expr) in exprs {
             let mut kernel = Kernel::compile(&expr, &layout, functions.clone());
             let mut fast = |rows: &Rows| {
-                measure(rows.len(), || match select {
-                    true => drop(black_box(kernel.select(black_box(rows)))),
-                    false => drop(black_box(kernel.eval(black_box(rows)))),
+                measure(rows.len(), || {
+                    if select {
+                        drop(black_box(kernel.select(black_box(rows))))
+                    } else {
+                        drop(black_box(kernel.eval(black_box(rows))))
+                    }
                 })
             };
             let many = fast(&rows);

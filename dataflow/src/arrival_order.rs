@@ -226,10 +226,12 @@ impl ArrivalOrder {
     pub fn among_ports(&self, port: usize, rows: &Rows, row: usize) -> (u32, ResultRank) {
         let pos = rows.pos[row];
         let rank = ResultRank::of(rows, row);
-        match self.mixed {
-            true => (0, self.rank(port, pos, rank)),
-            false if is_fired(pos) => (self.ports[port].fired, rank),
-            false => (self.ports[port].direct, rank),
+        if self.mixed {
+            (0, self.rank(port, pos, rank))
+        } else if is_fired(pos) {
+            (self.ports[port].fired, rank)
+        } else {
+            (self.ports[port].direct, rank)
         }
     }
 

@@ -52,12 +52,11 @@ pub fn parts(text: &str) -> Vec<TextPart<'_>> {
     for name in braced_names(text) {
         let kept = name.start + name.dollars / 2;
         parts.push(TextPart::Text(&text[from..kept]));
-        from = match name.is_variable() {
-            true => {
-                parts.push(TextPart::Variable(name.name));
-                name.end
-            }
-            false => name.start + name.dollars,
+        from = if name.is_variable() {
+            parts.push(TextPart::Variable(name.name));
+            name.end
+        } else {
+            name.start + name.dollars
         };
     }
     parts.push(TextPart::Text(&text[from..]));

@@ -178,9 +178,10 @@ fn seen(results: &[u8]) -> Cow<'_, [u8]> {
     }
     let mut shown = String::with_capacity(text.len() + 8);
     for character in text.chars() {
-        match is_escaped(character) {
-            true => character.encode_utf16(&mut [0; 2]).iter().for_each(|unit| shown += &format!("\\u{unit:04x}")),
-            false => shown.push(character),
+        if is_escaped(character) {
+            character.encode_utf16(&mut [0; 2]).iter().for_each(|unit| shown += &format!("\\u{unit:04x}"))
+        } else {
+            shown.push(character)
         }
     }
     shown.into_bytes().into()

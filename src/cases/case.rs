@@ -173,10 +173,12 @@ impl Case {
         for (name, text) in files {
             let path = self.folder.join(name);
             let is_gone = text.is_empty() && *name == DEAD;
-            let done = match is_gone {
-                true if !path.exists() => Ok(()),
-                true => fs::remove_file(&path),
-                false => fs::write(&path, text),
+            let done = if !is_gone {
+                fs::write(&path, text)
+            } else if !path.exists() {
+                Ok(())
+            } else {
+                fs::remove_file(&path)
             };
             done.map_err(|error| files::cannot_write(&path, &error))?;
         }

@@ -96,9 +96,10 @@ impl Document for LetterCounts {
 
     fn text(&self, style: Style) -> String {
         let row = |sum: &ReasonCount| [sum.reason.clone(), sum.count.to_string(), sum.first.clone(), sum.last.clone()];
-        let mut text = match self.reasons.is_empty() {
-            true => format!("{} has no dead letters\n", self.pipeline),
-            false => table(["REASON", "COUNT", "FIRST", "LAST"], &self.reasons.iter().map(row).collect::<Vec<_>>()),
+        let mut text = if self.reasons.is_empty() {
+            format!("{} has no dead letters\n", self.pipeline)
+        } else {
+            table(["REASON", "COUNT", "FIRST", "LAST"], &self.reasons.iter().map(row).collect::<Vec<_>>())
         };
         for ReasonCount { reason, count, last, .. } in &self.dropped {
             let count = style.uneasy(&count.to_string());

@@ -188,9 +188,8 @@ fn escaped(json: &str) -> Cow<'_, str> {
     if !json.contains(is_unseen) {
         return json.into();
     }
-    let escape = |character: char| match is_unseen(character) {
-        true => format!("\\u{:04x}", u32::from(character)),
-        false => character.to_string(),
+    let escape = |character: char| {
+        if is_unseen(character) { format!("\\u{:04x}", u32::from(character)) } else { character.to_string() }
     };
     json.chars().map(escape).collect::<String>().into()
 }

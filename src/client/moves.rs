@@ -96,9 +96,10 @@ pub fn rebalance(args: &RebalanceArgs) -> Result<(), Failure> {
         return Ok(());
     }
     for id in migration_ids {
-        let it = match args.changing.wait {
-            true => until_moved(&client, cluster, id)?,
-            false => client.get(&format!("/api/v1/cluster/migrations/{id}"))?,
+        let it = if args.changing.wait {
+            until_moved(&client, cluster, id)?
+        } else {
+            client.get(&format!("/api/v1/cluster/migrations/{id}"))?
         };
         let group: GroupView = client.get(&format!("{GROUPS}/{}", it.group_id))?;
         stdout::print(&format!("{}/{} to {}: {}\n", group.name, it.pipeline_name, it.target_worker, it.status));

@@ -58,9 +58,10 @@ pub fn check_rescale(client: &ClusterClient, named: &PipelineName, args: &Rescal
     let Some((_, plan)) = plans(client, [&old])?.pop_first() else {
         let why =
             format!("{pipeline}: this version of rarog cannot compile its program to check whether state is lost");
-        return match args.keep_state {
-            true => Err(Failure::failed(format!("nothing was changed: {why}; upgrade rarog, or remove --keep-state"))),
-            false => Ok(vec![why]),
+        return if args.keep_state {
+            Err(Failure::failed(format!("nothing was changed: {why}; upgrade rarog, or remove --keep-state")))
+        } else {
+            Ok(vec![why])
         };
     };
     let mut lost = state_changes::of_pipeline((&old, &plan), (&new, &plan), !view.settings().is_in_memory());

@@ -169,9 +169,10 @@ impl OpenStore {
 }
 
 fn is_folder(folder: &Path) -> io::Result<()> {
-    match folder.is_dir() {
-        true => Ok(()),
-        false => Err(io::Error::new(io::ErrorKind::NotFound, format!("the directory {} is missing", folder.display()))),
+    if folder.is_dir() {
+        Ok(())
+    } else {
+        Err(io::Error::new(io::ErrorKind::NotFound, format!("the directory {} is missing", folder.display())))
     }
 }
 

@@ -64,9 +64,10 @@ fn single_line(event: &str) -> String {
     let line = event.strip_suffix('\n').unwrap_or(event);
     let mut shown = String::with_capacity(event.len());
     for character in line.chars() {
-        match is_unseen(character) && !['\t', '\x1b'].contains(&character) {
-            true => shown.extend(character.escape_default()),
-            false => shown.push(character),
+        if is_unseen(character) && !['\t', '\x1b'].contains(&character) {
+            shown.extend(character.escape_default())
+        } else {
+            shown.push(character)
         }
     }
     shown + &event[line.len()..]

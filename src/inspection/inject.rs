@@ -108,9 +108,10 @@ fn let_in(
         Arc::new(CausedRecords { caused: Mutex::new((caused, ways.len())), answer: Mutex::new(Some(answer)) });
     let bodies =
         ways.into_iter().enumerate().map(|(index, way)| (way.inlet, body(way, is_routed, index, &collected, tap)));
-    match intake.inject(bodies.collect()) {
-        true => Ok(receiver),
-        false => Err(Refused::Cannot("it is not accepting input at the moment".into())),
+    if intake.inject(bodies.collect()) {
+        Ok(receiver)
+    } else {
+        Err(Refused::Cannot("it is not accepting input at the moment".into()))
     }
 }
 

@@ -5,8 +5,5 @@ use std::borrow::Cow;
 
 /// The text on one line, with a sign in the place of each such character.
 pub fn printable(text: &str) -> Cow<'_, str> {
-    match text.contains(is_unseen) {
-        true => text.replace(is_unseen, "\u{fffd}").into(),
-        false => text.into(),
-    }
+    if text.contains(is_unseen) { text.replace(is_unseen, "\u{fffd}").into() } else { text.into() }
 }

@@ -61,11 +61,14 @@ pub fn write(found: &FoundEvents<'_>, whole: bool) -> String {
         if event.has_topic {
             from += &format!(", topic: {}", quoted(&topic.text()));
         }
-        let format = match event.records.is_binary {
-            _ if !event.records.is_plain() => event.records.format,
-            _ if !event.has_topic => None,
-            true => Some("hex"),
-            false => Some("text"),
+        let format = if !event.records.is_plain() {
+            event.records.format
+        } else if !event.has_topic {
+            None
+        } else if event.records.is_binary {
+            Some("hex")
+        } else {
+            Some("text")
         };
         from.extend(format.map(|format| format!(", format: \"{format}\"")));
         if let Some((_, parameters)) = event.written_time() {
@@ -166,9 +169,12 @@ impl FoundEvent {
 
     fn declaration(&self, name: &str, topic: &NamedTopic) -> String {
         let mut text = format!("event {name}:\n");
-        let mut field = |name: &str, ty: &str| match is_name(name) {
-            true => _ = writeln!(text, "    {name}: {ty}"),
-            false => _ = writeln!(text, "    {}: {ty}", quoted(name)),
+        let mut field = |name: &str, ty: &str| {
+            if is_name(name) {
+                _ = writeln!(text, "    {name}: {ty}");
+            } else {
+                _ = writeln!(text, "    {}: {ty}", quoted(name));
+            }
         };
         topic.names().for_each(|name| field(name, "str"));
         if self.is_sparkplug() {
@@ -248,10 +254,7 @@ impl FoundEvent {
             }
         }
         shown.truncate(SHOWN_FIELDS);
-        match shown.is_empty() {
-            true => "    .emit(came: true)\n".into(),
-            false => format!("    .emit({})\n", shown.join(", ")),
-        }
+        if shown.is_empty() { "    .emit(came: true)\n".into() } else { format!("    .emit({})\n", shown.join(", ")) }
     }
 
     /// A summary per minute of the first number, if there is one.

@@ -52,9 +52,10 @@ pub fn run(
     check_file_options(args, &pipelines)?;
     if args.checkpoint_dir.is_none() {
         for pipeline in pipelines.iter().filter(|pipeline| pipeline.plan.remembers_records()) {
-            let loss = match pipeline.plan.follows_files() {
-                true => "a restart loses its state and its position in followed files",
-                false => "a crash loses the state of its windows and other operators",
+            let loss = if pipeline.plan.follows_files() {
+                "a restart loses its state and its position in followed files"
+            } else {
+                "a crash loses the state of its windows and other operators"
             };
             context.reporter.report(&format!("{}: {loss}; --checkpoint-dir preserves it", pipeline.name));
         }

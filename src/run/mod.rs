@@ -59,14 +59,13 @@ fn known_connectors(args: &RunArgs, pipelines: &[NamedPlan]) -> Result<(), Failu
 }
 
 fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
-    match args.files.input.is_empty() {
-        false => on_file::run(args, pipelines),
-        true => {
-            let programs: Vec<PathBuf> = args.file.iter().chain(&args.programs).cloned().collect();
-            let secrets = Secrets::of_run();
-            let held = session_guard::hold(&programs, &pipelines, &secrets, args.name.is_none())?;
-            live::run(args, pipelines, secrets, held.successor())
-        }
+    if args.files.input.is_empty() {
+        let programs: Vec<PathBuf> = args.file.iter().chain(&args.programs).cloned().collect();
+        let secrets = Secrets::of_run();
+        let held = session_guard::hold(&programs, &pipelines, &secrets, args.name.is_none())?;
+        live::run(args, pipelines, secrets, held.successor())
+    } else {
+        on_file::run(args, pipelines)
     }
 }
 

@@ -237,9 +237,10 @@ impl<'t> RunExplainer<'_, 't> {
         };
         let findings: Vec<Finding> =
             steps.filter(|step| self.source(step.event) == id.node).filter_map(reject).collect();
-        match findings.is_empty() && is_unused {
-            true => vec![(StepOutcome::NoPartner, "starts no run, and changes none".into())],
-            false => findings,
+        if findings.is_empty() && is_unused {
+            vec![(StepOutcome::NoPartner, "starts no run, and changes none".into())]
+        } else {
+            findings
         }
     }
 

@@ -162,9 +162,10 @@ fn define(readings: &[Reading], size: i64, out_of_order: i64, idle: i64) -> (Vec
             let (n, s) = own.windows.entry(start).or_default();
             (*n, *s) = (*n + 1, *s + v);
         }
-        match time - own.ahead - passed > HOUR {
-            true => own.ahead = time - passed,
-            false => passed = passed.max(time - own.ahead),
+        if time - own.ahead - passed > HOUR {
+            own.ahead = time - passed;
+        } else {
+            passed = passed.max(time - own.ahead);
         }
         own.clock = own.clock.max(time);
         own.spoke = if time - passed > HOUR { passed } else { passed.max(time) };

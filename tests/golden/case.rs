@@ -103,9 +103,10 @@ impl Case {
         let got = ExpectedOutputs::parse(&finished.stdout).map_err(with_talk)?;
         got.compare(&ExpectedOutputs::parse(&self.read("expected.jsonl")?)?).map_err(with_talk)?;
         let got = compare::dead(&dead, false)?;
-        let wanted = match self.folder.join("expected_dead.jsonl").exists() {
-            true => compare::dead(&self.read("expected_dead.jsonl")?, true)?,
-            false => Default::default(),
+        let wanted = if self.folder.join("expected_dead.jsonl").exists() {
+            compare::dead(&self.read("expected_dead.jsonl")?, true)?
+        } else {
+            Default::default()
         };
         if got == wanted { Ok(()) } else { Err(format!("dead letters: expected {wanted:?}, got {got:?}\n{dead}")) }
     }

@@ -128,11 +128,10 @@ impl Run<'_> {
         for set in sets {
             let mut of_set = Vec::new();
             for workload in wanted.iter().filter(|workload| workload.set == set) {
-                match runs(&self.rarog, workload)? {
-                    true => of_set.push(*workload),
-                    false => {
-                        println!("| {} | skipped: this rarog does not run its program yet (E0900) |", workload.name)
-                    }
+                if runs(&self.rarog, workload)? {
+                    of_set.push(*workload)
+                } else {
+                    println!("| {} | skipped: this rarog does not run its program yet (E0900) |", workload.name)
                 }
             }
             if of_set.is_empty() {

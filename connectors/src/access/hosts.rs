@@ -117,11 +117,14 @@ fn pattern(text: &str) -> Option<HostPattern> {
     }
     let name = text.strip_prefix('*').unwrap_or(text).trim_end_matches('.').to_ascii_lowercase();
     let is_name = name.chars().all(|char| matches!(char, '-' | '_' | '.') || char.is_alphanumeric());
-    match text.starts_with("*.") {
-        _ if !is_name || name.trim_matches('.').is_empty() => None,
-        true => Some(HostPattern::Below(name)),
-        false if text.starts_with(['*', '.']) => None,
-        false => Some(HostPattern::Name(name)),
+    if !is_name || name.trim_matches('.').is_empty() {
+        None
+    } else if text.starts_with("*.") {
+        Some(HostPattern::Below(name))
+    } else if text.starts_with(['*', '.']) {
+        None
+    } else {
+        Some(HostPattern::Name(name))
     }
 }
 

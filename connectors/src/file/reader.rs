@@ -105,10 +105,13 @@ impl PieceReader {
                 bytes.truncate(count);
                 bytes
             }
-            FileInput::Pipe(_) => match self.gather(deadline)? {
-                true => std::mem::take(&mut self.gathered),
-                false => return Ok(NextPiece::Quiet),
-            },
+            FileInput::Pipe(_) => {
+                if self.gather(deadline)? {
+                    std::mem::take(&mut self.gathered)
+                } else {
+                    return Ok(NextPiece::Quiet);
+                }
+            }
         };
         if bytes.is_empty() {
             return Ok(NextPiece::End);

@@ -97,12 +97,11 @@ pub(crate) async fn exchange(
 ) -> Result<(StatusCode, Bytes), TransportError> {
     let (host, port) = target.url.address();
     let stream = dial(host, port, &target.limit).await?;
-    let mut connection = match target.url.is_secure() {
-        true => {
-            let config = (files.client()?.into(), TlsSettingNames { ca, ..tls::NAMES });
-            begin(TokioIo::new(tls::connect_with(config, host, stream).await?)).await?
-        }
-        false => begin(TokioIo::new(stream)).await?,
+    let mut connection = if target.url.is_secure() {
+        let config = (files.client()?.into(), TlsSettingNames { ca, ..tls::NAMES });
+        begin(TokioIo::new(tls::connect_with(config, host, stream).await?)).await?
+    } else {
+        begin(TokioIo::new(stream)).await?
     };
     let target = HttpTarget { method: if json.is_some() { "POST" } else { "GET" }.into(), ..target.clone() };
     let request =

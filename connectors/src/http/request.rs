@@ -67,12 +67,13 @@ pub(super) async fn objects(
             return Err(refusal);
         }
     };
-    let objects = match is_whole {
-        true => whole(bytes),
-        false => unpacked(bytes, BODY_LIMIT_BYTES)
+    let objects = if is_whole {
+        whole(bytes)
+    } else {
+        unpacked(bytes, BODY_LIMIT_BYTES)
             .map(|bytes| of_form(plain(bytes), head.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes)))
             .and_then(|bytes| split(&bytes))
-            .map(|objects| cloud_event::enveloped(&head.headers, objects)),
+            .map(|objects| cloud_event::enveloped(&head.headers, objects))
     };
     objects.map_err(|error| {
         let status = match &error {

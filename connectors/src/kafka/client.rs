@@ -44,9 +44,10 @@ impl KafkaContext {
     }
 
     fn note(&self, broker: &str, step: ProbeStep, why: &str) {
-        let reason = match self.config.bootstrap().iter().any(|known| known == broker) {
-            true => format!("{broker}: {why}"),
-            false => format!("the cluster advertises the broker {broker} (advertised.listeners): {why}"),
+        let reason = if self.config.bootstrap().iter().any(|known| known == broker) {
+            format!("{broker}: {why}")
+        } else {
+            format!("the cluster advertises the broker {broker} (advertised.listeners): {why}")
         };
         self.failures.lock().insert(broker.into(), (Instant::now(), step.fails(reason)));
     }

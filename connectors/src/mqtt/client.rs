@@ -125,10 +125,12 @@ impl Connection {
                     Ok(_) => self.failure = self.parse().err(),
                     Err(error) => return Err(self.codec.loss(Some(&error))),
                 },
-                () = &mut self.ping_due => match self.awaits_pong {
-                    true => return Err(ConnectionLoss::other("the broker has not answered a ping")),
-                    false => self.ping().await,
-                },
+                () = &mut self.ping_due => {
+                    if self.awaits_pong {
+                        return Err(ConnectionLoss::other("the broker has not answered a ping"));
+                    }
+                    self.ping().await;
+                }
             }
         }
     }

@@ -57,10 +57,12 @@ pub(super) async fn probe(config: &MqttConfig) -> Result<(), StepFailure> {
         let at = |failure: StepFailure| failure.step.fails(format_args!("{address}: {}", failure.reason));
         dial(&address.host, address.port, &address.limit).await.map_err(|error| at(error.into()))?;
         let Err(ConnectionLoss { reason, .. }) = visit(config, address).await else { continue };
-        let step = match reason.starts_with(REFUSED) {
-            true => ProbeStep::Login,
-            false if address.secure => ProbeStep::Tls,
-            false => ProbeStep::Connection,
+        let step = if reason.starts_with(REFUSED) {
+            ProbeStep::Login
+        } else if address.secure {
+            ProbeStep::Tls
+        } else {
+            ProbeStep::Connection
         };
         return Err(at(step.fails(reason)));
     }

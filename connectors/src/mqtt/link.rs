@@ -245,9 +245,10 @@ impl<S: Session> ConnectionLoop<S> {
 impl<S: Session> Drop for ConnectionLoop<S> {
     fn drop(&mut self) {
         // Without effect if the end was set. It was not if the connection was cut, or if something panicked.
-        let end = match thread::panicking() {
-            true => LinkState::Failed(MqttError::Thread("it panicked".into())),
-            false => LinkState::Closed,
+        let end = if thread::panicking() {
+            LinkState::Failed(MqttError::Thread("it panicked".into()))
+        } else {
+            LinkState::Closed
         };
         // A callback that panics again must not end the process.
         _ = catch_unwind(AssertUnwindSafe(|| {

@@ -63,15 +63,16 @@ impl ConnectionLoss {
 
     /// The broker ended it without a word.
     fn closed(established: bool) -> Self {
-        match established {
-            true => Self { reason: format!("{CLOSED} without a reason"), kind: EndKind::Silent },
-            false => Self {
+        if established {
+            Self { reason: format!("{CLOSED} without a reason"), kind: EndKind::Silent }
+        } else {
+            Self {
                 reason: format!(
                     "{CLOSED} before accepting it: it may expect TLS (tls), a client certificate (cert_file and \
                      key_file), or another protocol"
                 ),
                 kind: EndKind::Refused,
-            },
+            }
         }
     }
 }

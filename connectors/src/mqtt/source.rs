@@ -389,10 +389,7 @@ impl SharedInbox {
             inner.is_unannounced = true;
             return true;
         }
-        let receipt = match acknowledged {
-            true => inner.ledger.admit(packet_id, fingerprint),
-            false => Receipt::NONE,
-        };
+        let receipt = if acknowledged { inner.ledger.admit(packet_id, fingerprint) } else { Receipt::NONE };
         inner.arrived();
         let was_retained_before = is_tagged && retain && config.edit.old.iter().any(|old| topic::matches(old, &topic));
         if is_second || was_retained_before || config.handover.as_ref().is_some_and(|of| of.excludes(&topic)) {
@@ -533,9 +530,10 @@ impl Session for SourceSession {
             ));
         }
         let unwanted = if session_present { self.config.unwanted.clone() } else { Vec::new() };
-        let mut wanted = match is_subscribed {
-            true => Subscriptions::new(&[], Retained::Wanted),
-            false => tables::subscriptions(&self.config, self.subscribed),
+        let mut wanted = if is_subscribed {
+            Subscriptions::new(&[], Retained::Wanted)
+        } else {
+            tables::subscriptions(&self.config, self.subscribed)
         };
         if session_present && !self.subscribed && !self.config.edit.old.is_empty() {
             wanted.replace(&self.config, accepted.has_subscription_ids);

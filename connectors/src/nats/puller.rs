@@ -99,9 +99,10 @@ impl Puller {
         if state.pending == 0 || state.is_full() {
             state.progressed = Instant::now();
         }
-        match state.progressed.elapsed() > STALL_LIMIT {
-            true => Err(ProbeStep::Connection.fails("the server does not deliver its pending messages")),
-            false => Ok(()),
+        if state.progressed.elapsed() > STALL_LIMIT {
+            Err(ProbeStep::Connection.fails("the server does not deliver its pending messages"))
+        } else {
+            Ok(())
         }
     }
 

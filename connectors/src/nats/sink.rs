@@ -163,9 +163,10 @@ impl NatsSinkSetup {
         for output in batch {
             let subject = subject(output, &mut last);
             let payload = output.payload.clone();
-            let result = match output.metadata().headers.is_empty() {
-                true => client.publish(subject, payload).await,
-                false => client.publish_with_headers(subject, headers(output), payload).await,
+            let result = if output.metadata().headers.is_empty() {
+                client.publish(subject, payload).await
+            } else {
+                client.publish_with_headers(subject, headers(output), payload).await
             };
             results.push(match result {
                 Ok(()) => Published::Confirmed,
@@ -222,11 +223,10 @@ impl NatsSinkSetup {
             }
             _ => refusal.is_some_and(|refusal| OF_MESSAGE.contains(&refusal.error_code())),
         };
-        match is_refused {
-            true => Published::Refused(error.to_string()),
-            false => Published::Failed(
-                ProbeStep::Connection.fails(format_args!("cannot publish to {}: {error}", output.topic)),
-            ),
+        if is_refused {
+            Published::Refused(error.to_string())
+        } else {
+            Published::Failed(ProbeStep::Connection.fails(format_args!("cannot publish to {}: {error}", output.topic)))
         }
     }
 }

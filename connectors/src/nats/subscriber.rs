@@ -183,9 +183,10 @@ impl MessageSource for NatsSubscriber {
     fn receive(&self, limit: usize) -> Vec<Message> {
         let mut buffer = self.shared.buffer.lock();
         let count = limit.min(buffer.messages.len());
-        let messages: Vec<Message> = match count == buffer.messages.len() {
-            true => std::mem::replace(&mut buffer.messages, VecDeque::with_capacity(count)).into(),
-            false => buffer.messages.drain(..count).collect(),
+        let messages: Vec<Message> = if count == buffer.messages.len() {
+            std::mem::replace(&mut buffer.messages, VecDeque::with_capacity(count)).into()
+        } else {
+            buffer.messages.drain(..count).collect()
         };
         buffer.bytes -= messages.iter().map(|message| message.payload.len()).sum::<usize>();
         messages

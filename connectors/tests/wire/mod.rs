@@ -401,13 +401,12 @@ fn after_connack_nothing_is_sent_before_the_permit_is_granted_again() {
         let (listener, config) = listen();
         let (config, asked) = permitted(config, &[Granted, Unknown, Granted]);
         let mut ends = (None, None);
-        match is_source {
-            true => ends.0 = Some(source(config)),
-            false => {
-                let (sink, outcomes) = sink(config);
-                send(&sink, &["a"]);
-                ends.1 = Some((sink, outcomes));
-            }
+        if is_source {
+            ends.0 = Some(source(config));
+        } else {
+            let (sink, outcomes) = sink(config);
+            send(&sink, &["a"]);
+            ends.1 = Some((sink, outcomes));
         }
         let mut wire = accept_only(&listener);
         assert_eq!(asked.try_iter().count(), 1);

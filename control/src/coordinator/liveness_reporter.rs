@@ -86,12 +86,11 @@ impl LivenessReporter {
                 },
             };
             let pause = async {
-                match is_told {
-                    true => beats.tick().await,
-                    false => {
-                        sleep(Duration::from_millis(AGAIN_MS)).await;
-                        Instant::now()
-                    }
+                if is_told {
+                    beats.tick().await
+                } else {
+                    sleep(Duration::from_millis(AGAIN_MS)).await;
+                    Instant::now()
                 }
             };
             tokio::select! {

@@ -118,11 +118,12 @@ fn add(summary: &mut ConnectorSummary, pipeline: &PipelineSnapshot, connector: &
     for (health, [received, sent]) in measured.filter(|(health, _)| health.connector_name == connector.name) {
         summary.received_per_second += received;
         summary.sent_per_second += sent;
-        summary.state = summary.state.min(match health.connected {
-            false if health.last_error.is_none() => ConnectorState::Connecting,
-            false => ConnectorState::Disconnected,
-            true if connector.is_on_request => ConnectorState::OnRequest,
-            true => ConnectorState::Connected,
+        summary.state = summary.state.min(if health.connected {
+            if connector.is_on_request { ConnectorState::OnRequest } else { ConnectorState::Connected }
+        } else if health.last_error.is_none() {
+            ConnectorState::Connecting
+        } else {
+            ConnectorState::Disconnected
         });
     }
     if let Some((what, at)) = pipeline.errors.get(&connector.name)

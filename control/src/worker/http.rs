@@ -144,10 +144,7 @@ impl FoundPipeline {
                 (placed.id, &placed.pipeline.name, &placed.source, placed.since_ms, PipelineScope::Cluster)
             }
         };
-        let source = match worker.keys.may_see_secrets(headers) {
-            true => source.to_string(),
-            false => redaction::program(source),
-        };
+        let source = if worker.keys.may_see_secrets(headers) { source.to_string() } else { redaction::program(source) };
         let (status, reason) = match self {
             FoundPipeline::Own(..) => observation::status(worker.engine.phase(&self.key()).as_ref()),
             FoundPipeline::OfCluster(placed) => observation::status(Some(&placed.phase)),

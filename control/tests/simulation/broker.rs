@@ -114,9 +114,10 @@ pub struct BrokerLink {
 impl Session {
     /// Has an output that this message belongs to arrived, with all before it?
     fn has_outputs_of(&self, message: u64) -> bool {
-        match self.keeps_state {
-            true => self.outputs.range(..=message / WINDOW).count() as u64 == message / WINDOW,
-            false => self.outputs.contains(&message),
+        if self.keeps_state {
+            self.outputs.range(..=message / WINDOW).count() as u64 == message / WINDOW
+        } else {
+            self.outputs.contains(&message)
         }
     }
 

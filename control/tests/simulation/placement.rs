@@ -338,10 +338,12 @@ impl Progress {
 
     fn take(&mut self, number: u64, link: &BrokerLink) {
         let is_known = self.keeps_state && number <= self.state.last && !Defect::TakesTwice.is_planted();
-        let output = match self.keeps_state {
-            _ if is_known => None,
-            true => self.state.take(number, self.remembers),
-            false => Some(Output::of_message(number)),
+        let output = if is_known {
+            None
+        } else if self.keeps_state {
+            self.state.take(number, self.remembers)
+        } else {
+            Some(Output::of_message(number))
         };
         if let Some(output) = output {
             self.unconfirmed.insert(output.id, output);

@@ -68,9 +68,12 @@ type CborResult<T> = Result<T, minicbor::decode::Error>;
 impl<'p> CborReader<'p, '_> {
     fn read<T>(&mut self, read: impl FnOnce(&mut Decoder<'p>) -> CborResult<T>) -> Result<T, Rejection> {
         let at = self.input.position();
-        read(&mut self.input).map_err(|error| match error.is_end_of_input() {
-            true => Rejection::invalid_at(NAME, at, "the payload ends within this value"),
-            false => Rejection::invalid_at(NAME, at, error),
+        read(&mut self.input).map_err(|error| {
+            if error.is_end_of_input() {
+                Rejection::invalid_at(NAME, at, "the payload ends within this value")
+            } else {
+                Rejection::invalid_at(NAME, at, error)
+            }
         })
     }
 

@@ -47,12 +47,11 @@ pub fn inline_schema(path: &Path) -> Result<String, String> {
     if !std::fs::metadata(path).map_err(|error| error.to_string())?.is_file() {
         return Err("it is not a regular file".into());
     }
-    let bytes = match path.extension().is_some_and(|extension| extension == "avsc" || extension == "json") {
-        true => {
-            let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
-            text.trim_start_matches('\u{feff}').into()
-        }
-        false => protobuf::descriptors(path)?,
+    let bytes = if path.extension().is_some_and(|extension| extension == "avsc" || extension == "json") {
+        let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+        text.trim_start_matches('\u{feff}').into()
+    } else {
+        protobuf::descriptors(path)?
     };
     Ok(format!("data:;base64,{}", BASE64.encode(&bytes)))
 }

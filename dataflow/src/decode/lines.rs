@@ -186,9 +186,10 @@ fn why_not_json(bytes: &[u8]) -> String {
     if let Err(error) = serde_json::from_slice::<serde::de::IgnoredAny>(bytes) {
         let before = bytes[..error.column().saturating_sub(1).min(bytes.len())].trim_ascii_end();
         let closes = bytes.get(error.column().saturating_sub(1)).is_some_and(|byte| matches!(byte, b'}' | b']'));
-        return match closes && before.ends_with(b",") {
-            true => format!("a trailing comma before column {}", error.column()),
-            false => error.to_string(),
+        return if closes && before.ends_with(b",") {
+            format!("a trailing comma before column {}", error.column())
+        } else {
+            error.to_string()
         };
     }
     match serde_json::from_slice::<serde_json::Value>(bytes) {

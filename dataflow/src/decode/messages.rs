@@ -97,9 +97,10 @@ impl BufferedRecord<'_> {
         let (around, own) = members.split_at(own_begins);
         let own = own.trim_matches(',');
         let separator = if around.len() > 1 { "," } else { "" };
-        let element = match is_object {
-            true => format!("{{{own}}}"),
-            false => own.split_once(':').map_or_else(String::new, |(_, value)| value.into()),
+        let element = if is_object {
+            format!("{{{own}}}")
+        } else {
+            own.split_once(':').map_or_else(String::new, |(_, value)| value.into())
         };
         let mut name = String::new();
         write_json_string(&mut name, each);

@@ -111,12 +111,11 @@ fn rows<'m>(
 ) -> Result<(), Refusal> {
     let Ok(text) = std::str::from_utf8(payload) else { return Err((Reason::BadText, "not UTF-8".into())) };
     let bad_line = |why: String| (Reason::BadLine, why);
-    let (layout, mut begin) = match names.is_empty() {
-        false => (CsvLayout::of_rows(names.iter().cloned(), text), 0),
-        true => {
-            let guessed = csv::guess(text, true, &WantedColumns::default()).map_err(bad_line)?;
-            guessed.map_or((CsvLayout::new(b',', Vec::<Arc<str>>::new()), text.len()), |of| (of.layout, of.begin))
-        }
+    let (layout, mut begin) = if names.is_empty() {
+        let guessed = csv::guess(text, true, &WantedColumns::default()).map_err(bad_line)?;
+        guessed.map_or((CsvLayout::new(b',', Vec::<Arc<str>>::new()), text.len()), |of| (of.layout, of.begin))
+    } else {
+        (CsvLayout::of_rows(names.iter().cloned(), text), 0)
     };
     let layout = layout.with_declared(&reading.declared_cells);
     let start = buffer.bytes.len();
@@ -165,9 +164,10 @@ fn quoted(out: &mut String, write: impl FnOnce(&mut String)) {
 fn scalar(out: &mut String, text: &str) {
     let is_text = || text.starts_with('"') && serde_json::from_str::<String>(text).is_ok();
     let is_number = number(text.as_bytes()).is_some_and(|(_, length)| length == text.len()) && !is_code(text);
-    match is_number || matches!(text, "true" | "false") || is_text() {
-        true => out.push_str(text),
-        false => write_json_string(out, text),
+    if is_number || matches!(text, "true" | "false") || is_text() {
+        out.push_str(text)
+    } else {
+        write_json_string(out, text)
     }
 }
 
@@ -243,9 +243,8 @@ pub(super) fn object<'m>(
     }
     let is_there = |members: &Members<'_>, key: &str| members.contains_key(key);
     // A name with dots leads into objects, unless a field is called so.
-    let path = |members: &Members<'_>| match is_there(members, each) {
-        true => vec![&**each],
-        false => each.split('.').collect::<Vec<&str>>(),
+    let path = |members: &Members<'_>| {
+        if is_there(members, each) { vec![&**each] } else { each.split('.').collect::<Vec<&str>>() }
     };
     if !is_there(&outer, path(&outer)[0])
         && let Some(data) = outer.get("data").and_then(|data| serde_json::from_str::<Members<'_>>(data.get()).ok())
@@ -347,9 +346,10 @@ fn members<'t>(members: impl Iterator<Item = (&'t String, &'t &'t RawValue)>) ->
 /// Each element carries what stands around the array: little can become much.
 fn within_limit(buffer: &RecordBuffer<'_>, start: usize, message: &str) -> Result<(), Refusal> {
     let limit = size_limit(message.len());
-    match buffer.bytes.len() - start > limit {
-        true => Err((Reason::TooLarge, format!("its elements exceed {limit} bytes in total"))),
-        false => Ok(()),
+    if buffer.bytes.len() - start > limit {
+        Err((Reason::TooLarge, format!("its elements exceed {limit} bytes in total")))
+    } else {
+        Ok(())
     }
 }
 

@@ -434,10 +434,12 @@ fn fate(forms: &[FormReading], place: usize, known: &KnownEvent, wanted: &[Numbe
     let stands_on = |form: &FormReading| form.stands_on(&known.event);
     let elsewhere = if forms.iter().any(stands_on) { !stands_on(&forms[place]) } else { place > 0 };
     let is_subscribed = || wanted.iter().any(|(_, of)| of.event == known.event);
-    match elsewhere {
-        true => RecordFate::Elsewhere,
-        false if known.subscribed_only && !is_subscribed() => RecordFate::Unread,
-        false => RecordFate::Taken,
+    if elsewhere {
+        RecordFate::Elsewhere
+    } else if known.subscribed_only && !is_subscribed() {
+        RecordFate::Unread
+    } else {
+        RecordFate::Taken
     }
 }
 

@@ -225,9 +225,8 @@ fn input_table(
             InputField { name: def.name.clone(), key: number(&def.name), ty, column: Some(column) }
         })
         .collect();
-    let types = (0..).zip(columns).map(|(column, def)| match is_property(column) {
-        true => def.ty.clone(),
-        false => type_of(&def.name).unwrap_or(Type::Any),
+    let types = (0..).zip(columns).map(|(column, def)| {
+        if is_property(column) { def.ty.clone() } else { type_of(&def.name).unwrap_or(Type::Any) }
     });
     let types = types.collect();
     let is_time = |name: &Arc<str>| input.time_field.as_ref() == Some(name);

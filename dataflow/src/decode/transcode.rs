@@ -65,9 +65,10 @@ fn decode(
     out: &mut DecodedPayload,
 ) -> Result<(), Refusal> {
     out.reset(0);
-    let payload = match active.codec.is_verbatim {
-        true => payload.into(),
-        false => decompressed(payload).map_err(|why| (Reason::TooLarge, why))?,
+    let payload = if active.codec.is_verbatim {
+        payload.into()
+    } else {
+        decompressed(payload).map_err(|why| (Reason::TooLarge, why))?
     };
     out.reset(size_limit(payload.len()));
     if let Err(Rejection { reason, detail }) = active.decoder.decode(&payload, topic, out) {

@@ -165,9 +165,10 @@ fn extreme(function: Builtin, args: &[Operand], rows: usize) -> Option<Column> {
 }
 
 fn better<T: Copy + PartialOrd>(a: &PrimOperand<T>, b: &PrimOperand<T>, rows: usize, greatest: bool) -> Prim<T> {
-    let values = match greatest {
-        true => super::operand::zip(a, b, rows, |a, b| if b > a { b } else { a }),
-        false => super::operand::zip(a, b, rows, |a, b| if b < a { b } else { a }),
+    let values = if greatest {
+        super::operand::zip(a, b, rows, |a, b| if b > a { b } else { a })
+    } else {
+        super::operand::zip(a, b, rows, |a, b| if b < a { b } else { a })
     };
     Prim { values: Arc::new(values), valid: super::operand::both(a.valid(), b.valid()) }
 }

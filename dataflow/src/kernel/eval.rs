@@ -232,9 +232,10 @@ impl Evaluation<'_> {
         if let (Operand::Const(a), Operand::Const(b)) = (&a, &b) {
             return Operand::Const(ops::binary(op, a, b));
         }
-        match is_comparison(op) {
-            true => compare(op, &a, &b, scope.len()).into_operand(scope.len()),
-            false => Operand::Column(arithmetic(op, &a, &b, scope.len())),
+        if is_comparison(op) {
+            compare(op, &a, &b, scope.len()).into_operand(scope.len())
+        } else {
+            Operand::Column(arithmetic(op, &a, &b, scope.len()))
         }
     }
 

@@ -26,9 +26,10 @@ pub fn truth(operand: &Operand, rows: usize) -> Prim<bool> {
 pub fn connect(absorbing: bool, a: &Prim<bool>, b: &Prim<bool>) -> Prim<bool> {
     let left = a.values.iter();
     let right = b.values.iter();
-    let values = match absorbing {
-        false => left.zip(right).map(|(a, b)| a & b).collect(),
-        true => left.zip(right).map(|(a, b)| a | b).collect(),
+    let values = if absorbing {
+        left.zip(right).map(|(a, b)| a | b).collect()
+    } else {
+        left.zip(right).map(|(a, b)| a & b).collect()
     };
     if a.valid.is_none() && b.valid.is_none() {
         return Prim { values: Arc::new(values), valid: None };

@@ -386,9 +386,10 @@ impl AggregateResults {
         } else {
             columns.extend([Column::Null(count), Column::Null(count)]);
         }
-        columns.push(match self.windows.iter().any(|window| window.revision > 0) {
-            true => from_values(self.windows.iter().map(|window| revision(window.revision)).collect()),
-            false => Column::Null(count),
+        columns.push(if self.windows.iter().any(|window| window.revision > 0) {
+            from_values(self.windows.iter().map(|window| revision(window.revision)).collect())
+        } else {
+            Column::Null(count)
         });
         // Readers of a result still see the bounds of its window.
         let released = windowed.then(|| Arc::new(self.windows));

@@ -63,12 +63,11 @@ impl Distinct {
     }
 
     fn values(&mut self, rows: &Rows, context: &OperatorContext) -> KeyColumns {
-        let columns = match self.by.is_empty() {
-            true => {
-                let layout = context.input_layout(0);
-                vec![from_values((0..rows.len()).map(|row| without_nulls(rows.record(layout, row))).collect())]
-            }
-            false => self.by.iter_mut().map(|kernel| kernel.eval(rows)).collect(),
+        let columns = if self.by.is_empty() {
+            let layout = context.input_layout(0);
+            vec![from_values((0..rows.len()).map(|row| without_nulls(rows.record(layout, row))).collect())]
+        } else {
+            self.by.iter_mut().map(|kernel| kernel.eval(rows)).collect()
         };
         KeyColumns::new(columns, rows.len())
     }
@@ -230,9 +229,10 @@ impl Operator for Distinct {
             for kernel in &mut self.by {
                 context.limit_hits(chunk, rows, &kernel.limit_hits());
             }
-            match self.per_window {
-                true => select_per_window(rows, &values, self.within),
-                false => self.select(rows, &values, &progress),
+            if self.per_window {
+                select_per_window(rows, &values, self.within)
+            } else {
+                self.select(rows, &values, &progress)
             }
         });
         self.watermark.pass(chunk);

@@ -76,10 +76,12 @@ impl Lookup {
         let reached = progress.reached();
         let released = self.waiting.release(context.input_layout(0).columns.len(), |(time, ..)| {
             let passed = i128::from(time) + 1;
-            match by_watermark {
-                _ if is_loading => None,
-                true => (passed <= reached).then(|| (progress.reaches(passed) as u64) << phase::BITS | phase::FIRED),
-                false => Some(phase::TIMER),
+            if is_loading {
+                None
+            } else if by_watermark {
+                (passed <= reached).then(|| (progress.reaches(passed) as u64) << phase::BITS | phase::FIRED)
+            } else {
+                Some(phase::TIMER)
             }
         });
         Rows::in_order(released.into_iter().chain(at_once).collect())

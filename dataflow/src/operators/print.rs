@@ -56,9 +56,10 @@ impl StatelessOperator for Log {
         let rows = ports.pop().flatten()?;
         let columns: Vec<_> = self.parts.iter_mut().map(|part| part.eval(&rows)).collect();
         for row in 0..rows.len() {
-            let line = match columns.is_empty() {
-                true => to_text(&rows.record(context.input_layout(0), row)),
-                false => columns.iter().map(|column| to_text(&column.get(row))).collect::<Vec<_>>().join(" "),
+            let line = if columns.is_empty() {
+                to_text(&rows.record(context.input_layout(0), row))
+            } else {
+                columns.iter().map(|column| to_text(&column.get(row))).collect::<Vec<_>>().join(" ")
             };
             context.shared.host.log(&self.level, line);
         }

@@ -253,9 +253,8 @@ impl TableClocks<'_> {
     /// The next record at which time does something to the table.
     fn due(&self, rows: &TableRows) -> Option<usize> {
         let expiry = rows.next_expiry().filter(|time| *time <= self.last).map(|time| self.own.reaches(time));
-        let compaction = rows.next_compaction().map(|time| match time <= self.of_lookups.before(self.record) {
-            true => self.record,
-            false => self.of_lookups.reaches(time) + 1,
+        let compaction = rows.next_compaction().map(|time| {
+            if time <= self.of_lookups.before(self.record) { self.record } else { self.of_lookups.reaches(time) + 1 }
         });
         expiry.into_iter().chain(compaction).min().filter(|record| *record <= self.own.records())
     }
@@ -309,9 +308,10 @@ impl Operator for Table {
             clocks.advance(writer, records, FOREVER);
         });
         let (pos, time) = changes.iter().map(|change| (change.pos, change.time)).unzip();
-        let columns = match context.shared.counters.gauges.is_watched() {
-            true => shown(&rows, &changes),
-            false => vec![Column::Null(changes.len()); context.layout().columns.len()],
+        let columns = if context.shared.counters.gauges.is_watched() {
+            shown(&rows, &changes)
+        } else {
+            vec![Column::Null(changes.len()); context.layout().columns.len()]
         };
         (!changes.is_empty()).then(|| Rows::new(pos, time, EventTypes::One(context.stream()), columns))
     }

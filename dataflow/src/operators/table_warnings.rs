@@ -34,12 +34,11 @@ impl TableWarnings {
         let node = context.node;
         if shared.start.new_tables.contains(&node) && shared.counters.tables.count(node) == Some(0) {
             let has_topic = context.plan().subscriptions_of_table(node).any(|(_, of)| of.topic.is_some());
-            let advice = match has_topic {
-                true => {
-                    "check its topic. With MQTT, rows must be published as retained messages. Some brokers, such as \
+            let advice = if has_topic {
+                "check its topic. With MQTT, rows must be published as retained messages. Some brokers, such as \
                          RabbitMQ, send none for a topic with wildcards"
-                }
-                false => "check its source",
+            } else {
+                "check its source"
             };
             warn(
                 context,

@@ -91,9 +91,10 @@ impl TimeRelease {
         let pos = rows.pos[row];
         let start = self.grid.pane(time);
         let slot = self.panes.slot(columns, row);
-        let corrected: Vec<i128> = match self.lateness > 0 && self.panes.has_fired(start, w) {
-            true => self.panes.corrected(start, w).collect(),
-            false => Vec::new(),
+        let corrected: Vec<i128> = if self.lateness > 0 && self.panes.has_fired(start, w) {
+            self.panes.corrected(start, w).collect()
+        } else {
+            Vec::new()
         };
         let times = |end: &i128| {
             let held = !self.panes.content(slot).between(self.grid.start(*end), *end).is_empty();

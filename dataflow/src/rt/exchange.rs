@@ -45,9 +45,10 @@ pub fn flat_map<'scope, I: Clone + 'static, O: 'static>(
 }
 
 pub(super) fn seal(layout: PeerLayout, port: u32, to: usize, chunk: &Arc<Chunk>, sent: SentRows) -> Envelope {
-    match layout.is_local(to) {
-        true => Envelope::local(port, to, chunk.clone(), sent),
-        false => Envelope::packed(port, to, chunk, wire::pack_rows(&sent)),
+    if layout.is_local(to) {
+        Envelope::local(port, to, chunk.clone(), sent)
+    } else {
+        Envelope::packed(port, to, chunk, wire::pack_rows(&sent))
     }
 }
 
@@ -166,9 +167,10 @@ pub fn broadcast_chunks<'scope>(
     let sent = flat_map(source, "broadcast", move |SourceBatch { chunk, inputs }, give| {
         let packed = packer.pack(&chunk, &inputs);
         for to in 0..layout.peers() {
-            give(match layout.is_local(to) {
-                true => Envelope::local(0, to, chunk.clone(), SentRows::default()),
-                false => Envelope::packed(0, to, &chunk, packed.clone()),
+            give(if layout.is_local(to) {
+                Envelope::local(0, to, chunk.clone(), SentRows::default())
+            } else {
+                Envelope::packed(0, to, &chunk, packed.clone())
             });
         }
     });

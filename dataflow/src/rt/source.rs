@@ -98,10 +98,11 @@ fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> Sou
     shared.counters.sequence_gaps.fetch_add(decoded.notes.sequence_gaps, Ordering::Relaxed);
     if decoded.no_reader > 0 && shared.counters.no_reader.fetch_add(decoded.no_reader, Ordering::Relaxed) == 0 {
         let explanation = explain_unread(&shared.plan, decoded.unread.as_ref());
-        match is_live {
-            true => shared.host.log("warn", explanation),
+        if is_live {
+            shared.host.log("warn", explanation)
+        } else {
             // Files have records of other types, too: it matters if there is nothing else.
-            false => _ = shared.counters.unread.set(explanation),
+            _ = shared.counters.unread.set(explanation);
         }
     }
     decoded.remarks.into_iter().for_each(|remark| shared.host.remark(remark));

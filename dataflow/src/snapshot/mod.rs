@@ -265,10 +265,7 @@ impl<'s> SnapshotReader<'s> {
         is_read: impl FnOnce(u32) -> bool,
     ) -> Result<(), SnapshotError> {
         let found = self.state.version;
-        match is_read(found) {
-            true => Ok(()),
-            false => Err(SnapshotError::Version { found, wanted: version.unwrap_or_default() }),
-        }
+        if is_read(found) { Ok(()) } else { Err(SnapshotError::Version { found, wanted: version.unwrap_or_default() }) }
     }
 
     /// Deserializes the entire common part. Several writes are read back as one tuple.
@@ -319,15 +316,12 @@ impl<'s> SnapshotReader<'s> {
             let is_own = peer(bin, self.peers) == self.peer;
             let mut rest = if is_read(is_own) { &bytes[..] } else { &[] };
             while !rest.is_empty() {
-                let (entry, after) = match self.follows {
-                    true => {
-                        let (_, entry, after) = changes::read(rest)?;
-                        (entry.map(bytes::read).transpose()?.map(|(entry, _)| entry), after)
-                    }
-                    false => {
-                        let (entry, after) = bytes::read(rest)?;
-                        (Some(entry), after)
-                    }
+                let (entry, after) = if self.follows {
+                    let (_, entry, after) = changes::read(rest)?;
+                    (entry.map(bytes::read).transpose()?.map(|(entry, _)| entry), after)
+                } else {
+                    let (entry, after) = bytes::read(rest)?;
+                    (Some(entry), after)
                 };
                 entry.map_or(Ok(()), |entry| take(entry, is_own))?;
                 rest = after;

@@ -398,11 +398,10 @@ impl TableWriter<'_> {
             self.rows.versions.note_gone(|| saved::id(self.store.keys.get(slot), version.time));
         }
         self.has_written = true;
-        match self.logs_undos {
-            true => {
-                self.rows.undo_log.push(slot, Undo { stamp: (self.chunk, (pos >> phase::BITS) as u32), old, newest })
-            }
-            false => release(self.store, slot, old.row),
+        if self.logs_undos {
+            self.rows.undo_log.push(slot, Undo { stamp: (self.chunk, (pos >> phase::BITS) as u32), old, newest })
+        } else {
+            release(self.store, slot, old.row)
         }
     }
 

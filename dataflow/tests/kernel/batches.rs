@@ -178,9 +178,10 @@ fn column(random: &mut Random, kind: Kind, rows: usize) -> Column {
 
 pub fn batch(random: &mut Random, rows: usize) -> Rows {
     let whole: Vec<Value> = (0..rows).map(|_| value(random, Kind::Map, 1)).collect();
-    let event = match random.once_in(2) {
-        true => EventTypes::One("A".into()),
-        false => EventTypes::Each(Arc::new((0..rows).map(|_| random.pick(&["A", "B"]).into()).collect())),
+    let event = if random.once_in(2) {
+        EventTypes::One("A".into())
+    } else {
+        EventTypes::Each(Arc::new((0..rows).map(|_| random.pick(&["A", "B"]).into()).collect()))
     };
     let released = |row: usize| Released { revision: row as u64 % 3, ..Released::first(row as i64 * 1_000, 5_000_000) };
     Rows {

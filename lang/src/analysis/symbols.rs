@@ -128,9 +128,10 @@ impl Analysis {
             let index = |span: &Span| symbols.binary_search_by_key(span, |symbol| symbol.span).ok();
             symbols.iter().map(|symbol| index(symbol.definitions.first()?)).collect()
         };
-        match bindings(self) == bindings(&renamed) {
-            true => Ok(()),
-            false => Err(RenameError::Breaks(format!("{name} already means something else"))),
+        if bindings(self) == bindings(&renamed) {
+            Ok(())
+        } else {
+            Err(RenameError::Breaks(format!("{name} already means something else")))
         }
     }
 }

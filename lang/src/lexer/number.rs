@@ -83,9 +83,10 @@ fn malformed(text: &str, kind: TokenKind, tail: &str) -> NumberError {
         return number("digits must follow the e, as in 1e5");
     }
     if kind == TokenKind::Float {
-        return number(match known {
-            true => "a duration is a whole number and a unit: 1500ms instead of 1.5s",
-            false => "put a space or an operator after the number",
+        return number(if known {
+            "a duration is a whole number and a unit: 1500ms instead of 1.5s"
+        } else {
+            "put a space or an operator after the number"
         });
     }
     if text.starts_with('0') && tail.starts_with(['x', 'X', 'b', 'B', 'o', 'O']) {
@@ -95,9 +96,10 @@ fn malformed(text: &str, kind: TokenKind, tail: &str) -> NumberError {
     NumberError {
         code: "E0104",
         message: format!("unknown duration unit {tail}"),
-        help: match several {
-            true => "a duration has one unit: 90m instead of 1h30m".into(),
-            false => "the units are ns, us, ms, s, m, h, d".into(),
+        help: if several {
+            "a duration has one unit: 90m instead of 1h30m".into()
+        } else {
+            "the units are ns, us, ms, s, m, h, d".into()
         },
     }
 }

@@ -37,9 +37,8 @@ impl Parser<'_> {
         // After a `for` has replaced a placeholder, offsets in the token differ from those in the program.
         let is_verbatim = token.span.end - token.span.start == token.end - token.start;
         let start = token.span.start + range.start as u32;
-        let placed = |span: Span| match is_verbatim {
-            true => Span { start: start + span.start, end: start + span.end, ..span },
-            false => token.span,
+        let placed = |span: Span| {
+            if is_verbatim { Span { start: start + span.start, end: start + span.end, ..span } } else { token.span }
         };
         let mut lexical = Vec::new();
         let mut lexed = lex(text, &OriginMap::identity(token.span.file, text.len() as u32), &mut lexical);

@@ -42,10 +42,13 @@ impl Plan {
             || matches!(op.properties().distribution, Distribution::ByKey(_));
         let is_divided = |by: ReplicaDivision<'_>| by.field.is_some_and(|field| self.is_divided_by(node, field));
         // Several replicas may each have a part of what belongs to a key, and nobody can add these up.
-        match before.replicas == 1 || is_divided(before) {
-            true if now.replicas == 1 && has_keys => StateDivision::All,
-            true if is_divided(now) => StateDivision::Keys,
-            _ => StateDivision::Replica { has_keys },
+        let was_divided = before.replicas == 1 || is_divided(before);
+        if was_divided && now.replicas == 1 && has_keys {
+            StateDivision::All
+        } else if was_divided && is_divided(now) {
+            StateDivision::Keys
+        } else {
+            StateDivision::Replica { has_keys }
         }
     }
 

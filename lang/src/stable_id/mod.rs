@@ -340,10 +340,7 @@ impl IdText<'_> {
             Op::Distinct { by, within, per_window, corrected, .. } => {
                 self.add(&("distinct", within, per_window));
                 corrected.iter().for_each(|lateness| self.add(&("corrected", lateness)));
-                match by.is_empty() {
-                    true => self.expr(&Expr::Record, 0),
-                    false => self.exprs(by, 0),
-                }
+                if by.is_empty() { self.expr(&Expr::Record, 0) } else { self.exprs(by, 0) }
             }
             Op::Remember(remember) => {
                 self.add(&("remember", remember.items.len()));

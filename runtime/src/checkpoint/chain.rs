@@ -119,9 +119,10 @@ impl CheckpointChain {
         let travel_together = are_small && self.links.iter().all(|link| link.bytes.is_some());
         let mut rest = Vec::with_capacity(head.len() + self.links.len() * LINK_ENTRY + TRAILER);
         let mut blocks = Vec::new();
-        match travel_together {
-            true => self.links.iter().flat_map(|link| &link.bytes).for_each(|bytes| rest.extend_from_slice(bytes)),
-            false => blocks = self.links.iter_mut().flat_map(ChainLink::shared_blocks).collect(),
+        if travel_together {
+            self.links.iter().flat_map(|link| &link.bytes).for_each(|bytes| rest.extend_from_slice(bytes));
+        } else {
+            blocks = self.links.iter_mut().flat_map(ChainLink::shared_blocks).collect();
         }
         rest.extend_from_slice(head);
         for ChainLink { chunk, length, crc, .. } in &self.links {
@@ -226,9 +227,10 @@ fn open_chain(content: &SharedContent) -> Result<OpenedChain<'_>, CheckpointForm
         } else {
             let (bytes, after) = in_rest.split_at_checked(link.length).ok_or_else(cut_off)?;
             in_rest = after;
-            match travelled_together {
-                true => link.bytes = Some(Bytes::copy_from_slice(bytes)),
-                false => link.blocks = bytes.chunks(BLOCK_BYTES).map(hash128).collect(),
+            if travelled_together {
+                link.bytes = Some(Bytes::copy_from_slice(bytes));
+            } else {
+                link.blocks = bytes.chunks(BLOCK_BYTES).map(hash128).collect();
             }
             Some(Cow::Borrowed(bytes))
         };

@@ -283,10 +283,12 @@ impl CheckpointMachine {
 
     fn begin(&mut self, chunk: u64, is_last: bool) {
         let is_whole = self.barrier(is_last) == Barrier::Whole;
-        let encoding = match is_whole {
-            false => CheckpointEncoding::Incremental,
-            true if self.is_incremental || self.is_on_demand() => CheckpointEncoding::Copy,
-            true => CheckpointEncoding::Whole,
+        let encoding = if !is_whole {
+            CheckpointEncoding::Incremental
+        } else if self.is_incremental || self.is_on_demand() {
+            CheckpointEncoding::Copy
+        } else {
+            CheckpointEncoding::Whole
         };
         if is_whole && !self.requests.is_empty() {
             self.assigned_requests.insert(chunk, take(&mut self.requests));
@@ -372,9 +374,10 @@ impl CheckpointMachine {
                 actions.push(CheckpointAction::Put { chunk, content: Bytes::from_owner(copy).into() });
             }
             Ok(EncodedCheckpoint::Content(content)) => {
-                match self.is_incremental {
-                    true => attempt.cost = Some(now.saturating_duration_since(attempt.began)),
-                    false => attempt.size = Some(content.rest.len() as u64),
+                if self.is_incremental {
+                    attempt.cost = Some(now.saturating_duration_since(attempt.began));
+                } else {
+                    attempt.size = Some(content.rest.len() as u64);
                 }
                 actions.push(CheckpointAction::Put { chunk, content });
             }

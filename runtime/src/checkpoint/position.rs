@@ -42,9 +42,10 @@ impl FilePosition {
         if self.ordered.is_some_and(|read| read != length) {
             return Err(CheckpointError::InputReordered { input: input.into() });
         }
-        match looks == self.looks {
-            true => Ok(()),
-            false => Err(CheckpointError::InputReplaced { input: input.into(), original: self.path.clone() }),
+        if looks == self.looks {
+            Ok(())
+        } else {
+            Err(CheckpointError::InputReplaced { input: input.into(), original: self.path.clone() })
         }
     }
 }

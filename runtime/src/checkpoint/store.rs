@@ -131,9 +131,8 @@ impl CheckpointStore {
 fn folder_name(pipeline: &str) -> String {
     let plain =
         |byte: u8, first: bool| byte.is_ascii_alphanumeric() || b"_-".contains(&byte) || (byte == b'.' && !first);
-    let name = |(index, byte): (usize, u8)| match plain(byte, index == 0) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02x}"),
+    let name = |(index, byte): (usize, u8)| {
+        if plain(byte, index == 0) { char::from(byte).to_string() } else { format!("%{byte:02x}") }
     };
     pipeline.bytes().enumerate().map(name).collect()
 }

@@ -304,9 +304,10 @@ impl Primary {
 
     /// Passes outputs to the observer. Those of an injected chunk wait for the other members'.
     pub(super) fn show(&self, completed: CompletedChunk, observer: Option<&Arc<dyn OutputObserver>>) {
-        match completed.chunk.sender.is_injected {
-            true => self.collect_injected(completed, observer),
-            false => observer.iter().for_each(|observer| observer.completed(&completed)),
+        if completed.chunk.sender.is_injected {
+            self.collect_injected(completed, observer)
+        } else {
+            observer.iter().for_each(|observer| observer.completed(&completed))
         }
     }
 

@@ -604,9 +604,10 @@ impl SourceClocks {
         let Some(origin) = self.origin else { return Duration::ZERO };
         let first = origin.saturating_add(delay);
         let passed = self.last.saturating_sub(first);
-        let next = match passed < 0 {
-            true => first,
-            false => first.saturating_add((passed / interval.max(1) + 1).saturating_mul(interval.max(1))),
+        let next = if passed < 0 {
+            first
+        } else {
+            first.saturating_add((passed / interval.max(1) + 1).saturating_mul(interval.max(1)))
         };
         Duration::from_nanos(next.saturating_sub(wall).max(0).unsigned_abs())
     }

@@ -191,9 +191,10 @@ pub enum OrderedRecords<S> {
 impl<S: ByteSource> OrderedRecords<S> {
     /// Sorting reads all files before it returns.
     pub fn new(mut merge: FileMerge<S>, sorts: bool) -> Result<OrderedRecords<S>, InputError> {
-        Ok(match sorts {
-            true => OrderedRecords::Sorted(SortedRecords::new(|| merge.next_records(CHUNK_RECORDS), sort::RUN_BYTES)?),
-            false => OrderedRecords::Merged(Box::new(merge)),
+        Ok(if sorts {
+            OrderedRecords::Sorted(SortedRecords::new(|| merge.next_records(CHUNK_RECORDS), sort::RUN_BYTES)?)
+        } else {
+            OrderedRecords::Merged(Box::new(merge))
         })
     }
 

@@ -106,10 +106,7 @@ fn arrival(object: Option<&serde_json::Map<String, Value>>, now: i64, decoder: &
     let fields = object.and_then(|object| object.get("data")).and_then(Value::as_object);
     let is_time = |value: &Value| decoder.heeds_time(&value.to_string());
     let tells_time = |of: &serde_json::Map<String, Value>| TIMES.iter().any(|name| of.get(*name).is_some_and(is_time));
-    match object.into_iter().chain(fields).any(tells_time) {
-        true => String::new(),
-        false => format!("@{} ", now / 1_000_000),
-    }
+    if object.into_iter().chain(fields).any(tells_time) { String::new() } else { format!("@{} ", now / 1_000_000) }
 }
 
 /// The line of a row that was fetched for a table.

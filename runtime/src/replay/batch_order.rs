@@ -46,9 +46,12 @@ impl BatchOrder {
     /// Of a file whose offsets go back; `None`: they do not, and the file is read as it is.
     pub fn of(file: &File) -> io::Result<Option<BatchOrder>> {
         let mut last = 0;
-        let is_sorted = each_batch(file, |offset, _| match offset >= std::mem::replace(&mut last, offset) {
-            true => ControlFlow::Continue(()),
-            false => ControlFlow::Break(()),
+        let is_sorted = each_batch(file, |offset, _| {
+            if offset >= std::mem::replace(&mut last, offset) {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
         })?;
         if is_sorted.is_some() {
             return Ok(None);

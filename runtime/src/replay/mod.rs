@@ -125,9 +125,10 @@ enum ReplayInput {
 /// The file, and its size if it has one.
 fn open(input: &Path) -> Result<(ReplayInput, Option<u64>), InputError> {
     let failed = |error: std::io::Error| InputError::file(input, error);
-    let file = match files::is_stdin(input) {
-        true => File::from(std::io::stdin().as_fd().try_clone_to_owned().map_err(failed)?),
-        false => File::open(input).map_err(failed)?,
+    let file = if files::is_stdin(input) {
+        File::from(std::io::stdin().as_fd().try_clone_to_owned().map_err(failed)?)
+    } else {
+        File::open(input).map_err(failed)?
     };
     let metadata = file.metadata().map_err(failed)?;
     if metadata.is_dir() {

@@ -24,10 +24,7 @@ impl StoppableIntake {
 
 impl Intake for StoppableIntake {
     fn pull(&self) -> PullResult {
-        match self.stop.is_requested() {
-            true => (self.last)().unwrap_or(PullResult::End),
-            false => self.intake.pull(),
-        }
+        if self.stop.is_requested() { (self.last)().unwrap_or(PullResult::End) } else { self.intake.pull() }
     }
 
     fn on_data(&self, wake: Box<dyn Fn() + Send + Sync>) {

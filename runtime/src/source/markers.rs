@@ -30,15 +30,17 @@ impl SessionMarkers {
     /// Classifies the next message by its topic.
     pub fn pass(&mut self, topic: &str) -> MessageUse {
         let is_it = |marker: &Option<String>| marker.as_deref() == Some(topic);
-        match topic.starts_with(MARKER_TOPICS) {
-            true if is_it(&self.begins_behind) && self.stands_by => MessageUse::End,
-            true if is_it(&self.begins_behind) => {
-                self.begins_behind = None;
-                MessageUse::Marker
-            }
-            true if is_it(&self.ends_at) => MessageUse::End,
-            false if self.begins_behind.is_none() => MessageUse::Taken,
-            _ => MessageUse::Skipped,
+        if !topic.starts_with(MARKER_TOPICS) {
+            if self.begins_behind.is_none() { MessageUse::Taken } else { MessageUse::Skipped }
+        } else if is_it(&self.begins_behind) && self.stands_by {
+            MessageUse::End
+        } else if is_it(&self.begins_behind) {
+            self.begins_behind = None;
+            MessageUse::Marker
+        } else if is_it(&self.ends_at) {
+            MessageUse::End
+        } else {
+            MessageUse::Skipped
         }
     }
 }

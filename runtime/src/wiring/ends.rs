@@ -93,10 +93,11 @@ fn refusal(secrets: &Secrets, plan: &Plan) -> Option<String> {
 fn problems_of(secrets: &Secrets, plan: &Plan) -> Vec<Diagnostic> {
     let problem = |(end, span): (Plan, Span)| refusal(secrets, &end).map(|why| Diagnostic::new(CODE, span, why));
     let found: Vec<Diagnostic> = ends(plan).filter_map(problem).collect();
-    match found.is_empty() {
+    if found.is_empty() {
         // Each of them can be opened, and perhaps not all together.
-        true => refusal(secrets, plan).map(|why| Diagnostic::new(CODE, Span::default(), why)).into_iter().collect(),
-        false => found,
+        refusal(secrets, plan).map(|why| Diagnostic::new(CODE, Span::default(), why)).into_iter().collect()
+    } else {
+        found
     }
 }
 

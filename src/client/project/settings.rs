@@ -78,9 +78,10 @@ impl ProjectFile {
             return Err(Failure::usage(message));
         }
         let text = fs::read_to_string(&file).map_err(|error| Failure::usage(files::cannot_read(&file, &error)))?;
-        let settings = match file.extension().is_some_and(|extension| extension == "json") {
-            true => serde_json::from_str(&text).map_err(|error| error.to_string()),
-            false => toml::from_str(&text).map_err(|error| error.to_string()),
+        let settings = if file.extension().is_some_and(|extension| extension == "json") {
+            serde_json::from_str(&text).map_err(|error| error.to_string())
+        } else {
+            toml::from_str(&text).map_err(|error| error.to_string())
         };
         let settings: ProjectFile =
             settings.map_err(|why| Failure::usage(format!("{}: {}", file.display(), why.trim_end())))?;

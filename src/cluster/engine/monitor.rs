@@ -78,9 +78,10 @@ impl MemoryMonitor {
         let grown = used.bytes as i64 - before.bytes as i64;
         let growth = |supervisor: &Arc<PipelineSupervisor>| {
             let age = supervisor.step_age()?;
-            let bytes = match age < interval {
-                true => (grown as f64 * age.div_duration_f64(interval)) as u64,
-                false => self.growth_of(supervisor).saturating_add_signed(grown),
+            let bytes = if age < interval {
+                (grown as f64 * age.div_duration_f64(interval)) as u64
+            } else {
+                self.growth_of(supervisor).saturating_add_signed(grown)
             };
             Some((supervisor.pipeline.clone(), bytes))
         };

@@ -24,9 +24,10 @@ pub enum DemoScreen {
 impl DemoScreen {
     /// What standard output takes, unless it is to hold JSON.
     pub fn new(is_for_json: bool) -> DemoScreen {
-        match io::stdout().is_terminal() && !is_for_json {
-            true => DemoScreen::Terminal { style: Style::of_stdout(), screen: client::TerminalScreen::default() },
-            false => DemoScreen::Lines { faults: 0, outputs: 0, at: Instant::now() },
+        if io::stdout().is_terminal() && !is_for_json {
+            DemoScreen::Terminal { style: Style::of_stdout(), screen: client::TerminalScreen::default() }
+        } else {
+            DemoScreen::Lines { faults: 0, outputs: 0, at: Instant::now() }
         }
     }
 

@@ -112,10 +112,7 @@ pub fn scan<'p>(sequence: &'p Sequence, alternative: usize, place: &Place) -> Sc
                 if group.clauses.greedy {
                     reach.lists = vec![(true, reach.in_order())];
                 }
-                match is_required {
-                    true => reach.stop(is_closed),
-                    false => scanner.rest(group.elements.end, 0, &mut reach),
-                }
+                if is_required { reach.stop(is_closed) } else { scanner.rest(group.elements.end, 0, &mut reach) }
             }
         }
     }

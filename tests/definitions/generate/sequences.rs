@@ -31,10 +31,12 @@ impl Maker<'_> {
         let mut per_alternative = Vec::new();
         for _ in 0..alternatives {
             let before = named.len();
-            let elements = match prefixes {
-                _ if has_clauses => self.elements_with_clauses(&mut sequence, &mut named),
-                true => self.steps_after_kleene(sequence.mode, &mut named),
-                false => self.elements(sequence.mode, kleene, &mut named),
+            let elements = if has_clauses {
+                self.elements_with_clauses(&mut sequence, &mut named)
+            } else if prefixes {
+                self.steps_after_kleene(sequence.mode, &mut named)
+            } else {
+                self.elements(sequence.mode, kleene, &mut named)
             };
             per_alternative.push(before..named.len());
             sequence.alternatives.push(elements);

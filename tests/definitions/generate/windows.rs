@@ -144,9 +144,10 @@ impl Maker<'_> {
         for _ in 0..self.random.below(most + 1) {
             let computed = self.random.once_in(8);
             let Some(field) = self.field(of, "ksnk") else { continue };
-            let key = match computed {
-                true => Item { name: "ke".into(), value: Ex::bin(Binary::Coalesce, Ex::Name(field), Ex::int(7)) },
-                false => Item { name: field.clone(), value: Ex::Name(field) },
+            let key = if computed {
+                Item { name: "ke".into(), value: Ex::bin(Binary::Coalesce, Ex::Name(field), Ex::int(7)) }
+            } else {
+                Item { name: field.clone(), value: Ex::Name(field) }
             };
             if !keys.iter().any(|other| other.name == key.name) {
                 keys.push(key);

@@ -124,10 +124,12 @@ impl Ledger {
             }
             let known = ids.entry(output.number).or_default();
             if !known.is_empty() {
-                match known.insert(&output.id) {
-                    false if !output.id.is_empty() => row.known += 1,
-                    _ if self.again.contains(&output.number) => row.broker += 1,
-                    _ => row.repeated += 1,
+                if !known.insert(&output.id) && !output.id.is_empty() {
+                    row.known += 1;
+                } else if self.again.contains(&output.number) {
+                    row.broker += 1;
+                } else {
+                    row.repeated += 1;
                 }
                 continue;
             }
@@ -138,9 +140,10 @@ impl Ledger {
             self.readings.iter().enumerate().filter(|(number, of)| of.hot && !ids.contains_key(&(*number as u64)));
         for (_, reading) in missing {
             let row = rows.entry((reading.phase, reading.input)).or_default();
-            match self.was_forgotten(reading) {
-                true => row.broker += 1,
-                false => row.lost += 1,
+            if self.was_forgotten(reading) {
+                row.broker += 1;
+            } else {
+                row.lost += 1;
             }
         }
         rows

@@ -566,9 +566,12 @@ impl ReplicatorLoop {
         for (key, pending) in &mut self.pending {
             let Some(CheckpointSource { copies: committed, .. }) = self.committed.get(key) else { continue };
             let sets: Vec<&Vec<WorkerId>> = self.unanswered.get(key).into_iter().flatten().chain([committed]).collect();
-            let has_enough_of = |workers: &&Vec<WorkerId>| match alone < MAJORITY_AFTER {
-                true => workers.iter().all(|worker| pending.stored.contains(worker)),
-                false => pending.has_majority_of(workers),
+            let has_enough_of = |workers: &&Vec<WorkerId>| {
+                if alone < MAJORITY_AFTER {
+                    workers.iter().all(|worker| pending.stored.contains(worker))
+                } else {
+                    pending.has_majority_of(workers)
+                }
             };
             if sets.iter().all(has_enough_of) {
                 pending.tell(&CheckpointOutcome::Committed);

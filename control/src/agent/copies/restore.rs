@@ -159,9 +159,12 @@ async fn ask_all(
     epoch: EpochNumber,
     known: &CheckpointSource,
 ) -> (Vec<(WorkerId, CopyHolder, Vec<CheckpointId>)>, Vec<(WorkerId, String)>) {
-    let unknown = |name: &WorkerId| match is_object_store(name) {
-        true => format!("start this worker with --checkpoint-store {name}"),
-        false => "it is not in the cluster".to_owned(),
+    let unknown = |name: &WorkerId| {
+        if is_object_store(name) {
+            format!("start this worker with --checkpoint-store {name}")
+        } else {
+            "it is not in the cluster".to_owned()
+        }
     };
     let asked = known.copies.iter().map(|worker| async move {
         let holder = sources.holder(worker).ok_or_else(|| (worker.clone(), unknown(worker)))?;

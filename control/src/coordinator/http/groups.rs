@@ -199,10 +199,12 @@ fn change(
             "a worker runs an earlier version, so new replicas route whole messages instead of records: upgrade it, then rescale"
         );
     }
-    match settings.is_empty() && before.is_empty() {
-        true if rescaled.is_empty() => Change::Deploy { id, spec, replace, facts },
-        true => Change::Rescale { id, spec, facts, pipelines: rescaled },
-        false => Change::DeployWithSettings { id, spec, replace, facts, settings, rescaled, seen },
+    if !settings.is_empty() || !before.is_empty() {
+        Change::DeployWithSettings { id, spec, replace, facts, settings, rescaled, seen }
+    } else if rescaled.is_empty() {
+        Change::Deploy { id, spec, replace, facts }
+    } else {
+        Change::Rescale { id, spec, facts, pipelines: rescaled }
     }
 }
 

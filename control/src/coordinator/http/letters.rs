@@ -177,9 +177,10 @@ impl LetterQuery {
         (id, worker): (&WorkerId, &WorkerRecord),
         request: (&Method, &Selection),
     ) -> (String, Result<ReplicaAnswers<T>, String>) {
-        let answer = match matches!(worker.status, WorkerStatus::Ready | WorkerStatus::Draining) {
-            true => self.ask_worker(id.as_str(), request).await.map_err(|it| it.to_string()),
-            false => Err("the worker is unavailable".into()),
+        let answer = if matches!(worker.status, WorkerStatus::Ready | WorkerStatus::Draining) {
+            self.ask_worker(id.as_str(), request).await.map_err(|it| it.to_string())
+        } else {
+            Err("the worker is unavailable".into())
         };
         (id.to_string(), answer)
     }

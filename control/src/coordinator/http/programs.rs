@@ -89,9 +89,10 @@ pub(super) async fn changes(
     let old = old.map(|old| old.plan.clone()).unwrap_or_default();
     let empty = Plan::default();
     let old_source = before.as_ref().map_or("", |before| &before.spec.source);
-    let operators = match before.as_ref().is_some_and(|before| before.settings.settings().is_in_memory()) {
-        true => [of_program(&old, &empty), of_program(&empty, &new.plan)].concat(),
-        false => of_program(&old, &new.plan),
+    let operators = if before.as_ref().is_some_and(|before| before.settings.settings().is_in_memory()) {
+        [of_program(&old, &empty), of_program(&empty, &new.plan)].concat()
+    } else {
+        of_program(&old, &new.plan)
     };
     let sources = [old_source, &update.source].map(abbreviated);
     let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(&sources[0], &sources[1]);

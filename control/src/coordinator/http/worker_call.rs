@@ -62,9 +62,12 @@ impl<'r> WorkerCall<'r> {
         timeout: Duration,
     ) -> Result<Bytes, ApiError> {
         let answered = self.send(rest, state, worker, timeout).await?;
-        answered.map_err(|(status, said)| match REFUSALS.contains(&status) {
-            true => ApiError::new(status, "not_accepted", said),
-            false => strange(worker, status, &said),
+        answered.map_err(|(status, said)| {
+            if REFUSALS.contains(&status) {
+                ApiError::new(status, "not_accepted", said)
+            } else {
+                strange(worker, status, &said)
+            }
         })
     }
 

@@ -87,13 +87,13 @@ pub fn guess(text: &str, is_whole: bool, wanted: &WantedColumns) -> Result<Optio
     let is_title = |row: &SampleRow<'_>| row.filled() == 0 || width > 1 && row.filled() * 2 <= width;
     let header = named.map(|(_, header)| header).or_else(|| rows.iter().position(|row| !is_title(row)));
     let Some(header) = header else {
-        return match is_whole {
-            true if text.trim().is_empty() => {
-                let layout = CsvLayout::new(b',', Vec::<Arc<str>>::new());
-                Ok(Some(CsvGuess { layout, begin: text.len(), header_line: 1 }))
-            }
-            true => Err("there is no header line with column names".into()),
-            false => Ok(None),
+        return if !is_whole {
+            Ok(None)
+        } else if text.trim().is_empty() {
+            let layout = CsvLayout::new(b',', Vec::<Arc<str>>::new());
+            Ok(Some(CsvGuess { layout, begin: text.len(), header_line: 1 }))
+        } else {
+            Err("there is no header line with column names".into())
         };
     };
     let row = &rows[header];

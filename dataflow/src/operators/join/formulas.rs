@@ -42,9 +42,8 @@ impl Tuples {
 
     /// Those with these indices, in this order.
     pub fn take(&self, picked: &[u32]) -> Tuples {
-        let take = |all: &Vec<u32>| match all.is_empty() {
-            true => Vec::new(),
-            false => picked.iter().map(|&index| all[index as usize]).collect(),
+        let take = |all: &Vec<u32>| {
+            if all.is_empty() { Vec::new() } else { picked.iter().map(|&index| all[index as usize]).collect() }
         };
         Tuples { entry: take(&self.entry), rows: self.rows.iter().map(take).collect() }
     }
@@ -81,9 +80,12 @@ impl Formulas {
 
     /// The columns that are read, for some combinations. Of inputs without rows they are null.
     pub fn table(&self, sides: &[JoinSide], rows: &[Vec<u32>], pos: Vec<u64>, time: Vec<i64>) -> Rows {
-        let column = |&(input, cell): &(usize, usize)| match rows[input].is_empty() {
-            true => Column::Null(time.len()),
-            false => sides[input].records.cells[cell].gather(&rows[input]),
+        let column = |&(input, cell): &(usize, usize)| {
+            if rows[input].is_empty() {
+                Column::Null(time.len())
+            } else {
+                sides[input].records.cells[cell].gather(&rows[input])
+            }
         };
         Rows {
             columns: self.reads.iter().map(column).collect(),

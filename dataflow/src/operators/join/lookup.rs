@@ -91,9 +91,10 @@ impl Lookups {
         let Some(InputLookup { step, .. }) = self.routes[from].first() else { return };
         let first = &mut self.first[route];
         let before = first.len();
-        match step.input == from {
-            true => first.rows[from].push(entry.row),
-            false => probe(sides, step, |_| entry.row as usize, entry, self.window, &mut first.rows[step.input]),
+        if step.input == from {
+            first.rows[from].push(entry.row);
+        } else {
+            probe(sides, step, |_| entry.row as usize, entry, self.window, &mut first.rows[step.input]);
         }
         let after = first.rows[step.input].len();
         if after > before {

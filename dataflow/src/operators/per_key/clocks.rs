@@ -66,9 +66,10 @@ impl KeyClock {
 
     /// How much time has passed when it reaches this one.
     pub fn reaches(&self, time: i64, idle: i64) -> i64 {
-        match self.heard && self.time >= time {
-            true => i64::MIN,
-            false => self.spoke.saturating_add(idle.max(time.saturating_sub(self.time))),
+        if self.heard && self.time >= time {
+            i64::MIN
+        } else {
+            self.spoke.saturating_add(idle.max(time.saturating_sub(self.time)))
         }
     }
 }
@@ -354,9 +355,12 @@ impl KeyClocks {
 
     fn at<'k>(&'k self, key: u64, here: &'k KeyAt) -> impl Iterator<Item = (usize, Option<KeyClock>, i64)> + 'k {
         let counting = (0..self.sources.len()).filter(|source| self.counts[*source]);
-        counting.map(move |source| match source == here.source {
-            true => (source, here.clock.or_else(|| self.clock(source, key).filter(|clock| !clock.heard)), here.passed),
-            false => (source, self.clock(source, key), self.passed(source)),
+        counting.map(move |source| {
+            if source == here.source {
+                (source, here.clock.or_else(|| self.clock(source, key).filter(|clock| !clock.heard)), here.passed)
+            } else {
+                (source, self.clock(source, key), self.passed(source))
+            }
         })
     }
 

@@ -215,10 +215,12 @@ impl SequenceEngine {
         let mut last = run;
         while let Some((next, since)) = self.store.hand_over(last, incoming.automaton) {
             last = next;
-            match self.is_part_of_last(next, &incoming.automaton.states[since as usize].ahead) {
-                _ if self.is_used_up(next) => self.count_end(next, RunEnd::Consumed, context),
-                true => self.count_end(next, RunEnd::Suppressed, context),
-                false => self.complete(next, &end, context),
+            if self.is_used_up(next) {
+                self.count_end(next, RunEnd::Consumed, context)
+            } else if self.is_part_of_last(next, &incoming.automaton.states[since as usize].ahead) {
+                self.count_end(next, RunEnd::Suppressed, context)
+            } else {
+                self.complete(next, &end, context)
             }
         }
         self.store.end(last);

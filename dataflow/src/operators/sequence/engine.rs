@@ -325,9 +325,10 @@ impl SequenceEngine {
     /// When the next run ends at its deadline.
     pub fn due(&mut self) -> Option<i64> {
         while let Some(first) = self.deadlines.front() {
-            let is_open = match self.automaton.forks {
-                true => self.copies_over(first.partition, first.time).next().is_some(),
-                false => self.store.runs.is(first.run, first.generation),
+            let is_open = if self.automaton.forks {
+                self.copies_over(first.partition, first.time).next().is_some()
+            } else {
+                self.store.runs.is(first.run, first.generation)
             };
             if is_open {
                 return Some(first.time.saturating_add(1));

@@ -221,12 +221,11 @@ fn in_order(rows: Rows) -> Rows {
     let Some(rank) = &rows.rank else { return rows };
     let key = |row: u32| (rows.pos[row as usize], rows.time[row as usize], rank[row as usize]);
     let mut order: Vec<u32> = (0..rows.len() as u32).collect();
-    let mut rows = match order.is_sorted_by_key(|&row| key(row)) {
-        true => rows,
-        false => {
-            order.sort_by_key(|&row| key(row));
-            rows.take(&order)
-        }
+    let mut rows = if order.is_sorted_by_key(|&row| key(row)) {
+        rows
+    } else {
+        order.sort_by_key(|&row| key(row));
+        rows.take(&order)
     };
     if let Some(rank) = &mut rows.rank {
         let rank: &mut Vec<ResultRank> = Arc::make_mut(rank);

@@ -123,14 +123,12 @@ impl RecordQueue {
         context: &OperatorContext,
     ) -> Option<EventBatch> {
         let is_late = |row: usize| rows.time[row] < progress.before((rows.pos[row] >> phase::BITS) as usize);
-        let rows = match (0..rows.len()).any(is_late) {
-            false => rows,
-            true => {
-                let (late, timely): (Vec<u32>, Vec<u32>) =
-                    (0..rows.len() as u32).partition(|&row| is_late(row as usize));
-                late.into_iter().for_each(|row| context.late(port, &rows, row as usize));
-                rows.select(&timely)?
-            }
+        let rows = if (0..rows.len()).any(is_late) {
+            let (late, timely): (Vec<u32>, Vec<u32>) = (0..rows.len() as u32).partition(|&row| is_late(row as usize));
+            late.into_iter().for_each(|row| context.late(port, &rows, row as usize));
+            rows.select(&timely)?
+        } else {
+            rows
         };
         let batch = self.evaluate(port, chunk.order(), rows);
         for kernel in self.ports[port].filters.iter_mut().flatten() {

@@ -140,9 +140,10 @@ impl RecordAccess for OneOf<'_> {
     }
 
     fn of(&self, slot: u32, column: u32) -> Value {
-        match slot as usize == self.slot {
-            true => self.run.buffer.value(self.slot, self.node, column as usize).clone(),
-            false => self.run.of(slot, column),
+        if slot as usize == self.slot {
+            self.run.buffer.value(self.slot, self.node, column as usize).clone()
+        } else {
+            self.run.of(slot, column)
         }
     }
 

@@ -177,12 +177,11 @@ pub fn write_runs(engine: &mut SequenceEngine, into: &mut SnapshotWriter) {
         let reported = at.reported.clone();
         let saved = |run: u32| saved_run(engine, run);
         let listed = || runs.of_partition(partition);
-        let saved = match listed().any(|run| runs.get(run).followers.0 != NONE) {
-            false => SavedEntry::Partition { key, runs: listed().map(saved).collect(), reported },
-            true => {
-                let with_followers = |run: u32| (saved(run), saved_followers(engine, run));
-                SavedEntry::Following { key, runs: listed().map(with_followers).collect(), reported }
-            }
+        let saved = if listed().any(|run| runs.get(run).followers.0 != NONE) {
+            let with_followers = |run: u32| (saved(run), saved_followers(engine, run));
+            SavedEntry::Following { key, runs: listed().map(with_followers).collect(), reported }
+        } else {
+            SavedEntry::Partition { key, runs: listed().map(saved).collect(), reported }
         };
         into.entry(id, &saved);
     }

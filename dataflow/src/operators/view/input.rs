@@ -85,10 +85,13 @@ impl ViewInput {
         let table = turn.context.table(self.port as usize);
         let layout = turn.layout(view.joined);
         let table = table.read();
-        let column = |source: &ColumnSource| match source.row() == Some(self.port) {
-            true => key_column(&table.table, source, keys.iter().copied())
-                .unwrap_or_else(|| table.format.column(source, &rows)),
-            false => Column::Null(rows.len()),
+        let column = |source: &ColumnSource| {
+            if source.row() == Some(self.port) {
+                key_column(&table.table, source, keys.iter().copied())
+                    .unwrap_or_else(|| table.format.column(source, &rows))
+            } else {
+                Column::Null(rows.len())
+            }
         };
         let mut deltas = turn.deltas(updates, view.columns.sources.iter().map(column).collect())?;
         if let Some(condition) = &mut self.condition {

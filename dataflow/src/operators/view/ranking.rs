@@ -55,11 +55,12 @@ impl Rankings {
     /// Queues a change in the number of rows that have this argument.
     pub fn update(&mut self, (time, count): (u64, isize), of: GroupCall, function: AggregateFn, argument: &Value) {
         let packed = |value| Packed::of(value, CellForm::Exact);
-        let row = match function.ranks() {
-            true => pair(argument)
+        let row = if function.ranks() {
+            pair(argument)
                 .filter(|(by, _)| **by != Value::Null)
-                .map(|(by, x)| (0, Packed::join(&[&packed(by), &packed(x)]))),
-            false => extreme_class(argument).map(|class| (class, packed(argument))),
+                .map(|(by, x)| (0, Packed::join(&[&packed(by), &packed(x)])))
+        } else {
+            extreme_class(argument).map(|class| (class, packed(argument)))
         };
         let largest = !matches!(function, AggregateFn::MinBy | AggregateFn::Min);
         self.pending.extend(row.map(|(class, cells)| (time, of, RankedRow { class, cells, largest }, count)));

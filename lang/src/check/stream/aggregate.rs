@@ -181,9 +181,10 @@ impl Scope for AggregateScope<'_> {
             return None;
         }
         if let Some(called) = find(&name.name, arity(args)) {
-            return match self.inside {
-                true => self.nested(name, args, expressions),
-                false => Some(self.aggregate(called, name, args, expressions)),
+            return if self.inside {
+                self.nested(name, args, expressions)
+            } else {
+                Some(self.aggregate(called, name, args, expressions))
             };
         }
         if self.inside {

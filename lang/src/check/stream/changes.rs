@@ -51,18 +51,14 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 _ => {}
             }
         }
-        let (shape, fields) = match changes.snapshots {
-            true => (
-                table.shape.clone(),
-                (vec![AddedField::row(&name.name, 0, &name.name, &table.shape)], OtherFields::OfRows),
-            ),
-            false => {
-                let fields = fields_of_change(&name.name, &table);
-                (
-                    RecordShape::of(fields.iter().map(|field| (field.name.clone(), field.ty.clone()))),
-                    (fields, OtherFields::None),
-                )
-            }
+        let (shape, fields) = if changes.snapshots {
+            (table.shape.clone(), (vec![AddedField::row(&name.name, 0, &name.name, &table.shape)], OtherFields::OfRows))
+        } else {
+            let fields = fields_of_change(&name.name, &table);
+            (
+                RecordShape::of(fields.iter().map(|field| (field.name.clone(), field.ty.clone()))),
+                (fields, OtherFields::None),
+            )
         };
         let (node, _) = self.graph.extend(vec![table.node], fields, stream, name.span);
         self.graph.nodes[node as usize].op = Op::Changes(changes);

@@ -63,10 +63,12 @@ pub(super) fn key_clocks(
     let mut followed: Vec<BTreeSet<StreamId>> = Vec::with_capacity(graph.nodes.len());
     for (id, node) in (0..).zip(&graph.nodes) {
         let own = keys.contains_key(&node.stream) && !matches!(node.op, Op::Input(_));
-        let clauses_of_node: BTreeSet<StreamId> = match own {
-            _ if matches!(node.op, Op::Table(_)) => BTreeSet::new(),
-            true => [node.stream].into(),
-            false => node.inputs.iter().flat_map(|input| followed[*input as usize].clone()).collect(),
+        let clauses_of_node: BTreeSet<StreamId> = if matches!(node.op, Op::Table(_)) {
+            BTreeSet::new()
+        } else if own {
+            [node.stream].into()
+        } else {
+            node.inputs.iter().flat_map(|input| followed[*input as usize].clone()).collect()
         };
         if node.op.goes_by_watermark()
             && node.op.properties().time != TimeDependence::Versions

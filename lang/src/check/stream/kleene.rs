@@ -99,10 +99,8 @@ impl MatchScope<'_> {
         if let ExprKind::Name(alias) = &arg.value.kind
             && let Some(part) = self.find(alias)
         {
-            let expr = match self.is_own(part) {
-                true => Expr::EventTime,
-                false => Expr::Captured(self.part(part).place, Capture::Time),
-            };
+            let expr =
+                if self.is_own(part) { Expr::EventTime } else { Expr::Captured(self.part(part).place, Capture::Time) };
             return Some(Resolution::Value(TypedExpr { expr, ty: Type::Time }));
         }
         let problem = Diagnostic::new("E0301", name.span, "event_time takes an alias");

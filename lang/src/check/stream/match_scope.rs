@@ -298,12 +298,11 @@ impl Scope for MatchScope<'_> {
         }
         let index = expressions.check(index, self);
         // Of another type it is refused as the index of an array is.
-        match types::is_unknown(&index.ty) || index.ty == Type::Int {
-            true => {
-                let number = self.graph.note_index(self.matched.composite, part, index.expr);
-                Resolution::Object(object(part, PartForm::At(number)))
-            }
-            false => Resolution::Unknown,
+        if types::is_unknown(&index.ty) || index.ty == Type::Int {
+            let number = self.graph.note_index(self.matched.composite, part, index.expr);
+            Resolution::Object(object(part, PartForm::At(number)))
+        } else {
+            Resolution::Unknown
         }
     }
 

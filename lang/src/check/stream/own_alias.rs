@@ -81,11 +81,12 @@ fn warning(alias: &str, path: &str, span: Span, repeats: bool) -> Diagnostic {
         _ => (format!("{alias}.{path}"), format!("prev({alias}).{path}")),
     };
     let message = format!("{written} is the same as {path}: in its own condition, {alias} is the event being tested");
-    let help = match repeats {
-        true => format!(
+    let help = if repeats {
+        format!(
             "the previous element is {previous}, which is null for the first one: write `count({alias}) == 0 or …` before the comparison"
-        ),
-        false => "to compare with an earlier event, use the alias of the step that captured it".into(),
+        )
+    } else {
+        "to compare with an earlier event, use the alias of the step that captured it".into()
     };
     Diagnostic::new("W0403", span, message).help(help)
 }

@@ -121,12 +121,10 @@ impl Chain<'_, '_> {
         if fields.contains(&"value") || fields.len() == 1 && !shape.open {
             return true;
         }
-        let message = match shape.open {
-            true => "the fields are not declared: a record with several fields and no `value` is sent as JSON".into(),
-            false => format!(
-                "format text needs a field `value`, but there are {}: outputs are sent as JSON",
-                fields.join(", ")
-            ),
+        let message = if shape.open {
+            "the fields are not declared: a record with several fields and no `value` is sent as JSON".into()
+        } else {
+            format!("format text needs a field `value`, but there are {}: outputs are sent as JSON", fields.join(", "))
         };
         self.expressions.report(Diagnostic::new("W0205", span, message).help("say what to send: body: …"));
         shape.open

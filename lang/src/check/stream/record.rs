@@ -308,12 +308,11 @@ impl Scope for RecordScope<'_> {
         }
         self.graph.need_whole(self.record.node);
         let shape = &self.record.shape;
-        let ty = match shape.open {
-            true => types::open_map(),
-            false => {
-                let fields = shape.fields.iter().map(|(name, ty)| (name.clone(), ty.clone())).collect();
-                Type::Record(name, Arc::new(fields))
-            }
+        let ty = if shape.open {
+            types::open_map()
+        } else {
+            let fields = shape.fields.iter().map(|(name, ty)| (name.clone(), ty.clone())).collect();
+            Type::Record(name, Arc::new(fields))
         };
         TypedExpr { expr: Expr::Record, ty }
     }

@@ -222,9 +222,10 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         };
         let has_fields =
             |step: &CurrentStep| names.iter().filter(is_field).all(|name| step.part.field_type(name).is_some());
-        match steps.iter().any(|(_, step)| has_fields(step)) {
-            true => steps.retain(|(_, step)| has_fields(step)),
-            false => steps.truncate(1),
+        if steps.iter().any(|(_, step)| has_fields(step)) {
+            steps.retain(|(_, step)| has_fields(step));
+        } else {
+            steps.truncate(1);
         }
         Some(steps)
     }

@@ -310,12 +310,11 @@ impl TimeReader {
     /// By a format, and so many days later.
     fn formatted(&self, format: &str, text: &str, days: i64) -> Option<i64> {
         let parts = strtime::parse(format, text).ok()?;
-        let moment = match has_zone(&parts) {
-            true => {
-                let zoned = parts.to_zoned_datetime_with(&TimeZoneDatabase::bundled()).ok()?;
-                zoned.checked_add(days.days()).ok()?.timestamp()
-            }
-            false => self.zone.as_ref()?.to_timestamp(later(parts.to_datetime().ok()?, days)?).ok()?,
+        let moment = if has_zone(&parts) {
+            let zoned = parts.to_zoned_datetime_with(&TimeZoneDatabase::bundled()).ok()?;
+            zoned.checked_add(days.days()).ok()?.timestamp()
+        } else {
+            self.zone.as_ref()?.to_timestamp(later(parts.to_datetime().ok()?, days)?).ok()?
         };
         in_range(moment).ok()
     }
@@ -404,10 +403,7 @@ pub fn other_meaning(number: &str) -> Option<TimeProblem> {
         12 => "%Y%m%d%H%M",
         _ => "%Y%m%d%H%M%S",
     };
-    match is_date(number) {
-        true => Some(TimeProblem::Digits(format)),
-        false => is_serial(number).then_some(TimeProblem::Serial),
-    }
+    if is_date(number) { Some(TimeProblem::Digits(format)) } else { is_serial(number).then_some(TimeProblem::Serial) }
 }
 
 /// Are these digits `YYYYMMDD`, with or without hours, minutes and seconds, of this century or the last one? Seconds since 1970 look

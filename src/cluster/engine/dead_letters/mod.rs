@@ -273,9 +273,12 @@ impl DeadLetterFolder {
             }
             let mut kept = Vec::new();
             let before = cleared;
-            segment::each(&path, |letter, line| match selection.takes(letter.id, &letter.reason) {
-                true => cleared += 1,
-                false => kept.extend_from_slice(line),
+            segment::each(&path, |letter, line| {
+                if selection.takes(letter.id, &letter.reason) {
+                    cleared += 1;
+                } else {
+                    kept.extend_from_slice(line)
+                }
             })?;
             match (cleared > before, kept.is_empty()) {
                 (false, _) => {}

@@ -76,11 +76,10 @@ impl EditorForm {
 }
 
 fn check_role(visit: &Visit) -> Result<(), PageError> {
-    match visit.role >= Role::Operator {
-        true => Ok(()),
-        false => {
-            Err(PageError::new(StatusCode::FORBIDDEN, "the editor requires the operator role; log in with such a key"))
-        }
+    if visit.role >= Role::Operator {
+        Ok(())
+    } else {
+        Err(PageError::new(StatusCode::FORBIDDEN, "the editor requires the operator role; log in with such a key"))
     }
 }
 

@@ -23,11 +23,10 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
     for field in [&mut query.key, &mut query.result, &mut query.stream, &mut query.from, &mut query.to] {
         field.take_if(|text| text.trim().is_empty());
     }
-    let answer = match (query.key.is_some() || query.result.is_some()) && !of.visit.wants_changes {
-        true => Some(
-            of.visit.rest.get(&urls::with_query(&of.path("/why"), &query)).await.map(|answer| explanation(&answer)),
-        ),
-        false => None,
+    let answer = if (query.key.is_some() || query.result.is_some()) && !of.visit.wants_changes {
+        Some(of.visit.rest.get(&urls::with_query(&of.path("/why"), &query)).await.map(|answer| explanation(&answer)))
+    } else {
+        None
     };
     let field = |name: &str, label: &str, value: &Option<String>, example: &str| {
         html! {

@@ -74,10 +74,11 @@ impl ObjectIndex {
         let known = self.0.entry(copy.pipeline.clone()).or_default();
         for (id, upload) in copy.segments.iter().zip(uploads) {
             let segment = KnownSegment { upload: *upload, waits_since: None };
-            match known.stored.is_empty() {
+            if known.stored.is_empty() {
                 // The one that was read before was damaged.
-                true => _ = known.segments.insert(*id, segment),
-                false => _ = known.segments.entry(*id).or_insert(segment),
+                _ = known.segments.insert(*id, segment);
+            } else {
+                _ = known.segments.entry(*id).or_insert(segment);
             }
         }
     }
